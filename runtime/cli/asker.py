@@ -1,4 +1,7 @@
-"""Asks the node of this machine for a command of ``torpor``, and shows its answer."""
+"""Asks the node of this machine for a command of ``torpor``, and shows its answer.
+
+Every command loads this file. So it loads other code only where that is used.
+"""
 
 from __future__ import annotations
 
@@ -6,16 +9,14 @@ import json
 import os
 import sys
 from pathlib import Path
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import click
-from rich import box
-from rich.console import Console
-from rich.table import Table
 
 from runtime.node import ask
-from runtime.settings.file import Place, Value
-from runtime.settings.kinds import Unfit, duration
+
+if TYPE_CHECKING:
+    from rich.table import Table
 
 HOME: Final = Path(os.environ.get("XDG_DATA_HOME") or Path.home() / ".local" / "share") / "torpor"
 """Where ``torpor up`` keeps its data, unless it is told another place."""
@@ -39,7 +40,6 @@ class Asker:
     def __init__(self, data_dir: Path, *, as_json: bool) -> None:
         self.data_dir = data_dir
         self.as_json = as_json
-        self.console = Console(highlight=False, width=None if sys.stdout.isatty() else 160)
 
     def ask(self, do: str, **arguments: str | None) -> Answered:
         try:
@@ -54,8 +54,11 @@ class Asker:
         if self.as_json:
             click.echo(json.dumps(answer, indent=2))
             return
+        from rich.console import Console
+
+        console = Console(highlight=False, width=None if sys.stdout.isatty() else 160)
         for table in tables:
-            self.console.print(table, soft_wrap=isinstance(table, str), markup=False)
+            console.print(table, soft_wrap=isinstance(table, str), markup=False)
 
 
 asker = click.make_pass_decorator(Asker)
@@ -75,6 +78,9 @@ def json_too(command: Any) -> Any:
 def seconds_of(option: str, text: str, least: float, most: float, otherwise: str = "") -> float:
     """The seconds of a duration that was given for an option. ``otherwise``: what else it
     accepts."""
+    from runtime.settings.file import Place, Value
+    from runtime.settings.kinds import Unfit, duration
+
     try:
         return duration(least, most).read(Value(Place(option), text, text))
     except Unfit as unfit:
@@ -89,6 +95,9 @@ def name_of(database: str) -> dict[str, str]:
 
 
 def new_table(*headings: str) -> Table:
+    from rich import box
+    from rich.table import Table
+
     table = Table(
         *headings,
         box=box.SIMPLE_HEAD if any(headings) else None,

@@ -7,8 +7,11 @@ import subprocess
 import sys
 from typing import Any
 
+import click
 import pytest
 
+from runtime.cli.torpor import DATA_DIR, main
+from runtime.settings.load import load
 from tests.runtime.leftovers import REPOSITORY
 
 LEAN = """
@@ -47,6 +50,27 @@ def test_what_serves_loads_nothing_that_it_never_uses(module: str, unused: set[s
     assert frozen > 10_000, "but not among the code"
 
 
-def test_the_torpor_command_loads_no_event_loop() -> None:
-    modules, _ = loaded("import runtime.cli.torpor\nsaid = None\n")
-    assert {"trio", "asyncio", "libp2p", "cryptography"} & modules == set()
+@pytest.mark.parametrize(
+    ("command", "unused"),
+    [
+        ("--help", {"rich", "attrs", "yaml", "httpx", "protocol"}),
+        ("status --help", {"attrs", "yaml", "httpx", "protocol"}),
+        ("sql --help", {"yaml", "prompt_toolkit"}),
+    ],
+)
+def test_the_torpor_command_loads_only_what_was_named(command: str, unused: set[str]) -> None:
+    modules, code = loaded(
+        "import contextlib, io\n"
+        "from runtime.cli.torpor import main\n"
+        "with contextlib.redirect_stdout(io.StringIO()):\n"
+        f"    said = main({command.split()}, standalone_mode=False)\n"
+    )
+    assert code == 0
+    assert (unused | {"trio", "asyncio", "libp2p", "cryptography"}) & modules == set()
+
+
+def test_what_the_torpor_command_knows_without_loading_is_true() -> None:
+    context = click.Context(main)
+    names = main.list_commands(context)
+    assert [main.get_command(context, name).name for name in names] == names
+    assert load(None).node.data_dir.absolute() == DATA_DIR.absolute()

@@ -1,0 +1,184 @@
+"""The commands that ask a node about the life of databases: ``torpor databases``, ``inspect``,
+``sleep``, ``set`` and ``drop``."""
+
+from __future__ import annotations
+
+from typing import Final
+
+import click
+from rich.table import Table
+
+from runtime.cli.asker import Asker, asker, json_too, name_of, new_table, seconds_of
+
+_SHORT: Final = 8
+"""How many of the last characters of a peer id are shown. The first ones are the same in all
+ids."""
+
+
+@click.command()
+@click.option("--app", help="Only this application's.")
+@json_too
+@asker
+def databases(it: Asker, app: str | None) -> None:
+    """List all databases that this node knows, and how many copies each has on nodes that are
+    heard."""
+    answer = it.ask("databases", app=app)
+    heard = {peer["peer"] for peer in it.ask("nodes") if peer["heard"]}
+    table = new_table("database", "phase", "here", "size", "copies", "members", "epoch", "sealed")
+    for one in answer:
+        members = " ".join(_short(member["peer"]) for member in one["members"])
+        # A member without a Raft port has not made its copy yet.
+        copies = sum(member["raft"] != 0 and member["peer"] in heard for member in one["members"])
+        seal = "" if one["seal"] is None else f"at {one['seal']['applied']}"
+        table.add_row(
+            f"{one['app']}/{one['name']}",
+            one["phase"],
+            one["state"] or "-",
+            _size(one["size"]),
+            f"{copies}/{one['replication_factor']}",
+            members,
+            str(one["epoch"]),
+            seal,
+        )
+    it.show(answer, table)
+
+
+@click.command()
+@click.argument("database", metavar="APP/NAME")
+@json_too
+@asker
+def inspect(it: Asker, database: str) -> None:
+    """Show one database: its members, phase, epoch and seal, and the reasons for its state."""
+    answer = it.ask("inspect", **name_of(database))
+    shown: list[Table | str] = []
+    for one in answer:
+        lines = new_table("", "")
+        here = (
+            f"{one['state']}, rqlited {one['process']}"
+            if one["state"]
+            else "not hosted: its members know why"
+        )
+        seal = (
+            "none"
+            if one["seal"] is None
+            else f"epoch {one['seal']['epoch']}, index {one['seal']['applied']}"
+        )
+        for heading, text in (
+            (
+                "database",
+                f"{one['app']}/{one['name']} ({one['internal']}), incarnation {one['incarnation']}",
+            ),
+            ("phase", one["phase"]),
+            (
+                "here",
+                f"{here}{', leads' if one['leader'] else ''}{', door open' if one['open'] else ''}",
+            ),
+            ("size", _size(one["size"])),
+            ("epoch", f"{one['epoch']}, promised here up to {one['promised']}"),
+            ("seal", seal),
+            ("ports", f"HTTP {one['http'] or '-'}, Raft {one['raft'] or '-'}"),
+            ("waiting", f"{one['waiting']} clients"),
+            ("sleeps after", _rests(one["sleep_after"])),
+            ("error", one["error"] or "none"),
+        ):
+            lines.add_row(heading, text)
+        members = new_table("member", "Raft address", "node id")
+        for member in one["members"]:
+            members.add_row(
+                member["peer"], f"{member['host']}:{member['raft']}", f"join {member['join']}"
+            )
+        why = new_table("ago", "what", "because", "law")
+        for decision in one["decisions"]:
+            why.add_row(
+                f"{decision['ago_s']:.1f} s",
+                decision["event"],
+                decision["because"],
+                decision["law"],
+            )
+        shown += [lines, members, why]
+    it.show(answer, *shown)
+
+
+@click.command("sleep")
+@click.argument("database", metavar="APP/NAME", required=False)
+@click.option("--all", "every", is_flag=True, help="All databases that this node knows.")
+@json_too
+@asker
+def sleep_(it: Asker, database: str | None, *, every: bool) -> None:
+    """Let a database fall asleep now, on all its nodes. The next query wakes it."""
+    if every == (database is not None):
+        raise click.UsageError("give either APP/NAME or --all")
+    answer = (
+        it.ask("sleep", all="all") if database is None else it.ask("sleep", **name_of(database))
+    )
+    it.show(answer, answer["detail"])
+
+
+def _rest(_context: click.Context, _parameter: click.Parameter, text: str | None) -> int | None:
+    """Microseconds; 0 for never, and -1 for what the settings of the nodes say."""
+    if text is None:
+        return None
+    if text == "default":
+        return -1
+    if text == "never":
+        return 0
+    otherwise = ", or never, or default"
+    return round(seconds_of("--sleep-after", text, 0.1, 30 * 86400.0, otherwise) * 1e6)
+
+
+@click.command("set")
+@click.argument("database", metavar="APP/NAME")
+@click.option(
+    "--sleep-after",
+    metavar="1h",
+    callback=_rest,
+    help="A time, or never, or default: as database.hibernation_timeout says.",
+)
+@click.option(
+    "--replicas",
+    metavar="3",
+    type=click.IntRange(1, 9),
+    help="On how many nodes it is kept. Its clients go on while copies are made or removed.",
+)
+@json_too
+@asker
+def set_(it: Asker, database: str, sleep_after: int | None, replicas: int | None) -> None:
+    """Change when a database falls asleep, or how many replicas it has."""
+    wanted = {"sleep_after": sleep_after, "replicas": replicas}
+    chosen = {name: str(value) for name, value in wanted.items() if value is not None}
+    if not chosen:
+        raise click.UsageError("nothing to change: name --sleep-after or --replicas")
+    answer = it.ask("set", **chosen, **name_of(database))
+    it.show(answer, answer["detail"])
+
+
+@click.command("drop")
+@click.argument("database", metavar="APP/NAME")
+@click.option("--incarnation", default="", help="Which one, where a name has two of them.")
+@click.confirmation_option(
+    "--yes",
+    prompt="Its clients lose it at once. Its data stays in the trash of its nodes for 7 days. "
+    "Drop it?",
+    help="Do not ask.",
+)
+@json_too
+@asker
+def drop_(it: Asker, database: str, incarnation: str) -> None:
+    """Drop a database on all its nodes. Its name is free at once."""
+    answer = it.ask("drop", incarnation=incarnation, **name_of(database))
+    it.show(answer, f"{database}: {answer['detail']}")
+
+
+def _rests(after: int) -> str:
+    if after <= 0:
+        return "never" if after == 0 else "database.hibernation_timeout"
+    return f"{after / 1e6:g} s without a query"
+
+
+def _size(count: int | None) -> str:
+    """``-``: the database has no copy here."""
+    return "-" if count is None else f"{count / (1 << 20):,.1f} MiB"
+
+
+def _short(peer: str) -> str:
+    return "…" + peer[-_SHORT:]

@@ -1,0 +1,145 @@
+"""The commands about nodes: ``torpor status``, ``nodes``, ``node`` and ``gateway``."""
+
+from __future__ import annotations
+
+import click
+
+from runtime.cli.asker import Asker, asker, json_too, new_table
+
+
+@click.command()
+@json_too
+@asker
+def status(it: Asker) -> None:
+    """Show the state of this node: what it hosts, which nodes it hears, and what is wrong."""
+    answer = it.ask("status")
+    heard = sum(peer["heard"] for peer in answer["peers"])
+    lines = new_table("", "")
+    for name, text in (
+        ("node", answer["peer"]),
+        ("cluster", answer["cluster"]),
+        ("version", f"{answer['version']}, pid {answer['pid']}"),
+        ("rqlited", f"{answer['rqlited']}, {answer['confinement']}"),
+        (
+            "gateway",
+            answer["gateway"]
+            + (f", certificate until {answer['tls']['ends']}" if answer["tls"] else ""),
+        ),
+        ("for rqlite's clients", answer["rqlite"] or "(gateway.rqlite_listen is not set)"),
+        ("reached at", ", ".join(answer["addresses"]) or "(by nobody: no other node is known)"),
+        ("state", "listening" if answer["listening"] else "serving"),
+        ("nodes", f"{heard} of {len(answer['peers'])} known are heard"),
+        ("databases", f"{answer['databases']} known, {answer['hosted']} here"),
+        ("awake here", f"{answer['awake']} of at most {answer['max_databases']}"),
+        ("broadcast", _counted(answer["sent"]["broadcast"])),
+        ("sent directly", _counted(answer["sent"]["direct"])),
+    ):
+        lines.add_row(name, text)
+    stuck = [
+        f"{one['database']} answers no strong read for {one['seconds']:.0f} s, and its "
+        f"rqlited (pid {one['pid']}) uses {one['cores']:.1f} cores: "
+        "a write that takes very long, or never ends"
+        for one in answer["stuck"]
+    ]
+    still = [
+        f"the rqlited of {one['database']} (pid {one['pid']}) was stopped, or its disk has not "
+        f"answered, for {one['seconds']:.0f} s"
+        + (", and it does not end either: look at the disk" if one["killed"] else "")
+        for one in answer["standstill"]
+    ]
+    advice = [
+        *answer["advice"],
+        *stuck,
+        *still,
+        *answer["full"],
+        *filter(None, [answer["shortage"], answer["tls"] and answer["tls"]["problem"]]),
+    ]
+    it.show(answer, lines, *(f"! {text}" for text in advice))
+
+
+@click.command()
+@json_too
+@asker
+def nodes(it: Asker) -> None:
+    """Show the known nodes, and which of them are heard."""
+    answer = it.ask("nodes")
+    table = new_table(
+        "node", "heard", "silent", "may coordinate", "databases", "gateway for other nodes"
+    )
+    for peer in answer:
+        silent = (
+            "this node"
+            if peer["me"]
+            else "never heard"
+            if peer["silent_s"] is None
+            else f"{peer['silent_s']:.1f} s"
+        )
+        table.add_row(
+            peer["peer"],
+            _yes(peer["heard"]),
+            silent,
+            _yes(peer["eligible"]),
+            f"{peer['databases']}{', drains' if peer['draining'] else ''}",
+            peer["gateway"],
+        )
+    it.show(answer, table)
+
+
+@click.group()
+def node() -> None:
+    """Decisions of an operator about a node."""
+
+
+@node.command()
+@click.argument("peer")
+@click.confirmation_option(
+    "--yes",
+    prompt="Its machine is gone for good, or was emptied: it will never be heard again under "
+    "this id. Retire it?",
+    help="Do not ask.",
+)
+@json_too
+@asker
+def retire(it: Asker, peer: str) -> None:
+    """Stop counting a node, for good, because its machine will not come back (P64)."""
+    answer = it.ask("retire", peer=peer)
+    it.show(answer, answer["detail"])
+
+
+@node.command()
+@click.argument("peer", required=False)
+@click.option("--undo", is_flag=True, help="It stays, with the databases that it still has.")
+@json_too
+@asker
+def drain(it: Asker, peer: str | None, *, undo: bool) -> None:
+    """Move all databases of a node to others, while it serves on. Without PEER: of this node.
+
+    When it has none left, it can be stopped and retired."""
+    answer = it.ask("drain", peer=peer, keep="yes" if undo else None)
+    it.show(answer, answer["detail"])
+
+
+@click.group()
+def gateway() -> None:
+    """The processes that answer queries."""
+
+
+@gateway.command()
+@json_too
+@asker
+def restart(it: Asker) -> None:
+    """Replace the workers by new ones, one after another, without losing a request."""
+    answer = it.ask("restart-gateway")
+    it.show(
+        answer,
+        f"{answer['workers']} of {answer['workers']} workers are new; those before "
+        "them end what they have begun",
+    )
+
+
+def _counted(types: dict[str, int]) -> str:
+    return ", ".join(f"{count} {name}" for name, count in types.items()) or "nothing"
+
+
+def _yes(value: bool) -> str:
+    return "yes" if value else "no"
