@@ -99,8 +99,10 @@ bench: install ## Ours beside the raw floor, and the simulator's speed (ARGS=--j
 	@$(PY) -m runtime.bench lifecycle $(ARGS)
 	@$(PY) -m sim bench $(ARGS)
 
-dist: $(VENV)/.run ## The wheel and the source distribution, into dist/
-	$(UV) build --python $(PY) --build-constraints $(LOCK)/build.txt --require-hashes
+dist: install ## Into dist/: wheels for `pip install dist/*.whl`, with rqlited; and the source distribution
+	rm -rf dist
+	$(UV) build --quiet --sdist --python $(PY) --build-constraints $(LOCK)/build.txt --require-hashes
+	$(PY) configs/install/wheels.py dist
 
 lock: $(UV) ## Write the lock files again from pyproject.toml (UPGRADE=1: with the newest versions)
 	@$(LOCK)/lock.sh $(UV)

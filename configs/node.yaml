@@ -1,10 +1,10 @@
 # A node of Torpor. Every setting is here with its default; a key that is left out keeps it. What each one accepts is in
 # specs/settings.md. Durations: 500ms, 60s, 5m, 2h, or 0 where it says so. Sizes: 64KiB, 1MiB.
 #
-#   python -m runtime.node --config configs/node.yaml --check     says whether this file is right, and touches nothing
-#   python -m runtime.node --config configs/node.yaml --found     founds a new cluster, once
-#   python -m runtime.node --config configs/node.yaml             every later start; the first one joins a cluster when
-#                                                                 bootstrap_peers and cluster_secret_file name one
+#   torpor start --config configs/node.yaml --check     says whether this file is right, and touches nothing
+#   torpor init --config configs/node.yaml              founds a new cluster, once
+#   torpor start --config configs/node.yaml             runs the node; the first start joins a cluster when
+#                                                       bootstrap_peers and cluster_secret_file name one
 #
 # Any setting may also be given on the command line, after the file: --set database.replication_factor=1
 

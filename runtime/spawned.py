@@ -192,7 +192,7 @@ async def command(
     """``python -m runtime.node``. ``inside``: a command that becomes the one after it, such as
     nsenter for a network of its own."""
     return await trio.lowlevel.open_process(
-        [*inside, sys.executable, "-m", "runtime.node", *arguments],
+        [*inside, sys.executable, "-P", "-m", "runtime.node", *arguments],
         stdin=subprocess.DEVNULL,
         stdout=subprocess.PIPE,
         stderr=stderr,

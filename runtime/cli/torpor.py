@@ -21,6 +21,8 @@ from runtime.cli.asker import FIRST_NODE, Asker, Unreachable
 SECTIONS: Final = {
     "Run": {
         "up": ("start_commands:up", "Run Torpor on this machine, with data that stays."),
+        "init": ("start_commands:init", "Found a cluster, once, on its first machine."),
+        "start": ("start_commands:start", "Run a node of a cluster."),
     },
     "Data": {
         "sql": ("database_commands:sql", "Open a shell for a database."),

@@ -9,7 +9,6 @@ again. So addresses and the key stay, and the settings can be changed there:
 
 from __future__ import annotations
 
-import os
 import shutil
 import tempfile
 from collections.abc import Callable, Sequence
@@ -21,6 +20,7 @@ from typing import Any, Final
 import trio
 
 from runtime.gateway.callers.key_ring import digest_of, new_key
+from runtime.machine.directories import write_whole
 from runtime.machine.ports import can_bind
 from runtime.spawned import (
     NodeDidNotStart,
@@ -97,14 +97,10 @@ async def _serve(directory: Path, count: int, say: Callable[[str], None], *, sta
 def _key(directory: Path) -> str:
     """The key, or nothing if it was deleted."""
     place = directory / "key"
-    if place.exists():
-        return place.read_text("ascii").strip()
-    if (directory / "node1" / "node.yaml").exists():
-        return ""
-    key, _digest = new_key()
-    descriptor = os.open(place, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
-    with os.fdopen(descriptor, "w") as file:
-        file.write(f"{key}\n")
+    key = place.read_text("ascii").strip() if place.exists() else ""
+    if not key and not (directory / "node1" / "node.yaml").exists():
+        key, _digest = new_key()
+        write_whole(place, f"{key}\n".encode(), durable=True, private=True)
     return key
 
 
@@ -123,7 +119,7 @@ def _write(
     gateway = GATEWAY if not nodes and can_bind("127.0.0.1", GATEWAY) else peers + 1
     rest = PortBlock((peers + 2, last), block.raft)
     its: dict[str, dict[str, Any]] = sections(
-        place, {digest_of(key): APP}, log=place / "node.log", block=rest
+        place, {digest_of(key): APP} if key else {}, log=place / "node.log", block=rest
     )
     its["node"]["listen_addresses"] = [f"/ip4/127.0.0.1/tcp/{peers}"]
     its["gateway"]["listen"] = f"127.0.0.1:{gateway}"

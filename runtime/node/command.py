@@ -76,7 +76,12 @@ def main(arguments: Sequence[str] | None = None) -> int:
             find_binary(str(settings.rqlite.binary or ""))
             sys.stdout.write("torpor: the configuration is valid\n")
             return 0
-        return _run(settings, found=given.found, library=given.engine == "library")
+        return _run(
+            settings,
+            found=given.found or given.init,
+            serve=not given.init,
+            library=given.engine == "library",
+        )
     except _WILL_NOT_START as refusal:
         return _refuse(refusal)
 
@@ -98,6 +103,7 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument(
         "--found", action="store_true", help="found a new cluster in an empty data directory, once"
     )
+    parser.add_argument("--init", action="store_true", help="the same, but end without serving")
     parser.add_argument(
         "--check", action="store_true", help="only validate the settings and their rqlited"
     )
@@ -110,7 +116,7 @@ def _parser() -> argparse.ArgumentParser:
     return parser
 
 
-def _run(settings: Settings, *, found: bool, library: bool) -> int:
+def _run(settings: Settings, *, found: bool, serve: bool, library: bool) -> int:
     binary = find_binary(str(settings.rqlite.binary or ""))
     walls = rqlited_confined.settle(settings.rqlite.confine, binary)
     directories = Directories(settings.node.data_dir)
@@ -118,7 +124,7 @@ def _run(settings: Settings, *, found: bool, library: bool) -> int:
     if new and not found and not settings.discovery.bootstrap_peers:
         raise NotFounded(
             f"no cluster in {directories.data_dir}, and discovery.bootstrap_peers "
-            "names no node of one: run once with --found to "
+            "names no node of one: run `torpor init` once to "
             "found a new cluster, or set node.data_dir to where its data is"
         )
     # Check the ports before founding. Otherwise the next try would find a founded cluster and
@@ -144,12 +150,18 @@ def _run(settings: Settings, *, found: bool, library: bool) -> int:
         found_cluster(directories.data_dir)
     elif settings.discovery.bootstrap_peers:
         join_cluster(directories.data_dir, settings.security.cluster_secret_file)
+    if not serve:
+        lock.release()
+        sys.stdout.write(
+            f"torpor: founded a cluster in {directories.data_dir}; now run `torpor start`\n"
+        )
+        return 0
     with Store(directories.data_dir) as store:
         facts = store.facts()
         if not facts:
             raise NotFounded(
                 f"the founding in {directories.data_dir} was cut off half way; run "
-                "once more with --found"
+                "`torpor init` once more"
             )
         who = identity.load(directories.data_dir)
         cluster = _cluster(store, facts[CLUSTER], who.secret)
@@ -190,7 +202,7 @@ def found_cluster(data_dir: Path) -> None:
         cluster = store.facts().get(CLUSTER)
         if cluster is not None:
             raise NotFounded(
-                f"cluster {cluster} was founded in {data_dir} already; start without --found, "
+                f"cluster {cluster} was founded in {data_dir} already; use `torpor start`, "
                 "or give a new cluster an empty node.data_dir"
             )
         identity.mint(data_dir)

@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 
 from runtime.client import Client
+from runtime.settings.load import load
 
 TORPOR = [str(Path(sys.executable).parent / "torpor")]
 pytestmark = pytest.mark.real
@@ -68,11 +69,14 @@ def test_R66_three_nodes_go_on_as_three(rqlited_path: Path, tmp_path: Path) -> N
     assert "has 3 nodes, not 1: name another --dir" in other.stderr
 
 
-def test_R66_without_its_key_it_says_how_to_make_one(rqlited_path: Path, tmp_path: Path) -> None:
+def test_F230_without_its_key_no_node_accepts_an_empty_one(
+    rqlited_path: Path, tmp_path: Path
+) -> None:
     place = tmp_path / "home"
     with up(place):
         pass
     (place / "key").unlink()
+    (place / "node2").mkdir()  # as after a first start of two nodes that was interrupted
     process = subprocess.Popen(
         [*TORPOR, "up", "--dir", str(place)], stdout=subprocess.PIPE, text=True, env=os.environ
     )
@@ -81,3 +85,4 @@ def test_R66_without_its_key_it_says_how_to_make_one(rqlited_path: Path, tmp_pat
         export = next(line for line in process.stdout if "export " in line)
         process.send_signal(signal.SIGINT)
         assert "torpor key create" in export
+    assert not load(place / "node2" / "node.yaml").security.api_keys

@@ -97,7 +97,7 @@ def test_F110_an_rqlited_of_another_major_is_named_and_nothing_is_touched(
 
 
 def test_P60_without_found_and_without_a_store_it_says_so_and_touches_nothing(config: Path) -> None:
-    refused(node(config), "--found", "no cluster in")
+    refused(node(config), "torpor init", "no cluster in")
     assert not (config.parent / "data").exists()
 
 
@@ -213,6 +213,6 @@ async def test_P60_a_founding_that_was_cut_off_is_repeated(tmp_path: Path) -> No
     config = write_settings(tmp_path / "node.yaml", sections(tmp_path, {}))
     (tmp_path / "data").mkdir()
     Store(tmp_path / "data", create=True).close()  # all that was done before the crash
-    refused(node(config), "cut off", "--found")
+    refused(node(config), "cut off", "torpor init")
     async with spawned(config, "--found", data=tmp_path / "data") as running:
         assert running.status()["pid"] == running.pid

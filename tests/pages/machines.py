@@ -28,9 +28,6 @@ scp() { cp "$MACHINES/${1%%:*}/${1#*:}" "$2"; }
 """
 """Commands that do something else here than on real machines."""
 PYTHON: Final = f"""#!/bin/sh
-case "$*" in
-  *runtime.node*) set -- "$@" $SETTINGS
-esac
 exec {sys.executable} "$@"
 """
 SETTINGS: Final = "--set gateway.listen=127.0.0.1:0 --set discovery.health_check_interval=1s"
@@ -43,6 +40,9 @@ if (rest := eval(code, {"key": os.environ["TORPOR_KEY"]})) is not None:
 """
 """Runs an example in Python, which may await outside a function, as at the prompt of asyncio."""
 TORPOR: Final = f"""#!/bin/sh
+case "$1" in
+  init | start) set -- "$@" $SETTINGS
+esac
 exec {sys.executable} -m runtime.cli.torpor "$@"
 """
 

@@ -13,8 +13,17 @@ from tests.pages.machines import end, machines
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 
-NOT_HERE = {"make run\n": "tests/runtime/test_demo.py runs it, and uses the line that it prints"}
-FOUNDS = "--found  "
+INSTALLS = """\
+make dist
+python3 -m venv ~/.venvs/torpor && . ~/.venvs/torpor/bin/activate
+pip install dist/*.whl
+torpor up
+"""
+NOT_HERE = {
+    "make run\n": "tests/runtime/test_demo.py runs it, and uses the line that it prints",
+    INSTALLS: "tests/wheels/test_wheels.py runs it",
+}
+FOUNDS = "torpor init"
 JOINS = "bootstrap_peers"
 CREATES_KEY = "torpor key create"
 RETIRES = "node retire"

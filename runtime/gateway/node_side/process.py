@@ -179,10 +179,11 @@ async def start(
 
 def _environment() -> dict[str, str]:
     """Our environment, with the place of this file first in the path, so that a worker has the same
-    release as its node."""
+    release as its node. Neither it nor its children load code from the working directory (F231)."""
     root = str(Path(__file__).resolve().parents[3])
     path = os.environ.get("PYTHONPATH")
-    return os.environ | {"PYTHONPATH": f"{root}{os.pathsep}{path}" if path else root}
+    path = f"{root}{os.pathsep}{path}" if path else root
+    return os.environ | {"PYTHONPATH": path, "PYTHONSAFEPATH": "1"}
 
 
 async def reap(process: trio.Process, deadline_s: float) -> None:

@@ -1,0 +1,150 @@
+"""What ``make dist`` builds, installed into new environments, far from this folder.
+
+No test here has a container engine, or a systemd that runs. So the commands of the unit and of the
+container file are started as they stand, below a temporary root. Their users and walls are not."""
+
+from __future__ import annotations
+
+import configparser
+import json
+import os
+import shlex
+import shutil
+import subprocess
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from runtime.gateway.callers.key_ring import new_key
+from runtime.rqlited.binary import PINNED, VARIABLE, find_binary
+from runtime.spawned import sections, write_settings
+from tests.runtime.leftovers import REPOSITORY
+
+pytestmark = [pytest.mark.real, pytest.mark.slow]
+
+DIST = REPOSITORY / "configs" / "install"
+UV = [sys.executable, "-m", "uv", "--no-config", "--quiet"]
+"""Without the override of pyproject.toml, which pip would not have either."""
+HAS_PINNED = (Path(sys.prefix) / PINNED).exists()
+"""Otherwise this machine has its own rqlited, and the wheel has none."""
+FIRST_ROW = """
+import sys
+from torpor_client import Client, dbapi
+with Client("app", [sys.argv[1]], sys.argv[2]) as client:
+    client.database("first").execute("CREATE TABLE t AS SELECT 'a row' AS a")
+    print(client.database("first").query("SELECT a FROM t").scalar())
+"""
+
+
+def run(*command: object, **options: Any) -> str:
+    words = [str(word) for word in command]
+    done = subprocess.run(words, capture_output=True, text=True, check=False, **options)
+    assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout
+
+
+def bare(root: Path, **more: str) -> dict[str, Any]:
+    """Where a command runs, and its environment, which knows nothing of this folder."""
+    own = {} if HAS_PINNED else {VARIABLE: str(find_binary().path)}
+    return {"cwd": root / "var/lib/torpor", "env": {"HOME": str(root), "PATH": ""} | own | more}
+
+
+def below(root: Path, file: str) -> str:
+    text = (DIST / file).read_text().replace(":/usr/local/bin:/usr/bin:/bin", "")
+    for place in ("/opt/", "/etc/", "/var/"):
+        text = text.replace(place, f"\0{place}")
+    return text.replace("\0", str(root))
+
+
+def instructions(root: Path, kind: str) -> list[str]:
+    lines = below(root, "Containerfile").splitlines()
+    return [line.partition(" ")[2] for line in lines if line.startswith(f"{kind} ")]
+
+
+@contextmanager
+def serving(command: list[str], word: str, **options: Any) -> Iterator[list[str]]:
+    """The words of the first line that has this one. At the end SIGTERM has to stop it well."""
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, **options) as process:
+        try:
+            assert process.stdout is not None
+            yield next(line.split() for line in process.stdout if word in line.split())
+        finally:
+            process.terminate()
+            process.communicate()
+    assert process.returncode == 0
+
+
+@pytest.fixture
+def root(tmp_path: Path) -> Path:
+    """A machine with the wheels in /opt/dist, and the client alone in /opt/client."""
+    run(sys.executable, DIST / "wheels.py", tmp_path / "opt/dist")
+    install(tmp_path, "client", "torpor_client-*.whl")
+    for place in ("var/lib/torpor", "etc/torpor"):
+        (tmp_path / place).mkdir(parents=True)
+    for module in ("runtime", "trio", "attrs"):
+        (tmp_path / f"var/lib/torpor/{module}.py").write_text("raise SystemExit('of a user')")
+    return tmp_path
+
+
+def install(root: Path, name: str, wheels: str) -> None:
+    place, dist = root / "opt" / name, root / "opt/dist"
+    run(*UV, "venv", "--python", sys.executable, place)
+    no_compiler = ["--only-binary", ":all:", "-c", dist / "constraints.txt"]
+    run(*UV, "pip", "install", "--python", place, *no_compiler, *dist.glob(wheels), cwd=root)
+
+
+def first_row(root: Path, url: str, key: str) -> str:
+    return run(root / "opt/client/bin/python", "-Ic", FIRST_ROW, url, key).strip()
+
+
+def as_a_container(root: Path) -> None:
+    (variables,) = instructions(root, "ENV")
+    inside = bare(root, **dict(one.split("=") for one in variables.split()))
+    entry, rest = (json.loads(*instructions(root, kind)) for kind in ("ENTRYPOINT", "CMD"))
+    with serving([*entry, *rest], "export", **inside) as (_export, *told):
+        assert first_row(root, *(one.partition("=")[2] for one in told)) == "a row"
+        assert "app/first" in run("torpor", "databases", **inside)
+    assert Path(*instructions(root, "VOLUME"), "key").exists()
+
+
+def as_a_service(root: Path) -> None:
+    file = root / "torpor.service"
+    file.write_text(below(root, file.name))
+    if shutil.which("systemd-analyze"):
+        assert file.name not in run("sh", "-c", f"systemd-analyze verify {file} 2>&1")
+    unit = configparser.ConfigParser()
+    unit.read(file)
+    start, reload = (shlex.split(unit["Service"][name]) for name in ("ExecStart", "ExecReload"))
+    key, digest = new_key()
+    config = write_settings(root / "etc/torpor/node.yaml", sections(Path(), {digest: "app"}))
+    assert "founded" in run(start[0], "init", "--config", config, **bare(root))
+    with serving(start, "serving", **bare(root)) as said:
+        assert "workers are new" in run(*reload, **bare(root))
+        assert first_row(root, said[2], key) == "a row"
+    assert Path(unit["Service"]["WorkingDirectory"], "data", "identity").exists()
+
+
+def test_R66_F231_the_wheels_serve_by_the_commands_of_the_container_and_the_unit(
+    root: Path,
+) -> None:
+    install(root, "torpor", "*.whl")
+    (packages,) = root.glob("opt/torpor/lib/*/site-packages")
+    ours = [one for one in (REPOSITORY / "runtime").rglob("*.*") if "__pycache__" not in one.parts]
+    assert [one for one in ours if not (packages / one.relative_to(REPOSITORY)).exists()] == []
+    assert any(packages.glob("torpor-*/licenses/rqlited/LICENSE")) == HAS_PINNED
+    assert len(list(root.glob("opt/client/lib/*/site-packages/*.dist-info"))) <= 12
+    as_a_container(root)
+    as_a_service(root)
+
+
+@pytest.mark.long
+def test_R66_pip_itself_installs_them_as_the_container_file_says(root: Path) -> None:
+    path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
+    for command in instructions(root, "RUN"):
+        if not command.startswith("useradd"):
+            run("sh", "-ec", command, env=os.environ | {"PATH": path}, cwd=root)
+    as_a_container(root)
