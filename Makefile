@@ -33,7 +33,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
-.PHONY: help install dev rqlited run test lint types format pages fuzz seeds mutants stalls endure chaos storm bench lock dist clean distclean
+.PHONY: help install dev rqlited test-tools run test lint types format pages fuzz seeds mutants stalls endure chaos storm bench lock dist clean distclean
 
 help: ## This list
 	@sed -n 's/^\([a-z]*\):.*## /  make \1\t/p' $(firstword $(MAKEFILE_LIST)) | expand -t 18
@@ -44,7 +44,7 @@ help: ## This list
 run: install ## Start a node on fresh ports and data and walk through a database's life (ONCE=1: leave after the walk)
 	@$(PY) -m runtime.demo
 
-test: dev lint types ## Everything: lint, types, generated pages, all tests with a real rqlited (JOBS=2 processes)
+test: dev test-tools lint types ## Everything: lint, types, generated pages, all tests with a real rqlited (JOBS=2 processes)
 	TORPOR_REQUIRE_RQLITED=1 $(PY) -m pytest --numprocesses $(JOBS) --dist worksteal --durations 25 $(ARGS)
 
 # -------------------------------------------------------------------------------------------------- what developers do
@@ -83,7 +83,7 @@ seeds: $(VENV)/.run ## Generated scenarios, as CI plays them (SEEDS=2000 FIRST=1
 mutants: dev ## Small mistakes are planted in the engine, one at a time: does anything notice? (SEEDS=20 FIRST=1; minutes each)
 	$(PY) -m tests.mutants --count $(if $(filter 2000,$(SEEDS)),20,$(SEEDS)) --first $(FIRST) --jobs $(JOBS) $(ARGS)
 
-stalls: dev ## The tests of real processes, which are stopped for a moment again and again (SEED=1; half an hour)
+stalls: dev test-tools ## The tests of real processes, which are stopped for a moment again and again (SEED=1; half an hour)
 	TORPOR_REQUIRE_RQLITED=1 $(PY) -m tests.stalls --seed $(SEED) tests --ignore=tests/protocol --ignore=tests/sim --numprocesses $(JOBS) --dist worksteal $(ARGS)
 
 storm: dev ## More databases than the machine can keep awake, then silence (SEED=1; seven minutes)
@@ -137,3 +137,6 @@ $(VENV)/.dev: $(LOCK)/dev.txt $(LOCK)/build.txt pyproject.toml | $(UV)
 
 rqlited: $(UV)
 	@configs/rqlited/provide.sh $(VENV)
+
+test-tools: $(UV)
+	@configs/test-tools.sh $(VENV)

@@ -9,6 +9,7 @@
 # Any setting may also be given on the command line, after the file: --set database.replication_factor=1
 
 node:
+  name: ""                      # what people call it; "" = the name of the host
   data_dir: ./data              # relative to the working directory; one process owns it
   listen_addresses:             # for the other nodes
     - /ip4/0.0.0.0/tcp/4001
@@ -86,6 +87,9 @@ security:
   #   application_claim: app    # which application a token carries, and which scope
   #   scope_claim: scope
   cluster_secret_file: ""       # to join a cluster: a copy of identity/cluster.secret of one of its nodes, mode 0600
+
+console:
+  listen: ""                    # for a browser and for Prometheus, such as 127.0.0.1:8081; "" = nowhere
 
 logging:
   level: info                   # debug, info, warning, error

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import gc
+import os
 import sys
 from collections.abc import Generator
 from contextlib import contextmanager
+from pathlib import Path
 from typing import Any, Final, cast
 
 _UNUSED: Final = ("rich", "httpx._main")
@@ -32,3 +34,13 @@ def lean() -> Generator[None]:
     modules.update(dict.fromkeys(_UNUSED))  # to Python, None is a module that is not installed
     with uncollected():
         yield
+
+
+def same_release() -> dict[str, str]:
+    """Our environment, with our own code first in the path, so that a process that we start has the
+    same release as this one. Neither it nor its children load code from the working directory
+    (F231)."""
+    root = str(Path(__file__).resolve().parents[1])
+    path = os.environ.get("PYTHONPATH")
+    path = f"{root}{os.pathsep}{path}" if path else root
+    return os.environ | {"PYTHONPATH": path, "PYTHONSAFEPATH": "1"}

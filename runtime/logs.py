@@ -11,15 +11,17 @@ from __future__ import annotations
 
 import logging
 import sys
+from collections.abc import Callable, Mapping
 from contextlib import suppress
-from typing import Any, Final, TextIO, cast
+from typing import Any, Final, TextIO
 
 import structlog
 from structlog.typing import EventDict, WrappedLogger
 
+from runtime.node_names import with_names
 from runtime.settings.file import Place
 from runtime.settings.load import SettingsError
-from runtime.settings.sections import LoggingSettings
+from runtime.settings.watching import LoggingSettings
 
 _LEVELS: Final = {
     "debug": logging.DEBUG,
@@ -30,6 +32,14 @@ _LEVELS: Final = {
 
 _SHORT: Final = 12
 """Characters of a peer id on the console, from its end: the beginnings are all alike."""
+
+_names: Callable[[], Mapping[str, str]] = dict[str, str]
+
+
+def name_nodes(names: Callable[[], Mapping[str, str]]) -> None:
+    """From now on, logs for people have these names in place of peer ids."""
+    global _names  # noqa: PLW0603 (logs belong to the process)
+    _names = names
 
 
 def configure(settings: LoggingSettings, node_id: str = "") -> None:
@@ -148,7 +158,10 @@ def _with_node(node_id: str) -> structlog.typing.Processor:
 
 
 def _short_node(_logger: WrappedLogger, _method: str, event: EventDict) -> EventDict:
-    for key in ("node_id", "requester"):
-        if key in event:
-            event[key] = cast(str, event[key])[-_SHORT:]
+    names = _names()
+    for key, value in event.items():
+        if key in ("node_id", "requester"):
+            event[key] = names.get(value) or value[-_SHORT:]
+        elif isinstance(value, str):
+            event[key] = with_names(value, names)
     return event

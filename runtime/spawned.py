@@ -6,7 +6,6 @@ ends it, whatever happens in between.
 from __future__ import annotations
 
 import json
-import os
 import random
 import signal
 import subprocess
@@ -20,8 +19,10 @@ import psutil
 import trio
 from attrs import define, frozen
 
+from runtime.loading import same_release
 from runtime.machine.ports import Range, can_bind
 from runtime.node.life import STATUS
+from runtime.node_names import name_of
 
 START_TIMEOUT: Final = 30.0
 STOP_TIMEOUT: Final = 10.0
@@ -76,7 +77,11 @@ def sections(
     ``keys``: SHA-256 of an API key → application."""
     block = block or port_blocks(1)[0]
     return {
-        "node": {"data_dir": str(directory / "data"), "listen_addresses": ["/ip4/127.0.0.1/tcp/0"]},
+        "node": {
+            "name": name_of(directory.name),
+            "data_dir": str(directory / "data"),
+            "listen_addresses": ["/ip4/127.0.0.1/tcp/0"],
+        },
         "database": {
             "replication_factor": 1,
             "hibernation_timeout": hibernation_timeout,
@@ -87,6 +92,7 @@ def sections(
             "port_range_raft_end": block.raft[1],
         },
         "gateway": {"listen": "127.0.0.1:0"},
+        "console": {"listen": "127.0.0.1:0"},
         "security": {
             "api_keys": [{"application": app, "sha256": digest} for digest, app in keys.items()]
         },
@@ -211,7 +217,7 @@ async def spawned(
 ) -> AsyncGenerator[SpawnedNode]:
     """A node that serves, until the block ends. Raises :class:`NodeDidNotStart`. ``stderr``: a
     descriptor, None for ours."""
-    process = await start(["--config", str(config), *arguments], _environment(), stderr)
+    process = await start(["--config", str(config), *arguments], same_release(), stderr)
     node = SpawnedNode(process, "", data)
     try:
         node.gateway = await _serving(process)
@@ -236,9 +242,3 @@ async def _serving(process: trio.Process) -> str:
                 return words[words.index("serving") + 1]
         raise NodeDidNotStart(f"the node ended with exit code {await process.wait()}")
     raise NodeDidNotStart(f"the node does not serve after {START_TIMEOUT:g} s")
-
-
-def _environment() -> dict[str, str]:
-    root = str(Path(__file__).resolve().parents[1])
-    path = os.environ.get("PYTHONPATH")
-    return os.environ | {"PYTHONPATH": f"{root}{os.pathsep}{path}" if path else root}

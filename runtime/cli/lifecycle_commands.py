@@ -3,42 +3,53 @@
 
 from __future__ import annotations
 
+import time
 from typing import Final
 
 import click
 from rich.table import Table
 
 from runtime.cli.asker import Asker, asker, json_too, name_of, new_table, seconds_of
+from runtime.node_names import with_names
 
-_SHORT: Final = 8
-"""How many of the last characters of a peer id are shown. The first ones are the same in all
-ids."""
+_COUNTED: Final = ("size", "queries", "wakes", "last_used", "copies")
 
 
 @click.command()
 @click.option("--app", help="Only this application's.")
+@click.option(
+    "--sort",
+    type=click.Choice(("size", "queries", "wakes", "last-used")),
+    help="The largest, the busiest, the most woken or the last used come first.",
+)
+@click.option("--limit", type=click.IntRange(1), help="Only so many.")
 @json_too
 @asker
-def databases(it: Asker, app: str | None) -> None:
-    """List all databases that this node knows, and how many copies each has on nodes that are
-    heard."""
-    answer = it.ask("databases", app=app)
-    heard = {peer["peer"] for peer in it.ask("nodes") if peer["heard"]}
-    table = new_table("database", "phase", "here", "size", "copies", "members", "epoch", "sealed")
+def databases(it: Asker, app: str | None, sort: str | None, limit: int | None) -> None:
+    """List all databases, with their use and with their copies on nodes that are heard."""
+    known, names = it.ask("databases", app=app), it.ask("names")
+    counts = {row["incarnation"]: row for row in it.ask("overview")["databases"]}
+    answer = [
+        one | {key: row[key] for key in _COUNTED}
+        for one in known
+        if (row := counts.get(one["incarnation"]))  # else it was dropped just now
+    ]
+    if sort is not None:
+        answer.sort(key=lambda one: -(one[sort.replace("-", "_")] or 0))
+    answer = answer[:limit]
+    table = new_table(
+        "database", "phase", "size", "queries", "wakes", "last used", "copies", "members"
+    )
     for one in answer:
-        members = " ".join(_short(member["peer"]) for member in one["members"])
-        # A member without a Raft port has not made its copy yet.
-        copies = sum(member["raft"] != 0 and member["peer"] in heard for member in one["members"])
-        seal = "" if one["seal"] is None else f"at {one['seal']['applied']}"
         table.add_row(
             f"{one['app']}/{one['name']}",
             one["phase"],
-            one["state"] or "-",
             _size(one["size"]),
-            f"{copies}/{one['replication_factor']}",
-            members,
-            str(one["epoch"]),
-            seal,
+            f"{one['queries']:,}",
+            f"{one['wakes']:,}",
+            _when(one["last_used"]),
+            f"{one['copies']}/{one['replication_factor']}",
+            " ".join(sorted(names.get(member["peer"], "(retired)") for member in one["members"])),
         )
     it.show(answer, table)
 
@@ -50,6 +61,7 @@ def databases(it: Asker, app: str | None) -> None:
 def inspect(it: Asker, database: str) -> None:
     """Show one database: its members, phase, epoch and seal, and the reasons for its state."""
     answer = it.ask("inspect", **name_of(database))
+    names = it.ask("names")
     shown: list[Table | str] = []
     for one in answer:
         lines = new_table("", "")
@@ -81,18 +93,20 @@ def inspect(it: Asker, database: str) -> None:
             ("sleeps after", _rests(one["sleep_after"])),
             ("error", one["error"] or "none"),
         ):
-            lines.add_row(heading, text)
+            lines.add_row(heading, with_names(text, names))
         members = new_table("member", "Raft address", "node id")
         for member in one["members"]:
             members.add_row(
-                member["peer"], f"{member['host']}:{member['raft']}", f"join {member['join']}"
+                with_names(member["peer"], names),
+                f"{member['host']}:{member['raft']}",
+                f"join {member['join']}",
             )
         why = new_table("ago", "what", "because", "law")
         for decision in one["decisions"]:
             why.add_row(
                 f"{decision['ago_s']:.1f} s",
                 decision["event"],
-                decision["because"],
+                with_names(decision["because"], names),
                 decision["law"],
             )
         shown += [lines, members, why]
@@ -111,6 +125,16 @@ def sleep_(it: Asker, database: str | None, *, every: bool) -> None:
     answer = (
         it.ask("sleep", all="all") if database is None else it.ask("sleep", **name_of(database))
     )
+    it.show(answer, answer["detail"])
+
+
+@click.command()
+@click.argument("database", metavar="APP/NAME")
+@json_too
+@asker
+def wake(it: Asker, database: str) -> None:
+    """Wake a database, so that its next client does not wait."""
+    answer = it.ask("wake", **name_of(database))
     it.show(answer, answer["detail"])
 
 
@@ -180,5 +204,5 @@ def _size(count: int | None) -> str:
     return "-" if count is None else f"{count / (1 << 20):,.1f} MiB"
 
 
-def _short(peer: str) -> str:
-    return "…" + peer[-_SHORT:]
+def _when(seconds: int | None) -> str:
+    return "-" if seconds is None else time.strftime("%Y-%m-%d %H:%M", time.localtime(seconds))

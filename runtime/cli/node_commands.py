@@ -5,6 +5,7 @@ from __future__ import annotations
 import click
 
 from runtime.cli.asker import Asker, asker, json_too, new_table
+from runtime.node_names import with_names
 
 
 @click.command()
@@ -16,7 +17,7 @@ def status(it: Asker) -> None:
     heard = sum(peer["heard"] for peer in answer["peers"])
     lines = new_table("", "")
     for name, text in (
-        ("node", answer["peer"]),
+        ("node", f"{answer['name']} ({answer['peer']})"),
         ("cluster", answer["cluster"]),
         ("version", f"{answer['version']}, pid {answer['pid']}"),
         ("rqlited", f"{answer['rqlited']}, {answer['confinement']}"),
@@ -26,6 +27,7 @@ def status(it: Asker) -> None:
             + (f", certificate until {answer['tls']['ends']}" if answer["tls"] else ""),
         ),
         ("for rqlite's clients", answer["rqlite"] or "(gateway.rqlite_listen is not set)"),
+        ("console", answer["console"] or "(console.listen is not set)"),
         ("reached at", ", ".join(answer["addresses"]) or "(by nobody: no other node is known)"),
         ("state", "listening" if answer["listening"] else "serving"),
         ("nodes", f"{heard} of {len(answer['peers'])} known are heard"),
@@ -35,26 +37,8 @@ def status(it: Asker) -> None:
         ("sent directly", _counted(answer["sent"]["direct"])),
     ):
         lines.add_row(name, text)
-    stuck = [
-        f"{one['database']} answers no strong read for {one['seconds']:.0f} s, and its "
-        f"rqlited (pid {one['pid']}) uses {one['cores']:.1f} cores: "
-        "a write that takes very long, or never ends"
-        for one in answer["stuck"]
-    ]
-    still = [
-        f"the rqlited of {one['database']} (pid {one['pid']}) was stopped, or its disk has not "
-        f"answered, for {one['seconds']:.0f} s"
-        + (", and it does not end either: look at the disk" if one["killed"] else "")
-        for one in answer["standstill"]
-    ]
-    advice = [
-        *answer["advice"],
-        *stuck,
-        *still,
-        *answer["full"],
-        *filter(None, [answer["shortage"], answer["tls"] and answer["tls"]["problem"]]),
-    ]
-    it.show(answer, lines, *(f"! {text}" for text in advice))
+    names = {peer["peer"]: peer["name"] for peer in answer["peers"]}
+    it.show(answer, lines, *(f"! {with_names(text, names)}" for text in answer["problems"]))
 
 
 @click.command()
@@ -75,7 +59,7 @@ def nodes(it: Asker) -> None:
             else f"{peer['silent_s']:.1f} s"
         )
         table.add_row(
-            peer["peer"],
+            peer["name"],
             _yes(peer["heard"]),
             silent,
             _yes(peer["eligible"]),
@@ -83,6 +67,16 @@ def nodes(it: Asker) -> None:
             peer["gateway"],
         )
     it.show(answer, table)
+
+
+@click.command()
+@json_too
+@asker
+def console(it: Asker) -> None:
+    """Print the link to this node's console. Whoever has it may press its buttons, until the node
+    is started again."""
+    answer = it.ask("console")
+    it.show(answer, answer["link"])
 
 
 @click.group()
@@ -101,7 +95,9 @@ def node() -> None:
 @json_too
 @asker
 def retire(it: Asker, peer: str) -> None:
-    """Stop counting a node, for good, because its machine will not come back (P64)."""
+    """Stop counting a node, for good, because its machine will not come back (P64).
+
+    PEER is its name, as `torpor nodes` shows it, or its peer id."""
     answer = it.ask("retire", peer=peer)
     it.show(answer, answer["detail"])
 

@@ -12,7 +12,7 @@ from __future__ import annotations
 import shutil
 import tempfile
 from collections.abc import Callable, Sequence
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, suppress
 from functools import partial
 from pathlib import Path
 from typing import Any, Final
@@ -22,6 +22,7 @@ import trio
 from runtime.gateway.callers.key_ring import digest_of, new_key
 from runtime.machine.directories import write_whole
 from runtime.machine.ports import can_bind
+from runtime.node.ask import Refused
 from runtime.spawned import (
     NodeDidNotStart,
     PortBlock,
@@ -33,16 +34,17 @@ from runtime.spawned import (
     until_interrupted,
     write_settings,
 )
-from runtime.spawned_cluster import formed, join
+from runtime.spawned_cluster import ask, formed, join
 from runtime.transport.identity import DIRECTORY, SECRET
 
 APP: Final = "app"
 """The application of the key. ``torpor key create`` makes keys for others."""
 GATEWAY: Final = 8080
-"""The port of the first gateway, if nobody else has it."""
+CONSOLE: Final = 8081
+"""The ports of the first node, if nobody else has them."""
 _HTTP: Final = 130
 _RAFT: Final = 1024
-"""Ports for the databases of each node, and two for the node itself."""
+"""Ports for the databases of each node, and three for the node itself."""
 
 
 def run(directory: Path | None, nodes: int | None, say: Callable[[str], None]) -> None:
@@ -87,7 +89,7 @@ async def _serve(directory: Path, count: int, say: Callable[[str], None], *, sta
             start = partial(spawned, place / "node.yaml", *(["--found"] if founds else []))
             nodes.append(await stack.enter_async_context(start(data=place / "data", stderr=None)))
         await formed(nodes)
-        _greet(directory, nodes, key, say, stays=stays)
+        await _greet(directory, nodes, key, say, stays=stays)
         ended = await first_ended(nodes)
         code = nodes[ended].process.returncode
         log = directory / f"node{ended + 1}" / "node.log"
@@ -117,19 +119,21 @@ def _write(
     """The settings of a new node. It joins the first one of these nodes, or founds the cluster."""
     peers, last = block.http
     gateway = GATEWAY if not nodes and can_bind("127.0.0.1", GATEWAY) else peers + 1
-    rest = PortBlock((peers + 2, last), block.raft)
+    console = CONSOLE if not nodes and can_bind("127.0.0.1", CONSOLE) else peers + 2
+    rest = PortBlock((peers + 3, last), block.raft)
     its: dict[str, dict[str, Any]] = sections(
         place, {digest_of(key): APP} if key else {}, log=place / "node.log", block=rest
     )
     its["node"]["listen_addresses"] = [f"/ip4/127.0.0.1/tcp/{peers}"]
     its["gateway"]["listen"] = f"127.0.0.1:{gateway}"
+    its["console"]["listen"] = f"127.0.0.1:{console}"
     its["database"]["replication_factor"] = count
     if nodes:
         join(its, nodes[0])
     write_settings(place / "node.yaml", its)
 
 
-def _greet(
+async def _greet(
     directory: Path,
     nodes: Sequence[SpawnedNode],
     key: str,
@@ -144,4 +148,6 @@ def _greet(
     say(f"  export TORPOR_URL={url} TORPOR_KEY={key or '(make one: torpor key create)'}")
     say(f"  torpor sql {APP}/first")
     say(f"\nTry each request in a browser: {url}/docs")
+    with suppress(Refused):  # somebody has switched it off
+        say(f"Watch your databases:          {(await ask(nodes[0], 'console'))['link']}")
     say("Ctrl-C ends it." + (" The next `torpor up` goes on with the same data." * stays))

@@ -103,6 +103,7 @@ def _invite(console: Console, nodes: Sequence[SpawnedNode], key: str, cluster: P
         f"$TORPOR_KEY\" -d '{query}'"
     )
     say(f"  {torpor} inspect {APP}/{DATABASE}")
+    say(f"  {torpor} console")
     say(f"and {nodes[1].gateway}/docs in a browser.")
     say(f"\nFor programs: {cluster}; the logs: {cluster.parent}/node*/node.log")
 

@@ -11,12 +11,13 @@ from runtime.gateway import tls
 from runtime.gateway.api.app import Gateway
 from runtime.gateway.api.endpoints import Endpoints
 from runtime.gateway.api.interactive import Interactive
+from runtime.gateway.api.tally import Tally
 from runtime.gateway.api.transfers import Exports
 from runtime.gateway.callers.allowances import Allowances
 from runtime.gateway.callers.authentication import Callers
 from runtime.gateway.calls import Call
 from runtime.gateway.edge.members import MemberPort
-from runtime.gateway.frames import FromWorker
+from runtime.gateway.frames import FromWorker, ToHost
 from runtime.gateway.interactive.open_ones import OpenOnes
 from runtime.gateway.interactive.private import PrivateStates
 from runtime.gateway.interactive.siblings import Siblings
@@ -55,12 +56,13 @@ class Parts:
     callers: Callers
     transactions: OpenOnes
     siblings: Siblings
+    tally: Tally
     gateway: Gateway
     member_port: MemberPort
 
 
 def assemble(
-    config: WorkerConfig, send: Callable[[FromWorker], None], log: Log, storage: Storage
+    config: WorkerConfig, send: Callable[[FromWorker | ToHost], None], log: Log, storage: Storage
 ) -> Parts:
     """``storage`` tells what the node has room for now."""
     doors = Doors(config.worker, config.lease_s, send, time.monotonic)
@@ -100,7 +102,8 @@ def assemble(
 
     siblings = Siblings(ones.place, answer)
     interactive = Interactive(config, sql, leading, ones, siblings)
-    gateway = Gateway(config, doors, queries, sql, interactive, callers, allowances, log)
+    tally = Tally(config.worker, send)
+    gateway = Gateway(config, doors, queries, sql, interactive, callers, allowances, log, tally)
     member_port = MemberPort(gateway.internal, config.patience_s)
     return Parts(
         doors,
@@ -116,6 +119,7 @@ def assemble(
         callers,
         ones,
         siblings,
+        tally,
         gateway,
         member_port,
     )

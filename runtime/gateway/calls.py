@@ -93,6 +93,8 @@ class Call(msgspec.Struct, frozen=True):
     content_type: str = JSON
     database: str = ""
     doubt: Doubt = msgspec.field(default_factory=Doubt)
+    named: set[str] = msgspec.field(default_factory=set)  # pyright: ignore[reportUnknownVariableType]
+    """The database that it is about, as soon as its name is checked."""
 
     def failure(self, refusal: Refusal) -> Refusal:
         """The failure that the client gets when the call ends with ``refusal``."""

@@ -343,6 +343,23 @@ class Used:
     in_flight: int
 
 
+@frozen
+class Served:
+    """The requests of clients that the worker has answered since its last report (R62)."""
+
+    worker: int
+    outcomes: tuple[tuple[str, int, str, int], ...]
+    """Path, status, problem, and how many ended so."""
+    databases: tuple[tuple[str, str, int], ...]
+    """Application, name, and how many named it."""
+    durations: tuple[int, ...]
+    seconds: float
+    """Both as in :class:`runtime.histogram.Histogram`."""
+    received: int
+    sent: int
+    """Bytes of their bodies, and of those of their answers."""
+
+
 ToWorker = (
     WorkerConfig
     | Lease
@@ -375,7 +392,7 @@ FromWorker = (
     | Used
 )
 
-ToHost = Alive | Copied
+ToHost = Alive | Copied | Served
 
 Frame = ToWorker | FromWorker | ToHost
 

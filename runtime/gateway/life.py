@@ -17,7 +17,7 @@ import resource
 import signal
 import socket
 import ssl
-from typing import Any, Final, cast
+from typing import Final, cast
 
 import uvloop
 from uvicorn.config import Config
@@ -31,7 +31,7 @@ from runtime.gateway.edge.cors import edge
 from runtime.gateway.edge.exchange import App
 from runtime.gateway.edge.listening import Listening
 from runtime.gateway.edge.members import MemberConnection
-from runtime.gateway.edge.server import Server
+from runtime.gateway.edge.server import Server, configured
 from runtime.gateway.frames import (
     Alive,
     Answer,
@@ -142,7 +142,7 @@ class Worker:
             self._public = tls_pair.context(tls_pair.Pair(config.certificate, config.key))
         serving = asyncio.Event()
         app = edge(parts.gateway, config.origins)
-        http = _uvicorn(app)
+        http = configured(app)
         self._server = server = Server(
             http, lambda state: self._listen(http, state, parts, app, config), serving
         )
@@ -157,6 +157,7 @@ class Worker:
                 tasks.create_task(self._watch(parts, config.lease_s)),
             ]
             await server.serve()
+            parts.tally.report()
             for helper in helpers:
                 helper.cancel()
             await parts.readers.end()
@@ -206,6 +207,7 @@ class Worker:
             if not parts.doors.serving:
                 self.orphaned(f"the node was not heard for {lease_s:g} s")
             parts.doors.report()
+            parts.tally.report()
             parts.liveness.look()
 
     def hear(self, frame: object) -> None:
@@ -305,22 +307,6 @@ class Worker:
         if self._server is None:
             os._exit(1)
         self._server.leave(drain_s, idle_s)
-
-
-def _uvicorn(app: Any) -> Config:
-    return Config(
-        app,
-        loop="none",  # we run in ours
-        http="httptools",
-        ws="none",
-        lifespan="off",
-        interface="asgi3",
-        log_config=None,
-        access_log=False,
-        server_header=False,
-        date_header=False,
-        proxy_headers=False,
-    )
 
 
 def _import_the_rest() -> None:

@@ -8,12 +8,18 @@ from __future__ import annotations
 from functools import lru_cache
 
 from protocol.ids import DatabaseName, InvalidName
+from runtime.gateway.calls import Call
 from runtime.gateway.problems import Refusal
 
 
-@lru_cache(4096)
-def checked(app: str, name: str) -> str:
+def checked(call: Call, name: str) -> str:
     """The name, if it is valid. Raises :class:`Refusal`."""
+    call.named.add(_valid(call.app, name))
+    return name
+
+
+@lru_cache(4096)
+def _valid(app: str, name: str) -> str:
     try:
         return DatabaseName(app, name).name
     except InvalidName as error:

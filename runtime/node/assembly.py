@@ -6,12 +6,13 @@ here. Nothing runs yet.
     engine ── driver ── executor ──┬── network (other nodes)
                  │                 ├── supervisor (rqlited) ── keys, asked of other nodes
               recorder             ├── gateway (workers)
-                                   └── control (the operator)
+                                   └── control (the operator) ── monitor, console
 """
 
 from __future__ import annotations
 
 import os
+import socket
 from collections.abc import Callable, Mapping
 from typing import Any, Final
 
@@ -35,12 +36,16 @@ from runtime.machine.directories import Directories
 from runtime.machine.ports import Ports
 from runtime.machine.quota import Quota
 from runtime.machine.reserve import Reserve
+from runtime.monitoring.health import Consumption
+from runtime.monitoring.monitor import Monitor
+from runtime.node.console import ConsoleHost
 from runtime.node.control import Control
 from runtime.node.driver import Driver, monotonic
 from runtime.node.execute import Executor
 from runtime.node.recorder import DIRECTORY as RECORDINGS
 from runtime.node.recorder import Recorder
 from runtime.node.store import Store
+from runtime.node_names import name_of
 from runtime.rqlited import tls as database_keys
 from runtime.rqlited.binary import Binary
 from runtime.rqlited.confinement import Walls
@@ -130,6 +135,8 @@ class Parts:
     watches: Watches
     gateway: GatewayHost
     control: Control
+    monitor: Monitor
+    console: ConsoleHost | None
     recorder: Recorder | None
     """None if it is switched off."""
     known: int
@@ -290,13 +297,28 @@ async def assemble(means: Prerequisites, instances: trio.Nursery) -> Parts:
             gateway.limit,
         ),
     )
+    monitor = Monitor(
+        settings.node.name or name_of(socket.gethostname()),
+        engine,
+        monotonic,
+        network,
+        watches.sizes.sizes,
+        Consumption(data_dir, supervisor.resources),
+    )
+    gateway.served = monitor.usage.served
+    logs.name_nodes(monitor.names.shown)
+    console = None
+    if settings.console.listen is not None:
+        listener = await bound(str(settings.console.listen), "console.listen")
+        console = ConsoleHost(listener, data_dir, config.host)
     control = Control(
         engine,
         feed,
         monotonic,
         lambda: _about(means, config, engine, gateway, network, executor, watches),
         restart=gateway.restart,
-        sizes=watches.sizes.sizes,
+        monitor=monitor,
+        console=console,
     )
     executor = Executor(
         feed=feed,
@@ -308,6 +330,7 @@ async def assemble(means: Prerequisites, instances: trio.Nursery) -> Parts:
         incarnation=engine.incarnation,
         directories=means.directories,
         operator=control.answered,
+        decided=monitor.usage.decided,
         raft_host=config.host,
         transport=network,
     )
@@ -340,6 +363,8 @@ async def assemble(means: Prerequisites, instances: trio.Nursery) -> Parts:
         watches,
         gateway,
         control,
+        monitor,
+        console,
         recorder,
         known,
     )

@@ -33,7 +33,7 @@ from runtime.rqlited import confinement as rqlited_confined
 from runtime.rqlited import orphans
 from runtime.rqlited.binary import RqlitedMissing, find_binary
 from runtime.rqlited.confinement import CannotConfine
-from runtime.settings.load import Address, Settings, SettingsError, load
+from runtime.settings.load import Settings, SettingsError, load
 from runtime.transport import identity
 from runtime.transport.addresses import ListenTaken, check_own, settle
 from runtime.transport.identity import IdentityUnusable
@@ -133,10 +133,8 @@ def _run(settings: Settings, *, found: bool, serve: bool, library: bool) -> int:
     if settings.node.advertise_host:
         check_own(settings.node.advertise_host)
     if new:
-        for name in ("listen", "internal_listen", "rqlite_listen"):
-            address: Address | None = getattr(settings.gateway, name)
-            if address is not None:
-                bind.check(address, f"gateway.{name}")
+        for key, address in settings.listeners().items():
+            bind.check(address, key)
     lock = DirectoryLock(directories.data_dir)
     if Reserve(directories.data_dir, settings.node.disk_reserve).need():
         # This node may not even start on a full disk. The rqlited of an earlier process would go on

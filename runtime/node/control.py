@@ -17,6 +17,7 @@ import os
 import re
 import socket
 from collections.abc import Awaitable, Callable, Mapping
+from datetime import datetime
 from pathlib import Path
 from typing import Any, Final
 
@@ -28,6 +29,7 @@ from protocol import views
 from protocol.effects import Answer
 from protocol.ids import DatabaseName, InvalidName
 from protocol.inputs import (
+    Ask,
     CreateKey,
     Drain,
     DropDatabase,
@@ -40,7 +42,11 @@ from protocol.inputs import (
 from protocol.node import Node
 from protocol.wire.records import SCOPES, Scope
 from runtime.gateway.node_side.workers import NotRestarted
+from runtime.monitoring import plain
+from runtime.monitoring.monitor import Monitor
 from runtime.node.ask import PATIENCE, SOCKET, Refused, short
+from runtime.node.console import ConsoleHost
+from runtime.node_names import with_names
 
 LINE: Final = 64 * 1024
 """The most bytes that a request may have."""
@@ -53,8 +59,7 @@ class Control:
     """``engine`` is only read, never changed. ``feed`` is :meth:`runtime.node.driver.Driver.feed`,
     and ``clock`` the driver's clock. ``about`` returns what the process adds to the status
     (version, pid, addresses). ``restart`` is
-    :meth:`runtime.gateway.node_side.workers.GatewayHost.restart`. ``sizes`` has the bytes of each
-    database that has a copy here, by incarnation."""
+    :meth:`runtime.gateway.node_side.workers.GatewayHost.restart`."""
 
     def __init__(
         self,
@@ -63,19 +68,28 @@ class Control:
         clock: Callable[[], int],
         about: Callable[[], Mapping[str, Any]],
         restart: Callable[[], Awaitable[int]],
-        sizes: Mapping[str, int],
+        monitor: Monitor,
+        console: ConsoleHost | None,
     ) -> None:
         self._engine = engine
         self._feed = feed
         self._clock = clock
         self._about = about
         self._restart = restart
-        self._sizes = sizes
+        self._monitor = monitor
+        self._names = monitor.names.shown
+        self._console = console
         self._asked = 0
         self._waiting: dict[int, tuple[trio.Event, list[Answer]]] = {}
         self._do: dict[str, Callable[[Mapping[str, Any]], Any]] = {
             "status": self._status,
-            "nodes": self._nodes,
+            "nodes": lambda _: self._node()["peers"],
+            "names": lambda _: self._names(),
+            "figures": self._figures,
+            "overview": lambda _: monitor.overview(),
+            "copies": self._copies,
+            "console": self._console_link,
+            "wake": self._wake,
             "databases": self._databases,
             "inspect": self._inspect,
             "retire": self._retire,
@@ -166,10 +180,33 @@ class Control:
     # What is asked.
 
     def _status(self, _request: Mapping[str, Any]) -> Any:
-        return {**_plain(views.node(self._engine.state, self._clock())), **self._about()}
+        status = self._node() | dict(self._about())
+        console = "" if self._console is None else self._console.url
+        return status | {"problems": plain.problems(status), "console": console}
 
-    def _nodes(self, _request: Mapping[str, Any]) -> Any:
-        return _plain(views.node(self._engine.state, self._clock()))["peers"]
+    def _node(self) -> dict[str, Any]:
+        node, names = plain.of(views.node(self._engine.state, self._clock())), self._names()
+        for one in (node, *node["peers"]):
+            one["name"] = names[one["peer"]]
+        return node
+
+    def _figures(self, _request: Mapping[str, Any]) -> Any:
+        about = self._about()
+        ends = about["tls"] and datetime.fromisoformat(about["tls"]["ends"]).timestamp()
+        return self._monitor.figures() | {
+            "name": self._names()[self._engine.state.config.peer],
+            "writes_refused": int(bool(about["shortage"])),
+            "certificate_expiry_timestamp_seconds": ends,
+        }
+
+    def _console_link(self, _request: Mapping[str, Any]) -> Any:
+        if self._console is None:
+            raise Refused("this node has no console: set console.listen, and start it again")
+        url, key = self._console.url, self._console.key
+        return {"url": url, "key": key, "link": f"{url}/#key={key}"}
+
+    async def _copies(self, request: Mapping[str, Any]) -> Any:
+        return await self._monitor.copies(self._engine.state.records[self._chosen(request)])
 
     def _databases(self, request: Mapping[str, Any]) -> Any:
         """All databases, without the decisions about each: with them, the node would need a second
@@ -186,7 +223,8 @@ class Control:
 
     def _shown(self, view: views.DatabaseView) -> dict[str, Any]:
         """A database, and the size of its copy here, or None."""
-        return _database(view, self._clock()) | {"size": self._sizes.get(view.incarnation)}
+        size = self._monitor.sizes.get(view.incarnation)
+        return plain.database(view, self._clock()) | {"size": size}
 
     def _named(self, request: Mapping[str, Any]) -> tuple[views.DatabaseView, ...]:
         """The databases of this name: more than one after a split. Raises :class:`Refused`."""
@@ -206,6 +244,12 @@ class Control:
             return await self._done(lambda number: PutToSleep(0, number))
         chosen = self._chosen(request)
         return await self._done(lambda number: PutToSleep(0, number, chosen))
+
+    async def _wake(self, request: Mapping[str, Any]) -> Any:
+        """Ask for a database as a gateway does for its client."""
+        birth = self._engine.state.records[self._chosen(request)].birth
+        await self._done(lambda number: Ask(0, number, birth.app, birth.name))
+        return {"detail": f"{birth.app}/{birth.name} is awake"}
 
     async def _set(self, request: Mapping[str, Any]) -> Any:
         """Change what an operator wants for one database. What the request does not name stays."""
@@ -237,16 +281,27 @@ class Control:
         view = next((one for one in found if one.phase != "quarantined"), found[0])
         return wanted or view.incarnation
 
+    def _peer(self, text: str) -> str:
+        """The peer id for a name. Other texts stay as they are. Raises :class:`Refused`."""
+        meant = self._monitor.names.meant(text)
+        if len(meant) > 1:
+            each = " or ".join(self._names()[peer] for peer in meant)
+            raise Refused(f"{len(meant)} nodes are called {text}: write {each}")
+        return meant[0] if meant else text
+
     async def _retire(self, request: Mapping[str, Any]) -> Any:
-        return await self._done(lambda number: Retire(0, number, str(request.get("peer"))))
+        peer = self._peer(str(request.get("peer")))
+        return await self._done(lambda number: Retire(0, number, peer))
 
     async def _drain(self, request: Mapping[str, Any]) -> Any:
-        peer = str(request.get("peer") or self._engine.state.config.peer)
+        peer = self._peer(str(request.get("peer") or self._engine.state.config.peer))
         return await self._done(lambda number: Drain(0, number, peer, not request.get("keep")))
 
     def _keys(self, request: Mapping[str, Any]) -> Any:
         app = request.get("app")
-        return [_plain(view) for view in views.keys(self._engine.state) if app in (None, view.app)]
+        return [
+            plain.of(view) for view in views.keys(self._engine.state) if app in (None, view.app)
+        ]
 
     async def _key_create(self, request: Mapping[str, Any]) -> Any:
         """The key's text stays with the program that made it. Only its digest arrives here and is
@@ -272,10 +327,12 @@ class Control:
         return await self._done(lambda number: RevokeKey(0, number, str(request.get("id"))))
 
     async def _done(self, make: Callable[[int], Input]) -> dict[str, str]:
+        names = self._names()  # before a node is retired
         answer = await self._operate(make)
+        detail = with_names(answer.detail, names)
         if answer.problem is not None:
-            raise Refused(answer.detail)
-        return {"detail": answer.detail}
+            raise Refused(detail)
+        return {"detail": detail}
 
     async def _restart_gateway(self, _request: Mapping[str, Any]) -> Any:
         try:
@@ -298,36 +355,3 @@ async def _line(stream: trio.SocketStream) -> Mapping[str, Any]:
     if not isinstance(request, dict):
         raise Refused("a request is one JSON object on one line")
     return request  # pyright: ignore[reportUnknownVariableType] (its values are looked at one by one)
-
-
-def _database(view: views.DatabaseView, now: int) -> dict[str, Any]:
-    """Give the time of each decision as seconds ago, since a node's monotonic clock means nothing
-    to a person."""
-    decisions = [
-        {
-            "ago_s": round((now - one.at) / 1e6, 3),
-            "event": one.decision.event,
-            "because": one.decision.because,
-            "law": one.decision.law,
-            "fields": dict(one.decision.fields),
-        }
-        for one in view.decisions
-    ]
-    return {**_plain(attrs.evolve(view, decisions=())), "decisions": decisions}
-
-
-def _plain(view: Any) -> dict[str, Any]:
-    """Use JSON's types: bytes as hex, times in seconds."""
-    plain = attrs.asdict(
-        view,
-        value_serializer=lambda _of, _field, value: (
-            value.hex() if isinstance(value, bytes) else value
-        ),
-    )
-    for peer in plain.get("peers", ()):
-        silent = peer.pop("silent")
-        peer["awaited_s"] = round(peer.pop("awaited") / 1e6, 3)
-        peer["silent_s"] = None if silent is None else round(silent / 1e6, 3)
-    if (seal := getattr(view, "seal", None)) is not None:
-        plain["seal"] = seal._asdict()
-    return plain

@@ -58,8 +58,8 @@ class Transport(Protocol):
 class Executor:
     """``feed`` is :meth:`runtime.node.driver.Driver.feed`. ``instances`` is the nursery for rqlited
     tasks, which outlives the driver's. ``names`` returns the living databases of an application
-    (R35). ``operator`` gets the answers to requests with negative numbers. ``transport`` is None
-    while this node knows no other."""
+    (R35). ``operator`` gets the answers to requests with negative numbers, and ``decided`` each
+    decision. ``transport`` is None while this node knows no other."""
 
     def __init__(
         self,
@@ -73,6 +73,7 @@ class Executor:
         incarnation: Callable[[str, str], str | None],
         directories: Directories,
         operator: Callable[[effects.Answer], None],
+        decided: Callable[[effects.Decision], None],
         raft_host: str = "127.0.0.1",
         transport: Transport | None = None,
     ) -> None:
@@ -85,6 +86,7 @@ class Executor:
         self._incarnation = incarnation
         self._directories = directories
         self._operator = operator
+        self._decided = decided
         self._raft_host = raft_host
         self._transport = transport
         self._runs: dict[str, int] = {}
@@ -143,6 +145,7 @@ class Executor:
                 self._transport.broadcast(message)
         for decision in wanted.decisions:
             render(decision)
+            self._decided(decision)
         if self._halted is not None:
             # Only after the step's messages: one of them may make a twin stop too (P63).
             raise self._halted
@@ -369,6 +372,9 @@ class Executor:
         self._gateway.tell(frames.worker_of(request), answer)
 
     def _route(self, action: effects.Route) -> None:
+        if action.request < 0:  # an operator only wanted it awake
+            self._operator(effects.Answer(action.request, None, ""))
+            return
         request = frames.Request(action.request)
         routed = frames.Routed(request, action.app, action.name, _hops(action.hops))
         self._gateway.tell(frames.worker_of(request), routed)

@@ -124,6 +124,9 @@ async def _serve(means: Prerequisites, parts: Parts, stop: Stop) -> None:
         trash = TrashLimit(means.directories, means.settings.database.max_size_per_app)
         control.start_soon(housekeeping.bound, trash, parts.engine)
         control.start_soon(parts.watches.run)
+        control.start_soon(parts.monitor.run)
+        if parts.console is not None:
+            control.start_soon(parts.console.run)
         _publish(means, parts)
         # On standard output: the program that started the node waits for this line, and the logs
         # may go anywhere.

@@ -62,10 +62,7 @@ def check_ports(settings: Settings, places: Mapping[str, Place], whole: Place) -
                 f"database.port_range_{kind}_end",
                 "database.max_databases",
             )
-    used = [("gateway.listen", settings.gateway.listen.port)]
-    used += [("gateway.internal_listen", settings.gateway.internal_listen.port)]
-    if settings.gateway.rqlite_listen is not None:
-        used += [("gateway.rqlite_listen", settings.gateway.rqlite_listen.port)]
+    used = [(key, address.port) for key, address in settings.listeners().items()]
     used += [
         ("node.listen_addresses", int(address.rsplit("/", 1)[1]))
         for address in settings.node.listen_addresses

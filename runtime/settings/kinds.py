@@ -14,9 +14,10 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Final, Generic, NamedTuple, TypeVar
 
-from attrs import frozen
+from attrs import field, frozen
 
 from runtime import durations
+from runtime.node_names import NAME
 from runtime.settings.file import Place, Value
 
 T = TypeVar("T")
@@ -48,6 +49,12 @@ class Kind(Generic[T]):
     read: Callable[[Value], T]
     write: Callable[[T], str]
     collection: bool = False
+
+
+def setting(kind: Kind[T], default: T, text: str) -> T:
+    """A field of a section: its kind, its default, and what it is for (one sentence, shown in the
+    generated table)."""
+    return field(default=default, metadata={"kind": kind, "text": text})
 
 
 class Address(NamedTuple):
@@ -338,3 +345,12 @@ def _origin(value: Value) -> str:
 
 
 ORIGINS: Final = Kind("list of origins", list_of(_origin, "origins"), _write_all, collection=True)
+
+
+def _read_name(value: Value) -> str:
+    if value.data != "" and not NAME.fullmatch(text_of(value, "a name such as db1")):
+        raise Unfit(f"{shown(value)} is not a name (write up to 40 letters, digits, . _ and -)")
+    return str(value.data)
+
+
+NODE_NAME: Final = Kind('name; "" = that of the host', _read_name, lambda name: name or '""')

@@ -7,9 +7,8 @@ defaults. Times are seconds, sizes bytes.
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Literal, TypeVar
+from typing import Literal
 
-import attrs
 from attrs import frozen
 
 from protocol import limits
@@ -18,27 +17,21 @@ from runtime.settings.kinds import (
     ADDRESS_OR_NOTHING,
     HOST_OR_NOTHING,
     LISTEN_ADDRESSES,
+    NODE_NAME,
     ORIGINS,
     PATH,
     PATH_OR_NOTHING,
     PEER_ADDRESSES,
     Address,
-    Kind,
     choice,
     duration,
     integer,
+    setting,
     size,
     switch,
 )
 from runtime.settings.security import API_KEYS, JWT_ISSUERS, ApiKey, JwtIssuer
-
-T = TypeVar("T")
-
-
-def setting(kind: Kind[T], default: T, text: str) -> T:
-    """A field of a section: its kind, its default, and what it is for (one sentence, shown in the
-    generated table)."""
-    return attrs.field(default=default, metadata={"kind": kind, "text": text})
+from runtime.settings.watching import ConsoleSettings, LoggingSettings, RecorderSettings
 
 
 @frozen
@@ -81,6 +74,7 @@ class NodeSettings:
         "first address in `listen_addresses`, or for 0.0.0.0 the address of the default route. It "
         "has to belong to this machine, because databases listen there for their other members.",
     )
+    name: str = setting(NODE_NAME, "", "What commands, the console and logs call this node.")
 
 
 @frozen
@@ -408,59 +402,6 @@ class SecuritySettings:
 
 
 @frozen
-class LoggingSettings:
-    """Structured logs (R60)."""
-
-    level: Literal["debug", "info", "warning", "error"] = setting(
-        choice("debug", "info", "warning", "error"),
-        "info",
-        "Lines that are less important than this are not written.",
-    )
-    format: Literal["console", "json"] = setting(
-        choice("console", "json"),
-        "console",
-        "`console`: for people. `json`: one JSON object on each line.",
-    )
-    file: Path | None = setting(
-        PATH_OR_NOTHING,
-        None,
-        "The file to which the node and its gateway workers append their logs. If it is empty, "
-        "they write to standard error. They keep the file open, so rotate it by copying and "
-        "truncating it.",
-    )
-    access: bool = setting(
-        switch(),
-        False,
-        "Whether each request of a client is logged too, as one line of JSON with its id, "
-        "endpoint, application, status and time. This never includes statements, arguments or "
-        "keys.",
-    )
-
-
-@frozen
-class RecorderSettings:
-    """The flight recorder: every step of the engine, for `python -m sim replay`. It holds no keys,
-    no statements and no rows."""
-
-    enabled: bool = setting(
-        switch(),
-        True,
-        "Whether the node records, into `recorder/` in `node.data_dir`.",
-    )
-    segment_bytes: int = setting(
-        size(64 << 10, 1 << 30),
-        8 << 20,
-        "The size at which a file is full, and the next one begins.",
-    )
-    segments: int = setting(
-        integer(4, 1_000),
-        8,
-        "All files together have at most this many times `segment_bytes`. The oldest ones are "
-        "deleted first.",
-    )
-
-
-@frozen
 class Settings:
     """A whole configuration. ``Settings()`` is the defaults."""
 
@@ -470,5 +411,16 @@ class Settings:
     gateway: GatewaySettings = GatewaySettings()
     rqlite: RqliteSettings = RqliteSettings()
     security: SecuritySettings = SecuritySettings()
+    console: ConsoleSettings = ConsoleSettings()
     logging: LoggingSettings = LoggingSettings()
     recorder: RecorderSettings = RecorderSettings()
+
+    def listeners(self) -> dict[str, Address]:
+        """Where the node serves HTTP, by the key of each setting."""
+        named = {
+            "gateway.listen": self.gateway.listen,
+            "gateway.internal_listen": self.gateway.internal_listen,
+            "gateway.rqlite_listen": self.gateway.rqlite_listen,
+            "console.listen": self.console.listen,
+        }
+        return {key: address for key, address in named.items() if address is not None}

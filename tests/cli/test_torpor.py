@@ -16,7 +16,7 @@ from runtime.cli.torpor import main
 from runtime.node.ask import SOCKET, short
 from runtime.node.control import LINE
 from tests.cli.command import answer, torpor
-from tests.cluster.cluster_world import cluster
+from tests.cluster.cluster_world import cluster, until_named
 from tests.node.node_world import APP, World, event, world
 
 
@@ -159,13 +159,13 @@ async def test_P64_F33_a_node_that_is_gone_for_good_is_retired_and_ends_should_i
     tmp_path: Path,
 ) -> None:
     async with cluster(tmp_path, 2, database={"replication_factor": 1}) as (first, second):
-        peer = second.node.status()["node_id"]
+        await until_named(first, "node0", "node1")
         code, text = await torpor(first, "node", "retire", "--yes", "12D3KooWNobody")
         assert (code, "is no known node" in text) == (1, True), text
         await second.killed()
         await until_advised(first, "torpor node retire PEER")
-        code, text = await torpor(first, "node", "retire", "--yes", peer)
-        assert (code, f"{peer} is retired for good; 1 nodes are known" in text) == (0, True), text
+        code, text = await torpor(first, "node", "retire", "--yes", "node1")
+        assert (code, "node1 is retired for good; 1 nodes are known" in text) == (0, True), text
         assert [node["me"] for node in await answer(first, "nodes")] == [True]
         assert (await answer(first, "status"))["advice"] == []
 

@@ -209,6 +209,11 @@ async def until_unheard(node: World, other: World) -> None:
     await _until_nodes(node, unheard)
 
 
+async def until_named(node: World, *names: str) -> None:
+    """``node`` calls the nodes so."""
+    await _until_nodes(node, lambda views: {one["name"] for one in views} == {*names})
+
+
 async def _until_nodes(node: World, seen: Callable[[list[dict[str, Any]]], bool]) -> None:
     """What ``torpor nodes`` would show there is so."""
     with trio.fail_after(20):

@@ -7,8 +7,11 @@ from pathlib import Path
 import pytest
 import trio
 
+from runtime.monitoring.health import Consumption
+from runtime.monitoring.monitor import Monitor
 from runtime.node.ask import Refused, ask
 from runtime.node.control import Control
+from runtime.transport.asking import Asking
 from tests.protocol.solo import Solo
 
 
@@ -17,7 +20,9 @@ async def test_R61_a_view_that_cannot_be_written_down_is_one_refusal(tmp_path: P
         return 0
 
     node = Solo().node
-    control = Control(node, lambda _: None, lambda: 0, lambda: {"odd": {1, 2}}, restart, {})
+    about = {"stuck": [], "standstill": [], "full": [], "shortage": "", "tls": None, "odd": {1, 2}}
+    monitor = Monitor("one", node, lambda: 0, Asking(), {}, Consumption(tmp_path, dict))
+    control = Control(node, lambda _: None, lambda: 0, lambda: about, restart, monitor, None)
     async with trio.open_nursery() as nursery:
         await nursery.start(control.run, tmp_path)
         for _ in range(2):

@@ -119,7 +119,7 @@ class Machines:
 @asynccontextmanager
 async def machines(directory: Path) -> AsyncGenerator[Machines]:
     """No machine yet."""
-    ports = {name: str(free_port("127.0.0.1")) for name in ("4001", "8443", "4002")}
+    ports = {name: str(free_port("127.0.0.1")) for name in ("4001", "8443", "4002", "8081")}
     environment = os.environ | {"PYTHONPATH": str(ROOT), "MACHINES": str(directory)}
     for name in ("TORPOR_URL", "TORPOR_KEY", "TORPOR_DATA_DIR"):
         environment.pop(name, None)

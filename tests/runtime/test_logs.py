@@ -17,7 +17,7 @@ from libp2p.utils.logging import setup_logging
 
 from runtime import logs
 from runtime.settings.load import SettingsError
-from runtime.settings.sections import LoggingSettings
+from runtime.settings.watching import LoggingSettings
 
 PEER = "12D3KooWALS2dL1iEXrnkZstqd3PSgaBcJNVaFa7G753e4c3EP8T"
 

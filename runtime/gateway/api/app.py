@@ -47,6 +47,7 @@ from runtime.gateway.api.endpoints import Endpoints
 from runtime.gateway.api.interactive import Interactive
 from runtime.gateway.api.openapi import Description
 from runtime.gateway.api.rqlite_interface import RqliteInterface
+from runtime.gateway.api.tally import Tally
 from runtime.gateway.callers.allowances import Allowances
 from runtime.gateway.callers.authentication import Callers, check_application
 from runtime.gateway.calls import (
@@ -68,6 +69,7 @@ from runtime.gateway.routing.queries import Queries
 from runtime.gateway.worker_config import WorkerConfig
 
 _PROBLEM: Final = "application/problem+json"
+_NOBODY: Final = Caller("")
 _REQUEST_ID: Final = re.compile(rb"[0-9a-f]{16}")
 
 Application = Callable[[Scope, Receive, Send], Awaitable[None]]
@@ -90,11 +92,13 @@ class Gateway:
         callers: Callers,
         allowances: Allowances,
         log: Log,
+        tally: Tally,
     ) -> None:
         self._callers = callers
         self._allowances = allowances
         self._doors = doors
         self._log = log
+        self._tally = tally
         self._clock = asyncio.get_running_loop().time
         endpoints = (*sql.table(), *interactive.table())
         rqlite = RqliteInterface(config, queries, sql, self._ready)
@@ -156,7 +160,7 @@ class Gateway:
         """Find the caller, answer the request, and report any failure."""
         began = time.monotonic()
         path: str = scope["path"]
-        app = ""
+        caller = _NOBODY
         tracked_send = TrackedSend(send)
         refusal: Refusal | None = None
         try:
@@ -166,7 +170,6 @@ class Gateway:
                 raise Refusal("not-found", "there is nothing at this path")
             caller, application = await whose(scope)
             scope[CALLER] = caller
-            app = caller.app
             with self._allowances.of(caller):
                 await application(scope, receive, tracked_send)
         except Refusal as refused:
@@ -192,13 +195,16 @@ class Gateway:
             )
         known = path if path in self._paths else ""  # an unknown one may hold a key
         status, problem = (200, "") if refusal is None else (refusal.status, refusal.type)
-        self._log.access(
-            request_id, scope["method"], known, app, status, time.monotonic() - began, problem
-        )
+        took = time.monotonic() - began
+        self._log.access(request_id, scope["method"], known, caller.app, status, took, problem)
+        if not caller.forwarded and path not in self._open:
+            self._tally.answered(known, status, problem, took, tracked_send.bytes)
+            if CALL in scope:
+                self._tally.called(scope[CALL])
 
     async def _of_client(self, scope: Scope) -> tuple[Caller, Application]:
         if (router := self._open.get(scope["path"])) is not None:
-            return Caller(""), router
+            return _NOBODY, router
         # Check the key before the path, so that nobody without a key can find out which paths
         # exist.
         caller = await self._callers.of(scope[GIVEN])

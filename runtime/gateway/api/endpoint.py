@@ -66,14 +66,16 @@ class File(Enum):
 
 
 class TrackedSend:
-    """An ASGI ``send`` that knows whether an answer has begun."""
+    """An ASGI ``send`` that knows whether an answer has begun, and the bytes of its body."""
 
     def __init__(self, send: Send) -> None:
         self.begun = False
+        self.bytes = 0
         self._send = send
 
     def __call__(self, message: Message) -> Awaitable[None]:
         self.begun = True
+        self.bytes += len(message.get("body", b""))
         return self._send(message)
 
 

@@ -215,7 +215,7 @@ class Endpoints:
 
     async def query(self, call: Call) -> bytes:
         body = bodies.decode(call.body, bodies.Query)
-        name = checked(call.app, body.database)
+        name = checked(call, body.database)
         verdict = await self.vet(call, body.sql)
         if isinstance(verdict, Write):
             raise Refusal("wrong-endpoint", "this statement writes: send it to /v1/database/exec")
@@ -233,7 +233,7 @@ class Endpoints:
 
     async def exec(self, call: Call) -> bytes:
         body = bodies.decode(call.body, bodies.Exec)
-        name = checked(call.app, body.database)
+        name = checked(call, body.database)
         verdict = await self.vet(call, body.sql)
         if isinstance(verdict, Read):
             raise Refusal(
@@ -249,7 +249,7 @@ class Endpoints:
 
     async def transaction(self, call: Call) -> bytes:
         body = bodies.decode(call.body, bodies.Transaction)
-        name = checked(call.app, body.database)
+        name = checked(call, body.database)
         if not 0 < len(body.queries) <= self.config.statements:
             detail = (
                 f"{len(body.queries)} statements; at least 1 and at most "
@@ -337,7 +337,7 @@ class Endpoints:
         )
 
     async def schema(self, call: Call) -> bytes:
-        name = checked(call.app, bodies.decode(call.body, bodies.Named).database)
+        name = checked(call, bodies.decode(call.body, bodies.Named).database)
         return await self._read(call, name, SchemaQuestion())
 
     async def create_table(self, call: Call) -> bytes:
@@ -351,7 +351,7 @@ class Endpoints:
         return await self._definition(call, body.database, drop_table(body.table_name), "")
 
     async def _definition(self, call: Call, database: str, sql: str, otherwise: str) -> bytes:
-        name = checked(call.app, database)
+        name = checked(call, database)
         verdict = await self.vet(call, sql)
         if not isinstance(verdict, Write) or (otherwise and not _CREATE_TABLE.match(verdict.sql)):
             raise Refusal("wrong-endpoint", otherwise)
@@ -372,7 +372,7 @@ class Endpoints:
         return orjson.dumps({"databases": sorted(names)})
 
     async def drop(self, call: Call) -> bytes:
-        name = checked(call.app, bodies.decode(call.body, bodies.Named).database)
+        name = checked(call, bodies.decode(call.body, bodies.Named).database)
         await self.queues.drop(call.app, name, call.deadline)
         return orjson.dumps({"success": True})
 

@@ -81,7 +81,7 @@ class Interactive:
         if body.transaction is not None:
             one = await self._found(call, Token.read(body.transaction))
             return one if isinstance(one, bytes) else await self._run(call, one, body)
-        name = checked(call.app, body.database)
+        name = checked(call, body.database)
         for n, each in enumerate(body.queries):  # nobody is woken for a statement that is refused
             await self._vetted(call, n, each)
         way = await self.leading.way(call, name)

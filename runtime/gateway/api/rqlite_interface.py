@@ -102,7 +102,7 @@ class RqliteInterface:
 
     async def answer(self, call: Call, database: str, operation: str, options: Options) -> bytes:
         """The answer in rqlite's format. Raises :class:`Refusal`."""
-        name = checked(call.app, database)
+        name = checked(call, database)
         given = statements_of(call.body, self.config.statements)
         verdicts: list[Read | Write] = []
         bound: list[Bound] = []

@@ -83,7 +83,7 @@ class Exports:
     async def run(self, call: Call, sink: Sink) -> None:
         """Send the file piece by piece. Raises :class:`Refusal`, or :class:`Broken` when the answer
         has already begun."""
-        name = checked(call.app, decode(call.body, Named).database)
+        name = checked(call, decode(call.body, Named).database)
         try:
             async with asyncio.timeout_at(call.deadline):
                 for refused in range(_TRIES):
@@ -212,7 +212,7 @@ class Imports:
     """The largest file."""
 
     async def run(self, call: Call) -> bytes:
-        name = checked(call.app, call.database)
+        name = checked(call, call.database)
         left = call.deadline - asyncio.get_running_loop().time()
         body = await files.body_of(call.body, _TEXT * self.file_bytes, left)
         before = await self.queries.read(call, name, SchemaQuestion())

@@ -19,7 +19,7 @@ import logging
 import math
 import socket
 from collections.abc import Callable, Generator, Sequence
-from typing import Final
+from typing import Any, Final
 
 from uvicorn.config import Config
 from uvicorn.server import Server as UvicornServer
@@ -88,3 +88,20 @@ class Server(UvicornServer):
             each.abort()
         for task in self.server_state.tasks:
             task.cancel()
+
+
+def configured(app: Any) -> Config:
+    """The settings of uvicorn for an application."""
+    return Config(
+        app,
+        loop="none",  # we run in ours
+        http="httptools",
+        ws="none",
+        lifespan="off",
+        interface="asgi3",
+        log_config=None,
+        access_log=False,
+        server_header=False,
+        date_header=False,
+        proxy_headers=False,
+    )

@@ -35,7 +35,7 @@ def check(address: Address, setting: str) -> None:
 
 def _failed(listen: str, host: str, setting: str, error: OSError) -> GatewayFailed:
     cause = cause_of(error, host, setting)
-    return GatewayFailed(f"the gateway cannot listen on {listen}: {cause}")
+    return GatewayFailed(f"the {setting.partition('.')[0]} cannot listen on {listen}: {cause}")
 
 
 async def bound(listen: str, setting: str) -> socket.socket:

@@ -5,12 +5,10 @@ The process inherits its sockets and nothing else.
 
 from __future__ import annotations
 
-import os
 import socket
 import subprocess
 import sys
 from collections.abc import Callable, Mapping
-from pathlib import Path
 from typing import Any, Final
 
 import structlog
@@ -19,6 +17,7 @@ from attrs import define, field
 
 from runtime.gateway.channel import FrameReader, pack
 from runtime.gateway.frames import ChannelBroken, Lease, SealedAck, SealedCopy
+from runtime.loading import same_release
 
 QUEUE: Final = 10_000
 """How many frames may wait for one worker."""
@@ -164,7 +163,7 @@ async def start(
             stderr=stderr,
             pass_fds=fds,
             start_new_session=True,
-            env=_environment(),
+            env=same_release(),
         )
     except BaseException:
         ours.close()
@@ -175,15 +174,6 @@ async def start(
     outgoing, pending = trio.open_memory_channel[bytes](QUEUE)
     stream = trio.SocketStream(trio.socket.from_stdlib_socket(ours))
     return WorkerProcess(number, process, stream, outgoing, pending, trio.current_time())
-
-
-def _environment() -> dict[str, str]:
-    """Our environment, with the place of this file first in the path, so that a worker has the same
-    release as its node. Neither it nor its children load code from the working directory (F231)."""
-    root = str(Path(__file__).resolve().parents[3])
-    path = os.environ.get("PYTHONPATH")
-    path = f"{root}{os.pathsep}{path}" if path else root
-    return os.environ | {"PYTHONPATH": path, "PYTHONSAFEPATH": "1"}
 
 
 async def reap(process: trio.Process, deadline_s: float) -> None:

@@ -40,6 +40,7 @@ from runtime.gateway.frames import (
     Renewed,
     SealedAck,
     SealedCopy,
+    Served,
     ToHost,
     ToWorker,
     WorkerJoined,
@@ -98,6 +99,8 @@ class GatewayHost:
     """How long a request in flight may still take when its worker is replaced."""
     stderr: int | None = None
     """A descriptor to which workers write their log; None means our standard error."""
+    served: Callable[[Served], None] = lambda _: None
+    """Is called with what each worker has counted."""
     url: str = field(default="", init=False)
     """Where it serves, as soon as it does."""
     rqlite_url: str = field(default="", init=False)
@@ -323,6 +326,9 @@ class GatewayHost:
             return
         if isinstance(frame, Copied):
             self.folds.hear(frame)
+            return
+        if isinstance(frame, Served):
+            self.served(frame)
             return
         if isinstance(frame, SealedAck):
             worker.note_closed(frame)

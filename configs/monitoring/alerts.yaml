@@ -1,0 +1,89 @@
+# Alerts for Prometheus (R64). tests/console/test_alerts.py lets each of them fire.
+# A node that is cut off thinks that all others are gone. So where the whole cluster is concerned,
+# the node with the best view counts.
+groups:
+  - name: torpor
+    rules:
+      - alert: TorporNodeDown
+        expr: up{job="torpor"} == 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            {{ $labels.instance }} does not answer. Start its node again.
+      - alert: TorporNodeUnheard
+        expr: min by (job) (torpor_peers_known - torpor_peers_heard) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            A node has been silent for ten minutes. `torpor nodes` names it. Start it again, or
+            retire it if it is gone for good.
+      - alert: TorporNoMajority
+        expr: 2 * torpor_peers_heard <= torpor_peers_known
+        for: 3m
+        labels: {severity: critical}
+        annotations:
+          summary: >-
+            {{ $labels.instance }} hears no majority of the nodes, and can create and repair
+            nothing. Start the others, or look at the network.
+      - alert: TorporDatabasesWithoutQuorum
+        expr: min by (job) (torpor_databases_without_quorum) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: >-
+            {{ $value }} databases cannot answer, since most of their machines are silent. `torpor
+            status` names these. Start them.
+      - alert: TorporCopiesMissing
+        expr: >-
+          min by (job) (torpor_databases_underreplicated) > 0
+          and sum by (job) (max_over_time(torpor_repairs_in_progress[1m])) == 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            {{ $value }} databases lack a copy, and nothing is repaired. `torpor status` says what
+            they wait for.
+      - alert: TorporConflict
+        expr: max by (job) (torpor_databases_in_conflict) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: >-
+            The copies of a database differ, or its name exists twice. `torpor status` says where
+            the data is.
+      - alert: TorporCertificateEndsSoon
+        expr: torpor_certificate_expiry_timestamp_seconds - time() < 21 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            The certificate of {{ $labels.instance }} ends within three weeks. Renew it.
+      - alert: TorporCertificateEnds
+        expr: torpor_certificate_expiry_timestamp_seconds - time() < 3 * 86400
+        labels: {severity: critical}
+        annotations:
+          summary: >-
+            The certificate of {{ $labels.instance }} ends within three days. Renew it now.
+      - alert: TorporDiskFills
+        expr: predict_linear(torpor_disk_free_bytes[1h], 4 * 3600) < 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            At this pace the disk of {{ $labels.instance }} is full within four hours. `torpor
+            databases --sort size` shows the largest databases.
+      - alert: TorporWritesRefused
+        expr: torpor_writes_refused == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: >-
+            {{ $labels.instance }} takes no writes, since its disk is nearly full. Make room.
+      - alert: TorporWokenOften
+        expr: max by (job) (torpor_database_hourly_wakes_max) > 20
+        labels: {severity: info}
+        annotations:
+          summary: >-
+            A database was woken {{ $value }} times in one hour. Find it with `torpor databases
+            --sort wakes`, and let it sleep later with `torpor set`.

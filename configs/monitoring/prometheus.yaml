@@ -1,0 +1,9 @@
+# Prometheus for the three machines of specs/operation.md. The alerts expect this name of the job.
+global:
+  scrape_interval: 15s
+  evaluation_interval: 15s
+rule_files: [alerts.yaml]
+scrape_configs:
+  - job_name: torpor
+    static_configs:
+      - targets: [10.0.0.1:8081, 10.0.0.2:8081, 10.0.0.3:8081]

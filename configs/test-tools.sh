@@ -1,0 +1,25 @@
+#!/bin/sh
+# Provides the two programs that only tests need: test-tools.sh VENV. Chromium opens the console, and
+# promtool judges metrics, alerts and the dashboard. Those on PATH are used as they are.
+set -eu
+
+bin=$(cd "${1:?usage: test-tools.sh venv}/bin" && pwd)
+PATH=$bin:$PATH
+has() { command -v "$1" >/dev/null; }
+
+has chromium && has promtool && exit
+if ! has apt-get || [ "$(id -u)" != 0 ]; then
+    echo "torpor: the tests need chromium and promtool on PATH; install chromium and prometheus" >&2
+    exit 1
+fi
+
+apt-get update -qq
+has chromium || DEBIAN_FRONTEND=noninteractive apt-get install -qq --no-install-recommends chromium
+if ! has promtool; then # unpacked, since its package would start a server
+    place=$(mktemp -d)
+    trap 'rm -rf "$place"' EXIT
+    cd "$place"
+    apt-get download -qq promtool 2>/dev/null || apt-get download -qq prometheus
+    dpkg-deb --extract ./*.deb .
+    mv usr/bin/promtool "$bin"
+fi

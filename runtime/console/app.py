@@ -1,0 +1,161 @@
+"""What the console's address answers, and to whom (R62, R64, R67).
+
+Whoever reaches it may look: at names, sizes and decisions, never at rows. These rules hold (F201):
+
+- A button needs the console's key. The key of an application is not enough, since a button may
+  concern other applications.
+- That key is accepted only from this machine, so nobody gets used to sending it in clear text.
+- The page of another site learns nothing, even if its name is made to lead to this machine.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import gzip
+import hmac
+import ipaddress
+import socket
+from operator import itemgetter
+from pathlib import Path
+from typing import Any, Final, Literal
+
+import msgspec
+import orjson
+from starlette.applications import Starlette
+from starlette.exceptions import HTTPException
+from starlette.requests import Request
+from starlette.responses import Response
+from starlette.routing import Route
+
+from runtime.console import metrics
+from runtime.console.asking import Shared, ask_node
+from runtime.node.ask import Refused, Unreachable
+from runtime.node_names import with_names
+from runtime.settings.kinds import Address
+
+PAGE: Final = Path(__file__).with_name("page")
+TOP: Final = 20
+BETWEEN_S: Final = 0.05
+"""The node rests for so long after each question about a single database."""
+_TYPES: Final = {
+    ".html": "text/html",
+    ".css": "text/css",
+    ".js": "text/javascript",
+    ".svg": "image/svg+xml",
+}
+_HEADERS: Final = {"Content-Security-Policy": "default-src 'self'; frame-ancestors 'none'"}
+
+
+class Order(msgspec.Struct, forbid_unknown_fields=True):
+    """A button was pressed. The fields are those of :mod:`runtime.node.control`."""
+
+    do: Literal["sleep", "wake", "drop", "drain"]
+    app: str = ""
+    name: str = ""
+    incarnation: str = ""
+    peer: str = ""
+    keep: str = ""
+
+
+class Console:
+    """``key``: for the buttons. ``host``: how other machines reach this one."""
+
+    def __init__(self, data_dir: Path, key: str, host: str) -> None:
+        self._data_dir = data_dir
+        self._key = key
+        self._hosts = {"localhost", host.lower(), socket.gethostname().lower()}
+        self._files = {f"/{one.name}": one for one in PAGE.iterdir()} | {"/": PAGE / "index.html"}
+        self._metrics = Shared(self._make_metrics)
+        self._cluster = Shared(self._make_cluster)
+        self._one_database = asyncio.Lock()
+
+    def application(self) -> Starlette:
+        return Starlette(
+            routes=[
+                Route("/metrics", self.metrics),
+                Route("/api/cluster", self.cluster),
+                Route("/api/top", self.top),
+                Route("/api/databases/{app}/{name}", self.database),
+                Route("/api/orders", self.order, methods=["POST"]),
+                *(Route(path, self.file) for path in self._files),
+            ],
+            exception_handlers=dict.fromkeys((HTTPException, Refused, Unreachable), _failure),
+        )
+
+    async def file(self, request: Request) -> Response:
+        path = self._files[request.scope["path"].rstrip()]
+        return Response(path.read_bytes(), headers=_HEADERS, media_type=_TYPES[path.suffix])
+
+    async def metrics(self, _request: Request) -> Response:
+        return Response(await self._metrics.get(), media_type=metrics.CONTENT_TYPE)
+
+    async def _make_metrics(self) -> bytes:
+        return metrics.exposition(await ask_node(self._data_dir, "figures"))
+
+    async def cluster(self, request: Request) -> Response:
+        self._check_host(request)
+        cluster, packed = await self._cluster.get()
+        if "gzip" not in request.headers.get("accept-encoding", ""):
+            return _json(cluster)
+        return Response(packed, headers={"Content-Encoding": "gzip"}, media_type="application/json")
+
+    async def _make_cluster(self) -> tuple[dict[str, Any], bytes]:
+        cluster = await ask_node(self._data_dir, "overview")
+        status = await ask_node(self._data_dir, "status")
+        names = {peer["peer"]: peer["name"] for peer in status["peers"]}
+        cluster["databases"].sort(key=itemgetter("database"))
+        cluster["machines"] = [
+            peer | cluster["machines"].get(peer["peer"], {})
+            for peer in sorted(status["peers"], key=itemgetter("name"))
+        ]
+        cluster["problems"] = [with_names(text, names) for text in status["problems"]]
+        cluster["version"] = status["version"]
+        return cluster, gzip.compress(orjson.dumps(cluster), 1)
+
+    async def top(self, request: Request) -> Response:
+        self._check_host(request)
+        by = request.query_params.get("by", "queries")
+        if by not in ("size", "queries", "wakes", "last_used"):
+            raise HTTPException(400, "by is one of size, queries, wakes, last_used")
+        cluster, _ = await self._cluster.get()
+        return _json(sorted(cluster["databases"], key=lambda row: -(row[by] or 0))[:TOP])
+
+    async def database(self, request: Request) -> Response:
+        self._check_host(request)
+        which = request.path_params | {"incarnation": request.query_params.get("incarnation", "")}
+        async with self._one_database:
+            try:
+                return _json(await ask_node(self._data_dir, "copies", **which))
+            except Refused as refused:
+                raise HTTPException(404, str(refused)) from None
+            finally:
+                await asyncio.sleep(BETWEEN_S)
+
+    async def order(self, request: Request) -> Response:
+        if request.client is None or not Address(*request.client).local:
+            raise HTTPException(403, "buttons work only from the node's machine: use an SSH tunnel")
+        given = request.headers.get("authorization", "")
+        if not hmac.compare_digest(given.encode(), f"Bearer {self._key}".encode()):
+            raise HTTPException(401, "this needs the link that `torpor console` prints on the node")
+        try:
+            order = msgspec.json.decode(await request.body(), type=Order)
+        except (msgspec.MsgspecError, UnicodeDecodeError) as error:
+            raise HTTPException(400, f"the order is not understood: {error}") from None
+        return _json(await ask_node(self._data_dir, **msgspec.structs.asdict(order)))
+
+    def _check_host(self, request: Request) -> None:
+        try:
+            if (host := request.url.hostname or "") not in self._hosts:
+                ipaddress.ip_address(host)
+        except ValueError:
+            raise HTTPException(403, "open the console by the address of its machine") from None
+
+
+def _json(value: object, status: int = 200) -> Response:
+    return Response(orjson.dumps(value), status, media_type="application/json")
+
+
+async def _failure(_request: Request, error: Exception) -> Response:
+    if isinstance(error, HTTPException):
+        return _json({"detail": error.detail}, error.status_code)
+    return _json({"detail": str(error)}, 409 if isinstance(error, Refused) else 503)

@@ -1,0 +1,49 @@
+"""Asks the node for all viewers together.
+
+However many look, the node spends only a small share of its time on them (F200). An answer serves
+everybody who asks for the same while it is fresh, and it stays fresh for longer if it took longer.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Awaitable, Callable
+from pathlib import Path
+from typing import Any, Final, Generic, TypeVar
+
+from runtime.node import ask
+
+FRESH_S: Final = (0.5, 5.0)
+"""An answer is used again for at least and at most so long."""
+REST: Final = 10
+"""Between these bounds: so many times as long as it took."""
+
+T = TypeVar("T")
+
+
+async def ask_node(data_dir: Path, do: str, **arguments: str) -> Any:
+    """As :func:`runtime.node.ask.ask`."""
+    return await asyncio.to_thread(ask.ask, data_dir, do, **arguments)
+
+
+class Shared(Generic[T]):
+    """One answer for all. A failure is shared too, so that nobody queues behind a silent node."""
+
+    def __init__(self, make: Callable[[], Awaitable[T]]) -> None:
+        self._make = make
+        self._answer: asyncio.Task[T] | None = None
+        self._fresh_until = 0.0
+
+    async def get(self) -> T:
+        if self._answer is None or (self._answer.done() and time.monotonic() > self._fresh_until):
+            self._answer = asyncio.create_task(self._made())
+        return await asyncio.shield(self._answer)
+
+    async def _made(self) -> T:
+        began = time.monotonic()
+        try:
+            return await self._make()
+        finally:
+            now, (least, most) = time.monotonic(), FRESH_S
+            self._fresh_until = now + min(most, max(least, REST * (now - began)))

@@ -1,0 +1,107 @@
+"""The metrics of a node, in the form that Prometheus reads (R62).
+
+No label has values that a client chooses. So the number of series does not grow with databases or
+applications, and the metrics name none of them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from itertools import accumulate
+from typing import Any, Final
+
+from prometheus_client import CollectorRegistry, generate_latest
+from prometheus_client.core import (
+    CounterMetricFamily,
+    GaugeMetricFamily,
+    HistogramMetricFamily,
+    InfoMetricFamily,
+    Metric,
+)
+from prometheus_client.registry import Collector
+
+from runtime import __version__
+from runtime.histogram import BOUNDS
+
+CONTENT_TYPE: Final = "text/plain; version=0.0.4; charset=utf-8"
+GAUGES: Final = {
+    "databases_underreplicated": "Databases with fewer copies on heard nodes than they want.",
+    "databases_without_quorum": "Databases of which no majority of the copies is on heard nodes.",
+    "databases_in_conflict": "Databases whose name exists twice, or whose copies differ.",
+    "database_hourly_wakes_max": "The most wakes of one copy here, in this hour or in the last.",
+    "repairs_in_progress": "Databases for whose missing copy this node works now.",
+    "starts_waiting": "Copies that wait for their turn to start here.",
+    "copies": "Databases of which this node has a copy.",
+    "copies_awake": "Copies that are awake here.",
+    "copies_awake_limit": "The setting database.max_databases.",
+    "peers_known": "Nodes of the cluster, this one included.",
+    "peers_heard": "Nodes whose heartbeats arrive here, this one included.",
+    "stored_bytes": "What the copies on this node hold.",
+    "disk_free_bytes": "Free space on the disk of the data directory.",
+    "disk_size_bytes": "The size of the disk of the data directory.",
+    "writes_refused": "1 while this node takes no writes, because its disk is nearly full.",
+    "rqlited_resident_memory_bytes": "Memory of all rqlited processes of this node.",
+    "certificate_expiry_timestamp_seconds": "When the certificate for clients ends.",
+}
+COUNTERS: Final = {
+    "request_bytes": "Bodies of the requests of clients.",
+    "response_bytes": "Bodies of the answers to clients.",
+    "rqlited_cpu_seconds": "Processor time of rqlited processes, each until it was last seen.",
+    "node_cpu_seconds": "Processor time of the node's own process.",
+}
+HISTOGRAMS: Final = {
+    "request": "From the head of a client's request to the end of its answer.",
+    "create": "From the first request for a new database until it serves.",
+    "wake": "From the wish to wake a copy here until it serves.",
+    "sleep": "From the decision that a database sleeps until it does, at the node that decided.",
+}
+
+
+def exposition(figures: Mapping[str, Any]) -> bytes:
+    """``figures``: as the node gives them."""
+    registry = CollectorRegistry()
+    registry.register(_Figures(figures))
+    return generate_latest(registry)
+
+
+class _Figures(Collector):
+    def __init__(self, figures: Mapping[str, Any]) -> None:
+        self._figures = figures
+
+    def collect(self) -> Iterator[Metric]:
+        figures = self._figures
+        about = {"version": __version__, "node": figures["name"]}
+        yield InfoMetricFamily("torpor_node", "The name and the version of this node.", about)
+        for family, table in ((GaugeMetricFamily, GAUGES), (CounterMetricFamily, COUNTERS)):
+            for name, text in table.items():
+                if figures[name] is not None:
+                    yield family(f"torpor_{name}", text, figures[name])
+        for what, text in HISTOGRAMS.items():
+            one = figures["durations"][what]
+            bounds = [*(str(float(bound)) for bound in BOUNDS), "+Inf"]
+            counts: list[int] = one["counts"]
+            buckets = list(zip(bounds, accumulate(counts), strict=True))
+            name = f"torpor_{what}_duration_seconds"
+            yield HistogramMetricFamily(name, text, buckets, one["seconds"])
+        yield from self._labelled()
+
+    def _labelled(self) -> Iterator[Metric]:
+        phases = GaugeMetricFamily(
+            "torpor_databases", "Databases of the whole cluster.", labels=["phase"]
+        )
+        failed = CounterMetricFamily(
+            "torpor_wakes_failed", "Wakes that this node refused or gave up.", labels=["reason"]
+        )
+        requests = CounterMetricFamily(
+            "torpor_requests",
+            "Requests that clients sent to this node.",
+            labels=["endpoint", "code", "problem"],
+        )
+        for family, rows in (
+            (phases, self._figures["databases"].items()),
+            (failed, self._figures["wakes_failed"].items()),
+            (requests, self._figures["requests"]),
+        ):
+            for *labels, value in rows:
+                family.add_metric([str(label) for label in labels], value)
+            yield family

@@ -1,0 +1,73 @@
+// One database: its copies, its wakes, and what its members decided, with their reasons.
+
+import { $, badge, bars, faint, h, line, show } from "./elements.js";
+import { LOCKED, mayOrder, orderButton } from "./node.js";
+import { KINDS, ago, count, kindOf, lastUsed, phaseOf, size } from "./words.js";
+
+const TOGETHER_S = 2;
+
+export const showInstead = (text) => show($("detail"), [faint(text)]);
+
+/** `row`: as in the list. `detail`: what its members say. */
+export function showDatabase(row, { members, sealed_at }) {
+  const [app, name] = row.database.split("/");
+  const button = (label) => {
+    const order = { do: label.toLowerCase(), app, name, incarnation: row.incarnation };
+    return orderButton(label, row.database, order);
+  };
+  const facts = Object.entries({
+    Size: size(row.size),
+    Queries: count(row.queries),
+    "Last used": lastUsed(row),
+    Copies: `${row.copies} of ${row.wanted}`,
+    Wakes: count(row.wakes),
+    Seal: sealed_at === null ? "none" : `at entry ${count(sealed_at)}`,
+  });
+  const part = (title, ...rest) => h("section", {}, h("h3", {}, title), rest);
+  members.sort((a, b) => a.name.localeCompare(b.name));
+  const past = decisions(members).map(decision);
+  show($("detail"), [
+    badge(kindOf(row), KINDS[kindOf(row)]),
+    h("div", { class: "buttons" }, ["Wake", "Sleep", "Drop"].map(button), !mayOrder() && faint(LOCKED)),
+    h("dl", {}, facts.map(([term, text]) => h("div", {}, h("dt", {}, term), h("dd", {}, text)))),
+    part("Copies", h("table", {}, members.map(copy))),
+    part("Wakes", bars(wakes(members), "Wakes an hour"), line(faint("a day ago"), faint("now"))),
+    part(
+      "What happened, and why",
+      past.length ? h("ol", {}, past) : faint("Nothing since its machines started."),
+    ),
+  ]);
+}
+
+function copy({ name, answers, state, leader, error, size: bytes }) {
+  const text = state ? phaseOf(state) + (leader ? ", leads" : "") : "has no copy yet";
+  const shown = answers ? badge(phaseOf(state), text) : badge("stuck", "does not answer");
+  return h(
+    "tr",
+    {},
+    h("td", {}, name),
+    h("td", {}, shown, error && h("p", { class: "danger" }, error)),
+    h("td", { class: "number" }, size(bytes)),
+  );
+}
+
+/** Each member counts the same wakes, unless it was away. */
+const wakes = (members) =>
+  Array.from({ length: 24 }, (_, hour) => Math.max(...members.map((one) => one.hourly[hour] ?? 0)));
+
+/** The newest first. What several members decided alike at one time stands once. */
+function decisions(members) {
+  const all = [];
+  for (const { name, decisions: its } of members) {
+    for (const [seconds, what, why] of its.toReversed()) {
+      const alike = (one) => one.what === what && one.why === why && !one.names.includes(name);
+      const same = all.find((one) => alike(one) && Math.abs(one.seconds - seconds) < TOGETHER_S);
+      if (same) same.names.push(name);
+      else all.push({ seconds, what, why, names: [name] });
+    }
+  }
+  return all.sort((a, b) => a.seconds - b.seconds);
+}
+
+const decision = ({ seconds, what, why, names }) =>
+  h("li", {}, h("b", {}, what), faint(` · ${names.join(", ")} · ${ago(seconds)}`), h("p", {}, why));

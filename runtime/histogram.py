@@ -1,0 +1,29 @@
+"""Counts how long things took, in a form that several processes can add up (R62)."""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Sequence
+from typing import Final
+
+from attrs import Factory, define
+
+BOUNDS: Final = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 0.75, 1, 2, 4, 8, 30)
+"""Seconds, from a fast read to the timeout of a query."""
+
+
+@define
+class Histogram:
+    counts: list[int] = Factory(lambda: [0] * (len(BOUNDS) + 1))
+    """How many took more than the bound before, and at most this one. The last has no bound."""
+    seconds: float = 0.0
+    """Of all together."""
+
+    def observe(self, seconds: float) -> None:
+        self.counts[bisect_left(BOUNDS, seconds)] += 1
+        self.seconds += seconds
+
+    def add(self, counts: Sequence[int], seconds: float) -> None:
+        """Add what another histogram has counted."""
+        self.counts = [ours + theirs for ours, theirs in zip(self.counts, counts, strict=True)]
+        self.seconds += seconds

@@ -1,0 +1,88 @@
+"""Whether each database has its copies, as this node sees it, and what the node itself uses.
+
+The metrics, the console and ``torpor databases`` all count copies here, so they agree (R62).
+"""
+
+from __future__ import annotations
+
+import shutil
+import time
+from collections import Counter
+from collections.abc import Callable, Container, Mapping
+from pathlib import Path
+from typing import Any, Literal, get_args
+
+from attrs import Factory, define
+
+from protocol.cluster.suspicion import hears
+from protocol.state import State
+from protocol.turn import Turn
+from protocol.wire.records import Phase, Record
+from runtime.machine.processes import Resources
+
+Health = Literal["whole", "short", "stuck"]
+"""It has all its copies; it lacks some; it lacks so many that it cannot answer."""
+
+
+def heard(state: State, now: int) -> set[str]:
+    """The nodes that this one hears, itself included."""
+    turn = Turn(state, None, now)
+    return {peer for peer in state.known if hears(turn, peer)}
+
+
+def copies(record: Record, peers: Container[str]) -> tuple[int, Health]:
+    """How many copies these nodes have, and what that means."""
+    count = sum([member.peer in peers for member in record.joined])
+    if count >= record.wanted or record.phase in ("creating", "quarantined"):
+        return count, "whole"
+    return count, "short" if count >= record.quorum else "stuck"
+
+
+def of_cluster(state: State, now: int) -> dict[str, Any]:
+    """What the metrics show of the engine."""
+    peers = heard(state, now)
+    phases = Counter(record.phase for record in state.records.values())
+    healths = Counter(copies(record, peers)[1] for record in state.records.values())
+    awake = [state.hosted[incarnation] for incarnation in state.awake]
+    repaired = {one.incarnation for one in awake if one.replacement or one.joining}
+    return {
+        "databases": {phase: phases[phase] for phase in get_args(Phase)},
+        "databases_underreplicated": healths["short"] + healths["stuck"],
+        "databases_without_quorum": healths["stuck"],
+        "databases_in_conflict": phases["quarantined"]
+        + sum(bool(one.conflict) for one in state.hosted.values()),
+        "repairs_in_progress": len(repaired | state.repairs),
+        "starts_waiting": len(state.held),
+        "copies": len(state.hosted),
+        "copies_awake": state.load(),
+        "copies_awake_limit": state.config.max_databases,
+        "peers_known": len(state.known),
+        "peers_heard": len(peers),
+    }
+
+
+@define
+class Consumption:
+    """What the node and its rqlited processes take from the machine."""
+
+    data_dir: Path
+    rqliteds: Callable[[], Mapping[str, Resources]]
+    """By incarnation."""
+    _seen: dict[str, float] = Factory(dict[str, float])
+    """The processor time of each at the last look."""
+    _cpu: float = 0.0
+
+    def look(self) -> dict[str, float]:
+        """What the metrics show of it. The processor time only grows, also when processes end."""
+        running, disk = self.rqliteds(), shutil.disk_usage(self.data_dir)
+        for incarnation, one in running.items():
+            before = self._seen.get(incarnation, 0.0)
+            self._cpu += one.cpu - before if one.cpu >= before else one.cpu  # a new process
+        self._seen = {incarnation: one.cpu for incarnation, one in running.items()}
+        return {
+            "rqlited_resident_memory_bytes": sum(one.rss for one in running.values()),
+            "rqlited_cpu_seconds": self._cpu,
+            "node_cpu_seconds": time.process_time(),
+            "disk_free_bytes": disk.free,
+            "disk_size_bytes": disk.total,
+        }

@@ -1,0 +1,221 @@
+"""Puts together what people see of the whole cluster (R64, R67).
+
+Each node counts for itself. Only while somebody looks does it ask the others for their counts, so
+an unwatched cluster sends nothing for it, except each node's name once.
+"""
+
+from __future__ import annotations
+
+import time
+from collections import deque
+from collections.abc import Callable, Mapping
+from typing import Any, Final
+
+import msgspec
+import trio
+
+from protocol.node import Node
+from protocol.wire.records import Record
+from runtime.monitoring import health, notes
+from runtime.monitoring.health import Consumption
+from runtime.monitoring.others import Question
+from runtime.monitoring.usage import HOURS, STEP, STEPS, Usage, Use
+from runtime.node_names import NAME, Names, with_names
+from runtime.transport.network import Network
+
+NAMES: Final = "names.json"
+USAGE: Final = "usage.json"
+LOOK_S: Final = 1.0
+"""Between two looks for nodes whose name is not known."""
+SAVE_S: Final = 60.0
+"""A node that is killed loses the counts of so many seconds."""
+REPORTED: Final = 12_000
+"""So many databases fit into the answer of a node: those that were used last."""
+
+
+class Report(msgspec.Struct):
+    """What one node has counted."""
+
+    databases: dict[str, tuple[int, int, int, int]]
+    """Incarnation → queries, last use, wakes, bytes."""
+    recent: dict[int, int]
+    awake: int
+    most_awake: int
+    machine: dict[str, float]
+
+
+class Copy(msgspec.Struct):
+    """What one member says of its copy of a database. ``state`` is empty if it has none."""
+
+    state: str = ""
+    leader: bool = False
+    error: str = ""
+    size: int = 0
+    hourly: tuple[int, ...] = ()
+    """Its wakes in each of the last hours, the present one last."""
+    decisions: tuple[tuple[float, str, str], ...] = ()
+    """Seconds ago, what, and why."""
+
+
+class Monitor:
+    """``engine`` is only read; ``clock`` is its clock. ``sizes`` has the bytes of each copy here,
+    by incarnation."""
+
+    def __init__(
+        self,
+        name: str,
+        engine: Node,
+        clock: Callable[[], int],
+        network: Network,
+        sizes: Mapping[str, int],
+        consumption: Consumption,
+    ) -> None:
+        self._state = state = engine.state
+        self._clock = clock
+        self._consumption = consumption
+        self._directory = directory = consumption.data_dir
+        me = state.config.peer
+        self.sizes = sizes
+        given = notes.read(directory / NAMES, dict[str, str]) | {me: name}
+        self.names = Names(lambda: state.known, given)
+        self.usage = Usage(engine, notes.read(directory / USAGE, dict[str, Use]), time.time)
+        self._name = Question(network, me, "name", str, lambda _: name)
+        self._report = Question(network, me, "report", Report, self._own_report)
+        self._copy = Question(network, me, "copy", Copy, self._own_copy)
+        self._reports: dict[str, Report] = {}
+        """The last one of each node, so that counts do not shrink while a node is away."""
+        self._awake = deque([0] * STEPS, STEPS)
+
+    async def run(self) -> None:
+        """Until cancelled. Then the counts are saved once more."""
+        try:
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(self._learn_names)
+                nursery.start_soon(self._sample)
+                while True:
+                    await trio.sleep(SAVE_S)
+                    self.usage.forget()
+                    await self._save()
+        finally:
+            with trio.move_on_after(0.5, shield=True):
+                await self._save()
+
+    async def _save(self) -> None:
+        await notes.write(self._directory / USAGE, self.usage.databases)
+
+    async def _sample(self) -> None:
+        while True:
+            await trio.sleep(STEP)
+            self._awake.append(sum(one.phase == "active" for one in self._state.records.values()))
+
+    async def _learn_names(self) -> None:
+        """Ask each process once. Names are stored, since that of a dead machine matters most."""
+        asked: dict[str, str] = {}
+        while True:
+            await trio.sleep(LOOK_S)
+            heard = self._heard()
+            new = {
+                peer: view.process
+                for peer, view in self._state.peers.items()
+                if peer in heard and asked.get(peer) != view.process
+            }
+            for peer, name in (await self._name.ask(new)).items():
+                asked[peer] = new[peer]
+                if NAME.fullmatch(name) and self.names.given.get(peer) != name:
+                    self.names.given[peer] = name
+                    await notes.write(self._directory / NAMES, self.names.given)
+
+    def _heard(self) -> set[str]:
+        return health.heard(self._state, self._clock())
+
+    def figures(self) -> dict[str, Any]:
+        """The values of the metrics. Only this node is asked."""
+        return {
+            **health.of_cluster(self._state, self._clock()),
+            **self.usage.totals(),
+            **self._consumption.look(),
+            "stored_bytes": sum(self.sizes.values()),
+        }
+
+    async def overview(self) -> dict[str, Any]:
+        """All databases with the counts of all nodes, the machines, and the recent past."""
+        heard = self._heard()
+        fresh = await self._report.ask(heard)
+        reports = self._reports | fresh
+        self._reports = {peer: reports[peer] for peer in self._state.known if peer in reports}
+        steps = range(self.usage.step - STEPS, self.usage.step)
+        return {
+            "databases": [self._row(one, heard) for one in self._state.records.values()],
+            "machines": {
+                peer: {"awake": one.awake, "most_awake": one.most_awake, **one.machine}
+                for peer, one in fresh.items()
+            },
+            "step_s": STEP,
+            "requests": [sum(one.recent.get(at, 0) for one in reports.values()) for at in steps],
+            "awake": list(self._awake),
+        }
+
+    def _row(self, record: Record, heard: set[str]) -> dict[str, Any]:
+        """A query is counted by one node, and a wake by each member."""
+        birth, nothing = record.birth, (0, 0, 0, 0)
+        counts = [one.databases.get(birth.incarnation, nothing) for one in self._reports.values()]
+        queries, last_used, wakes, sizes = zip(nothing, *counts, strict=True)
+        copies, verdict = health.copies(record, heard)
+        return {
+            "database": f"{birth.app}/{birth.name}",
+            "incarnation": birth.incarnation,
+            "phase": record.phase,
+            "health": verdict,
+            "copies": copies,
+            "wanted": record.wanted,
+            "size": max(sizes) or None,
+            "queries": sum(queries),
+            "wakes": max(wakes),
+            "last_used": max(last_used) or None,
+        }
+
+    async def copies(self, record: Record) -> dict[str, Any]:
+        """The seal of a database, and what each member says of its copy, if it answers."""
+        said = await self._copy.ask(self._heard().intersection(record.peers), record.incarnation)
+        names = self.names.shown()
+        return {
+            "phase": record.phase,
+            "sealed_at": None if record.seal is None else record.seal.applied,
+            "members": [
+                {"name": names.get(peer, "a retired node"), "answers": peer in said}
+                | msgspec.structs.asdict(said.get(peer, Copy()))
+                for peer in record.peers
+            ],
+        }
+
+    def _own_report(self, _subject: str) -> Report:
+        uses = dict.fromkeys(self.sizes, Use()) | self.usage.databases
+        last = sorted(uses.items(), key=lambda item: -item[1].last_used)[:REPORTED]
+        return Report(
+            {
+                key: (use.queries, use.last_used, use.wakes, self.sizes.get(key, 0))
+                for key, use in last
+            },
+            dict(self.usage.recent),
+            self._state.load(),
+            self._state.config.max_databases,
+            self._consumption.look(),
+        )
+
+    def _own_copy(self, incarnation: str) -> Copy:
+        hosted, now = self._state.hosted.get(incarnation), self._clock()
+        if hosted is None:
+            return Copy()
+        hourly, hour = self.usage.databases.get(incarnation, Use()).hourly, self.usage.hour
+        names = self.names.shown()
+        return Copy(
+            hosted.state,
+            hosted.leader and hosted.process == "ready",
+            with_names(hosted.error, names),
+            self.sizes.get(incarnation, 0),
+            tuple(hourly.get(hour - ago, 0) for ago in reversed(range(HOURS))),
+            tuple(
+                ((now - one.at) / 1e6, one.decision.event, with_names(one.decision.because, names))
+                for one in hosted.decisions
+            ),
+        )

@@ -1,0 +1,53 @@
+"""Asks other nodes for what only they have seen.
+
+Nobody waits for long: a node that does not answer in time, or answers nonsense, is left out.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from typing import Final, Generic, TypeVar
+
+import msgspec
+import trio
+
+from runtime.transport.network import Network, PeerRefused, PeerUnreachable
+
+WITHIN: Final = 2.0
+
+T = TypeVar("T")
+
+
+class Question(Generic[T]):
+    """A question that every node answers alike, with ``answer(subject)``."""
+
+    def __init__(
+        self, network: Network, me: str, name: str, kind: type[T], answer: Callable[[str], T]
+    ) -> None:
+        self._network = network
+        self._me = me
+        self._name = name
+        self._kind = kind
+        self._answer = answer
+        network.serve(name, self._serve)
+
+    async def _serve(self, _sender: str, subject: bytes) -> bytes:
+        return msgspec.msgpack.encode(self._answer(subject.decode(errors="replace")))
+
+    async def ask(self, peers: Iterable[str], subject: str = "") -> dict[str, T]:
+        """The answers that came, by peer. This node may be among the peers."""
+        answers: dict[str, T] = {}
+
+        async def one(peer: str) -> None:
+            with suppress(PeerUnreachable, PeerRefused, msgspec.MsgspecError, UnicodeDecodeError):
+                said = await self._network.request(peer, self._name, subject.encode(), WITHIN)
+                answers[peer] = msgspec.msgpack.decode(said, type=self._kind)
+
+        async with trio.open_nursery() as nursery:
+            for peer in peers:
+                if peer == self._me:
+                    answers[peer] = self._answer(subject)
+                else:
+                    nursery.start_soon(one, peer)
+        return answers

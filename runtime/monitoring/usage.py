@@ -1,0 +1,122 @@
+"""What this node has seen clients do: their requests, and the wakes that these caused (R62).
+
+Totals begin with the process, as Prometheus expects. The counts of each database outlive it. They
+belong to an incarnation, so a name that does not exist takes no memory, and a name that is created
+again begins at zero.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable
+from typing import Any, Final
+
+import attrs
+import msgspec
+
+from protocol.cluster import directory
+from protocol.effects import Decision
+from protocol.node import Node
+from runtime.gateway.frames import Served
+from runtime.histogram import Histogram
+
+HOUR: Final = 3600
+HOURS: Final = 24
+"""For so many hours it is remembered when a database was woken."""
+STEP: Final = 10
+STEPS: Final = 90
+"""The recent past has so many steps of so many seconds."""
+_TIMED: Final = {"woken": ("wake", "wakeup_ms"), "database created": ("create", "creation_ms")}
+_FAILED_WAKES: Final = {"wake refused": "no-room", "wake failed": "not-started"}
+
+
+class Use(msgspec.Struct, array_like=True):
+    """The use of one database, as one node has seen it."""
+
+    queries: int = 0
+    """Requests that clients sent to the gateway of this node."""
+    last_used: int = 0
+    """Unix seconds; 0: never."""
+    wakes: int = 0
+    """Of the copy on this node."""
+    hourly: dict[int, int] = msgspec.field(default_factory=dict[int, int])
+    """Hours since 1970 → the wakes in that hour."""
+
+
+class Usage:
+    """``databases``: by incarnation, what earlier processes counted. ``wall``: Unix seconds."""
+
+    def __init__(self, engine: Node, databases: dict[str, Use], wall: Callable[[], float]) -> None:
+        self._engine = engine
+        self._wall = wall
+        self.databases = databases
+        self.recent = Counter[int]()
+        """Steps since 1970 → the requests in that step."""
+        self._requests = Counter[tuple[str, int, str]]()
+        self._bytes = {"received": 0, "sent": 0}
+        self._durations = {what: Histogram() for what in ("request", "create", "wake", "sleep")}
+        self._failed_wakes = dict.fromkeys(_FAILED_WAKES.values(), 0)
+        self._falling: dict[str, int] = {}
+        """Internal name → when it began to fall asleep, on the engine's clock."""
+
+    @property
+    def hour(self) -> int:
+        return int(self._wall()) // HOUR
+
+    @property
+    def step(self) -> int:
+        return int(self._wall()) // STEP
+
+    def served(self, report: Served) -> None:
+        """Add the report of a gateway worker."""
+        for path, status, problem, count in report.outcomes:
+            self._requests[path, status, problem] += count
+            self.recent[self.step] += count
+        self._durations["request"].add(report.durations, report.seconds)
+        self._bytes["received"] += report.received
+        self._bytes["sent"] += report.sent
+        for app, name, count in report.databases:
+            if (incarnation := self._engine.incarnation(app, name)) is not None:
+                use = self.databases.setdefault(incarnation, Use())
+                use.queries += count
+                use.last_used = int(self._wall())
+
+    def decided(self, decision: Decision) -> None:
+        """Count a decision of the engine."""
+        event, internal, now = decision.event, decision.database, self._engine.now
+        if event in _TIMED:
+            what, field = _TIMED[event]
+            self._durations[what].observe(float(dict(decision.fields)[field]) / 1000)
+        if event == "woken" and (record := directory.chosen(self._engine.state, internal)):
+            use, hour = self.databases.setdefault(record.incarnation, Use()), self.hour
+            use.wakes += 1
+            use.hourly = {at: count for at, count in use.hourly.items() if at > hour - HOURS}
+            use.hourly[hour] = use.hourly.get(hour, 0) + 1
+        elif event in _FAILED_WAKES:
+            self._failed_wakes[_FAILED_WAKES[event]] += 1
+        elif event == "falling asleep":
+            self._falling[internal] = now
+        elif event == "hibernated" and internal in self._falling:
+            self._durations["sleep"].observe((now - self._falling.pop(internal)) / 1e6)
+
+    def forget(self) -> None:
+        """Forget databases that were dropped, and steps that are no longer shown."""
+        state, oldest = self._engine.state, self.step - STEPS
+        for incarnation in self.databases.keys() - state.records.keys():
+            del self.databases[incarnation]
+        for internal in self._falling.keys() - state.by_name.keys():
+            del self._falling[internal]
+        self.recent = Counter({at: count for at, count in self.recent.items() if at >= oldest})
+
+    def totals(self) -> dict[str, Any]:
+        """What the metrics show of it. Nothing in it grows with the number of databases."""
+        hours = (self.hour, self.hour - 1)
+        wakes = (use.hourly.get(hour, 0) for use in self.databases.values() for hour in hours)
+        return {
+            "requests": [[*outcome, count] for outcome, count in self._requests.items()],
+            "request_bytes": self._bytes["received"],
+            "response_bytes": self._bytes["sent"],
+            "durations": {what: attrs.asdict(one) for what, one in self._durations.items()},
+            "wakes_failed": self._failed_wakes,
+            "database_hourly_wakes_max": max(wakes, default=0),
+        }

@@ -1,0 +1,52 @@
+"""The names by which people know the nodes.
+
+Peer ids decide everything; a name is only shown. A name that is shown stands for exactly one node,
+so that an operator never retires another machine than the one that was meant: nodes that call
+themselves alike get the end of their peer id behind the name.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Callable, Iterable, Mapping
+from typing import Final
+
+NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,39}")
+"""Too short for a peer id, and without the sign that joins a name and the end of an id."""
+_PEER: Final = re.compile(r"(?<![/\w])12D3KooW\w{44}(?![\w-])")
+"""A peer id by itself. In an address it has to stay, since somebody may copy that."""
+_END: Final = 8
+
+
+class Names:
+    """``known``: all peers, this node included. ``given``: what each calls itself."""
+
+    def __init__(self, known: Callable[[], Iterable[str]], given: dict[str, str]) -> None:
+        self.known = known
+        self.given = given
+
+    def shown(self) -> dict[str, str]:
+        """Peer → its name, for all known nodes."""
+        wanted = {peer: self.given.get(peer, "") for peer in self.known()}
+        uses = Counter(wanted.values())
+        return {
+            peer: name if name and uses[name] == 1 else f"{name or 'node'}@{peer[-_END:]}"
+            for peer, name in wanted.items()
+        }
+
+    def meant(self, text: str) -> list[str]:
+        """The peers that an operator may mean by this name."""
+        shown = self.shown()
+        return [peer for peer in shown if text in (shown[peer], self.given.get(peer))]
+
+
+def with_names(text: str, names: Mapping[str, str]) -> str:
+    """The text, with names in place of peer ids."""
+    return _PEER.sub(lambda found: names.get(found[0], found[0]), text)
+
+
+def name_of(text: str) -> str:
+    """The first part of a text, such as a host's name, that can be the name of a node."""
+    found = NAME.search(text)
+    return found[0] if found else "node"

@@ -1,0 +1,87 @@
+"""What the tests of the console share: its address, its metrics, and the programs that judge."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+import sys
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import httpx
+import trio
+from prometheus_client.parser import text_string_to_metric_families
+
+from protocol.effects import Write
+from protocol.ids import Dot, incarnation_id
+from protocol.wire import codec
+from protocol.wire.records import Attempt, Birth, Member, Record, Stamp, Version
+from protocol.wire.rows import EpochPromise, Instance, Seen
+from runtime.node.store import Store
+from runtime.spawned_cluster import ask
+from tests.node.node_world import World
+
+CONFIGS = Path(__file__).parents[2] / "configs" / "monitoring"
+TABLE = "CREATE TABLE t (n)"
+
+
+def program(name: str) -> str:
+    found = shutil.which(name, path=f"{sys.prefix}/bin{os.pathsep}{os.environ['PATH']}")
+    assert found, f"{name} is missing: make test-tools"
+    return found
+
+
+def promtool(*arguments: str | Path, given: str = "") -> None:
+    command = [program("promtool"), *arguments]
+    done = subprocess.run(command, input=given, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+async def request(w: World, path: str, **options: Any) -> httpx.Response:
+    """A GET, or a POST if it has ``json``."""
+    url = (await ask(w.node, "console"))["url"]
+    async with httpx.AsyncClient(timeout=60, verify=False) as client:
+        return await client.request("POST" if "json" in options else "GET", url + path, **options)
+
+
+class Metrics:
+    def __init__(self, text: str) -> None:
+        self.text = text
+        self.samples = [one for it in text_string_to_metric_families(text) for one in it.samples]
+
+    def __call__(self, name: str, **labels: str) -> float:
+        """The sum of the series with these labels."""
+        named = [one for one in self.samples if one.name == f"torpor_{name}"]
+        return sum(one.value for one in named if labels.items() <= one.labels.items())
+
+
+async def until_metrics(w: World, seen: Callable[[Metrics], object] = bool) -> Metrics:
+    metrics = Metrics("")
+    with trio.move_on_after(60):
+        while True:
+            reply = await request(w, "/metrics")
+            if seen(metrics := Metrics(reply.raise_for_status().text)):
+                return metrics
+            await trio.sleep(0.2)
+    raise AssertionError(metrics.text)
+
+
+async def add_sleepers(w: World, count: int) -> None:
+    """Start the node again with ``old/d0``, ``old/d1``, … in its store, which sleep. They have no
+    files: to create so many would take an hour."""
+    await w.node.stop()
+    born = "0" * 16
+    rows: dict[str, Any] = {f"seen/{born}": Seen(born, count, ())}
+    for number in range(count):
+        key, raft = incarnation_id(Dot(born, number + 1), "0" * 8), 2000 + number
+        members = (Member(w.peer, "127.0.0.1", raft),)
+        birth = Birth(key, "old", f"d{number}", 1, w.peer, members, Attempt(1, w.peer))
+        version = Version(0, 2, 0, born)
+        rows[f"record/{key}"] = Record(birth, version, "hibernating", members, Stamp(0, 0, 0))
+        rows[f"promise/{key}"] = EpochPromise(key, 2, "")
+        rows[f"instance/{key}"] = Instance(key, birth.internal, 0, raft)
+    with Store(w.data) as store:
+        store.write(Write(key, codec.encode(row)) for key, row in rows.items())
+    await w.start()

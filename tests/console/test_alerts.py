@@ -1,0 +1,74 @@
+"""Prometheus's own tool reads the alerts and the dashboard, and lets each alert fire (R64)."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Any
+
+import yaml
+
+from tests.console.console_world import CONFIGS, promtool
+
+DAY = 86400
+ENDS = "torpor_certificate_expiry_timestamp_seconds"
+KNOWN, HEARD = "torpor_peers_known", "torpor_peers_heard"
+SHORT, REPAIRS = "torpor_databases_underreplicated", "torpor_repairs_in_progress"
+STORIES: dict[str, tuple[int, dict[str, Any], dict[str, Any]]] = {
+    "NodeDown": (10, {"up": 0}, {"up": 1}),
+    "NodeUnheard": (10, {KNOWN: 3, HEARD: 2}, {HEARD: 3}),
+    "NoMajority": (3, {KNOWN: 4, HEARD: 2}, {HEARD: 3}),
+    "DatabasesWithoutQuorum": (1, {"torpor_databases_without_quorum": 1}, {"torpor_databases_without_quorum": 0}),
+    "CopiesMissing": (10, {SHORT: 1, REPAIRS: 0}, {REPAIRS: 1}),
+    "Conflict": (1, {"torpor_databases_in_conflict": 1}, {"torpor_databases_in_conflict": 0}),
+    "CertificateEndsSoon": (2, {ENDS: 21 * DAY + 90}, {ENDS: 22 * DAY}),
+    "CertificateEnds": (2, {ENDS: 3 * DAY + 90}, {ENDS: 4 * DAY}),
+    "DiskFills": (11, {"torpor_disk_free_bytes": "200-1"}, {"torpor_disk_free_bytes": "300-1"}),
+    "WritesRefused": (1, {"torpor_writes_refused": 1}, {"torpor_writes_refused": 0}),
+    "WokenOften": (2, {"torpor_database_hourly_wakes_max": "19+1"}, {"torpor_database_hourly_wakes_max": 20}),
+}  # fmt: skip
+"""Alert → the minute in which it fires, for which values, and what has to differ so that it never
+does. ``200-1`` is 200, and one less in each minute."""
+
+
+def story(alert: str, series: dict[str, Any], firing: dict[int, int]) -> dict[str, Any]:
+    """``firing``: minute → how many such alerts fire then."""
+    count = f'count(ALERTS{{alertname="Torpor{alert}", alertstate="firing"}}) or vector(0)'
+    return {
+        "interval": "1m",
+        "input_series": [
+            {"series": f'{name}{{job="torpor", instance="a"}}', "values": f"{values}x20"}
+            for name, values in series.items()
+        ],
+        "promql_expr_test": [
+            {"expr": count, "eval_time": f"{at}m", "exp_samples": [{"labels": "{}", "value": many}]}
+            for at, many in firing.items()
+        ],
+    }
+
+
+def test_R64_each_alert_fires_in_its_minute_and_not_without_its_cause(tmp_path: Path) -> None:
+    promtool("check", "config", CONFIGS / "prometheus.yaml")
+    rules = CONFIGS / "alerts.yaml"
+    (group,) = yaml.safe_load(rules.read_text())["groups"]
+    assert [rule["alert"] for rule in group["rules"]] == [f"Torpor{name}" for name in STORIES]
+    tests = []
+    for alert, (minute, bad, good) in STORIES.items():
+        tests += [story(alert, bad, {minute - 1: 0, minute: 1}), story(alert, bad | good, {20: 0})]
+    file = tmp_path / "tests.yaml"
+    file.write_text(yaml.safe_dump({"rule_files": [str(rules)], "tests": tests}))
+    promtool("test", "rules", file)
+
+
+def test_R64_prometheus_understands_each_query_of_the_dashboard(tmp_path: Path) -> None:
+    panels = json.loads((CONFIGS / "dashboard.json").read_text())["panels"]
+    rules = [
+        {"record": f"p{panel['id']}{one['refId']}", "expr": one["expr"]}
+        for panel in panels
+        for one in panel["targets"]
+    ]
+    assert len(rules) >= len(panels) > 10
+    file = tmp_path / "rules.yaml"
+    text = yaml.safe_dump({"groups": [{"name": "dashboard", "rules": rules}]})
+    file.write_text(text.replace("$__rate_interval", "1m"))
+    promtool("check", "rules", file)

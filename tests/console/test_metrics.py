@@ -1,0 +1,173 @@
+"""What real nodes count is what their clients did (R62), and who may see and do what (F200, F201)."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections import Counter
+from contextlib import AsyncExitStack
+from pathlib import Path
+
+import httpx
+import psutil
+import pytest
+import trio
+
+from runtime.console.__main__ import CONNECTIONS
+from runtime.console.app import Console
+from runtime.console.asking import Shared
+from runtime.monitoring.monitor import NAMES, USAGE
+from runtime.spawned import children
+from runtime.spawned_cluster import ask
+from tests.cli.command import answer, torpor
+from tests.cluster.cluster_world import cluster, die, members, until_named
+from tests.console.console_world import CONFIGS, TABLE, promtool, request, until_metrics
+from tests.node.node_world import APP, World, inspected, until_asleep, world
+
+EACH = 30
+
+
+async def use(w: World, counted: Counter[object]) -> None:
+    """Writes, reads and mistakes, on one connection."""
+    async with w.client() as client:
+        for what, sql in EACH * (
+            ("exec", "INSERT INTO t VALUES (1)"),
+            ("query", "SELECT count(*) FROM t"),
+            ("query", "SELECT nothing FROM t"),
+        ):
+            reply = await client.post(
+                f"/v1/database/{what}", json={"database": "users", "sql": sql}
+            )
+            counted.update({reply.status_code: 1, "all": 1})
+            counted.update(sent=len(reply.request.content), got=len(reply.content))
+
+
+@pytest.mark.real
+@pytest.mark.slow
+async def test_R62_metrics_agree_with_clients_over_workers_hops_and_restarts(
+    tmp_path: Path,
+) -> None:
+    async with cluster(
+        tmp_path,
+        hibernation_timeout="1h",
+        database={"replication_factor": 2},
+        gateway={"workers": 2},
+    ) as nodes:
+        await nodes[0].execute("users", TABLE)
+        (member, other), (outsider,) = members(nodes, await inspected(nodes[0]))
+        before = await until_metrics(
+            outsider, lambda m: m("requests_total") == (outsider is nodes[0])
+        )
+        counted = Counter[object]()
+        async with trio.open_nursery() as nursery:
+            for _ in range(4):
+                nursery.start_soon(use, outsider, counted)
+            nursery.start_soon(use, member, Counter())
+            await ask(outsider.node, "restart-gateway")
+        total = before("requests_total") + counted["all"]
+        after = await until_metrics(outsider, lambda m: m("requests_total") >= total)
+        for name, labels, expected in (
+            ("requests_total", {"code": "200"}, counted[200]),
+            ("requests_total", {"code": "400"}, counted[400]),
+            ("request_duration_seconds_count", {}, counted["all"]),
+            ("request_bytes_total", {}, counted["sent"]),
+            ("response_bytes_total", {}, counted["got"]),
+        ):
+            assert after(name, **labels) - before(name, **labels) == expected > 0, name
+
+        await ask(member.node, "sleep", all="all")
+        await until_asleep(nodes)
+        assert await torpor(outsider, "wake", f"{APP}/users") == (0, f"{APP}/users is awake\n")
+        its = await until_metrics(member, lambda m: m("wake_duration_seconds_count") == 1)
+        assert its("requests_total") == 3 * EACH + (member is nodes[0]), "a hop does not count"
+        both = (its, await until_metrics(other))
+        assert sum(one("sleep_duration_seconds_count") for one in both) == 1
+        assert its("database_hourly_wakes_max") == 1
+        assert its("rqlited_resident_memory_bytes") > 1 << 20
+        promtool("check", "metrics", given=its.text)
+        used = set(re.findall(r"torpor_\w+", "".join(f.read_text() for f in CONFIGS.iterdir())))
+        assert used - {one.name for one in its.samples} == {
+            "torpor_certificate_expiry_timestamp_seconds"
+        }
+        (row,) = await answer(outsider, "databases", "--sort", "queries")
+        assert (row["queries"], row["wakes"], row["size"] > 0) == (1 + 15 * EACH, 1, True)
+
+        await until_named(member, "node0", "node1", "node2")
+        await die(other)
+        await member.node.stop()
+        await member.start()
+        lost = await until_metrics(member, lambda m: m("peers_heard") == 2)
+        assert lost("databases_without_quorum") == lost("databases_underreplicated") == 1
+        assert f"(silent: {other.directory.name})" in (await torpor(member, "status"))[1]
+        (row,) = (await request(member, "/api/top")).json()
+        assert (row["queries"] >= 3 * EACH, row["wakes"]) == (True, 1), "they outlive the process"
+
+
+@pytest.mark.real
+async def test_F200_F201_strangers_at_the_console_change_and_stop_nothing(tmp_path: Path) -> None:
+    async with world(tmp_path) as w:
+        await w.execute("users", TABLE)
+        assert children(w.node.pid, "runtime.console") == [], "nobody has looked yet"
+        link = await ask(w.node, "console")
+        drop = {"do": "drop", "app": APP, "name": "users"}
+        for key, order, status in (
+            ("none", drop, 401),
+            (w.key, drop, 401),
+            (link["key"], {"do": "key create"}, 400),
+            (link["key"], drop | {"incarnation": "an earlier one"}, 409),
+            (link["key"], drop | {"do": "wake", "name": "typo"}, 409),
+        ):
+            headers = {"Authorization": f"Bearer {key}"}
+            assert (
+                await request(w, "/api/orders", json=order, headers=headers)
+            ).status_code == status
+        for path in ("/api/cluster", "/api/top", f"/api/databases/{APP}/users"):
+            assert link["key"] not in (await request(w, path)).raise_for_status().text
+            assert (await request(w, path, headers={"Host": "evil.example"})).status_code == 403
+        for path in ("/%2e%2e/app.py", "/api/databases/a/%00"):
+            assert (await request(w, path)).status_code == 404
+        async with w.client() as client:
+            for number in range(20):
+                await client.get(f"/made-up-{number}")
+        assert "made-up" not in (await until_metrics(w, lambda m: m("requests_total") == 21)).text
+
+        async with AsyncExitStack() as mute:
+            for _ in range(CONNECTIONS + 20):
+                port = httpx.URL(link["url"]).port
+                await mute.enter_async_context(await trio.open_tcp_stream("127.0.0.1", port))
+            assert await w.rows("users", "SELECT n FROM t") == []
+            await until_metrics(w)
+        (first,) = children(w.node.pid, "runtime.console")
+        first.kill()
+        await w.until(lambda line: line.get("event") == "console ended")
+        await until_metrics(w)
+        (second,) = children(w.node.pid, "runtime.console")
+        await w.killed()
+        _, left = await trio.to_thread.run_sync(psutil.wait_procs, [second], 20)
+        assert all(one.status() == psutil.STATUS_ZOMBIE for one in left)
+
+        (w.data / USAGE).write_bytes(b'{"a": [')
+        (w.data / NAMES).write_bytes(b'{"\xff": 1}')
+        await w.start()
+        assert [one["name"] for one in await answer(w, "databases")] == ["users"]
+
+
+async def test_F201_the_key_of_the_console_is_refused_from_another_machine(tmp_path: Path) -> None:
+    afar = httpx.ASGITransport(Console(tmp_path, "k", "").application(), client=("192.0.2.7", 1))
+    async with httpx.AsyncClient(transport=afar, headers={"Authorization": "Bearer k"}) as client:
+        reply = await client.post("http://localhost/api/orders", json={"do": "drain"})
+    assert (reply.status_code, "SSH tunnel" in reply.text) == (403, True)
+
+
+def test_F200_a_thousand_viewers_are_one_question_to_the_node() -> None:
+    asked: list[int] = []
+
+    async def make() -> int:
+        asked.append(1)
+        return len(asked)
+
+    async def look() -> list[int]:
+        shared = Shared(make)
+        return await asyncio.gather(*(shared.get() for _ in range(1000)))
+
+    assert set(asyncio.run(look())) == {1}

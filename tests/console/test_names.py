@@ -1,0 +1,36 @@
+"""A name that is shown stands for one node (F202)."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from runtime.node.ask import Refused
+from runtime.node_names import with_names
+from runtime.spawned_cluster import ask
+from tests.cluster.cluster_world import cluster, until_named, until_unheard
+
+PEER = "12D3KooWBtg3aaRMjxwedh83aGiUkwSxDwUZkzuJcfaqUmo7R3pq"
+
+
+def test_F202_an_address_keeps_its_peer_id() -> None:
+    said = with_names(f"{PEER} is at /tcp/1/p2p/{PEER}", {PEER: "db1"})
+    assert said == f"db1 is at /tcp/1/p2p/{PEER}"
+
+
+@pytest.mark.real
+async def test_F202_a_name_that_two_nodes_have_retires_neither(tmp_path: Path) -> None:
+    async with cluster(tmp_path, 2) as (first, second):
+        await until_named(first, "node0", "node1")
+        await second.node.stop()
+        second.configure(node={"name": "node0"})
+        await second.start()
+        ours, theirs = (f"node0@{one.peer[-8:]}" for one in (first, second))
+        await until_named(first, ours, theirs)
+        await second.killed()
+        await until_unheard(first, second)
+        with pytest.raises(Refused, match=f"2 nodes are called node0: .*{theirs}"):
+            await ask(first.node, "retire", peer="node0")
+        await ask(first.node, "retire", peer=theirs)
+        await until_named(first, "node0")
