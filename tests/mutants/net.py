@@ -12,6 +12,7 @@ import builtins
 import gc
 import os
 import pickle
+import re
 import resource
 import signal
 from collections.abc import Callable, Iterator
@@ -36,6 +37,9 @@ LONGEST: Final = 30.0
 """Seconds of CPU time beyond which what takes one is endless."""
 MEMORY: Final = 4 << 30
 """Bytes that an endless loop may take until then."""
+NUMBER: Final = re.compile(r"[FPR]\d+")
+EARLIER: Final = 10
+"""A test of the same law is played as early as one that is so many times shorter."""
 Planted = tuple[Path, Mistake]
 
 
@@ -104,7 +108,6 @@ class Net:
         self.looks = [Look(item.name, partial(test, item)) for item in self.tests]
         self.looks += [Look(name, partial(verdict, one)) for name, one in (*kept(), *generated(1))]
         self._play_all()
-        self.looks.sort(key=lambda look: look.took)
 
     def _play_all(self) -> None:
         """Once, as they are, by ``jobs`` processes."""
@@ -170,8 +173,13 @@ class Net:
 
     def _reaching(self, number: int) -> Iterator[tuple[str, Callable[[], str]]]:
         """What gets there, the shortest first; then more seeds, without end. Nothing where nothing
-        does."""
-        reaching = [look for look in self.looks if number in look.reached]
+        does. Some places are reached by more than there is time for. So a test comes earlier if it
+        proves a law that the file cites."""
+        cited = set(NUMBER.findall(self.planted[number][0].read_text("utf-8")))
+        reaching = sorted(
+            (look for look in self.looks if number in look.reached),
+            key=lambda look: look.took / (EARLIER if cited & {*NUMBER.findall(look.name)} else 1),
+        )
         yield from ((look.name, look.play) for look in reaching)
         for seed in count(2) if reaching else ():
             yield from ((name, partial(verdict, one)) for name, one in generated(seed))

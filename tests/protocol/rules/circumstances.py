@@ -1,0 +1,115 @@
+"""What may be different in a step, by the names that the rules have for it."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from attrs import evolve
+
+from protocol import inputs as ip
+from protocol.leaving import Leaving
+from protocol.limits import SECOND
+from protocol.rounds import PromiseRound, RebuildRound, ReplacementRound, SleepRound
+from protocol.wire.records import Member, Preference
+from tests.protocol.rules.moments import Change, Trial, ago, but, database, node, peer, plus, said
+
+HOUR = 3600 * SECOND
+
+LISTENS = node(listening=True)
+DRAINS = node(draining=True)
+UNKNOWN = said(incarnation="0000000000000000-1-00000000")
+OTHER_EPOCHS = (said(epoch=plus(-1)), said(epoch=plus(1)))
+OUTBID = database(promise=but(epoch=plus(5), holder="p3"))
+CLOSING = database(leaving=Leaving("closing", 99))
+UNSTEADY = (
+    CLOSING,
+    database(leaving=Leaving("following", 99)),
+    database(sleep=SleepRound(99)),
+    database(state="waking"),
+    database(process="stopping"),
+)
+"""The member does not serve, or a sleep is being prepared."""
+SEEKS_EPOCH = database(round=PromiseRound(99, "wake"))
+REPLACES = database(replacement=ReplacementRound())
+TAKES_IN = database(rebuilding=RebuildRound(Member("p2", "hp2", 1), "another"))
+FULL = node(config=but(max_databases=0))
+
+
+def silent(name: str) -> Change:
+    return peer(name, last_heard=ago(HOUR))
+
+
+def heard(name: str) -> Change:
+    return peer(name, last_heard=ago(0))
+
+
+def recorded(**fields: Any) -> Change:
+    """The record of the database has other fields."""
+
+    def change(trial: Trial) -> None:
+        (old,) = trial.state.records.values()
+        new = trial.state.records[old.incarnation] = but(**fields)(trial, old)
+        if trial.state.hosted:
+            trial.state.renew(trial.hosted, new)
+
+    return change
+
+
+def wanted(replicas: int) -> Change:
+    return recorded(preference=Preference(9, replicas=replicas))
+
+
+def without(name: str) -> Change:
+    """This node is no member any more."""
+    return recorded(members=lambda _, old: tuple(one for one in old if one.peer != name))
+
+
+def member(name: str, **fields: Any) -> Change:
+    return recorded(
+        members=lambda _, old: tuple(
+            evolve(one, **fields) if one.peer == name else one for one in old
+        )
+    )
+
+
+def voteless(name: str, since: int) -> Change:
+    """This member has had no vote in the Raft group for so long."""
+    return database(
+        voters=lambda _, old: tuple(one for one in old if not one.startswith(name)),
+        repair=but(partial_since=ago(since)),
+    )
+
+
+def instead(kind: type, **fields: Any) -> Change:
+    """Another input about the same database comes."""
+
+    def change(trial: Trial) -> None:
+        trial.given = kind(now=trial.now, incarnation=trial.hosted.incarnation, **fields)
+
+    return change
+
+
+def comes(sender: str, message: Any) -> Change:
+    """This message comes, in place of what was to come."""
+
+    def change(trial: Trial) -> None:
+        trial.given = ip.Received(trial.now, sender, message)
+
+    return change
+
+
+def exits(cause: str = "crashed") -> Change:
+    """Its rqlited ends, in place of what was to come."""
+    ended = {"code": 1, "cause": cause, "wal_empty": False}
+    return lambda trial: instead(ip.InstanceExited, run=trial.hosted.run, **ended)(trial)
+
+
+def passes(timer: str) -> Change:
+    """This deadline passes, in place of what was to come."""
+
+    def change(trial: Trial) -> None:
+        trial.given = ip.Tick(trial.now)
+        keys = [key for kind, key in trial.state.timers.names() if kind == timer]
+        trial.state.timers.set(timer, (*keys, *trial.state.records)[0], trial.now)
+
+    return change

@@ -1,0 +1,168 @@
+"""Short stories of one database, in which every input of every node is kept. The database has the
+members p1, p2 and p3, and p1 leads its Raft group. p4 and p5 have no copy."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable
+from typing import Any
+
+from protocol import inputs as ip
+from protocol.limits import SECOND
+from protocol.wire.messages import Echo, Withdrawn
+from tests.protocol.lives import drop, lose, order, port_of, record
+from tests.protocol.replaced import PATIENCE
+from tests.protocol.several import Several, only
+
+TIMEOUT = 5 * SECOND
+"""Of hibernation, in the stories in which the database sleeps."""
+
+
+class Taped(Several):
+    """``more``: so many other databases have the same members. For that, p4 and p5 drain."""
+
+    def __init__(self, timeout: int = 0, replicas: int = 3, more: int = 0) -> None:
+        super().__init__(5, replicas, (), replace_after=PATIENCE, hibernation_timeout=timeout)
+        self.inputs: dict[str, list[Any]] = defaultdict(list)
+        self.now = 100_000 * SECOND  # so that something may have happened hours ago
+        for peer in self.machines:
+            self.boot(peer)
+        self.run(2 * SECOND)
+        for peer in ("p4", "p5") if more else ():
+            self.command(peer, ip.Drain, peer=peer, begin=True)
+        for name in ("users", *(f"more{number}" for number in range(more))):
+            self.ask("p1", name)
+        self.run(2 * SECOND + SECOND // 7)
+        self.begun = self.now
+        """What came before is the same in many stories."""
+
+    def step(self, peer: str, kind: Callable[..., Any], /, **fields: Any) -> None:
+        if self.machines[peer].node is not None:
+            self.inputs[peer].append(kind(now=self.now, **fields))
+        super().step(peer, kind, **fields)
+
+    def after(self, seconds: int) -> Taped:
+        self.run(seconds * SECOND)
+        return self
+
+    def resized(self, replicas: int) -> Taped:
+        wish = {"incarnation": record(self).incarnation, "sleep_after": -1, "replicas": replicas}
+        self.command("p1", ip.SetPreference, **wish)
+        return self.after(5)
+
+
+Story = Callable[[], Taped]
+
+
+def born() -> Taped:
+    world = Taped()
+    world.begun -= 3 * SECOND
+    return world
+
+
+def rolled_back() -> Taped:
+    world = Taped()
+    world.step("p2", ip.Received, sender="p1", message=Echo("elsewhere", 2, "", 0))
+    return world.after(7)
+
+
+def woken_from_outside() -> Taped:
+    world = _asleep()
+    world.ask("p4")
+    return world.after(2)
+
+
+def falls_asleep() -> Taped:
+    return Taped(TIMEOUT).after(7)
+
+
+def _asleep() -> Taped:
+    world = falls_asleep()
+    world.begun = world.now
+    return world
+
+
+def woken() -> Taped:
+    world = _asleep()
+    world.ask("p1")
+    return world.after(2)
+
+
+def moved() -> Taped:
+    world = _asleep()
+    world.taken.add(("p3", port_of(world, "p3")))
+    world.ask("p1")
+    return world.after(4)
+
+
+def read_asleep() -> Taped:
+    world = _asleep()
+    world.step("p1", ip.ReadSealed, worker=1, app="myapp", name="users", current=True)
+    return world.after(1)
+
+
+def rebuilt() -> Taped:
+    world = Taped(10 * TIMEOUT)
+    lose(world, "p3")
+    return world.after(4)
+
+
+def replaced() -> Taped:
+    world = Taped()
+    world.crash("p3")
+    world.crash("p5")
+    return world.after(13)
+
+
+def replaced_asleep() -> Taped:
+    world = _asleep()
+    world.crash("p3")
+    world.crash("p5")
+    return world.after(16)
+
+
+def _three_lose_a_member(world: Taped) -> Taped:
+    world.command("p4", ip.Drain, peer="p4", begin=False)
+    world.crash("p3")
+    world.retire("p1", "p3")
+    return world.after(3)
+
+
+def three_replaced() -> Taped:
+    return _three_lose_a_member(Taped(more=2))
+
+
+def three_replaced_asleep() -> Taped:
+    return _three_lose_a_member(Taped(SECOND, more=2).after(1))
+
+
+def shrunk() -> Taped:
+    """From five members to four."""
+    return Taped(replicas=5).resized(4)
+
+
+def grown() -> Taped:
+    """From one member to two."""
+    world = Taped(replicas=1)
+    for peer in ("p4", "p5", "p3"):
+        world.command(peer, ip.Drain, peer=peer, begin=True)
+    return world.resized(2)
+
+
+def leader_drained() -> Taped:
+    world = Taped()
+    world.command("p1", ip.Drain, peer="p1", begin=True)
+    return world.after(8)
+
+
+def dropped() -> Taped:
+    world = Taped()
+    drop(world, "p4")
+    return world
+
+
+def drop_unanswered() -> Taped:
+    world = Taped()
+    world.lose = only(Withdrawn)
+    order(world, "p4")
+    return world.after(11)

@@ -1,0 +1,200 @@
+"""Each condition of a birth (P10–P13)."""
+
+from __future__ import annotations
+
+import pytest
+from attrs import evolve
+
+from protocol import effects as fx
+from protocol import limits
+from protocol.wire import messages as ms
+from protocol.wire.node_messages import Counted
+from protocol.wire.records import Attempt, Member
+from protocol.wire.rows import NamePromise
+from tests.protocol.rules import stories
+from tests.protocol.rules.circumstances import (
+    DRAINS,
+    FULL,
+    LISTENS,
+    OUTBID,
+    UNKNOWN,
+    comes,
+    passes,
+    recorded,
+    silent,
+)
+from tests.protocol.rules.moments import (
+    Change,
+    Moment,
+    both,
+    but,
+    database,
+    each,
+    given,
+    node,
+    plus,
+    said,
+)
+
+
+def moment(member: str, deed: str = "", on: type = object) -> Moment:
+    return Moment(stories.born, member, deed, on)
+
+
+EARLIER, LATER = Attempt(0, "p1"), Attempt(5, "p1")
+
+
+def promised(attempt: Attempt) -> Change:
+    return node(names={"myapp_users": NamePromise("myapp_users", attempt)})
+
+
+def creation(**fields: object) -> Change:
+    return node(creations=each(**fields))
+
+
+def test_P10_F8_each_attempt_is_higher_and_names_the_next_coordinator() -> None:
+    asks = moment("p1", "CreateRequest")
+    asks.unless(LISTENS, given(forwarded=True))
+    asks.even_if(node(config=but(starts=1)))
+    assert asks.when().first(ms.CreateRequest).attempt == (1, "p1")
+    trial = asks.when(promised(LATER))
+    assert trial.first(ms.CreateRequest).attempt == (6, "p1")
+    assert not trial.take(passes("attempt")).deeds
+    assert trial.due("attempt") == limits.COORDINATOR_PATIENCE
+    assert trial.take(passes("attempt"), node(creations={})).first(ms.CreateRequest).attempt == (
+        7,
+        "p2",
+    )
+
+
+@pytest.mark.parametrize(("starts", "at_once"), [(1, 1), (4, 2), (6, 3)])
+def test_F129_creations_wait_for_each_other_up_to_a_limit(starts: int, at_once: int) -> None:
+    trial = moment("p1", "CreateRequest").when(node(config=but(starts=starts)))
+    for number in range(1, at_once * (1 + limits.CREATIONS_WAITING)):
+        trial.take(given(name=f"d{number}", request=plus(1)))
+        assert ("CreateRequest" in trial.deeds) == (number < at_once)
+        assert "Answer" not in trial.deeds
+    assert trial.take(given(name="last")).first(fx.Answer).problem == "busy"
+    assert not trial.take(LISTENS).deeds
+
+
+def test_F2_a_node_reserves_ports_once_for_each_attempt() -> None:
+    reserves = moment("p2", "ReservePorts")
+    reserves.unless(LISTENS, DRAINS, FULL, promised(LATER))
+    reserves.even_if(promised(EARLIER), promised(Attempt(1, "p1")))
+    assert reserves.when().take().deeds == {"create request received"}
+    request = comes("p1", reserves.when().given.message)
+    assert "CreateAnswer" in moment("p2", "CreateAnswer").when().take(request).deeds
+    assert reserves.when().take(said(attempt=LATER)).deeds >= {"ReleasePorts", "ReservePorts"}
+    assert "ReleasePorts" not in reserves.when().take(said(attempt=LATER, name="other")).deeds
+
+
+def test_P15_who_asks_for_a_name_with_two_databases_learns_the_one_that_owns_it() -> None:
+    trial = moment("p4", on=ms.RecordNews).when()
+    newer = but(incarnation="ffffffffffffffff-1-00000000", attempt=LATER)
+    trial.take(said(record=but(birth=newer)))
+    trial.take(comes("p2", ms.CreateRequest(Attempt(9, "p2"), "myapp", "users", 3)))
+    assert trial.first(ms.CreateAnswer).record.birth.attempt == LATER
+
+
+def test_P11_a_birth_is_made_from_the_denials_of_this_attempt() -> None:
+    stores = moment("p1", "StoreBirth")
+    stores.unless(
+        said(attempt=EARLIER),
+        said(stance="superseded"),
+        creation(phase="waiting"),
+        said(known=(Counted("p9", "", 0, True),)),
+    )
+    assert stores.when().told(ms.StoreBirth) == ["p2", "p3", "p4", "p5"]
+
+
+def test_R61_a_creation_that_fails_says_why_to_all_that_took_part() -> None:
+    few = moment("p1", on=ms.CreateAnswer).when().take(passes("offers"))
+    assert "only 2 of 5 known nodes" in few.first(fx.Answer).detail
+    assert few.told(ms.CreateFailed) == ["p2"]
+    four = node(
+        known=("p1", "p2", "p3", "p4"),
+        nodes=lambda _, old: {name: old[name] for name in old if name != "p5"},
+    )
+    half = moment("p1", on=ms.CreateAnswer).when().take(passes("offers"), four)
+    assert "a majority of 3 is needed" in half.first(fx.Answer).detail
+    full = said(offer=None, shortage="max-databases", refusal="full")
+    for replicas, problem in ((5, "max-databases"), (6, "insufficient-nodes")):
+        failed = moment("p1", "StoreBirth").when(full, creation(replication_factor=replicas))
+        assert failed.first(fx.Answer).problem == problem
+
+
+def test_P11_a_birth_is_confirmed_when_a_majority_has_stored_it() -> None:
+    answers = moment("p2", "BirthAnswer")
+    answers.unless(LISTENS)
+    for why, expected in (
+        (both(), (True, 0)),
+        (node(names={}), (True, 0)),
+        (promised(LATER), (False, 5)),
+    ):
+        answer = answers.when(why).first(ms.BirthAnswer)
+        assert (answer.stored, answer.higher) == expected
+    confirms = moment("p1", "CreateConfirm")
+    confirms.unless(
+        UNKNOWN,
+        said(attempt=EARLIER),
+        said(stored=False),
+        said(life=0),
+        given(sender="p2"),
+        creation(phase="founding"),
+    )
+    assert confirms.when().take(passes("confirm")).told(ms.CreateConfirm) == ["p2", "p3"]
+
+
+def test_F2_a_chosen_member_starts_on_the_ports_of_its_offer() -> None:
+    starts = moment("p2", "Start")
+    starts.unless(said(record=but(phase="active")))
+    for lapsed in (node(leases={}), node(leases=each(raft=1)), node(leases=each(attempt=LATER))):
+        assert starts.when(lapsed).first(ms.Report).cause == "port_taken"
+    assert starts.when().hosted.asked_for
+    assert not starts.when().take().deeds
+    moment("p4", "ReleasePorts").unless(node(leases=each(attempt=LATER)))
+
+
+def test_P13_a_birth_is_finished_when_most_members_have_seen_all_voters() -> None:
+    moment("p3", "Report").unless(OUTBID, given(voters=lambda _, old: old[1:]))
+    finishes = moment("p1", "database created")
+    finishes.unless(creation(phase="storing"), creation(reports={}), node(creations={}))
+    assert not finishes.when(recorded(phase="active")).state.creations
+
+
+def test_F9_a_birth_is_tried_three_times() -> None:
+    confirms = moment("p1", "CreateConfirm")
+    dropped = comes("p2", ms.Dropped(confirms.when().hosted.incarnation))
+    again = confirms.when().take(dropped, creation(tries=2))
+    assert again.first(ms.CreateRequest).attempt == (2, "p1")
+    assert [one.tries for one in again.state.creations.values()] == [3]
+    assert "creation failed" in confirms.when().take(dropped, creation(tries=3)).deeds
+    outbid = confirms.when().take(dropped, promised(LATER))
+    assert outbid.first(ms.CreateRequest).attempt == (6, "p1")
+
+
+def test_F8_a_member_looks_after_a_birth_if_it_is_the_first_or_has_failed() -> None:
+    starts = moment("p2", "Start")
+    for why, looks in (
+        (both(), False),
+        (silent("p1"), True),
+        (database(process="none"), True),
+        (database(process="none", complete=True), False),
+    ):
+        assert ("PromiseAsk" in starts.when().take(passes("takeover"), why).deeds) == looks
+    assert not moment("p1", "Start").when().take(passes("takeover")).deeds
+
+
+def test_P12_a_birth_of_retired_members_is_given_up_only_when_all_nodes_have_answered() -> None:
+    stores = moment("p1", "StoreBirth")
+    old = evolve(
+        stores.when().first(ms.StoreBirth).birth,
+        incarnation="aaaa-1-00",
+        members=(Member("p9", "", 1),),
+    )
+    known = both(node(retired={"p9"}), creation(answers=each(birth=old, stored=EARLIER)))
+    assert stores.when(known).deeds >= {"birth abandoned", "Dropped", "StoreBirth"}
+    early = stores.when(known, passes("offers"))
+    assert "Dropped" not in early.deeds
+    assert "p5 may know" in early.first(fx.Answer).detail

@@ -1,0 +1,110 @@
+"""Each condition of a drop (R8, F164, F165)."""
+
+from __future__ import annotations
+
+from protocol import effects as fx
+from protocol import inputs as ip
+from protocol import limits
+from protocol.wire import messages as ms
+from tests.protocol.rules import stories
+from tests.protocol.rules.circumstances import (
+    LISTENS,
+    OTHER_EPOCHS,
+    OUTBID,
+    REPLACES,
+    SEEKS_EPOCH,
+    UNKNOWN,
+    passes,
+    recorded,
+    silent,
+)
+from tests.protocol.rules.moments import (
+    Moment,
+    both,
+    but,
+    database,
+    given,
+    node,
+    plus,
+    said,
+)
+
+NOT_TO_BE_DROPPED = (LISTENS, UNKNOWN, database(discard=True), recorded(phase="creating"))
+
+
+def test_R8_one_member_after_the_other_is_asked() -> None:
+    asks = Moment(stories.dropped, "p4", "DropAsk")
+    assert asks.when(recorded(phase="creating")).first(fx.Answer).problem == "busy"
+    assert asks.when(silent("p1")).told(ms.DropAsk) == ["p2"]
+    asks.even_if(both(silent("p1"), silent("p2"), silent("p3")))
+    trial = asks.when()
+    for expected in ("p1", "p2", "p3", "p1"):
+        for _ in range(limits.DROP_TRIES):
+            assert trial.told(ms.DropAsk) == [expected]
+            trial.take(passes("drop"))
+    assert trial.take(passes("drop"), node(records={})).first(fx.Answer).problem is None
+
+
+def test_R8_a_member_seeks_an_epoch_and_then_asks_those_that_have_not_answered() -> None:
+    seeks = Moment(stories.dropped, "p1", "PromiseAsk")
+    seeks.unless(*NOT_TO_BE_DROPPED)
+    assert seeks.when(node(hosted={})).told(ms.Standing) == ["p4"]
+    assert Moment(stories.dropped, "p1", "Withdraw", ms.PromiseAnswer).when().told(ms.Withdraw) == [
+        "p2",
+        "p3",
+    ]
+    again = Moment(stories.drop_unanswered, "p1", "Withdraw", ms.DropAsk)
+    assert again.when(database(drop=but(withdrawn={"p2"}))).told(ms.Withdraw) == ["p3"]
+
+
+def test_F165_a_member_withdraws_only_for_the_newest_epoch() -> None:
+    stops = Moment(stories.dropped, "p2", "Terminate", ms.Withdraw)
+    over = recorded(version=lambda trial, old: old._replace(epoch=trial.given.message.epoch))
+    stops.unless(*NOT_TO_BE_DROPPED, OUTBID, over, both(given(sender="p4"), said(epoch=99)))
+    assert stops.when(OUTBID).told(ms.Standing) == ["p1"]
+    done = stops.when(SEEKS_EPOCH, REPLACES, database(failures=3))
+    assert (done.hosted.round, done.hosted.replacement, done.hosted.failures) == (None, None, 0)
+    assert (
+        fx.Terminate(done.hosted.incarnation, done.hosted.run, limits.HURRY) in done.effects.actions
+    )
+    assert done.due("withdrawn") == 2 * limits.PROMISE_WINDOW + limits.ACTIVATE_PATIENCE
+    assert "Withdrawn" not in done.deeds
+
+
+def test_F164_a_member_reports_when_its_process_has_ended() -> None:
+    reports = Moment(stories.dropped, "p2", "Withdrawn", ip.InstanceExited)
+    reports.unless(OUTBID, database(promise=but(holder="")))
+    assert "ReleasePorts" in reports.when().deeds
+
+
+def test_F164_a_drop_is_known_when_all_have_stopped_or_most_have_for_long() -> None:
+    known = Moment(stories.dropped, "p1", "Dropped", ms.Withdrawn)
+    most, few = (database(drop=but(withdrawn=some)) for some in ({"p1"}, set()))
+    known.unless(*OTHER_EPOCHS, UNKNOWN, database(drop=None), most)
+    assert known.when(most).due("withdrawn") == limits.LEASE
+    assert known.when(most).take(given(now=plus(1))).due("withdrawn") == limits.LEASE - 1
+    assert known.when(few, given(now=plus(1))).due("withdrawn") != limits.LEASE
+    assert "Dropped" in known.when(most).take(passes("withdrawn")).deeds
+    unknown = known.when(few).take(passes("withdrawn"))
+    assert (unknown.deeds, unknown.hosted.drop) == ({"PromiseAsk"}, None)
+
+
+def test_F165_clients_are_refused_when_a_second_look_at_a_drop_is_needed() -> None:
+    stopped = Moment(stories.dropped, "p2", "Withdrawn")
+    for other in (LISTENS, database(discard=True)):
+        assert not stopped.when().take(passes("withdrawn"), other).deeds
+    trial = stopped.when(database(waiters=[7]))
+    assert trial.take(passes("withdrawn")).deeds == {"PromiseAsk"}
+    assert trial.take(passes("withdrawn")).first(fx.Answer).problem == "members-unheard"
+
+
+def test_F165_a_record_of_a_later_epoch_ends_a_drop() -> None:
+    stopped = Moment(stories.dropped, "p2", "Withdrawn")
+    later = recorded(version=lambda _, old: old._replace(epoch=99))
+    same = recorded(version=lambda trial, old: old._replace(epoch=trial.hosted.withdrawn))
+    asleep = both(later, recorded(phase="hibernating"))
+    assert stopped.when(same).hosted.state == "withdrawn"
+    assert stopped.when(later).hosted.state == "waking"
+    spared = stopped.when(asleep, database(failures=2)).hosted
+    assert (spared.state, spared.failures) == ("hibernating", 0)
+    assert "WakeIntent" in stopped.when(asleep, database(waiters=[7])).deeds

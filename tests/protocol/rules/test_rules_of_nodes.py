@@ -1,0 +1,154 @@
+"""Each condition in what nodes know of each other, and of their own promises (P6, P62, R68)."""
+
+from __future__ import annotations
+
+from protocol import effects as fx
+from protocol.limits import SECOND
+from protocol.wire import messages as ms
+from protocol.wire.node_messages import Awaited
+from protocol.wire.records import Member, Stamp
+from tests.protocol.rules import stories
+from tests.protocol.rules.circumstances import (
+    DRAINS,
+    LISTENS,
+    comes,
+    heard,
+    member,
+    passes,
+    recorded,
+    without,
+)
+from tests.protocol.rules.moments import (
+    Change,
+    Moment,
+    Trial,
+    both,
+    but,
+    database,
+    given,
+    node,
+    said,
+)
+
+
+def test_F111_a_store_that_went_back_ends_every_round_with_its_deadline() -> None:
+    echo = comes("p4", ms.Echo("elsewhere", 2, "", 0))
+    for story, who, deed, timer in (
+        (stories.moved, "p3", "StoreMembers", "members"),
+        (stories.rebuilt, "p1", "StoreMembers", "rebuild"),
+        (stories.shrunk, "p1", "StoreMembers", "replace"),
+        (stories.dropped, "p1", "PromiseAsk", "promise"),
+        (stories.falls_asleep, "p1", "SleepProposal", "votes"),
+        (stories.born, "p1", "CreateConfirm", "confirm"),
+    ):
+        trial = Moment(story, who, deed).when()
+        assert trial.due(timer)
+        assert trial.take(echo).due(timer) is None
+        assert not trial.hosted.promise.holder
+        assert not trial.state.synced
+
+
+def test_P62_a_member_reports_only_promises_that_it_knows_and_only_to_members() -> None:
+    reports = Moment(stories.rolled_back, "p1", "Recalled")
+    forgot = node(forgotten=lambda trial, _: {trial.hosted.incarnation: {}})
+    reports.unless(forgot, given(sender="p4"), node(hosted={}))
+    for higher in (
+        database(promise=but(epoch=9)),
+        recorded(version=lambda _, old: old._replace(epoch=9)),
+    ):
+        assert reports.when(higher).first(ms.Recalled).promises[0][1] == 9
+
+
+def test_P62_a_member_promises_again_above_all_that_the_others_report() -> None:
+    asks = Moment(stories.rolled_back, "p2", "Recall")
+
+    def reported(epochs: dict[str, int], *changes: Change) -> Trial:
+        known = node(forgotten=lambda _, old: dict.fromkeys(old, epochs), listening=False)
+        return asks.when().take(passes("recall"), known, *changes)
+
+    everybody = {"p1": 7, "p3": 9}
+    assert reported(everybody).hosted.promise.epoch == 9
+    assert reported({"p1": 7}).told(ms.Recall) == ["p3"]
+    lost = database(lost="missing")
+    for other in (
+        LISTENS,
+        without("p2"),
+        both(lost, member("p2", raft=0)),
+        both(lost, database(joining=4)),
+    ):
+        assert reported(everybody, other).state.forgotten
+    assert not reported(everybody, lost).state.forgotten
+    four = recorded(members=lambda _, old: (*old, Member("p4", "hp4", 7001)))
+    assert not reported(everybody, four).state.forgotten, "F170"
+    assert reported({"p1": 7}, four).state.forgotten
+
+
+def test_P6_a_member_stores_a_list_unless_it_knows_better() -> None:
+    stores = Moment(stories.rebuilt, "p2", "MembersStored")
+    assert stores.when(LISTENS).deeds == {"Standing"}
+    assert stores.when(database(promise=but(epoch=1, holder=""))).first(ms.MembersStored).stored
+    for why in (
+        database(promise=but(epoch=99)),
+        given(sender="p3"),
+        given(sender="p4"),
+        database(promise=but(holder="p3")),
+        recorded(stamp=Stamp(0, 99, 0)),
+    ):
+        assert not stores.when(why).first(ms.MembersStored).stored
+
+
+def test_P1_F187_a_leader_that_has_lost_an_epoch_asks_once_more() -> None:
+    answered = Moment(stories.replaced, "p1", "newcomer named")
+    refused = said(granted=False, standing=but(promised=20))
+    assert not answered.when(refused, heard("p3")).deeds
+    trial = answered.when(refused)
+    assert trial.first(ms.PromiseAsk).epoch == 21
+    assert trial.take(said(epoch=21)).deeds == {"epoch lost"}
+    assert trial.hosted.replacement is None
+
+
+def test_R68_a_node_believes_the_goodbye_of_another_that_it_has_never_heard() -> None:
+    beat = Moment(stories.falls_asleep, "p2", on=ms.Heartbeat)
+    told = said(awaited=(Awaited("p5", SECOND), Awaited("p9", SECOND)))
+    unheard = node(peers=lambda _, old: {name: old[name] for name in old if name != "p5"})
+    assert not beat.when(told).state.away
+    trial = beat.when(told, unheard)
+    assert trial.take(passes("heartbeat")).first(ms.Heartbeat).awaited == (Awaited("p5", SECOND),)
+    assert not trial.take(passes("heartbeat"), node(away={"p5": 1})).first(ms.Heartbeat).awaited
+    assert not beat.when(said(away=SECOND)).take(said(away=0)).state.away
+
+
+def test_R68_a_node_tells_the_others_at_once_that_it_drains() -> None:
+    drains = Moment(stories.leader_drained, "p1", "node drains")
+    drains.unless(DRAINS, given(begin=False))
+    assert drains.when().due("heartbeat") == 0
+    assert "is a member of 1 database;" in drains.when().first(fx.Answer).detail
+    assert (
+        "0 databases, and keeps them"
+        in drains.when(given(peer="p4", begin=False)).first(fx.Answer).detail
+    )
+
+
+def test_P21_a_leaf_that_differs_is_listed_also_if_it_is_empty() -> None:
+    """An empty page tells the node that asks which of its records the other one lacks."""
+    knows = Moment(stories.rolled_back, "p1", on=ms.SyncAsk)
+    nothing = node(records={}, in_leaf={}, leaves={})
+    assert knows.when(nothing).first(ms.SyncPage).entries == ()
+
+
+def test_P21_a_node_sends_what_is_wanted_and_wants_what_it_lacks() -> None:
+    knows = Moment(stories.rolled_back, "p1", on=ms.SyncAsk)
+    record = knows.when().hosted.record
+    new, gone = "aaaa-1-00", "bbbb-1-00"
+    offer = ms.SyncWant(
+        1, 1, want=(record.incarnation,), have=(new, gone, record.incarnation), gone=()
+    )
+    trial = knows.when(comes("p2", ms.Dropped(gone))).take(comes("p2", offer))
+    assert trial.first(ms.SyncRecords) == ms.SyncRecords(1, 1, (record,), (new,), (gone,))
+
+
+def test_P62_only_members_report_promises_and_only_those_that_were_asked_for() -> None:
+    hears = Moment(stories.rolled_back, "p2", on=ms.Recalled)
+    assert any(hears.when().state.forgotten.values())
+    for other in (given(sender="p4"), node(forgotten={}), node(hosted={})):
+        assert not any(hears.when(other).state.forgotten.values())

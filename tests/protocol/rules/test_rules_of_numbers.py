@@ -1,0 +1,195 @@
+"""Rules that depend on how many members a database has, or how many databases a node has.
+
+Most stories have one database with three members, where many a wrong formula gives the right
+number."""
+
+from __future__ import annotations
+
+import pytest
+
+from protocol import effects as fx
+from protocol import inputs as ip
+from protocol import limits
+from protocol.chart import TABLE
+from protocol.lifecycle import vacancy
+from protocol.turn import Turn
+from protocol.wire import messages as ms
+from protocol.wire.records import Member
+from tests.protocol.rules import stories
+from tests.protocol.rules.circumstances import (
+    DRAINS,
+    HOUR,
+    comes,
+    passes,
+    recorded,
+    silent,
+    voteless,
+    wanted,
+)
+from tests.protocol.rules.moments import (
+    Change,
+    Moment,
+    Trial,
+    both,
+    but,
+    database,
+    given,
+    node,
+)
+
+
+def members(digits: str) -> tuple[Member, ...]:
+    """``12+4``: p1 and p2 have joined, and p4 is a newcomer."""
+    joined = digits.partition("+")[0]
+    return tuple(Member(f"p{n}", f"hp{n}", 7001 * (n in joined)) for n in digits.replace("+", ""))
+
+
+def leader_of(digits: str, replicas: int, *changes: Change) -> tuple[Turn, Trial]:
+    """p1, with these members, of which all vote that have joined."""
+    trial = Moment(stories.born, "p1", "database created").when()
+    voters = tuple(one.node_id(trial.hosted.incarnation) for one in members(digits) if one.raft)
+    both(recorded(members=members(digits)), wanted(replicas), database(voters=voters), *changes)(
+        trial
+    )
+    return Turn(trial.state, TABLE, trial.now), trial
+
+
+def count(trial: Trial, kind: type) -> int:
+    return sum(isinstance(one, kind) for one in (*trial.effects.actions, *trial.effects.broadcasts))
+
+
+@pytest.mark.parametrize(
+    ("digits", "unheard", "stay"),
+    [
+        ("1", "", 0),
+        ("12", "", 1),
+        ("12", "2", 2),
+        ("123", "", 2),
+        ("123", "3", 3),
+        ("1234", "4", 3),
+        ("1234", "34", 4),
+        ("12345", "5", 4),
+        ("12345", "45", 5),
+    ],
+)
+def test_R68_F153_a_member_that_drains_stays_until_one_more_could_join(
+    digits: str, unheard: str, stay: int
+) -> None:
+    turn, trial = leader_of(digits, 3, DRAINS, *(silent(f"p{n}") for n in unheard))
+    assert vacancy.staying(turn, trial.hosted.record, ()) == stay
+
+
+@pytest.mark.parametrize(
+    ("digits", "replicas", "lost", "after"),
+    [
+        ("123+4", 3, "p2", "143"),
+        ("123+4", 4, "p2", "143"),
+        ("123+4", 3, "", "123"),
+        ("123+4", 2, "", "123"),
+        ("123+4", 4, "", "1234"),
+        ("1234", 3, "p2", "134"),
+        ("1234", 4, "p2", "1234"),
+        ("1234", 3, "p4", "1234"),
+        ("12+45", 4, "", "124+5"),
+    ],
+)
+def test_R44_which_place_a_member_gets_when_it_joins(
+    digits: str, replicas: int, lost: str, after: str
+) -> None:
+    turn, trial = leader_of(digits, replicas, voteless(lost or "nobody", HOUR))
+    assert vacancy.seated(turn, trial.hosted, *members("4")) == members(after)
+
+
+@pytest.mark.parametrize(
+    ("before", "new", "after"),
+    [
+        ("12+3", "", "12+3"),
+        ("12+3", "+4", "12+4"),
+        ("123+4", "", "123"),
+        ("123+4", "+5", "123+5"),
+        ("1+23", "+4", "1+42"),
+    ],
+)
+def test_R44_a_list_is_never_shorter_than_it_should_be(before: str, new: str, after: str) -> None:
+    record = leader_of(before, 3)[1].hosted.record
+    assert vacancy.members_with(record, [*members(new)]) == members(after)
+
+
+@pytest.mark.parametrize(
+    ("digits", "replicas", "needed"),
+    [("123", 3, "12"), ("12+3", 3, "123"), ("1234", 4, "124")],
+)
+def test_F153_of_whom_a_majority_has_to_serve_while_one_joins(
+    digits: str, replicas: int, needed: str
+) -> None:
+    seeks = Moment(stories.rebuilt, "p1", "PromiseAsk", ip.Probed)
+    asked = seeks.when(recorded(members=members(digits)), wanted(replicas)).hosted.round
+    assert asked.left.peers == tuple(one.peer for one in members(needed))
+
+
+@pytest.mark.parametrize(
+    ("digits", "begun", "state", "needs"),
+    [
+        ("123", 0, "waking", True),
+        ("123", 5, "waking", True),
+        ("123", 0, "creating", False),
+        ("12", 0, "waking", True),
+        ("12", 5, "waking", False),
+        ("1", 0, "waking", False),
+    ],
+)
+def test_P54_who_waits_to_be_taken_in(digits: str, begun: int, state: str, needs: bool) -> None:
+    lost = database(lost="missing", joining=begun, state=state)
+    assert leader_of(digits, 3, lost)[1].hosted.needs_copy == needs
+
+
+@pytest.mark.parametrize(
+    ("replicas", "offers", "born"),
+    [(3, 2, True), (3, 1, False), (2, 1, False), (4, 2, False), (5, 3, True)],
+)
+def test_R44_a_birth_needs_a_majority_of_its_members_and_two(
+    replicas: int, offers: int, born: bool
+) -> None:
+    def three_answers(trial: Trial) -> None:
+        (creation,) = trial.state.creations.values()
+        creation.replication_factor = replicas
+        del creation.answers["p4"]
+        for name in ("p1", "p2", "p3")[offers:]:
+            creation.answers[name] = but(offer=None)(trial, creation.answers[name])
+
+    closes = Moment(stories.born, "p1", "StoreBirth").when(three_answers, passes("offers"))
+    assert ("StoreBirth" in closes.deeds) == born
+
+
+def test_P34_without_all_votes_no_copies_are_compared() -> None:
+    two = database(sleep=but(votes={"p1": True, "p2": False}))
+    read = Moment(stories.falls_asleep, "p1", "SealAsk", ip.Probed)
+    assert read.when(two).first(ms.SleepCommit).index == -1
+    assert "SleepAbort" in read.when(two, given(ok=False)).deeds
+    assert "SleepCommit" in read.when(given(ok=False)).deeds
+    read.even_if(given(applied=0))
+
+
+@pytest.mark.parametrize("starts", [1, 2, 4])
+def test_F129_only_some_databases_are_repaired_at_one_time(starts: int) -> None:
+    room = node(config=but(starts=starts))
+    asleep = Moment(stories.three_replaced_asleep, "p1", "woken for a repair").when(room)
+    assert count(asleep, ms.WakeIntent) == min(starts, 3)
+    assert not asleep.take(passes("repairs")).deeds
+    awake = Moment(stories.three_replaced, "p1", "ReplacementNeeded")
+    assert count(awake.when(room, passes("repairs")), fx.Probe) == min(starts, 3)
+    assert awake.when(room, passes("repairs")).due("repairs") == limits.REPAIR_LOOK
+    one_begun = awake.when().take(room, passes("repairs"))
+    assert count(one_begun, fx.Probe) == {1: 1, 2: 1, 4: 2}[starts]
+
+
+def test_F129_a_start_that_waits_for_its_turn_ends_with_its_reason() -> None:
+    starts, crowded = Moment(stories.woken, "p2", "Start"), node(starting={*"abcd"})
+    record = starts.when().hosted.record
+    dropped = starts.when(crowded).take(comes("p1", ms.Dropped(record.incarnation)))
+    assert not dropped.state.held | dropped.state.awake
+    other = starts.when(crowded).take(database(runs_as=7), comes("p1", ms.RecordNews(record)))
+    assert other.deeds == {"joined in vain"}
+    assert other.due("backoff")
+    late = starts.when(crowded, database(waiters=[7])).take(passes("wake"))
+    assert late.first(fx.Answer).problem == "busy"

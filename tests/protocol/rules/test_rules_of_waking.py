@@ -1,0 +1,191 @@
+"""Each condition of a start, also of one that fails or needs another address (P40–P42)."""
+
+from __future__ import annotations
+
+import pytest
+
+from protocol import effects as fx
+from protocol import inputs as ip
+from protocol import limits
+from protocol.limits import SECOND
+from protocol.rounds import SleepRound
+from protocol.wire import messages as ms
+from tests.protocol.rules import stories
+from tests.protocol.rules.circumstances import (
+    FULL,
+    OTHER_EPOCHS,
+    OUTBID,
+    UNKNOWN,
+    comes,
+    exits,
+    passes,
+    recorded,
+    silent,
+    without,
+)
+from tests.protocol.rules.moments import (
+    Moment,
+    both,
+    but,
+    database,
+    given,
+    peer,
+    plus,
+    said,
+)
+
+
+def test_P40_F158_a_member_starts_for_the_sleep_that_it_is_in() -> None:
+    starts = Moment(stories.woken, "p2", "wakeup request received")
+    starts.unless(
+        *OTHER_EPOCHS,
+        UNKNOWN,
+        database(wanted=True),
+        database(state="waking"),
+        both(FULL, given(sender="p4")),
+    )
+    starts.even_if(FULL, given(sender="p4"))
+    assert starts.when(said(epoch=1)).told(ms.Standing) == ["p1"]
+    done = starts.when(database(failures=3, sleep=SleepRound(2)))
+    assert (done.hosted.failures, done.hosted.sleep) == (0, None)
+    assert done.hosted.promise.epoch == done.given.message.epoch + 1
+    assert starts.when(database(resting=True, promise=but(epoch=9))).hosted.promise.epoch == 10
+    assert "Terminate" in starts.when(database(process="stopping")).deeds
+
+
+def test_P42_a_member_starts_at_once_only_where_its_group_knows_it() -> None:
+    starts = Moment(stories.woken, "p2", "Start")
+    starts.unless(
+        given(asked=plus(1)), given(asked=plus(-1)), given(raft=plus(-1)), database(moved_from=7999)
+    )
+    assert starts.when(database(process="none")).deeds == {"ReleasePorts"}
+    assert not starts.when().effects.writes
+    assert starts.when(given(http=5999)).effects.writes
+    assert "PromiseAsk" in starts.when(given(raft=7999)).deeds
+    for fixed in (without("p3"), recorded(phase="creating")):
+        put_off = starts.when(given(raft=7999), fixed)
+        assert put_off.deeds == {"start put off"}
+        assert put_off.due("backoff") == 2 * limits.RESTART_BACKOFF
+    assert starts.when(recorded(birth=but(founder="p3"))).first(fx.Start).sources == ("p3", "p1")
+
+
+def test_P42_P6_a_member_moves_when_the_others_serve_and_have_stored_it() -> None:
+    Moment(stories.moved, "p3", "StoreMembers").unless(
+        OUTBID, database(process="none"), said(standing=but(ready=False))
+    )
+    starts = Moment(stories.moved, "p3", "Start")
+    starts.unless(
+        *OTHER_EPOCHS, UNKNOWN, said(stored=False), given(sender="p4"), database(process="none")
+    )
+    assert "RecordNews" in starts.when().deeds
+    assert len(starts.when().first(fx.Start).join) == 2
+    assert not starts.when(database(moving=but(back=True))).first(fx.Start).join
+    assert starts.when(passes("members")).deeds == {"start put off"}
+
+
+def test_P33_only_a_member_that_runs_asks_why_it_has_no_quorum() -> None:
+    starting = Moment(stories.woken, "p2", on=ip.InstanceReady)
+    assert starting.when(passes("quorum")).told(ms.StandingAsk) == ["p1", "p3"]
+    waits = database(held=Moment(stories.woken, "p2", "Start").when().first(fx.Start))
+    for other in (waits, database(process="reserving"), database(lost="missing")):
+        assert not starting.when(passes("quorum"), other).deeds
+
+
+@pytest.mark.parametrize("hung", [0, 1, 2])
+def test_F114_each_start_that_hung_doubles_the_time_of_the_next(hung: int) -> None:
+    trial = Moment(stories.woken, "p2", "Start").when(database(hung=hung))
+    for deadline in range(1, 2**hung + 1):
+        trial.take(passes("wake"), database(waiters=[deadline]))
+        assert trial.first(fx.Answer).problem == "wake-timeout"
+        assert ("Terminate" in trial.deeds) == (deadline == 2**hung)
+    assert (trial.hosted.hung, trial.hosted.overdue) == (hung + 1, 0)
+
+
+def test_F60_the_pause_after_a_failed_start_doubles_up_to_its_limit() -> None:
+    starting = Moment(stories.woken, "p2", on=ip.InstanceReady)
+    for failures, pause in ((0, 0.4), (1, 0.8), (99, 10)):
+        assert (
+            starting.when(exits("killed"), database(failures=failures)).due("backoff")
+            == pause * SECOND
+        )
+    ended = starting.when(exits("stopped"), database(failures=9, process="stopping"))
+    assert ended.due("backoff") == limits.RESTART_BACKOFF
+    assert "wake failed" in starting.when(exits("binary_missing")).deeds
+    assert (
+        "wake failed" not in starting.when(exits("binary_missing"), recorded(phase="active")).deeds
+    )
+
+
+def test_P41_a_good_start_forgives_the_earlier_ones() -> None:
+    serves = Moment(stories.woken, "p2", "woken")
+    serves.unless(given(run=plus(-1)), given(run=plus(1)), database(process="stopping"))
+    after = serves.when(database(hung=2, overdue=1, back=True, moved_from=7999)).hosted
+    assert (after.hung, after.overdue, after.back, after.moved_from) == (0, 0, False, 0)
+
+
+def test_P2_members_record_a_wake_one_after_the_other() -> None:
+    Moment(stories.woken, "p1", "PromiseAsk", ip.InstanceReady).unless(recorded(phase="active"))
+    trial = Moment(stories.woken, "p2", "woken").when(recorded(phase="hibernating"))
+    assert trial.due("activate") == limits.ACTIVATE_PATIENCE
+    for patience in (2, 4, 8, 8):
+        trial.take(passes("activate"))
+        assert trial.due("promise") == patience * SECOND, "F179"
+        assert trial.due("activate") == 2 * patience * SECOND + limits.ACTIVATE_PATIENCE
+        trial.take(passes("promise"))
+        assert not trial.hosted.promise.holder, "P3"
+
+
+def test_P42_a_member_remembers_where_its_group_may_still_look_for_it() -> None:
+    stores = Moment(stories.moved, "p3", "StoreMembers")
+    old = Moment(stories.moved, "p3", "ReservePorts").when().first(fx.ReservePorts).raft
+    assert stores.when().hosted.moved_from == old
+    assert stores.when(database(moved_from=7999)).hosted.moved_from == 7999
+    back = stores.when(database(moved_from=7999, raft=7999, back=True)).hosted
+    assert (back.moved_from, back.back) == (old, False)
+
+
+def test_F51_a_node_without_a_copy_asks_again_for_a_newer_sleep_only() -> None:
+    routes = Moment(stories.woken_from_outside, "p4", "Route")
+    newer = routes.when(said(record=but(phase="hibernating")))
+    assert newer.deeds == {"WakeIntent"}
+    assert newer.due("seek") == limits.WAKE_REPEAT
+    assert not newer.take().deeds
+    hops = routes.when(silent("p1"), peer("p2", gateway="")).first(fx.Route).hops
+    assert [hop.peer for hop in hops] == ["p3"]
+
+
+def test_P33_of_two_members_the_one_that_is_behind_follows() -> None:
+    asleep = Moment(stories.woken, "p2", "wakeup request received")
+    intent = asleep.when().given.message
+    runs = comes("p1", ms.Standing(intent.incarnation, intent.epoch + 1, "active"))
+    assert "ReservePorts" in asleep.when(runs).deeds
+    for other in (
+        said(promised=plus(-1)),
+        said(state="hibernating"),
+        given(sender="p4"),
+        database(wanted=True),
+        both(said(promised=plus(-1)), database(doubt="asked")),
+    ):
+        assert not asleep.when(runs, other).deeds
+    starting = Moment(stories.woken, "p2", on=ip.InstanceReady)
+    sleeps = both(runs, said(state="hibernating", slept=intent.epoch))
+    assert starting.when(sleeps).told(ms.WakeIntent) == ["p1"]
+    for other in (
+        said(slept=0),
+        said(state="withdrawn"),
+        database(process="none"),
+        database(state="active"),
+    ):
+        assert not starting.when(sleeps, other).deeds
+
+
+def test_F176_a_start_is_a_use_only_if_a_client_asked_for_it() -> None:
+    serves = Moment(stories.woken, "p2", "woken")
+    nobody = database(asked_for=False)
+    for who, unused in (
+        (both(), 0),
+        (both(nobody, database(waiters=[7])), 0),
+        (nobody, stories.TIMEOUT),
+    ):
+        done = serves.when(who)
+        assert done.now - done.hosted.last_used == unused
