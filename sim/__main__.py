@@ -19,9 +19,12 @@ from protocol.recording import RecordingError
 from sim import bench, replay
 from sim.explore import command
 from sim.families import cluster
+from sim.plan import command as plan
 from sim.scenario import loader, play, tale, writer
 from sim.scenario.scenario import MOST_NODES
 from sim.search import ablate, coverage, fuzz, shrink, sweep, twice, workers
+from sim.timeline import command as timeline
+from sim.timeline.story import Story
 from sim.world.trace import first_divergence
 
 
@@ -55,7 +58,11 @@ def _scenario(arguments: argparse.Namespace) -> int:
             scenario, seed=arguments.seed, digest=""
         )  # the file's digest belongs to the file's seed
     keep = arguments.trace is not None
-    outcome = play.play(scenario, arguments.engine, keep, arguments.until)
+    story = Story()
+    on_step = story.step if arguments.html else None
+    outcome = play.play(scenario, arguments.engine, keep, arguments.until, on_step=on_step)
+    if arguments.html:
+        timeline.write(timeline.of_scenario(story, outcome), arguments.html)
     if keep:
         Path(arguments.trace).write_text("\n".join(outcome.trace.lines) + "\n", encoding="utf-8")
     if arguments.json:
@@ -118,6 +125,13 @@ def _replay(arguments: argparse.Namespace) -> int:
         f"segments: {replayed.segments}, steps: {replayed.steps}; every effect is the "
         "one recorded, byte for byte"
     )
+    return 0
+
+
+def _timeline(arguments: argparse.Namespace) -> int:
+    page = timeline.of_recordings(arguments.places, arguments.database, dict(arguments.name))
+    timeline.write(page, arguments.html)
+    print(f"Open {arguments.html} in a browser. Events: {len(page.rows):,}.")
     return 0
 
 
@@ -260,7 +274,16 @@ def _parser() -> argparse.ArgumentParser:
         help="what runs the lifecycle chart",
     )
     one.add_argument("--json", action="store_true", help="one JSON object instead of the story")
+    one.add_argument("--html", type=Path, metavar="FILE", help="write a timeline to FILE too")
     one.set_defaults(run=_scenario)
+
+    lanes = commands.add_parser("timeline", help="show the recordings of nodes as one page")
+    timeline.arguments(lanes)
+    lanes.set_defaults(run=_timeline)
+
+    needs = commands.add_parser("plan", prog="torpor plan", help="what machines a load needs")
+    plan.arguments(needs)
+    needs.set_defaults(run=partial(plan.run, tell=print))
 
     again = commands.add_parser(
         "replay", help="step the engine through what a node's flight recorder kept"
@@ -402,7 +425,13 @@ def _parser() -> argparse.ArgumentParser:
 def main(arguments: list[str] | None = None) -> int:
     chosen = _parser().parse_args(arguments)
     workers.calm_collector()
-    return int(chosen.run(chosen))
+    try:
+        return int(chosen.run(chosen))
+    except (timeline.NoPage, plan.NoPlan) as error:
+        print(error, file=sys.stderr)
+        return 2
+    except KeyboardInterrupt:
+        return 130
 
 
 if __name__ == "__main__":

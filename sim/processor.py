@@ -34,6 +34,7 @@ class Processor:
         self._served = 0.0
         """For how long each process would have had a core by now if it had always been busy, µs. On
         this scale the end of any work is known at once, whatever comes later."""
+        self._used = 0.0
         self._at = 0
         """The time up to which everybody was served."""
         self._work: list[Work] = []
@@ -70,6 +71,11 @@ class Processor:
         self._plan()
         return [(call, arguments) for *_, call, arguments in left]
 
+    def used(self) -> float:
+        """For how many µs the cores have worked so far, all together."""
+        self._serve()
+        return self._used
+
     @property
     def _share(self) -> float:
         """The part of a core that each busy process has now. An rqlited without requests gets the
@@ -80,8 +86,12 @@ class Processor:
 
     def _serve(self) -> None:
         now = self._schedule.now
+        cores = len(self._databases) * timings.IDLE_SHARE
         if self._busy:
-            self._served += (now - self._at) * self._share
+            share = self._share
+            self._served += (now - self._at) * share
+            cores += len(self._busy) * share
+        self._used += (now - self._at) * min(cores, self.cores)
         self._at = now
 
     def _plan(self) -> None:

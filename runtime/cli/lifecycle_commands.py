@@ -4,12 +4,14 @@
 from __future__ import annotations
 
 import time
+from pathlib import Path
 from typing import Final
 
 import click
 from rich.table import Table
 
 from runtime.cli.asker import Asker, asker, json_too, name_of, new_table, seconds_of
+from runtime.cli.simulator_commands import timeline
 from runtime.node_names import with_names
 
 _COUNTED: Final = ("size", "queries", "wakes", "last_used", "copies")
@@ -55,11 +57,28 @@ def databases(it: Asker, app: str | None, sort: str | None, limit: int | None) -
 
 
 @click.command()
-@click.argument("database", metavar="APP/NAME")
+@click.argument("database", metavar="[APP/NAME]", default="")
+@click.option("--html", metavar="FILE", type=Path, help="Write a timeline to this file instead.")
+@click.option(
+    "--recording",
+    "recordings",
+    metavar="PATH",
+    type=Path,
+    multiple=True,
+    help="For --html: a node's data/recorder, once for each node. Default: this node's.",
+)
 @json_too
 @asker
-def inspect(it: Asker, database: str) -> None:
-    """Show one database: its members, phase, epoch and seal, and the reasons for its state."""
+def inspect(it: Asker, database: str, html: Path | None, recordings: tuple[Path, ...]) -> None:
+    """Show one database: its members, phase, epoch and seal, and the reasons for its state.
+
+    With --html: what nodes have recorded about it, or about all databases. No node has to run."""
+    if html is not None:
+        timeline(it, html, database, recordings)
+    if recordings or not database:
+        raise click.UsageError(
+            "--recording needs --html FILE" if recordings else "give APP/NAME, or --html FILE"
+        )
     answer = it.ask("inspect", **name_of(database))
     names = it.ask("names")
     shown: list[Table | str] = []

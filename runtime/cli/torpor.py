@@ -46,6 +46,7 @@ SECTIONS: Final = {
         "nodes": ("node_commands:nodes", "List all nodes."),
         "node": ("node_commands:node", "Drain or retire a node."),
         "gateway": ("node_commands:gateway", "Restart the processes that answer queries."),
+        "plan": ("simulator_commands:plan", "Find out what machines a load needs."),
     },
 }
 """Each command: its file in this folder with its name there, and its line in ``torpor --help``."""

@@ -37,7 +37,7 @@ from sim.streams import Streams
 from sim.timings import QUERY_TIMEOUT
 from sim.violation import Violation, place
 from sim.world.client import Client
-from sim.world.environment import StoryLine
+from sim.world.environment import OnStep, StoryLine
 from sim.world.machine import Machine
 from sim.world.paths import Counted
 from sim.world.query import Query
@@ -159,6 +159,7 @@ def play(
     keep_trace: bool = False,
     until: int | None = None,
     paths: Counter[str] | None = None,
+    on_step: OnStep | None = None,
 ) -> Outcome:
     """Play a scenario to its end, or stop at ``until`` µs to look around; then nothing is judged.
     ``paths``: count in it the rare paths that were taken (``sim.world.paths``)."""
@@ -174,6 +175,7 @@ def play(
         keep_trace,
         paths=paths,
     )
+    world.on_step = on_step
     for cluster in world.clusters.values():
         asleep.put(world, cluster, scenario.machines.asleep)
     workload = Workload(world, scenario.workload)

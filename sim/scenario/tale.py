@@ -18,7 +18,7 @@ TOGETHER = 100_000
 """Clients' lines about one database are joined when they are no further apart than this, µs."""
 
 
-def _grouped(story: list[StoryLine]) -> Iterator[tuple[StoryLine, int]]:
+def grouped(story: list[StoryLine]) -> Iterator[tuple[StoryLine, int]]:
     """Each line, and how many equal ones it stands for: a thousand equal answers are one line."""
     waiting: dict[tuple[str, str, str, str], tuple[StoryLine, int]] = {}
     for entry in story:
@@ -38,20 +38,24 @@ def _grouped(story: list[StoryLine]) -> Iterator[tuple[StoryLine, int]]:
     yield from waiting.values()
 
 
+def event(entry: StoryLine, count: int) -> str:
+    """What happened. Of clients it also says how many they were, and how long they waited."""
+    if entry.kind != "client":
+        return entry.event
+    waited = dict(entry.fields).get("waited_ms", 0)
+    if count == 1:
+        return f"client: {entry.event}, after {waited} ms"
+    return f"clients: {count} × {entry.event}, after up to {waited} ms"
+
+
 def line(entry: StoryLine, count: int = 1, node_width: int = 0, database_width: int = 0) -> str:
     """One line of the story."""
-    event = entry.event
-    if entry.kind == "client":
-        waited = dict(entry.fields).get("waited_ms", 0)
-        event = f"client: {event}" if count == 1 else f"clients: {count} × {event}"
-        event += f", after {'up to ' if count > 1 else ''}{waited} ms"
-    elif entry.kind == "fault":
-        event = f"⚡ {event}"
+    mark = "⚡ " if entry.kind == "fault" else ""
     because = f" — {entry.because}" if entry.because else ""
     law = f" [{entry.law}]" if entry.law else ""
     return (
         f"{entry.at / 1e6:9.3f}s  {entry.node:{node_width}}  "
-        f"{entry.database:{database_width}}  {event}{because}{law}"
+        f"{entry.database:{database_width}}  {mark}{event(entry, count)}{because}{law}"
     )
 
 
@@ -64,7 +68,7 @@ def lines(outcome: Outcome) -> Iterator[str]:
     yield ""
     node_width = max((len(entry.node) for entry in outcome.story), default=1)
     database_width = max((len(entry.database) for entry in outcome.story), default=1)
-    for entry, count in _grouped(outcome.story):
+    for entry, count in grouped(outcome.story):
         yield line(entry, count, node_width, database_width).rstrip()
     yield ""
     if outcome.stopped_early:

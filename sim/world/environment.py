@@ -12,13 +12,17 @@ from typing import Literal
 
 from attrs import frozen
 
-from protocol.effects import Decision
+from protocol.effects import Decision, Effects
+from protocol.inputs import Input
 from sim.rqlite.raft import Groups
 from sim.schedule import Schedule
 from sim.streams import Streams
 from sim.world import paths as names
 from sim.world.moments import Moments
 from sim.world.trace import Trace
+
+OnStep = Callable[[int, str, Input, Effects], None]
+"""Gets the time of the world, the peer id of a node, and one step of its engine."""
 
 
 @frozen
@@ -50,6 +54,7 @@ class Environment:
         self.decisions = 0
         self.on_decision: Callable[[str, Decision], None] | None = None
         """When set, it is called with each decision and the name of the node that made it."""
+        self.on_step: OnStep | None = None
         self.paths = paths
         """How often each rare path was taken (``sim.world.paths``), when a search counts them."""
         self.queries = 0

@@ -168,6 +168,8 @@ class NodeProcess:
             paths.taken(machine.world.paths, given)
         wanted = self.engine.step(given)
         machine.trace.step(machine.name, given, wanted)
+        if machine.world.on_step is not None:
+            machine.world.on_step(self._schedule.now, machine.peer, given, wanted)
         if wanted is not NOTHING:
             machine.checks.stepped(machine, self.engine.state, wanted)
         return wanted

@@ -60,6 +60,10 @@ async def test_R60_R61_status_nodes_databases_and_inspect_tell_what_is_and_why(
         code, text = await torpor(w, "inspect", f"{APP}/orders")
         assert (code, "all stopped cleanly" in text) == (0, True), text
 
+        code, text = await torpor(w, "inspect", "--html", str(tmp_path / "all.html"))
+        assert code == 0, text
+        assert f"As recorded by {me['name']}." in (tmp_path / "all.html").read_text()
+
         code, text = await torpor(w, "inspect", f"{APP}/never")
         assert (code, text) == (
             1,

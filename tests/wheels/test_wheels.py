@@ -85,7 +85,7 @@ def root(tmp_path: Path) -> Path:
     install(tmp_path, "client", "torpor_client-*.whl")
     for place in ("var/lib/torpor", "etc/torpor"):
         (tmp_path / place).mkdir(parents=True)
-    for module in ("runtime", "trio", "attrs"):
+    for module in ("runtime", "sim", "trio", "attrs"):
         (tmp_path / f"var/lib/torpor/{module}.py").write_text("raise SystemExit('of a user')")
     return tmp_path
 
@@ -109,6 +109,9 @@ def as_a_container(root: Path) -> None:
         assert first_row(root, *(one.partition("=")[2] for one in told)) == "a row"
         assert "app/first" in run("torpor", "databases", **inside)
     assert Path(*instructions(root, "VOLUME"), "key").exists()
+    run("torpor", "inspect", "app/first", "--html", root / "first.html", **inside)
+    assert "database created" in (root / "first.html").read_text()
+    assert "This fits." in run("torpor", "plan", "--nodes=1", "--queries=0", **inside)
 
 
 def as_a_service(root: Path) -> None:

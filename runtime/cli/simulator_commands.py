@@ -1,0 +1,39 @@
+"""What the simulator does for ``torpor``: ``plan``, and the timeline of ``inspect --html``.
+
+The runtime never imports the simulator. So this process becomes ``python -m sim``.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+from contextlib import suppress
+from pathlib import Path
+from typing import NoReturn
+
+import click
+
+from runtime.cli.asker import Asker, NodeRefused, Unreachable, asker
+
+
+def _hand_over(*arguments: str) -> NoReturn:
+    # Without -P, a folder called "sim" in the current directory would be run.
+    os.execv(sys.executable, [sys.executable, "-P", "-m", "sim", *arguments])  # noqa: S606
+
+
+@click.command(add_help_option=False, context_settings={"ignore_unknown_options": True})
+@click.argument("options", nargs=-1, type=click.UNPROCESSED)
+@asker
+def plan(it: Asker, options: tuple[str, ...]) -> None:
+    """Find out what machines a load needs."""
+    _hand_over("plan", *options, *(["--json"] if it.as_json else []))
+
+
+def timeline(it: Asker, html: Path, database: str, recordings: tuple[Path, ...]) -> NoReturn:
+    """A recording knows nodes by their peer ids. If a node runs here, it says their names."""
+    names: list[str] = []
+    with suppress(Unreachable, NodeRefused):
+        for node in it.ask("nodes"):
+            names += ["--name", node["peer"], node["name"]]
+    places = map(str, recordings or [it.data_dir])
+    _hand_over("timeline", f"--html={html}", f"--database={database}", *names, "--", *places)

@@ -1,0 +1,159 @@
+"""``python -m sim plan``, which ``torpor plan`` runs: its options, and the table that it prints."""
+
+from __future__ import annotations
+
+import argparse
+import json
+import re
+import sys
+import textwrap
+from collections.abc import Callable, Iterator
+from math import ceil
+from typing import Final
+
+from attrs import asdict
+
+from protocol.limits import SECOND
+from sim.plan import needs
+from sim.plan.needs import Needs
+from sim.plan.trial import Load
+from sim.scenario.scenario import MOST_NODES
+from sim.timings import IDLE_SHARE
+
+MEASURED: Final = (
+    "This is a simulation. Its costs were measured with rqlited 8.26.8 on a Linux machine with two "
+    "cores, over loopback, with small databases and simple statements. Large databases, slow disks "
+    "and long distances cost more, and Raft's log adds the last 10,000 writes to each copy. "
+    "`python -m runtime.bench lifecycle --rf 3` measures your own machine."
+)
+MOST_AWAKE: Final = 2_000
+MOST_WAKES: Final = 50
+"""At one time, and each second. More would take the simulator too long."""
+
+Units = dict[str, float]
+COUNT: Final[Units] = {"": 1}
+TIME: Final[Units] = {"s": SECOND, "m": 60 * SECOND, "h": 3600 * SECOND}
+SHARE: Final[Units] = {"%": 0.01}
+SIZE: Final[Units] = {"KiB": 2**10, "MiB": 2**20, "GiB": 2**30, "KB": 1e3, "MB": 1e6, "GB": 1e9}
+OPTIONS: Final[dict[str, tuple[str, str, str, Units, str]]] = {
+    "databases": ("100", "1", "20000", COUNT, "how many there are"),
+    "awake": ("10%", "0.01%", "100%", SHARE, "how many of them are awake in the busiest hour"),
+    "queries": ("100/s", "0/s", "20000/s", {"/s": 1, "": 1}, "to all databases together"),
+    "writes": ("10%", "0%", "100%", SHARE, "how many of the queries write"),
+    "size": ("10MiB", "0KiB", "1024GiB", SIZE, "the mean size of a database"),
+    "visit": ("1m", "1s", "1h", TIME, "how long a database is used once it was woken"),
+    "sleep-after": ("1m", "1s", "1h", TIME, "the setting database.hibernation_timeout"),
+    "nodes": ("3", "1", str(MOST_NODES), COUNT, "how many machines there are"),
+    "replicas": ("", "1", str(MOST_NODES), COUNT, "copies of a database (3, or 1 on fewer nodes)"),
+    "cores": ("2", "1", "256", COUNT, "of each machine"),
+    "workers": ("1", "1", "64", COUNT, "the setting gateway.workers"),
+}
+"""Name → its default, its least and its largest value, its units, and its help."""
+
+
+class NoPlan(Exception):
+    """The text says why."""
+
+
+def arguments(parser: argparse.ArgumentParser) -> None:
+    parser.description = "Play a load on simulated machines, and say what each of them needs."
+    for name, (default, *_, text) in OPTIONS.items():
+        explained = f"{text} ({default})".replace("%", "%%") if default else text
+        parser.add_argument(f"--{name}", dest=name, default=default, metavar="X", help=explained)
+    parser.add_argument("--json", action="store_true", help="one JSON object instead of the table")
+
+
+def _number(text: str, units: Units) -> float:
+    """-1 if it is none."""
+    found = re.fullmatch(r"([0-9]+(?:\.[0-9]+)?)(.*)", text)
+    if found is None or found[2] not in units or (units is COUNT and "." in text):
+        return -1
+    return float(found[1]) * units[found[2]]
+
+
+def _load(given: dict[str, str]) -> Load:
+    def value(name: str) -> float:
+        _, least, most, units, _ = OPTIONS[name]
+        number = _number(given[name], units)
+        if not _number(least, units) <= number <= _number(most, units):
+            raise NoPlan(f"--{name}: expected {least} to {most}, got {given[name]!r}")
+        return number
+
+    given = given | {"replicas": given["replicas"] or ("3" if value("nodes") >= 3 else "1")}
+    load = Load(
+        awake=max(1, round(value("databases") * value("awake"))),
+        writes=value("writes"),
+        **{
+            name.replace("-", "_"): ceil(value(name))
+            for name in OPTIONS
+            if name not in ("awake", "writes")
+        },
+    )
+    if load.replicas > load.nodes:
+        raise NoPlan(f"--replicas {load.replicas} needs as many --nodes")
+    if load.awake > MOST_AWAKE:
+        raise NoPlan(f"--awake: at most {MOST_AWAKE} databases can be simulated, not {load.awake}")
+    idle = load.awake * load.replicas / load.nodes * IDLE_SHARE
+    if idle > load.cores:
+        raise NoPlan(
+            f"{load.awake:,} awake databases need {idle:.1f} cores on each node without any query: "
+            "try more --cores or --nodes"
+        )
+    if load.between_visits < SECOND // MOST_WAKES:
+        raise NoPlan(f"these are more than {MOST_WAKES} wakes a second: try a longer --sleep-after")
+    return load
+
+
+def run(given: argparse.Namespace, tell: Callable[[str], None]) -> int:
+    """The exit code is 0 whatever the verdict is. Raises :class:`NoPlan`."""
+    load = _load(vars(given))
+    if sys.stderr.isatty():
+        sys.stderr.write("Simulating. A large load takes some minutes.\n")
+    found = needs.of(load)
+    advice = list(needs.advice(load, found))
+    if given.json:
+        cases = {name: asdict(one) for name, one in found.items()}
+        tell(json.dumps({"needs": cases, "advice": advice, "measured": MEASURED}, indent=2))
+    else:
+        tell("\n".join([*_table(load, found), "", *advice, "", textwrap.fill(MEASURED, 88)]))
+    return 0
+
+
+def _table(load: Load, found: dict[str, Needs]) -> Iterator[str]:
+    wakes = 60 * SECOND / load.between_visits
+    yield f"Databases: {load.databases:,} with {_bytes(load.size)} each, {load.awake:,} awake."
+    yield f"Queries: {load.queries:,} a second. Wakes: {wakes:,.1f} a minute."
+    yield f"Nodes: {load.nodes}. Copies of each database: {load.replicas}."
+    yield ""
+    columns = [
+        {
+            "": name,
+            "The busiest node": "",
+            "  memory": _bytes(one.memory_bytes),
+            "  cores": f"{one.cores:.2f} of {load.cores}",
+            "  disk": _bytes(one.disk_bytes),
+            "  awake copies, HTTP ports": f"{one.awake_copies:,}",
+            "  all copies, Raft ports": f"{one.copies:,}",
+            "Clients": "",
+            "  wait for a wake, p50": _time(one.wake_p50_ms),
+            "  wait for a wake, p99": _time(one.wake_p99_ms),
+            "  wakes that were timed": f"{one.wakes:,}",
+            "  other queries, p50": _time(one.query_p50_ms),
+            "  other queries, p99": _time(one.query_p99_ms),
+            "  failed": f"{one.failed:,} of {one.asked:,}",
+        }
+        for name, one in found.items()
+    ]
+    for heading in columns[0]:
+        yield (f"{heading:26}" + "".join(f"{one[heading]:>20}" for one in columns)).rstrip()
+
+
+def _bytes(count: int) -> str:
+    unit = next((one for one in ("GiB", "MiB") if count >= SIZE[one]), "KiB")
+    return f"{count / SIZE[unit]:,.{1 if unit == 'GiB' else 0}f} {unit}"
+
+
+def _time(milliseconds: float | None) -> str:
+    if milliseconds is None:
+        return "-"
+    return f"{milliseconds / 1000:.2f} s" if milliseconds >= 100 else f"{milliseconds:.1f} ms"

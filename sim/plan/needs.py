@@ -1,0 +1,137 @@
+"""What a load needs of each node, and what an operator has to change for it.
+
+Waits, processes and the use of the processor come from a trial. Memory and disk are sums of what
+was measured on real nodes (specs/planning.md).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from math import ceil
+from typing import Final
+
+from attrs import evolve, frozen
+
+from protocol.config import Config
+from protocol.limits import SECOND
+from sim.plan.trial import Load, Seen, Trial
+from sim.scenario.scenario import Machines
+
+MIB: Final = 1 << 20
+NODE: Final = 107 * MIB
+WORKER: Final = 63 * MIB
+"""With the process that vets its statements."""
+RQLITED: Final = 31 * MIB
+RECORD: Final = 6 << 10
+"""Resident memory of a node, a gateway worker, an awake copy, and of knowing one database."""
+EMPTY_COPY: Final = 160 << 10
+"""On the disk. The data comes on top of it twice: in its file, and in Raft's snapshot."""
+BESIDE_COPIES: Final = (256 + 64) * MIB
+"""What a node keeps free on its disk by default, and its flight recorder."""
+BUSY: Final = 0.7
+"""A node that uses more of its cores than this has too little left for a peak."""
+SLOW: Final = 250
+"""Milliseconds. If half of all queries take longer, they stand in a queue."""
+
+ALL: Final = "all nodes run"
+DEAD: Final = "one has just died"
+REPLACED: Final = "it is replaced"
+
+
+@frozen
+class Needs:
+    """Of the busiest node. Waits are None where nobody got an answer."""
+
+    memory_bytes: int
+    cores: float
+    disk_bytes: int
+    awake_copies: int
+    copies: int
+    wakes: int
+    wake_p50_ms: float | None
+    wake_p99_ms: float | None
+    query_p50_ms: float | None
+    query_p99_ms: float | None
+    asked: int
+    failed: int
+
+
+def of(load: Load) -> dict[str, Needs]:
+    """With all nodes. If that fits: also in the first minute without one of them, and after the
+    others have taken its place, if they can."""
+    trial = Trial(load)
+    seen = {ALL: trial.watch()}
+    fits = not overloaded(load, _needs(load, seen[ALL]))
+    if fits and load.nodes > 1:
+        trial.lose_a_node()
+        seen[DEAD] = trial.watch(60 * SECOND)
+        trial.finish()
+    found = {name: _needs(load, one) for name, one in seen.items()}
+    if fits and load.nodes > load.replicas > 2:
+        fewer = evolve(load, nodes=load.nodes - 1)
+        found[REPLACED] = _needs(fewer, Trial(fewer).watch())
+    return found
+
+
+def _needs(load: Load, seen: Seen) -> Needs:
+    copies = ceil(load.databases * load.replicas / load.nodes)
+    memory = NODE + load.workers * WORKER + load.databases * RECORD + seen.processes * RQLITED
+    return Needs(
+        memory_bytes=memory,
+        cores=round(seen.cores, 2),
+        disk_bytes=BESIDE_COPIES + copies * (EMPTY_COPY + 2 * load.size),
+        awake_copies=seen.processes,
+        copies=copies,
+        wakes=len(seen.wakes),
+        wake_p50_ms=_percentile(seen.wakes, 50),
+        wake_p99_ms=_percentile(seen.wakes, 99),
+        query_p50_ms=_percentile(seen.queries, 50),
+        query_p99_ms=_percentile(seen.queries, 99),
+        asked=len(seen.wakes) + len(seen.queries) + seen.failed,
+        failed=seen.failed,
+    )
+
+
+def _percentile(waits: list[int], percent: int) -> float | None:
+    return sorted(waits)[ceil(len(waits) * percent / 100) - 1] / 1000 if waits else None
+
+
+def overloaded(load: Load, needs: Needs) -> bool:
+    queued = (needs.query_p50_ms or 0) > SLOW
+    return queued or needs.failed > needs.asked / 100 or needs.cores > BUSY * load.cores
+
+
+def advice(load: Load, found: dict[str, Needs]) -> Iterator[str]:
+    """The verdict first."""
+    if overloaded(load, found[ALL]):
+        if found[ALL].cores > BUSY * load.cores:
+            yield "This does not fit: the cores are too busy. Try more --cores or --nodes."
+        else:
+            yield "This does not fit: one process cannot follow, although cores are free."
+            yield "Try more --workers or --nodes, or a longer --sleep-after for fewer wakes."
+        yield "Under overload the figures show what the nodes managed, not what they would need."
+        return
+    if (REPLACED in found and overloaded(load, found[REPLACED])) or (
+        DEAD in found and found[DEAD].cores > BUSY * load.cores
+    ):
+        yield "This fits only while all nodes run. Try more --cores or --nodes."
+    else:
+        yield "This fits."
+    if load.replicas < 3:
+        still = f"{found[ALL].copies:,} of {load.databases:,} databases"
+        yield f"If a node dies, {still} stand still. With 3 replicas they would go on."
+    elif load.nodes == load.replicas:
+        yield "If a node dies, all databases go on, but no other node can take its place."
+    else:
+        yield "If a node dies, all databases go on, and the other nodes take its place."
+    awake = max(one.awake_copies for one in found.values())
+    copies = max(one.copies for one in found.values())
+    if awake > Config("").max_databases:
+        yield f"Set database.max_databases to more than {awake}."
+    usual = Machines()
+    for kind, (first, last), ports in (
+        ("http", usual.http_ports, awake),
+        ("raft", usual.raft_ports, copies),
+    ):
+        if first + ports - 1 > last:
+            yield f"Set database.port_range_{kind}_end to more than {first + ports - 1}."

@@ -1,0 +1,189 @@
+"""Plays one load on the real engine, with machines whose processors can be full.
+
+Clients visit one sleeping database after the other. A visit begins with a write, which waits for
+the wake. All other queries go to the databases that are being visited, through any node that runs.
+The visits come so often that the wanted number of databases is awake.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from itertools import cycle
+from typing import Final
+
+from attrs import Factory, define, frozen
+
+from protocol.ids import DatabaseName
+from protocol.limits import SECOND
+from sim import timings
+from sim.checks.invariants import Checks
+from sim.scenario import asleep
+from sim.scenario.play import settings
+from sim.scenario.scenario import Machines
+from sim.world.query import Asker, Query
+from sim.world.world import World
+
+FORMING: Final = 25 * SECOND
+"""By then the nodes have heard each other twice."""
+WAKES: Final = 100
+QUERIES: Final = 40_000
+WATCHED: Final = (10 * SECOND, 600 * SECOND)
+"""A load is watched until it has had so many wakes or so many queries, within these times."""
+
+
+@frozen
+class Load:
+    """What is asked of the whole cluster, and what it consists of. Times are in µs."""
+
+    databases: int
+    awake: int
+    queries: int
+    """Each second."""
+    writes: float
+    """Their share of the queries."""
+    visit: int
+    sleep_after: int
+    size: int
+    """Bytes in each database."""
+    nodes: int
+    replicas: int
+    cores: int
+    workers: int
+
+    @property
+    def between_visits(self) -> int:
+        return (self.visit + self.sleep_after) // self.awake
+
+
+@define
+class Seen:
+    """What happened while a load was watched. A query counts when it ends. Waits are in µs."""
+
+    cores: float = 0.0
+    """The mean use on the busiest node."""
+    processes: int = 0
+    """The most rqlited that ran on one node at one time."""
+    wakes: list[int] = Factory(list[int])
+    queries: list[int] = Factory(list[int])
+    failed: int = 0
+
+
+@define
+class _Stopwatch:
+    """Stands between a query and its client."""
+
+    client: Asker
+    database: tuple[str, str]
+    note: Callable[[Query], None]
+
+    def ended(self, query: Query, rows: list[int], count: int) -> None:
+        self.client.ended(query, rows, count)
+        self.note(query)
+
+
+class Trial:
+    """A cluster in which as many databases are awake as the load says. No setting limits their
+    number or their ports, so the trial shows how many are needed."""
+
+    def __init__(self, load: Load) -> None:
+        machines = Machines(
+            names=tuple(f"n{number + 1}" for number in range(load.nodes)),
+            count=load.nodes,
+            replication_factor=load.replicas,
+            workers=load.workers,
+            hibernation_timeout=load.sleep_after,
+            max_databases=load.databases,
+            http_ports=(1, 30_000),
+            raft_ports=(30_001, 60_000),
+            cores=load.cores,
+        )
+        each = {name: settings(machines, name) for name in machines.names}
+        self._load = load
+        self._world = world = World(1, each, Checks(), telling=False)
+        self._schedule = world.schedule
+        self._chance = world.streams["workload"]
+        self._running = list(world.machines.values())
+        self._next = cycle(self._chance.sample(range(load.databases), load.databases))
+        self._visited: list[tuple[int, Query]] = []
+        """Each with the first query of its visit."""
+        self._last = 0
+        """The database that was used last. Between two visits the queries go on there."""
+        self._seen = Seen()
+        self._over = False
+        asleep.put(world, self._running, load.databases)
+        world.start()
+        self._schedule.at(FORMING, self._plan_visit)
+        self._schedule.run(FORMING + load.visit + load.sleep_after)
+        if load.queries:
+            self._query()
+
+    def watch(self, longest: int = WATCHED[1]) -> Seen:
+        load, schedule = self._load, self._schedule
+        enough = min(WAKES * load.between_visits, QUERIES * SECOND // max(1, load.queries))
+        seconds = max(WATCHED[0], min(enough, longest)) // SECOND
+        seen = self._seen = Seen()
+        before = self._used()
+        for _ in range(seconds):
+            schedule.run(schedule.now + SECOND)
+            seen.processes = max(seen.processes, *(len(one.processes) for one in self._running))
+        used = [now - then for now, then in zip(self._used(), before, strict=True)]
+        seen.cores = max(used) / (seconds * SECOND)
+        return seen
+
+    def lose_a_node(self) -> None:
+        """The one that coordinates most often loses power."""
+        self._running.pop(0).crash()
+
+    def finish(self) -> None:
+        """Ask nothing more. Queries that still wait count for what was watched last."""
+        self._over = True
+        self._schedule.run(self._schedule.now + timings.QUERY_TIMEOUT)
+
+    def _used(self) -> list[float]:
+        return [one.host.processor.used() for one in self._running if one.host.processor]
+
+    def _plan_visit(self) -> None:
+        if not self._over:
+            between = self._load.between_visits
+            self._schedule.after(self._chance.randrange(between), self._visit)
+            self._schedule.after(between, self._plan_visit)
+
+    def _visit(self) -> None:
+        """Even without other queries the database stays awake until the end of the visit."""
+        if self._over:
+            return
+        load, number = self._load, next(self._next)
+        internal = DatabaseName.internal_of(asleep.APP, f"d{number}")
+        awake = any(one.running(internal) for one in self._running)
+        visit = number, self._ask(number, writes=True, wakes=not awake)
+        for after in range(load.visit, 0, -load.sleep_after // 2):
+            self._schedule.after(after, self._use, number)
+        self._visited.append(visit)
+        self._schedule.after(load.visit, self._visited.remove, visit)
+
+    def _query(self) -> None:
+        if self._over:
+            return
+        served = [number for number, first in self._visited if first.over]
+        self._use(self._chance.choice(served or [self._last]))
+        pause = self._chance.expovariate(self._load.queries) * SECOND
+        self._schedule.after(round(pause), self._query)
+
+    def _use(self, number: int) -> None:
+        self._last = number
+        if not self._over:
+            self._ask(number, writes=self._chance.random() < self._load.writes)
+
+    def _ask(self, number: int, *, writes: bool, wakes: bool = False) -> Query:
+        client = self._world.client(self._chance.choice(self._running), asleep.APP, f"d{number}")
+        query = client.ask(writes)
+        query.client = _Stopwatch(client, client.database, partial(self._note, wakes))
+        return query
+
+    def _note(self, wakes: bool, query: Query) -> None:
+        seen = self._seen
+        if query.verdict == "ok":
+            (seen.wakes if wakes else seen.queries).append(self._schedule.now - query.begun)
+        else:
+            seen.failed += 1

@@ -1,0 +1,75 @@
+"""Finds out which message arrived where, and when.
+
+A message has no number. So an arrival belongs to the latest equal message that its sender had sent
+to this node by then. For that the clocks have to agree, at least so far that nothing arrives before
+it was sent.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections import defaultdict
+from collections.abc import Iterator
+
+from attrs import Factory, define
+
+from protocol.wire.messages import Message
+
+
+@define
+class Arrow:
+    """One message of one step. Times are in µs, each on the clock of its own node."""
+
+    at: int
+    sender: str
+    message: Message
+    to: tuple[str, ...]
+    """Empty: to all nodes."""
+    arrived: dict[str, int] = Factory(dict[str, int])
+
+
+class Arrows:
+    def __init__(self) -> None:
+        self._sent = defaultdict[tuple[str, Message], list[Arrow]](list)
+        self._arrived = defaultdict[tuple[str, Message, str], list[int]](list)
+
+    def sent(self, arrow: Arrow) -> None:
+        self._sent[arrow.sender, arrow.message].append(arrow)
+
+    def arrived(self, at: int, sender: str, message: Message, receiver: str) -> None:
+        self._arrived[sender, message, receiver].append(at)
+
+    def _towards(self, sender: str, message: Message, receiver: str) -> list[Arrow]:
+        equal = self._sent.get((sender, message), [])
+        return [one for one in equal if not one.to or receiver in one.to]
+
+    def shifts(self, nodes: list[str]) -> dict[str, int]:
+        """By how many µs the times of each node have to be moved. Only messages that were sent once
+        and arrived once are believed. If they contradict each other, a clock has jumped, and
+        nothing is moved."""
+        fastest: dict[tuple[str, str], int] = {}
+        for (sender, message, receiver), times in self._arrived.items():
+            arrows = self._towards(sender, message, receiver)
+            if len(arrows) == len(times) == 1:
+                took = times[0] - arrows[0].at
+                fastest[sender, receiver] = min(took, fastest.get((sender, receiver), took))
+        shifts = dict.fromkeys(nodes, 0)
+        for _ in nodes:
+            before = dict(shifts)
+            for (sender, receiver), took in fastest.items():
+                shifts[receiver] = max(shifts[receiver], shifts[sender] - took + 1)
+            if shifts == before:
+                return shifts
+        return dict.fromkeys(nodes, 0)
+
+    def match(self, shifts: dict[str, int]) -> Iterator[tuple[int, str, Message, str]]:
+        """Note each arrival in its arrow. Yields those that have none, as :meth:`arrived` got
+        them."""
+        for (sender, message, receiver), times in self._arrived.items():
+            under_way = sorted(self._towards(sender, message, receiver), key=lambda one: one.at)
+            ahead = shifts[receiver] - shifts[sender]
+            for at in sorted(times):
+                if place := bisect_right(under_way, at + ahead, key=lambda one: one.at):
+                    under_way.pop(place - 1).arrived[receiver] = at
+                else:
+                    yield at, sender, message, receiver

@@ -1,0 +1,99 @@
+"""``python -m sim timeline``, which ``torpor inspect --html`` runs, and ``scenario --html``."""
+
+from __future__ import annotations
+
+import argparse
+from pathlib import Path
+from typing import Final
+
+from protocol.recording import RecordingError
+from sim.scenario import tale
+from sim.scenario.play import Outcome
+from sim.timeline import recordings
+from sim.timeline.page import Page
+from sim.timeline.story import Row, Story
+
+SHORT: Final = 8
+"""So many characters from the end of its peer id stand for a node without a name."""
+
+
+class NoPage(Exception):
+    """The text says why."""
+
+
+def arguments(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument(
+        "places", nargs="+", type=Path, metavar="RECORDING", help="as for replay; one for each node"
+    )
+    parser.add_argument("--html", required=True, type=Path, metavar="FILE", help="the page")
+    parser.add_argument("--database", default="", metavar="APP/NAME", help="only this one")
+    parser.add_argument(
+        "--name",
+        nargs=2,
+        action="append",
+        default=[],
+        metavar=("PEER", "NAME"),
+        help="what to call a node; may be repeated",
+    )
+
+
+def of_recordings(places: list[Path], database: str, names: dict[str, str]) -> Page:
+    """Raises :class:`NoPage`."""
+    try:
+        story = recordings.read(places)
+    except (RecordingError, OSError) as error:
+        raise NoPage(str(error)) from None
+    rows = story.rows(story.align())
+    if database:
+        if not any(row.database == database for row in rows):
+            raise NoPage(f"nothing about {database} is recorded there")
+        rows = [row for row in rows if row.database == database or not (row.database or row.to)]
+    named = sorted((names.get(peer, peer[-SHORT:]), peer) for peer in story.spans)
+    if others := [name for name, peer in named if not story.spans[peer]]:
+        story.notes.append(
+            f"No recording of {', '.join(others)} was given, so only messages are shown there."
+        )
+    title = f"What happened to {database}" if database else "What happened"
+    text = f"As recorded by {', '.join(name for name, peer in named if story.spans[peer])}."
+    return Page(title, text, {peer: name for name, peer in named}, rows, True, story.notes)
+
+
+def of_scenario(story: Story, outcome: Outcome) -> Page:
+    """``story`` has got the steps of the run. The checks after the scenario's end are only shown if
+    they found something."""
+    scenario = outcome.scenario
+    for line, count in tale.grouped(outcome.story):
+        if line.kind != "decision":
+            story.add(
+                Row(
+                    line.at,
+                    line.node,
+                    line.kind,
+                    tale.event(line, count),
+                    line.database,
+                    line.because,
+                )
+            )
+        if line.kind == "fault" and story.silent_since(line.node, line.at):
+            story.end(line.node)
+    if outcome.broken:
+        story.add(Row(outcome.now, "", "fault", "a law is broken", because=outcome.broken))
+    story.spans = {node: [[0, outcome.now]] for node in sorted(story.spans)}
+    rows = [row for row in story.rows({}) if outcome.broken or row.at <= scenario.end]
+    verdict = "Everything held." if outcome.held else f"It failed: {outcome.failure}"
+    if outcome.stopped_early and outcome.held:
+        verdict = "It was stopped early, so nothing is judged."
+    notes = [f"Simulated with the seed {scenario.seed}. {verdict}"]
+    return Page(
+        scenario.title, scenario.story, {node: node for node in story.spans}, rows, notes=notes
+    )
+
+
+def write(page: Page, path: Path) -> None:
+    """Raises :class:`NoPage`. Whoever names a recording here by mistake does not lose it."""
+    if path.suffix not in (".html", ".htm"):
+        raise NoPage(f"--html names the page to write, which has to end in .html; {path} does not")
+    try:
+        path.write_text(page.html(), "utf-8")
+    except OSError as error:
+        raise NoPage(f"{path}: {error.strerror}") from None

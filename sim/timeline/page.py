@@ -1,0 +1,60 @@
+"""Writes the rows of a timeline into one file of HTML.
+
+The file needs nothing else, and asks no server for anything. A recording may come from a stranger,
+so its texts reach the page as data alone, never as markup.
+"""
+
+from __future__ import annotations
+
+import json
+from importlib.resources import files
+from string import Template
+from typing import Final
+
+from attrs import Factory, asdict, evolve, frozen
+
+from sim.timeline.story import Row
+
+MOST_ROWS: Final = 50_000
+"""About 15 MB, which a browser opens in a moment."""
+
+
+@frozen
+class Page:
+    title: str
+    text: str
+    lanes: dict[str, str]
+    """Peer id → the name that is shown, in texts too."""
+    rows: list[Row]
+    dated: bool = False
+    """The times are Unix times."""
+    notes: list[str] = Factory(list[str])
+
+    def html(self) -> str:
+        page = self
+        if (more := len(self.rows) - MOST_ROWS) > 0:
+            note = f"The first {more:,} events are left out. Name one database, or fewer files."
+            kept = [*_running(self.rows[:more]), *self.rows[more:]]
+            page = evolve(self, rows=kept, notes=[*self.notes, note])
+        data = json.dumps(asdict(page), separators=(",", ":")).replace("<", "\\u003c")
+        html, css, js = (
+            files("sim.timeline").joinpath(f"page.{kind}").read_text("utf-8")
+            for kind in ("html", "css", "js")
+        )
+        return Template(html).substitute(style=css, script=js, data=data)
+
+
+def _running(rows: list[Row]) -> list[Row]:
+    """The starts of the processes that still run after these rows. The lanes need them."""
+    running: dict[str, dict[str, Row]] = {}
+    for row in rows:
+        here = running.setdefault(row.node, {})
+        if row.kind in ("boot", "start"):
+            here[row.database] = row
+        elif row.kind == "exit":
+            here.pop(row.database, None)
+        elif row.kind == "end":
+            here.clear()
+    return sorted(
+        (row for here in running.values() for row in here.values()), key=lambda row: row.at
+    )

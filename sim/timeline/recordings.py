@@ -1,0 +1,64 @@
+"""Reads the recordings of real nodes into one story.
+
+No engine is stepped, so the page shows what was decided then. A file that cannot be read is left
+out with a note, since the others may be all that is left of an accident.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from protocol import recording
+from protocol.recording import RecordingError, Segment
+from sim import replay
+from sim.timeline.story import Row, Story
+
+
+def read(places: list[Path]) -> Story:
+    """Each place is a file, a directory of them, or a node's data directory. Times are Unix times.
+    Raises :class:`RecordingError` if nothing can be read at one of the places."""
+    story = Story()
+    seen: set[tuple[recording.Header, bytes]] = set()
+    newest: dict[str, str] = {}
+    for place in places:
+        paths = replay.files(place / "recorder" if (place / "recorder").is_dir() else place)
+        problems: list[str] = []
+        for path in paths:
+            try:
+                segment = recording.read(path.read_bytes())
+                if (beginning := (segment.header, segment.state)) not in seen:
+                    seen.add(beginning)
+                    _take(story, segment, path.stem, newest)
+            except RecordingError as error:
+                problems.append(f"{path}: {error}")
+            except OSError as error:
+                problems.append(f"{path}: {error.strerror}")
+        if len(problems) == len(paths):
+            raise RecordingError(problems[-1])
+        story.notes += [f"Left out: {problem}." for problem in problems]
+    for node in newest:
+        story.end(node)
+    return story
+
+
+def _take(story: Story, segment: Segment, name: str, newest: dict[str, str]) -> None:
+    """``newest``: node → the name of its last file that was read."""
+    header, state = segment.header, recording.restored(segment.state).state
+    node = state.config.peer
+    spans = story.spans.setdefault(node, [])
+    for record in state.records.values():
+        story.database(record)
+    if newest.get(node) != f"{header.follows:06d}":
+        story.end(node)
+        spans.append([header.wall, header.wall])
+        if state.store:
+            story.add(Row(header.wall, node, "boot", "its recording begins"))
+        for hosted in state.hosted.values():
+            if hosted.process not in ("none", "reserving") and hosted.held is None:
+                story.add(Row(header.wall, node, "start", "rqlited runs", hosted.internal))
+    newest[node] = name
+    for step in segment.steps():
+        at = spans[-1][1] = step.input.now - header.clock + header.wall
+        story.step(at, node, step.input, recording.effects_of(step.effects or b""))
+        if step.error:
+            story.add(Row(at, node, "fault", "the engine failed", because=step.error))

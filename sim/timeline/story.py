@@ -1,0 +1,179 @@
+"""Collects the steps of several engines as the rows of a timeline.
+
+Nothing is made up. A row is a decision with its own reason, a message, the start or end of a
+process, or what the simulator did. A message is only called lost if its receiver was recorded at
+that time. Heartbeats are left out.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator
+from typing import Any, Final, Literal
+
+from attrs import Factory, asdict, define, evolve
+
+from protocol import inputs
+from protocol.effects import Effects, Start
+from protocol.ids import DatabaseName
+from protocol.limits import MILLISECOND
+from protocol.wire.messages import Heartbeat, Message
+from sim.timeline.arrows import Arrow, Arrows
+
+LATE: Final = 250 * MILLISECOND
+"""A message that took longer gets a second row where it arrived."""
+
+
+@define
+class Row:
+    at: int
+    node: str
+    kind: Literal["decision", "message", "start", "exit", "boot", "end", "fault", "client"]
+    """``start`` and ``exit`` are those of an rqlited, ``boot`` and ``end`` those of a node."""
+    event: str
+    database: str = ""
+    because: str = ""
+    law: str = ""
+    fields: dict[str, Any] = Factory(dict[str, Any])
+    to: dict[str, int | str] = Factory(dict[str, int | str])
+    """For a message: receiver → how many µs it took, or ``lost``, or ``unknown``."""
+
+
+class Story:
+    """Nodes are known by their peer ids. Times are in µs."""
+
+    def __init__(self) -> None:
+        self.spans: dict[str, list[list[int]]] = {}
+        """Node → from when until when it was recorded. Others are known from messages alone."""
+        self.notes: list[str] = []
+        """What a reader has to know before believing the picture."""
+        self._entries: list[Row | Arrow] = []
+        self._arrows = Arrows()
+        self._last: dict[str, int] = {}
+        """Node → the time of its newest step."""
+        self._internal: dict[str, str] = {}
+        """Incarnation → internal name."""
+        self._names: dict[str, str] = {}
+        """Internal name → ``app/name``."""
+
+    def add(self, row: Row) -> None:
+        self._entries.append(row)
+
+    def silent_since(self, node: str, at: int) -> bool:
+        return self._last.get(node, at) < at
+
+    def step(self, at: int, node: str, given: inputs.Input, wanted: Effects) -> None:
+        self.spans.setdefault(node, [])
+        match given:
+            case inputs.Boot():
+                self.end(node)
+                self.add(Row(at, node, "boot", "node starts"))
+            case inputs.Received() if not isinstance(given.message, Heartbeat):
+                self.spans.setdefault(given.sender, [])
+                self._arrows.arrived(at, given.sender, given.message, node)
+                self.database(given.message)
+            case inputs.InstanceExited():
+                because = ": ".join(filter(None, (given.cause, given.detail)))
+                self.add(Row(at, node, "exit", "rqlited has ended", self.database(given), because))
+            case inputs.Ask():
+                self.database(given)
+            case _:
+                pass
+        self._last[node] = at
+        for one in wanted.decisions:
+            told = one.event, one.database, one.because, one.law, dict(one.fields)
+            self.add(Row(at, node, "decision", *told))
+        for action in wanted.actions:
+            if isinstance(action, Start):
+                self._internal[action.incarnation] = action.internal
+                mode = {"mode": action.mode}
+                self.add(Row(at, node, "start", "rqlited starts", action.internal, fields=mode))
+        receivers = defaultdict[Message, tuple[str, ...]](tuple)
+        for send in wanted.sends:
+            self.spans.setdefault(send.to, [])
+            receivers[send.message] += (send.to,)
+        for message, to in (*receivers.items(), *((one, ()) for one in wanted.broadcasts)):
+            if not isinstance(message, Heartbeat):
+                arrow = Arrow(at, node, message, to)
+                self._entries.append(arrow)
+                self._arrows.sent(arrow)
+                self.database(message)
+
+    def end(self, node: str) -> None:
+        """The steps of this node's process end here."""
+        if node in self._last:
+            self.add(Row(self._last.pop(node), node, "end", "last recorded step of this process"))
+
+    def database(self, value: Any) -> str:
+        """The internal name of the database that a message, an input or a record is about, or an
+        empty text. Most name only an incarnation, so the names in the others are remembered."""
+        for inner in ("record", "birth", "outcome"):
+            value = getattr(value, inner, None) or value
+        incarnation = getattr(value, "incarnation", "")
+        if not hasattr(value, "app"):
+            return self._internal.get(incarnation, incarnation)
+        try:
+            internal = DatabaseName.internal_of(value.app, value.name)
+        except ValueError:
+            return ""
+        self._names[internal] = f"{value.app}/{value.name}"
+        if incarnation:
+            self._internal[incarnation] = internal
+        return internal
+
+    def align(self) -> dict[str, int]:
+        """How far the times of each node have to be moved, where each has its own clock."""
+        shifts = self._arrows.shifts(list(self.spans))
+        self.notes += [
+            f"The clock of {node} was behind. Its times are moved by {shift / 1000:,.0f} ms."
+            for node, shift in shifts.items()
+            if shift >= MILLISECOND
+        ]
+        return shifts
+
+    def rows(self, shifts: dict[str, int]) -> list[Row]:
+        """All rows in the order of time, with the names that clients have for the databases."""
+        shifts = defaultdict(int, shifts)
+        rows = [
+            self._message(at + shifts[receiver], sender, message, {receiver: "unknown"}, "arrives")
+            for at, sender, message, receiver in self._arrows.match(shifts)
+        ]
+        for one in self._entries:
+            if isinstance(one, Row):
+                rows.append(evolve(one, at=one.at + shifts[one.node]))
+            else:
+                rows += self._flight(one, shifts)
+        for row in rows:
+            row.database = self._names.get(row.database, row.database)
+        return sorted(rows, key=lambda row: row.at)
+
+    def _flight(self, arrow: Arrow, shifts: dict[str, int]) -> Iterator[Row]:
+        sent = arrow.at + shifts[arrow.sender]
+        fates: dict[str, int | str] = {}
+        for node in arrow.to or sorted(self.spans.keys() - {arrow.sender}):
+            there = sent - shifts[node]
+            if node in arrow.arrived:
+                took = fates[node] = arrow.arrived[node] - there
+                if took > LATE:
+                    # One µs earlier, so that it stands before what the message led to.
+                    late = sent + took - 1, arrow.sender, arrow.message
+                    yield self._message(*late, {node: took}, "arrives late")
+            else:
+                watched = any(first <= there <= last - LATE for first, last in self.spans[node])
+                fates[node] = "lost" if watched else "unknown"
+        yield self._message(sent, arrow.sender, arrow.message, fates)
+
+    def _message(
+        self, at: int, sender: str, message: Message, to: dict[str, int | str], remark: str = ""
+    ) -> Row:
+        parts = asdict(message, recurse=False)
+        fields = {
+            name: value
+            for name, value in parts.items()
+            if isinstance(value, int | str) and value != ""
+            if name not in ("incarnation", "app", "name")
+        }
+        if record := parts.get("record"):
+            fields = {"phase": record.phase, "epoch": record.version.epoch} | fields
+        event = type(message).__name__
+        return Row(at, sender, "message", event, self.database(message), remark, "", fields, to)

@@ -1,0 +1,96 @@
+"""``torpor plan`` answers with what the simulated nodes did, and says what to change (R64)."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+import pytest
+
+from protocol.config import Config
+from runtime.settings.load import load
+from sim.__main__ import main
+from sim.plan import needs, trial
+from sim.scenario.scenario import Machines
+
+SMALL = "--databases 20 --awake 50% --queries 50/s --visit 10s --sleep-after 10s"
+"""The load that specs/planning.md compares with real nodes."""
+
+
+@pytest.fixture
+def plan(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> Any:
+    monkeypatch.setattr(trial, "WAKES", 8)
+    monkeypatch.setattr(trial, "QUERIES", 1000)
+    monkeypatch.setattr(trial, "WATCHED", (3_000_000, 60_000_000))
+
+    def answer(options: str) -> Any:
+        assert main(["plan", "--json", *SMALL.split(), *options.split()]) == 0
+        return json.loads(capsys.readouterr().out)
+
+    return answer
+
+
+def test_R64_the_plan_is_near_what_real_nodes_needed(plan: Any) -> None:
+    answer = plan("--size 12KiB")
+    usual = answer["needs"][needs.ALL]
+    assert usual["cores"] == pytest.approx(0.34, rel=0.2)
+    assert usual["memory_bytes"] == pytest.approx(500 << 20, rel=0.1)
+    assert 250 < usual["wake_p50_ms"] < usual["wake_p99_ms"] < 1000
+    assert usual["asked"] == pytest.approx(50 * 16, rel=0.15)
+    assert usual["failed"] == 0
+    assert answer["advice"][0] == "This fits."
+    assert "no other node can take its place" in answer["advice"][1]
+
+
+def test_R64_the_others_need_more_once_a_node_is_replaced(plan: Any) -> None:
+    found = plan("--nodes 4 --size 1GiB")["needs"]
+    before, after = found[needs.ALL], found[needs.REPLACED]
+    assert (before["copies"], after["copies"]) == (15, 20)
+    assert (before["disk_bytes"] >> 30, after["disk_bytes"] >> 30) == (30, 40)
+    assert before["cores"] < after["cores"]
+
+
+def test_R64_with_one_replica_a_dead_node_costs_answers(plan: Any) -> None:
+    answer = plan("--nodes 2")
+    assert answer["needs"][needs.ALL]["failed"] == 0 < answer["needs"][needs.DEAD]["failed"]
+    assert "10 of 20 databases stand still" in answer["advice"][1]
+
+
+def test_R64_what_the_plan_advises_against_overload_helps(plan: Any) -> None:
+    busy = "--nodes 1 --queries 1500/s"
+    assert "more --cores" in plan(f"{busy} --cores 1")["advice"][0]
+    assert "more --workers" in plan(f"{busy} --cores 4")["advice"][1]
+    assert plan(f"{busy} --cores 4 --workers 2")["advice"][0] == "This fits."
+
+
+def test_R64_settings_that_are_too_small_are_named(plan: Any) -> None:
+    advice = plan("--nodes 1 --databases 1100 --awake 10% --cores 8 --sleep-after 1m")["advice"]
+    assert advice[2].startswith("Set database.max_databases to more than 11")
+    assert advice[3:] == ["Set database.port_range_raft_end to more than 8100."]
+    real, assumed = load(None).database, Machines()
+    assert real.max_databases == Config("").max_databases
+    assert (real.port_range_raft_start, real.port_range_raft_end) == assumed.raft_ports
+    assert (real.port_range_http_start, real.port_range_http_end) == assumed.http_ports
+
+
+@pytest.mark.parametrize(
+    ("options", "said"),
+    [
+        ("--awake 5", "--awake: expected 0.01% to 100%, got '5'"),
+        ("--databases 0", "--databases: expected 1 to"),
+        ("--nodes 2.5", "--nodes: expected 1 to 9"),
+        ("--queries nan", "--queries: expected"),
+        (f"--size {'9' * 400}GB", "--size: expected"),
+        ("--replicas 5", "needs as many --nodes"),
+        ("--databases 9000 --awake 50%", "at most 2000"),
+        ("--databases 9000", "need 10.8 cores on each node without any query"),
+        ("--databases 1500 --visit 1s --sleep-after 1s", "wakes a second"),
+    ],
+    ids=lambda text: text[:30],
+)
+def test_R61_a_load_that_cannot_be_planned_gets_one_line(
+    options: str, said: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert main(["plan", *options.split()]) == 2
+    (line,) = capsys.readouterr().err.splitlines()
+    assert said in line

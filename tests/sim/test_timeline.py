@@ -1,0 +1,158 @@
+"""Recordings and scenarios as a timeline: its rows are what happened, and a browser shows them
+(R65)."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+from attrs import evolve
+from playwright.sync_api import expect, sync_playwright
+
+from protocol import recording
+from protocol.effects import Effects, Send
+from protocol.inputs import Received, Tick
+from protocol.limits import MILLISECOND, SECOND
+from protocol.node import Node
+from protocol.wire.messages import StandingAsk
+from sim.__main__ import main
+from sim.timeline import command, page
+from sim.timeline.story import Row, Story
+from tests.console.console_world import program
+from tests.protocol.rules import stories
+from tests.protocol.rules.moments import played
+
+STEPS = 40
+"""In each file."""
+
+
+def recorded(root: Path, peer: str, behind: int = 0) -> Path:
+    """What this node records while p4 takes the place of p3. Each message takes a millisecond."""
+    world = played(stories.replaced)
+    node, inputs = Node(world.machines[peer].config), world.inputs[peer]
+    (root / peer).mkdir()
+    for number, first in enumerate(range(0, len(inputs), STEPS)):
+        now, writer = inputs[first].now, recording.Writer()
+        header = recording.Header(
+            recording.SHAPE, "0", 1_800_000_000 * SECOND + now - behind, now, number
+        )
+        data = writer.begin(header, recording.checkpoint(node))
+        data += b"".join(writer.step(one, node.step(one)) for one in inputs[first : first + STEPS])
+        (root / peer / f"{number + 1:06d}.rec").write_bytes(data)
+    return root / peer
+
+
+def events(shown: page.Page, event: str) -> list[Row]:
+    return [row for row in shown.rows if row.event == event]
+
+
+def test_R65_every_decision_is_shown_once_and_every_message_where_it_went(tmp_path: Path) -> None:
+    peers = ("p1", "p2", "p4")
+    places = [recorded(tmp_path, peer) for peer in peers]
+    shown = command.of_recordings([*places, places[0]], "", {"p3": "third"})
+    log = played(stories.replaced).log
+    decided = [(peer, one.event, one.because) for _, peer, one in log if peer in peers]
+    rows = [(row.node, row.event, row.because) for row in shown.rows if row.kind == "decision"]
+    assert sorted(rows) == sorted(decided)
+    (needed,) = events(shown, "ReplacementNeeded")
+    assert needed.database == "myapp/users"
+    assert needed.to == {"p2": MILLISECOND, "p4": MILLISECOND, "p3": "unknown", "p5": "unknown"}
+    assert {row.node for row in events(shown, "CreateAnswer")} == {"p2", "p3", "p4", "p5"}
+    assert shown.notes == ["No recording of p5, third was given, so only messages are shown there."]
+
+
+def test_R65_nothing_arrives_before_it_was_sent_although_a_clock_is_behind(tmp_path: Path) -> None:
+    places = [recorded(tmp_path, "p1"), recorded(tmp_path, "p4", behind=7 * SECOND)]
+    shown = command.of_recordings(places, "myapp/users", {})
+    wanted = ["ReplacementNeeded", "ReplacementOffer", "JoinOrder", "copy begun"]
+    assert [row.event for row in shown.rows if row.event in wanted] == wanted
+    assert "p4 was behind. Its times are moved by 6,999 ms" in shown.notes[0]
+
+
+def test_R65_of_equal_messages_the_lost_and_the_late_one_are_told_apart() -> None:
+    story, ask = Story(), StandingAsk("a-1-b")
+    for second in (1, 2, 3, 9):
+        story.step(second * SECOND, "a", Tick(0), Effects(sends=(Send("b", ask),)))
+    for at in (2 * SECOND + 5, 5 * SECOND):
+        story.step(at, "b", Received(0, "a", ask), Effects())
+    story.spans["b"] = [[0, 6 * SECOND]]
+    assert [(row.to["b"], row.because) for row in story.rows({})] == [
+        ("lost", ""),
+        (5, ""),
+        (2 * SECOND, ""),
+        (2 * SECOND, "arrives late"),
+        ("unknown", ""),
+    ]
+
+
+def test_R65_a_damaged_file_is_left_out_and_the_rest_is_shown(tmp_path: Path) -> None:
+    place = recorded(tmp_path, "p1")
+    (place / "000002.rec").write_bytes(b"something else")
+    shown = command.of_recordings([place], "", {})
+    assert "000002.rec: it does not begin with" in shown.notes[0]
+    assert [row.database for row in events(shown, "rqlited runs")] == ["myapp/users"]
+
+
+def test_R61_what_cannot_be_shown_gets_one_line_and_no_file_is_lost(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    file, html = recorded(tmp_path, "p4") / "000001.rec", tmp_path / "a.html"
+    before = file.read_bytes()
+    for arguments, said in (
+        ((html, tmp_path), "no recording"),
+        ((html, tmp_path / "nothing"), "No such file"),
+        ((html, __file__), "does not begin with"),
+        ((html, file, "--database", "a/typo"), "nothing about a/typo"),
+        ((file, file), "has to end in .html"),
+        ((tmp_path / "no/a.html", file), "No such file"),
+    ):
+        assert main(["timeline", "--html", *map(str, arguments)]) == 2
+        (line,) = capsys.readouterr().err.splitlines()
+        assert said in line
+    assert (file.read_bytes(), html.exists()) == (before, False)
+
+
+@pytest.mark.slow
+def test_R65_a_browser_shows_a_scenario_and_a_long_hostile_recording(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    scenario, long = tmp_path / "scenario.html", tmp_path / "long.html"
+    assert main(["scenario", "failover", "--html", str(scenario)]) == 0
+    evil = "</script><img src=x onerror=alert(1)><!-- $data"
+    start = Row(0, "n", "start", "rqlited starts", "a/b")
+    many = [Row(at, "n", "decision", f"event {at}", f"a/{at % 2}", evil) for at in range(1, 701)]
+    monkeypatch.setattr(page, "MOST_ROWS", 600)
+    command.write(
+        page.Page(evil, evil, {"n": "n"}, [evolve(start, kind="boot", database=""), start, *many]),
+        long,
+    )
+    expect.set_options(timeout=90_000)
+    asked: list[str] = []
+    with sync_playwright() as driver:
+        tab = driver.chromium.launch(executable_path=program("chromium")).new_page()
+        tab.set_default_timeout(180_000)
+        tab.on("request", lambda request: asked.append(request.url))
+        tab.on("pageerror", lambda error: asked.append(str(error)))
+        tab.goto(scenario.as_uri())
+        tab.locator(".track .fault").click()
+        expect(tab.locator(":focus")).to_contain_text("the machine loses power")
+        commit = tab.locator("li", has_text="SleepCommit").first
+        expect(commit).to_contain_text("never reached n1")
+        expect(commit.locator(".arrow.left.lost")).to_have_count(1)
+        expect(commit.locator(".lane.runs")).to_have_count(2)
+        tab.uncheck("#messages")
+        expect(tab.locator(".arrow")).to_have_count(0)
+        tab.fill("#search", "p13")
+        expect(tab.locator("#rows li")).to_contain_text(["the Raft configuration equals"])
+        expect(tab.locator("#rows li")).to_have_count(1)
+
+        tab.set_viewport_size({"width": 360, "height": 740})
+        tab.goto(long.as_uri())
+        expect(tab.locator("h1")).to_have_text(evil)
+        expect(tab.locator("#notes")).to_contain_text("The first 102 events are left out")
+        expect(tab.locator("#rows li").last.locator(".lane.runs")).to_have_count(1)
+        tab.select_option("#database", "a/1")
+        tab.press("#later", "Enter")
+        expect(tab.locator("#rows li").last).to_contain_text(f"event 699 — {evil}")
+        assert tab.evaluate("document.documentElement.scrollWidth") == 360
+    assert asked == [scenario.as_uri(), long.as_uri()]
