@@ -22,6 +22,7 @@ database:
   engine: rqlite
   replication_factor: 3         # of each new database: 3 survives one failure, 5 two; on a single node set 1
   hibernation_timeout: 60s      # idle for so long, a database goes to sleep; 0 = never
+  create: write                 # write: the first write creates a database; explicit: only `torpor create` and imports
   wake_on: query                # a sleeping database answers reads at once; query: they wake it a second later, write: never
   replace_after: 10m            # a node that is silent for so long is replaced; 0 = only after `torpor node retire`
   max_databases: 100            # awake on this node at one time; asleep they count for nothing but disk
@@ -86,6 +87,7 @@ security:
   #   audience: torpor
   #   application_claim: app    # which application a token carries, and which scope
   #   scope_claim: scope
+  #   database_claim: database
   cluster_secret_file: ""       # to join a cluster: a copy of identity/cluster.secret of one of its nodes, mode 0600
 
 console:

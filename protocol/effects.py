@@ -37,6 +37,7 @@ Problem = Literal[
     "not-drained",
     "key-refused",
     "members-unheard",
+    "no-such-database",
 ]
 """The reasons for which a client's request is refused. Each comes with a detail that names its
 cause (R61)."""

@@ -110,3 +110,14 @@ def derived(seed: bytes, *parts: object, size: int = 8) -> str:
     random source of its own."""
     text = "\x1f".join(str(part) for part in parts).encode()
     return hashlib.blake2b(text, key=seed[:64], digest_size=size).hexdigest()
+
+
+def check_pattern(pattern: str) -> None:
+    """Raises :class:`InvalidName` unless this is the name of a database, with ``*`` in the place of
+    any of its parts."""
+    try:
+        DatabaseName("a", pattern.replace("*", "a"))
+    except InvalidName:
+        raise InvalidName(
+            f"{pattern[:80]!r} is neither the name of a database nor a pattern such as 't-*'"
+        ) from None

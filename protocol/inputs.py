@@ -93,6 +93,8 @@ class Ask:
     elsewhere: bool = False
     """The rqlited of this node stands still, so other members answer the query if they are heard
     (F160)."""
+    creates: bool = True
+    """False: if there is no such database, the client is told so (R23)."""
 
 
 @frozen
@@ -183,6 +185,8 @@ class CreateKey:
     expires: int = 0
     """Unix seconds, 0 for never."""
     name: str = ""
+    databases: str = "*"
+    """See :attr:`protocol.wire.records.ApiKey.databases`."""
 
 
 @frozen

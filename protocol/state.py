@@ -324,6 +324,8 @@ class State:
     forwarded: set[int] = Factory(set[int])
     """Unanswered requests that came from another node's gateway. They are never forwarded again
     (F93)."""
+    lookups: set[int] = Factory(set[int])
+    """Unanswered requests for which no database is created (R23)."""
     creations: dict[str, Creation] = Factory(dict[str, Creation])
     leases: dict[int, Lease] = Factory(dict[int, Lease])
     timers: Timers = Factory(Timers)

@@ -99,6 +99,7 @@ class KeyView:
     expires: int
     revoked: bool
     store: str
+    databases: str
 
 
 def keys(state: State) -> tuple[KeyView, ...]:
@@ -109,7 +110,9 @@ def keys(state: State) -> tuple[KeyView, ...]:
 
 
 def _key(one: ApiKey) -> KeyView:
-    return KeyView(one.id, one.name, one.app, one.scope, one.expires, one.revoked, one.store)
+    return KeyView(
+        one.id, one.name, one.app, one.scope, one.expires, one.revoked, one.store, one.databases
+    )
 
 
 def node(state: State, now: int) -> NodeView:

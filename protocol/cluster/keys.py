@@ -40,7 +40,14 @@ def on_create(turn: Turn, order: CreateKey) -> None:
     state = turn.state
     try:
         key = ApiKey(
-            order.id, order.sha256, order.app, order.scope, order.expires, order.name, state.store
+            order.id,
+            order.sha256,
+            order.app,
+            order.scope,
+            order.expires,
+            order.name,
+            state.store,
+            databases=order.databases,
         )
     except ValueError as error:
         turn.answer(order.request, "key-refused", str(error))

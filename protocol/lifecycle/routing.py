@@ -30,6 +30,7 @@ def ask(turn: Turn, record: Record, request: int) -> None:
         turn.answer(request, "not-a-member", "; ".join(filter(None, (gone, served))))
     elif serves(turn, record):
         hops = gateways(turn, record)
+        turn.state.lookups.discard(request)
         turn.act(Route(request, record.incarnation, record.birth.app, record.birth.name, hops))
     elif record.phase in ("active", "hibernating"):
         _seek(turn, record, request)

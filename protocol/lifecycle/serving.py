@@ -1,6 +1,6 @@
 """How a node answers its gateway workers.
 
-The first access to a name creates its database (R1), a query wakes it (R5), and traffic keeps it
+The first write to a name creates its database (R1), a query wakes it (R5), and traffic keeps it
 awake (R41)."""
 
 from __future__ import annotations
@@ -23,6 +23,8 @@ def on_ask(turn: Turn, ask: Ask) -> None:
         return
     if ask.forwarded:
         turn.state.forwarded.add(ask.request)
+    if not ask.creates:
+        turn.state.lookups.add(ask.request)
     living = forsaken.living(turn.state, internal)
     if not living and ask.forwarded:
         turn.answer(ask.request, "not-a-member", f"this node knows of no {internal}")

@@ -53,8 +53,6 @@ TAGS: Final[dict[int, type]] = {
     36: messages.CreateSuperseded,
     37: messages.StoreOutcome,
     38: messages.OutcomeStored,
-    41: messages.SyncKeys,
-    42: messages.KeyNews,
     43: messages.SyncAsk,
     44: messages.Heartbeat,
     45: messages.DrainOrder,
@@ -75,6 +73,8 @@ TAGS: Final[dict[int, type]] = {
     61: messages.ReplacementNeeded,
     62: messages.ReplacementOffer,
     63: messages.DropAsk,
+    130: messages.SyncKeys,
+    131: messages.KeyNews,
     # Durable rows are never on the wire. They have the same encoding, so that tools that read
     # messages can read a store too.
     65: rows.NamePromise,
@@ -84,17 +84,17 @@ TAGS: Final[dict[int, type]] = {
     70: rows.Known,
     71: rows.Retired,
     72: rows.Forgotten,
-    74: records.ApiKey,
     75: rows.Moved,
     76: rows.Outcome,
     77: rows.Joining,
     78: rows.Identity,
     80: rows.Withdrawal,
     81: records.Record,
+    83: records.ApiKey,
 }
 """Wire tags. A tag never gets another meaning. A class whose shape changes gets a new tag."""
 
-WIRE: Final = frozenset(tag for tag in TAGS if tag < 64)
+WIRE: Final = frozenset(tag for tag in TAGS if not 64 <= tag < 128)
 ROWS: Final = TAGS.keys() - WIRE
 
 

@@ -14,7 +14,7 @@ from typing import Final, Literal, NamedTuple, get_args
 from attrs import evolve, frozen
 
 from protocol import limits
-from protocol.ids import DatabaseName, Dot, Peer, dot_of, node_id
+from protocol.ids import DatabaseName, Dot, Peer, check_pattern, dot_of, node_id
 
 Phase = Literal["creating", "active", "hibernating", "quarantined"]
 """The phase on which all nodes agree. Finer states (idle, waking, …) are each member's own view:
@@ -262,6 +262,8 @@ class ApiKey:
     store: str
     """The store of the node that created the key."""
     revoked: bool = False
+    databases: str = "*"
+    """The name of the database that it opens, in which ``*`` stands for any characters (R24)."""
 
     def __attrs_post_init__(self) -> None:
         if not _KEY_ID.fullmatch(self.id):
@@ -273,6 +275,7 @@ class ApiKey:
         if len(self.name) > limits.KEY_NAME or not self.name.isprintable():
             raise ValueError(f"a key's name has at most {limits.KEY_NAME} printable characters")
         DatabaseName.internal_of(self.app, "any")
+        check_pattern(self.databases)
 
     @property
     def digest(self) -> str:
@@ -286,6 +289,16 @@ def join_keys(left: ApiKey, right: ApiKey) -> ApiKey:
     the same one."""
     assert left.sha256 == right.sha256
     chosen = max(
-        left, right, key=lambda one: (one.store, one.id, one.app, one.scope, one.expires, one.name)
+        left,
+        right,
+        key=lambda one: (
+            one.store,
+            one.id,
+            one.app,
+            one.scope,
+            one.expires,
+            one.name,
+            one.databases,
+        ),
     )
     return evolve(chosen, revoked=left.revoked or right.revoked)

@@ -4,7 +4,7 @@ outcome (:mod:`runtime.bench.floor`), with the same binary, timers and disk; wha
 with the same event.
 
 create: until the first acknowledged write of a database that nobody knew (ours: one HTTP request to
-the gateway, since the first access creates); all replicas are voters then, and each has passed a
+the gateway, since the first write creates); all replicas are voters then, and each has passed a
 strong read. wake: until the first answer of a database that was stopped cleanly (ours: one HTTP
 query to the first node; before it is answered that node made a strong read, as the raw side's first
 member does). read asleep: the answer of the sleeping database, beside the raw wake that it saves

@@ -21,7 +21,7 @@ from protocol.ids import DatabaseName, InvalidName
 from runtime.cli.asker import Asker
 from runtime.cli.results import MODES
 from runtime.cli.session import Quit, Session
-from runtime.cli.statements import statements
+from runtime.cli.statements import joined, statements
 from runtime.cli.target import Failed, Target, failed, options, target
 from runtime.cli.transfers import export, load
 from runtime.client import TorporError, dbapi
@@ -69,7 +69,12 @@ def sql(
     mode = mode or ("table" if console.is_terminal else "csv")
     client = where.client()
     connection = dbapi.connect(
-        autocommit=True, app=where.app, database=where.database, key=where.key, peers=[where.url]
+        autocommit=True,
+        app=where.app,
+        database=where.database,
+        key=where.key,
+        peers=[where.url],
+        create=False,
     )
     with closing(connection):
         try:
@@ -89,7 +94,7 @@ def _read(session: Session, lines: Iterable[str]) -> None:
     try:
         # Each command of its own is a whole statement, even without a semicolon.
         for each in [lines] if lines is sys.stdin else [[command] for command in lines]:
-            for statement in statements(each):
+            for statement in joined(statements(each), lambda: not session.connection.autocommit):
                 session.carry_out(statement)
     except Quit:
         return

@@ -26,12 +26,19 @@ def key() -> None:
 
 @key.command()
 @click.option("--app", required=True, help="The application whose databases it opens.")
+@click.option(
+    "--database",
+    "databases",
+    default="*",
+    metavar="NAME",
+    help="It opens only this database, or those of a pattern such as 't-*'.",
+)
 @click.option("--scope", type=click.Choice(SCOPES), default="write", show_default=True)
 @click.option("--expires", metavar="30d", callback=_ends, help="Else it does not.")
 @click.option("--name", default="", help="What it is called in torpor key list.")
 @json_too
 @asker
-def create(it: Asker, app: str, scope: str, expires: int, name: str) -> None:
+def create(it: Asker, app: str, databases: str, scope: str, expires: int, name: str) -> None:
     """Create a key and show it. It is shown only once, since the nodes store only its SHA-256."""
     text, digest = new_key()
     key_id = id_of(text)
@@ -40,6 +47,7 @@ def create(it: Asker, app: str, scope: str, expires: int, name: str) -> None:
         id=key_id,
         sha256=digest,
         app=app,
+        databases=databases,
         scope=scope,
         expires=str(expires),
         name=name,
@@ -48,11 +56,14 @@ def create(it: Asker, app: str, scope: str, expires: int, name: str) -> None:
         "key": text,
         "id": key_id,
         "app": app,
+        "databases": databases,
         "scope": scope,
         "expires": expires,
         "name": name,
     } | reply
-    it.show(answer, text, f"{reply['detail']}; it is not shown again")
+    it.show(answer, text)
+    if not it.as_json:
+        click.echo(f"{reply['detail']}; it is not shown again", err=True)
 
 
 @key.command("list")
@@ -63,7 +74,7 @@ def list_keys(it: Asker, app: str | None) -> None:
     """List all keys of the cluster, including revoked and expired ones. Keys in the settings of a
     node are not listed."""
     answer = it.ask("keys", app=app)
-    table = new_table("id", "application", "scope", "name", "state", "expires")
+    table = new_table("id", "application", "databases", "scope", "name", "state", "expires")
     for one in answer:
         over = one["expires"] and one["expires"] <= time.time()
         state = "revoked" if one["revoked"] else "expired" if over else "good"
@@ -72,7 +83,9 @@ def list_keys(it: Asker, app: str | None) -> None:
             if one["expires"]
             else "never"
         )
-        table.add_row(one["id"], one["app"], one["scope"], one["name"] or "-", state, ends)
+        table.add_row(
+            one["id"], one["app"], one["databases"], one["scope"], one["name"] or "-", state, ends
+        )
     it.show(answer, table)
 
 

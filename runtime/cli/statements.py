@@ -6,8 +6,18 @@ not end it.
 
 from __future__ import annotations
 
+import re
 import sqlite3
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
+from typing import Final
+
+_ROW: Final = re.compile(
+    r"""(INSERT INTO (?:\w++|(?:"[^"]*+")++) VALUES)"""
+    r"(\((?:[Xx]?'[^']*+'|[-+.,()\deE]|NULL|replace\(|char\()++);"
+)
+"""A row as a dump of sqlite3 writes it. It has only constants, so no row depends on another."""
+_JOINED: Final = 30_000
+"""The most characters of rows in one statement. In UTF-8 that is less than a gateway accepts."""
 
 
 def complete(text: str) -> bool:
@@ -28,6 +38,23 @@ def statements(lines: Iterable[str]) -> Iterator[str]:
             yield from ended
     if held.strip():
         yield held.strip()
+
+
+def joined(script: Iterable[str], in_transaction: Callable[[], bool]) -> Iterator[str]:
+    """The statements of a script, with many rows of a dump in each INSERT. One request for each row
+    would take longer than a transaction may. Outside of one, each row commits by itself."""
+    into, rows = "", ""
+    for statement in script:
+        row = _ROW.fullmatch(statement) if in_transaction() else None
+        if rows and (row is None or row[1] != into or len(rows) + len(row[2]) > _JOINED):
+            yield into + rows
+            rows = ""
+        if row is None:
+            yield statement
+        else:
+            into, rows = row[1], f"{rows},{row[2]}" if rows else row[2]
+    if rows:
+        yield into + rows
 
 
 def _split(text: str) -> Iterator[str]:

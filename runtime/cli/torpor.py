@@ -33,6 +33,7 @@ SECTIONS: Final = {
     "Databases": {
         "databases": ("lifecycle_commands:databases", "List all databases."),
         "inspect": ("lifecycle_commands:inspect", "Show a database, and why it is as it is."),
+        "create": ("create_command:create", "Create an empty database."),
         "set": ("lifecycle_commands:set_", "Change when a database sleeps, or its copies."),
         "sleep": ("lifecycle_commands:sleep_", "Let a database fall asleep now."),
         "wake": ("lifecycle_commands:wake", "Wake a database before its clients come."),

@@ -110,7 +110,7 @@ class AsyncTransaction:
 
 
 class AsyncDatabase:
-    """One database of the application, from :meth:`AsyncClient.database`. The first call creates
+    """One database of the application, from :meth:`AsyncClient.database`. A first write creates
     it."""
 
     def __init__(self, client: AsyncClient, name: str) -> None:
@@ -187,6 +187,10 @@ class AsyncDatabase:
                     raise
                 await anyio.sleep(pause)
         raise AssertionError
+
+    async def create(self, *, timeout: float | None = None) -> None:
+        """Create the database, unless it exists."""
+        await self._client.carry_out(calls.create(self.name), timeout)
 
     async def create_table(
         self, schema: str, *, idempotency_key: Key = False, timeout: float | None = None

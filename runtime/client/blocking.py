@@ -86,7 +86,7 @@ class Transaction:
 
 
 class Database:
-    """One database of the application, from :meth:`Client.database`. The first call creates it."""
+    """One database of the application, from :meth:`Client.database`. A first write creates it."""
 
     def __init__(self, client: Client, name: str) -> None:
         self._client = client
@@ -158,6 +158,10 @@ class Database:
                     raise
                 time.sleep(pause)
         raise AssertionError
+
+    def create(self, *, timeout: float | None = None) -> None:
+        """Create the database, unless it exists."""
+        self._client.carry_out(calls.create(self.name), timeout)
 
     def create_table(
         self, schema: str, *, idempotency_key: Key = False, timeout: float | None = None

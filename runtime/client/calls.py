@@ -155,6 +155,10 @@ def outcome(transaction: str) -> Call[bool]:
     return Call("POST", f"{_OPEN}outcome", _committed, orjson.dumps({"transaction": transaction}))
 
 
+def create(database: str) -> Call[bool]:
+    return Call("POST", f"{_BASE}create", _success, orjson.dumps({"database": database}))
+
+
 def create_table(database: str, schema: str, idempotency_key: Key) -> Call[int]:
     body = orjson.dumps({"database": database, "schema": schema})
     key = _key(idempotency_key)

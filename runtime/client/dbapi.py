@@ -120,9 +120,11 @@ def connect(
     autocommit: bool = False,
     timeout: float = 40.0,
     consistency: Consistency | None = None,
+    create: bool = True,
 ) -> Connection:
     """Make a connection from a ``dsn`` (:mod:`runtime.client.dsn`) or from its parts. The options
-    in a ``dsn`` replace the arguments. This sends nothing yet. Raises :class:`InterfaceError`."""
+    in a ``dsn`` replace the arguments. This sends nothing yet. ``create``: even a read creates
+    the database, if the key may do that. Raises :class:`InterfaceError`."""
     try:
         if dsn is not None:
             where = parsed(dsn)
@@ -133,4 +135,6 @@ def connect(
         client = Client(app, peers, key, timeout=timeout)
     except ValueError as error:
         raise InterfaceError(str(error)) from None
-    return Connection(client, database, autocommit=autocommit, consistency=consistency)
+    return Connection(
+        client, database, autocommit=autocommit, consistency=consistency, create=create
+    )

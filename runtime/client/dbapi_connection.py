@@ -16,7 +16,7 @@ from runtime.client import calls
 from runtime.client.blocking import Client, Transaction
 from runtime.client.calls import Consistency, Statement
 from runtime.client.dbapi_errors import Error, InterfaceError, ProgrammingError, translated
-from runtime.client.errors import Conflict, TorporError
+from runtime.client.errors import Conflict, Forbidden, NoSuchDatabase, TorporError
 from runtime.client.values import Arguments, Rows, Value, Written
 
 P = ParamSpec("P")
@@ -41,10 +41,17 @@ class Connection:
     transaction, which :meth:`commit` or :meth:`rollback` ends."""
 
     def __init__(
-        self, client: Client, database: str, *, autocommit: bool, consistency: Consistency | None
+        self,
+        client: Client,
+        database: str,
+        *,
+        autocommit: bool,
+        consistency: Consistency | None,
+        create: bool = True,
     ) -> None:
         self._client: Client | None = client
         self._database = database
+        self._create = create
         self._consistency: Consistency | None = consistency
         self._autocommit = autocommit
         self._transaction: Transaction | None = None
@@ -127,7 +134,26 @@ class Connection:
     # Used by cursors.
 
     def run(self, sql: str, args: Arguments) -> Rows | Written:
-        """Carry out one statement."""
+        """Carry out one statement. An ORM reads the schema before its first write, so a connection
+        creates its database, as one of sqlite3 creates its file. It does that only at first: what
+        was dropped meanwhile does not come back by a read."""
+        try:
+            result = self._run(sql, args)
+        except Error as error:
+            missing = self._create and isinstance(error.__cause__, NoSuchDatabase)
+            if not missing or not self._translated(self._created):
+                raise
+            result = self._run(sql, args)
+        self._create = False
+        return result
+
+    def _created(self) -> bool:
+        try:
+            return self._open().carry_out(calls.create(self._database))
+        except Forbidden:
+            return False
+
+    def _run(self, sql: str, args: Arguments) -> Rows | Written:
         if not self._autocommit:
             (result,) = self._step([(sql, args)])
             return result

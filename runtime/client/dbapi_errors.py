@@ -49,7 +49,7 @@ class DataError(DatabaseError):
 
 class OperationalError(DatabaseError):
     """No gateway was reached, the answer did not come in time, the key is not valid, the database
-    is full, or the outcome of a write is not known."""
+    is full or not there, or the outcome of a write is not known."""
 
 
 class IntegrityError(DatabaseError):
@@ -84,7 +84,7 @@ def translated(error: TorporError) -> Error:
             kind = InternalError
         case SQLError():
             kind = ProgrammingError
-        case Refused() if error.status not in (401, 403) and error.type != "quota-reached":
+        case Refused() if error.status not in (401, 403, 404) and error.type != "quota-reached":
             kind = ProgrammingError
         case _:
             kind = OperationalError

@@ -92,6 +92,10 @@ class Forbidden(Refused):
     """The key is valid, but its scope does not allow this."""
 
 
+class NoSuchDatabase(Refused):
+    """There is no database of this name, and this call does not create one."""
+
+
 class TooLarge(Refused):
     """The request or its result is larger than the gateway allows."""
 
@@ -127,6 +131,7 @@ _BY_TYPE: Final[dict[str, type[TorporError]]] = {
     "sql-refused": SQLRefused,
     "unauthorized": Unauthorized,
     "forbidden": Forbidden,
+    "no-such-database": NoSuchDatabase,
     "body-too-large": TooLarge,
     "sql-too-long": TooLarge,
     "too-many-parameters": TooLarge,

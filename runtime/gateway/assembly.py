@@ -87,7 +87,6 @@ def assemble(
         copies,
         leaders,
         storage,
-        callers.complete,
         large,
     )
     exports = Exports(config, doors, queries, upstream, forwarding)

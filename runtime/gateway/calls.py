@@ -12,6 +12,7 @@ These rules hold:
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from fnmatch import fnmatchcase
 from typing import Final
 
 import msgspec
@@ -61,6 +62,11 @@ class Caller(msgspec.Struct, frozen=True):
     key_id: str = ""
     forwarded: bool = False
     """Another gateway has already checked the key."""
+    databases: str = "*"
+    """The pattern of the names that the key opens (R24)."""
+
+    def opens(self, name: str) -> bool:
+        return self.databases == "*" or fnmatchcase(name, self.databases)
 
     def may(self, scope: str) -> bool:
         return SCOPES.index(self.scope) >= SCOPES.index(scope)
@@ -95,6 +101,9 @@ class Call(msgspec.Struct, frozen=True):
     doubt: Doubt = msgspec.field(default_factory=Doubt)
     named: set[str] = msgspec.field(default_factory=set)  # pyright: ignore[reportUnknownVariableType]
     """The database that it is about, as soon as its name is checked."""
+    creates: bool | None = None
+    """Whether its database is created if there is none (R23). None: only if the call writes, and
+    the settings let writes create."""
 
     def failure(self, refusal: Refusal) -> Refusal:
         """The failure that the client gets when the call ends with ``refusal``."""

@@ -51,6 +51,7 @@ class Key:
     expires: int
     """Unix seconds; 0 means never."""
     revoked: bool
+    databases: str = "*"
 
 
 @frozen
@@ -267,6 +268,8 @@ class Ask:
     (F93)."""
     elsewhere: bool = False
     """The rqlited of this node stands still, so other members should answer if they can (F160)."""
+    creates: bool = False
+    """The database is created if there is none (R23)."""
 
 
 @frozen

@@ -1,6 +1,7 @@
-"""Checks the names of databases that clients send (R3, F82).
+"""Checks the names of databases that clients send (R3, F82), and that their keys open them (R24).
 
-This happens before anything else is done with a name.
+This happens before anything else is done with a name, in the first gateway that a request meets.
+So a refusal does not tell whether the database exists.
 """
 
 from __future__ import annotations
@@ -13,8 +14,10 @@ from runtime.gateway.problems import Refusal
 
 
 def checked(call: Call, name: str) -> str:
-    """The name, if it is valid. Raises :class:`Refusal`."""
-    call.named.add(_valid(call.app, name))
+    """The name, if it is valid and the caller may use it. Raises :class:`Refusal`."""
+    if not call.caller.opens(_valid(call.app, name)):
+        raise Refusal("forbidden", f"this key opens {call.caller.databases!r}, and not {name!r}")
+    call.named.add(name)
     return name
 
 

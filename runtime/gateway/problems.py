@@ -25,6 +25,7 @@ _TABLE: Final[dict[str, tuple[int, str]]] = {
     "unauthorized": (401, "A valid API key or token is needed"),
     "forbidden": (403, "The key does not allow this"),
     "not-found": (404, "There is no such resource"),
+    "no-such-database": (404, "There is no database of this name"),
     "method-not-allowed": (405, "The resource does not know this method"),
     "request-timeout": (408, "The request took too long to arrive"),
     "conflict": (409, "Others have changed what the transaction has seen"),
@@ -73,6 +74,7 @@ _TABLE: Final[dict[str, tuple[int, str]]] = {
 NODE: Final = frozenset(
     {
         "insufficient-nodes",
+        "no-such-database",
         "not-a-member",
         "members-unheard",
         "max-databases",

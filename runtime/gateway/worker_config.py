@@ -26,6 +26,8 @@ class Issuer:
     """The claim that names the token's application."""
     scope_claim: str
     """The claim that names its scope."""
+    database_claim: str = "database"
+    """The claim that limits it to some databases."""
 
 
 @frozen
@@ -101,6 +103,8 @@ class WorkerConfig:
     """Who holds as much as it may when the worker starts."""
     cold_reads: bool = False
     """Whether databases that sleep answer reads of their newest rows (P35)."""
+    writes_create: bool = True
+    """Whether the first write to a name creates its database (R23)."""
     sqlite: str = ""
     """The version of rqlited's SQLite. Sealed copies are read only by the same one (F53)."""
     drain_s: float = 2.0

@@ -179,6 +179,7 @@ def worker_config(settings: Settings) -> WorkerConfig:
         requests_per_second=gateway.max_requests_per_second,
         concurrent_requests=gateway.max_concurrent_requests,
         cold_reads=True,
+        writes_create=settings.database.create == "write",
         query_timeout_s=gateway.query_timeout,
         transaction_timeout_s=gateway.transaction_timeout,
         statements=gateway.max_statements,

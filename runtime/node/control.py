@@ -248,7 +248,7 @@ class Control:
     async def _wake(self, request: Mapping[str, Any]) -> Any:
         """Ask for a database as a gateway does for its client."""
         birth = self._engine.state.records[self._chosen(request)].birth
-        await self._done(lambda number: Ask(0, number, birth.app, birth.name))
+        await self._done(lambda number: Ask(0, number, birth.app, birth.name, creates=False))
         return {"detail": f"{birth.app}/{birth.name} is awake"}
 
     async def _set(self, request: Mapping[str, Any]) -> Any:
@@ -320,8 +320,10 @@ class Control:
                 "of Unix seconds"
             ) from None
         who = (str(request.get("id")), digest, str(request.get("app")))
-        name = str(request.get("name", ""))
-        return await self._done(lambda number: CreateKey(0, number, *who, scope, expires, name))
+        name, databases = str(request.get("name", "")), str(request.get("databases", "*"))
+        return await self._done(
+            lambda number: CreateKey(0, number, *who, scope, expires, name, databases)
+        )
 
     async def _key_revoke(self, request: Mapping[str, Any]) -> Any:
         return await self._done(lambda number: RevokeKey(0, number, str(request.get("id"))))

@@ -161,15 +161,15 @@ class Executor:
                 self._tell(inputs.WorkerJoined(0, worker))
             case frames.WorkerLeft(worker):
                 self._tell(inputs.WorkerLeft(0, worker))
-            case frames.Ask(_, request, app, name, forwarded, elsewhere):
-                self._tell(inputs.Ask(0, request, app, name, forwarded, elsewhere))
+            case frames.Ask(_, request, app, name, forwarded, elsewhere, creates):
+                self._tell(inputs.Ask(0, request, app, name, forwarded, elsewhere, creates))
             case frames.ListNames(_, request, app):
                 names = frames.Names(request, tuple(self._names(app)))
                 self._gateway.tell(frames.worker_of(request), names)
             case frames.DropDatabase(worker, request, app, name):
                 if (incarnation := self._incarnation(app, name)) is None:
                     nothing = f"there is no database {name}"
-                    self._gateway.tell(worker, frames.Answer(request, "not-found", nothing))
+                    self._gateway.tell(worker, frames.Answer(request, "no-such-database", nothing))
                 else:
                     self._tell(inputs.DropDatabase(0, request, incarnation))
             case frames.ReadSealed(worker, app, name, current):
@@ -392,7 +392,7 @@ class Executor:
 
     def _keys(self, action: effects.Keys) -> None:
         keys = tuple(
-            frames.Key(key.sha256, key.app, key.scope, key.expires, key.revoked)
+            frames.Key(key.sha256, key.app, key.scope, key.expires, key.revoked, key.databases)
             for key in action.keys
         )
         self._gateway.tell(action.worker, frames.Keys(keys, action.complete))

@@ -98,6 +98,13 @@ class DatabaseSettings:
         "A database that nobody has used for this time falls asleep. On a node that is late with "
         "its work, a quarter of it is enough.",
     )
+    create: Literal["write", "explicit"] = setting(
+        choice("write", "explicit"),
+        "write",
+        "What creates a database. With `write`, the first write to its name does. With `explicit`, "
+        "only `torpor create` and an import do, with a key of scope `admin`. Give all nodes the "
+        "same value.",
+    )
     wake_on: Literal["query", "write"] = setting(
         choice("query", "write"),
         "query",

@@ -40,6 +40,7 @@ class JwtIssuer:
     audience: str
     application_claim: str = "app"
     scope_claim: str = "scope"
+    database_claim: str = "database"
 
 
 def _entries(value: Value, what: str, needed: set[str], optional: set[str]) -> Mapping[str, Value]:
@@ -88,7 +89,8 @@ def _write_keys(keys: tuple[ApiKey, ...]) -> str:
 
 
 def _read_issuer(value: Value) -> JwtIssuer:
-    needed, optional = {"algorithm", "key_file", "audience"}, {"application_claim", "scope_claim"}
+    needed = {"algorithm", "key_file", "audience"}
+    optional = {"application_claim", "scope_claim", "database_claim"}
     entries = _entries(value, "an issuer of tokens", needed, optional)
     claims = {
         name: text_of(entries[name], "the name of a claim") for name in optional if name in entries
@@ -117,7 +119,7 @@ API_KEYS: Final = Kind(
     "list of {application, sha256, scope?}", _read_keys, _write_keys, collection=True
 )
 JWT_ISSUERS: Final = Kind(
-    "list of {algorithm, key_file, audience, application_claim?, scope_claim?}",
+    "list of {algorithm, key_file, audience, application_claim?, scope_claim?, database_claim?}",
     list_of(_read_issuer, "issuers"),
     _write_issuers,
     collection=True,

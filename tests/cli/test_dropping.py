@@ -23,7 +23,7 @@ async def test_R8_F10_a_dropped_database_is_gone_and_can_be_brought_back(tmp_pat
         assert (await torpor(w, "drop", f"{APP}/other", "--yes"))[0] != 0
         code, text = await torpor(w, "drop", name, "--yes")
         assert (code, "its name is free" in text) == (0, True), text
-        assert await w.rows("orders", "SELECT name FROM sqlite_schema") == [], "a new one"
+        assert (await w.post("query", "orders", "SELECT 1")).status_code == 404
         file = tmp_path / "orders.sqlite"
         code, text = await torpor(w, "undrop", name, "--file", str(file))
         assert code == 0, text
@@ -46,5 +46,5 @@ async def test_R8_R36_a_client_drops_a_database_of_its_application(tmp_path: Pat
             answer = await client.post("/v1/database/drop", json=asked)
             assert (answer.status_code, answer.json()) == (200, {"success": True})
             again = await client.post("/v1/database/drop", json=asked)
-            assert again.json()["type"] == "urn:torpor:problem:not-found"
-        assert await w.rows("orders", "SELECT name FROM sqlite_schema") == [], "a new one"
+            assert again.json()["type"] == "urn:torpor:problem:no-such-database"
+        assert (await w.post("query", "orders", "SELECT 1")).status_code == 404

@@ -25,7 +25,7 @@ from rich.console import Console
 
 from runtime.cli import results, terminal
 from runtime.cli.session import Session
-from runtime.cli.statements import statements
+from runtime.cli.statements import joined, statements
 from runtime.cli.target import Target
 from runtime.client import Client, dbapi
 from tests.node.node_world import APP, ELSE, World, world
@@ -48,6 +48,18 @@ TRIGGER = "CREATE TRIGGER t AFTER INSERT ON a BEGIN DELETE FROM b; DELETE FROM c
 def test_where_a_statement_ends(text: str, expected: list[str]) -> None:
     assert list(statements(text.splitlines(keepends=True))) == expected
     assert list(statements([text])) == expected
+
+
+def test_only_constant_rows_of_one_table_in_a_transaction_are_joined() -> None:
+    two = ["INSERT INTO t VALUES(1);", "INSERT INTO t VALUES('a''b');"]
+    others = ["INSERT INTO t VALUES((SELECT count(*) FROM t));", "INSERT INTO u VALUES(1);"]
+    assert list(joined(two, lambda: False)) == two
+    assert list(joined([*two, *others, two[0]], lambda: True)) == [
+        "INSERT INTO t VALUES(1),('a''b')",
+        others[0],
+        "INSERT INTO u VALUES(1)",
+        "INSERT INTO t VALUES(1)",
+    ]
 
 
 ROWS = [(1, None, "", b"\x00\xff", 1.5), (2, "a,b", 'say "x"', b"", -1.0)]
@@ -186,6 +198,20 @@ def _scripts(node: World, tmp_path: Path) -> None:
     assert torpor(node, *found, key="") == (0, "x\n1\n", "")
 
 
+def _a_large_dump(node: World, tmp_path: Path) -> None:
+    """One by one, these rows would be more statements than a transaction may have."""
+    file = tmp_path / "out.sqlite"
+    with closing(sqlite3.connect(":memory:")) as source:
+        source.execute("CREATE TABLE t (id INTEGER PRIMARY KEY AUTOINCREMENT, a)")
+        odd = ["it's);\n", None, b"\0", -1.5e-3]
+        source.executemany("INSERT INTO t(a) VALUES (?)", [[odd[n % 4]] for n in range(40_000)])
+        dump = "\n".join(source.iterdump())
+    assert torpor(node, "sql", f"{APP}/dumped", stdin=dump) == (0, "", "")
+    assert torpor(node, "export", f"{APP}/dumped", str(file))[0] == 0
+    with closing(sqlite3.connect(file)) as copy:
+        assert [a for (a,) in copy.execute("SELECT a FROM t ORDER BY id")] == odd * 10_000
+
+
 def _out_and_in(node: World, tmp_path: Path) -> None:
     file = tmp_path / "out.sqlite"
     filled = "CREATE TABLE t (a); INSERT INTO t VALUES (1), (2);"
@@ -238,7 +264,9 @@ def _another_application(node: World, tmp_path: Path) -> None:
 
 
 @pytest.mark.real
-@pytest.mark.parametrize("story", [_typed, _scripts, _out_and_in, _another_application])
+@pytest.mark.parametrize(
+    "story", [_typed, _scripts, _a_large_dump, _out_and_in, _another_application]
+)
 async def test_R61_the_shell_on_a_real_node(story: Any, tmp_path: Path, rqlited_path: Path) -> None:
     async with world(tmp_path) as node:
         await trio.to_thread.run_sync(story, node, tmp_path)

@@ -157,7 +157,7 @@ async def test_R8_F165_a_kill_at_each_effect_of_a_drop(tmp_path: Path, most: int
                 reply = await nodes[1].post("query", database, "SELECT n FROM t")
                 if reply.status_code == 200:
                     assert reply.json()["items"] == [{"n": 1}], kind
-                return reply.status_code == 200 or "no such table" in reply.text
+                return reply.status_code in (200, 404)
 
             await insisted(decided)
             await dropped(nodes, database)

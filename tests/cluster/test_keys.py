@@ -72,10 +72,10 @@ async def test_R36_F87_F128_a_key_is_shown_once_known_everywhere_and_revoked_eve
             assert (wrong.status_code, kind_of(wrong)) == (403, "forbidden")
             read = {"database": "d", "sql": "SELECT 1"}
             unknown = await client.post("/v1/database/query", json=read)
-            assert (unknown.status_code, kind_of(unknown)) == (404, "not-found")
+            assert (unknown.status_code, kind_of(unknown)) == (404, "no-such-database")
             assert (await asked(first, key)).json() == {"databases": []}, "F128: it creates none"
             async with first.client() as owner:
-                assert (await owner.post("/v1/database/query", json=read)).status_code == 200
+                assert (await owner.post("/v1/database/create", json={"database": "d"})).is_success
             assert (await client.post("/v1/database/query", json=read)).status_code == 200
 
         (listed,) = await answer(third, "key", "list", "--app", APP)

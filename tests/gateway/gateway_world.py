@@ -177,7 +177,7 @@ class Keeper:
             nothing = SealedCopy(frame.app, frame.name)
             self.host.tell(frame.worker, self.copies.get((frame.app, frame.name), nothing))
         if isinstance(frame, DropDatabase):
-            problem = "" if (frame.app, frame.name) in self.urls else "not-found"
+            problem = "" if (frame.app, frame.name) in self.urls else "no-such-database"
             self.host.tell(frame.worker, Answer(frame.request, problem))
         if isinstance(frame, ListNames):
             names = tuple(name for app, name in self.urls if app == frame.app)
@@ -192,6 +192,8 @@ class Keeper:
         elif hops := self.hops.get((ask.app, ask.name)):
             way = hops.pop(0) if len(hops) > 1 else hops[0]
             self.host.tell(ask.worker, Routed(ask.request, ask.app, ask.name, way))
+        elif (ask.app, ask.name) not in self.urls and not ask.creates:
+            self.host.tell(ask.worker, Answer(ask.request, "no-such-database", "there is none"))
         elif (ask.app, ask.name) not in self.urls:
             full = "this node hosts 0 databases already"
             self.host.tell(ask.worker, Answer(ask.request, "max-databases", full))

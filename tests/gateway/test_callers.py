@@ -85,6 +85,16 @@ def refusal(call: Callable[[], object]) -> str:
 # --- tokens ---------------------------------------------------------------------------------------
 
 
+def test_R24_a_token_can_be_for_some_databases() -> None:
+    tokens = Tokens((SHARED,), Clock())
+    names = ["t-4", "t-42", "at-4"]
+    for claim, opened in ((None, names), ("t-4", ["t-4"]), ("t-*", ["t-4", "t-42"])):
+        assert list(filter(tokens.caller(token(database=claim)).opens, names)) == opened
+    for wrong in ("", ["t-4"], 4, "t-?", "[a-z]*", "*" * 500):
+        said = refusal(lambda wrong=wrong: tokens.caller(token(database=wrong)))
+        assert "names no database" in said
+
+
 @pytest.mark.parametrize(
     ("issuer", "key"), [(SHARED, SECRET), (SIGNED, PRIVATE)], ids=["HS256", "EdDSA"]
 )

@@ -248,7 +248,7 @@ async def test_F93_clients_cannot_pretend_to_be_a_gateway(
         other = await client.post("/v1/database/query", json=question, headers=headers)
         assert kind_of(other) == "forbidden"
         own = await client.post("/v1/database/query", json=question)
-        assert kind_of(own) == "max-databases", "the key's application has none of that name"
+        assert kind_of(own) == "no-such-database", "the key's application has none of that name"
 
 
 async def test_F93_F14_one_hop_only_and_a_stale_directory_is_asked_once_more(
@@ -277,7 +277,7 @@ async def test_F93_F14_one_hop_only_and_a_stale_directory_is_asked_once_more(
             assert kind_of(refused) == "not-a-member"
             assert len(third.keeper.of(Ask)) == 3, "twice, and then the client is told"
             two.outside.keeper.hops["two", "users"] = [right]
-            assert kind_of(await post(client, "query", sql="SELECT 1")) == "max-databases", (
+            assert kind_of(await post(client, "query", sql="SELECT 1")) == "no-such-database", (
                 "what the right one says"
             )
             assert len(third.keeper.of(Ask)) == 3, "a route that was wrong is not tried again"

@@ -154,7 +154,7 @@ async def test_R35_R36_two_applications_never_see_each_other(served: World) -> N
         for name in ("one_users", "../one_users", "one/users", "USERS", "", "users\0"):
             assert kind_of(await post(two, "query", sql="SELECT 1", database=name)) in (
                 "invalid-name",
-                "max-databases",
+                "no-such-database",
             )
         more = await two.post(
             "/v1/database/query", json={"database": "users", "sql": "SELECT 1", "app": "one"}

@@ -188,7 +188,7 @@ async def test_F82_F85_no_name_leads_out_of_the_application(
         for endpoint in REQUESTS.keys() - {"list"}:
             for name in NAMES:
                 answer = await ask(two, endpoint, name)
-                kinds = ("invalid-name", "max-databases", "invalid-file", "not-found")
+                kinds = ("invalid-name", "max-databases", "invalid-file", "no-such-database")
                 assert kind_of(answer) in kinds, (endpoint, name, answer.text)
     assert {frame.app for frame in world.keeper.of(Ask)} == {"one", "two"}
     assert {frame.name for frame in world.keeper.of(Ask) if frame.app == "one"} == {"users"}

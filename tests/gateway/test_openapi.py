@@ -33,6 +33,8 @@ async def test_every_endpoint_is_described_with_its_problems() -> None:
             for name in (
                 "query",
                 "exec",
+                "sql",
+                "create",
                 "transaction",
                 "schema",
                 "create-table",
@@ -59,6 +61,7 @@ async def test_every_endpoint_is_described_with_its_problems() -> None:
             assert {problems.Refusal(kind).status for kind in kinds} == {int(status)}
             documented |= set(kinds)
     assert problems.TYPES - documented == {
+        "not-found",
         "method-not-allowed",
         "not-retired",
         "not-drained",

@@ -127,12 +127,12 @@ async def test_F151_what_deletes_add_is_refused_when_the_database_has_grown_by_i
 async def test_F144_a_full_application_creates_no_more_databases(served: World) -> None:
     served.host.limit(Full({}, {"one": KEYED}))
     async with served.client() as client, served.client("two") as neighbour:
-        for endpoint, sql in (("exec", "CREATE TABLE t (n)"), ("query", "SELECT 1")):
-            refused = await post(client, endpoint, database="new", sql=sql)
+        for endpoint, more in (("exec", {"sql": "CREATE TABLE t (n)"}), ("create", {})):
+            refused = await post(client, endpoint, database="new", **more)
             assert kind_of(refused) == "quota-reached"
             assert "database.max_size_per_app" in refused.json()["detail"]
-            await post(neighbour, endpoint, database="new", sql=sql)
-        asked = {(ask.app, ask.name) for ask in served.keeper.of(Ask)}
+            await post(neighbour, endpoint, database="new", **more)
+        asked = {(ask.app, ask.name) for ask in served.keeper.of(Ask) if ask.creates}
         assert (("one", "new") in asked, ("two", "new") in asked) == (False, True)
         assert await outcome(client, "exec", False, sql="DELETE FROM t") == "done"
         insert = {"sql": "INSERT INTO t(v) VALUES (1)"}

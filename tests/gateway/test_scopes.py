@@ -17,6 +17,8 @@ from runtime.gateway.worker_config import WorkerConfig
 
 NEEDS = {
     "query": "read",
+    "sql": "read",
+    "create": "write",
     "schema": "read",
     "list": "read",
     "export": "read",

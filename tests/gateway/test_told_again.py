@@ -293,3 +293,37 @@ def test_F121_blanks_after_a_savepoint_take_no_time() -> None:
     assert not is_savepoint(f"SAVEPOINT a{2_000_000 * ' '}x")
     assert is_savepoint('  rollback  TRANSACTION to savepoint "a b" ; ')
     assert is_savepoint("RELEASE a")
+
+
+async def test_F220_an_autoincrement_id_is_never_used_again(tmp_path: Path) -> None:
+    schema = "CREATE TABLE t (id INTEGER PRIMARY KEY AUTOINCREMENT, a)"
+    insert = "INSERT INTO t(a) VALUES (1)"
+    async with one_database(tmp_path, schema) as world, world.client() as client:
+        five = [Tx(client) for _ in range(5)]
+        assert [(await tx.do(insert))[1] for tx in five] == [1, 2, 3, 4, 5]
+        await post(client, "transaction", queries=[insert, "DELETE FROM t"])
+        for n in (4, 2, 1, 3):  # these have passed each other, which is no conflict
+            await five[n].commit()
+        assert kind_of(await five[0].end("commit")) == "conflict"
+        assert await rows(client, "SELECT id FROM t") == [[2], [3], [4], [5]]
+
+
+async def test_F115_a_trigger_from_an_open_transaction_takes_no_text_for_the_present(
+    tmp_path: Path,
+) -> None:
+    async with one_database(tmp_path, "CREATE TABLE t (a, b)") as world, world.client() as client:
+        tx = Tx(client)
+        await tx.do("CREATE TRIGGER g AFTER INSERT ON t BEGIN UPDATE t SET b = julianday(a); END")
+        await tx.commit()
+        await post(client, "exec", sql="INSERT INTO t VALUES ('now', 1)")
+        assert await rows(client, "SELECT b FROM t") == [[None]]
+
+
+async def test_F196_the_commit_of_reads_may_be_repeated(tmp_path: Path) -> None:
+    async with one_database(tmp_path) as world, world.client() as client:
+        committed, given_up = Tx(client), Tx(client)
+        for tx, how in ((committed, "commit"), (given_up, "rollback")):
+            await tx.do("SELECT 1")
+            await tx.end(how)
+        await committed.commit()
+        assert kind_of(await given_up.end("commit")) == "transaction-gone"

@@ -262,7 +262,8 @@ async def test_F93_both_go_over_the_hop(tmp_path: Path) -> None:
             assert rows_of(out.content, "SELECT v FROM t", tmp_path) == [(5,)]
             assert kind_of(await client.post(IMPORT, content=file)) == "not-empty"
             assert (
-                kind_of(await client.get("/v1/database/export?database=other")) == "max-databases"
+                kind_of(await client.get("/v1/database/export?database=other"))
+                == "no-such-database"
             )
             assert len(member.keeper.of(Ask)) == 1
             assert len(outside.keeper.of(Ask)) == 2

@@ -122,12 +122,8 @@ class Worker:
             self._copies,
             Leaders(),
             self.storage,
-            self._complete,
             LargeAnswers(log, config.result_bytes),
         )
-
-    async def _complete(self) -> bool:
-        return True
 
     def _hear(self, frame: object) -> None:
         if isinstance(frame, Ask):

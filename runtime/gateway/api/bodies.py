@@ -81,6 +81,10 @@ class Query(Struct, frozen=True, forbid_unknown_fields=True):
     big_integers: BigIntegers = "number"
 
 
+class Sql(Query, frozen=True):
+    """Any statement. ``consistency``, ``max_stale`` and ``wake`` concern only one that reads."""
+
+
 class Exec(Struct, frozen=True, forbid_unknown_fields=True):
     """A statement that writes."""
 
@@ -173,6 +177,15 @@ class Executed(Struct, frozen=True):
     columns: list[str] | msgspec.UnsetType = msgspec.UNSET
     types: list[str] | msgspec.UnsetType = msgspec.UNSET
     rows: list[list[Value]] | msgspec.UnsetType = msgspec.UNSET
+
+
+class Answered(Rows, frozen=True):
+    """What query answers to a statement that reads, or exec to one that writes."""
+
+    count: int | msgspec.UnsetType = msgspec.UNSET
+    rows_affected: int | msgspec.UnsetType = msgspec.UNSET
+    last_insert_id: int | msgspec.UnsetType = msgspec.UNSET
+    repeated: bool | msgspec.UnsetType = msgspec.UNSET
 
 
 class Done(Struct, frozen=True):

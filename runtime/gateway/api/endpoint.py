@@ -50,6 +50,7 @@ class Page:
     body: bytes
     content_type: str
     headers: tuple[tuple[bytes, bytes], ...] = ()
+    status: int = 200
 
 
 Run = Callable[[Call], Awaitable[bytes | Page]]
@@ -111,6 +112,8 @@ class Endpoint:
     file: File | None = None
     problems: tuple[str, ...] = ()
     """The problems that it can answer with, besides those that every endpoint can."""
+    creates: bool | None = None
+    """See :attr:`Call.creates`."""
 
     def __call__(self, scope: Scope, receive: Receive, send: Send) -> Awaitable[None]:
         caller: Caller = scope[CALLER]
@@ -141,7 +144,9 @@ class Endpoint:
             if isinstance(body, bytes):
                 await respond(send, 200, JSON, body, [request_id])
             else:
-                await respond(send, 200, body.content_type, body.body, [*body.headers, request_id])
+                await respond(
+                    send, body.status, body.content_type, body.body, [*body.headers, request_id]
+                )
 
     async def _stream(
         self, call: Call, receive: Receive, send: Send, request_id: tuple[bytes, bytes]
@@ -202,6 +207,7 @@ class Endpoint:
             _idempotency_key(scope[GIVEN]) if self.keyed else "",
             content_type,
             database,
+            creates=self.creates,
         )
 
 

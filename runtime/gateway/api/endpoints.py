@@ -2,8 +2,8 @@
 
 These rules hold:
 
-- Reads go to ``query`` and writes to ``exec``. SQLite's own grammar decides which one a statement
-  is, never the client (F86).
+- Reads go to ``query`` and writes to ``exec``, or both to ``sql``. SQLite's own grammar decides
+  which one a statement is, never the client (F86).
 - Names and statements are checked before a node is asked for anything (R3, F82, F85).
 """
 
@@ -102,7 +102,7 @@ class Endpoints:
                 json,
                 bodies.Query,
                 bodies.Rows,
-                problems=(*DATABASE, *SQL, *ROWS, "wrong-endpoint", "not-found"),
+                problems=(*DATABASE, *SQL, *ROWS, "wrong-endpoint"),
             ),
             Endpoint(
                 "exec",
@@ -115,6 +115,18 @@ class Endpoints:
                 writes=True,
                 keyed=True,
                 problems=(*write, *ROWS, "wrong-endpoint", key),
+            ),
+            Endpoint(
+                "sql",
+                ("POST",),
+                "read",
+                self.sql,
+                json,
+                bodies.Sql,
+                bodies.Answered,
+                writes=True,
+                keyed=True,
+                problems=(*write, *ROWS, key),
             ),
             Endpoint(
                 "transaction",
@@ -136,7 +148,7 @@ class Endpoints:
                 json,
                 bodies.Named,
                 bodies.Schema,
-                problems=(*DATABASE, "value-not-exact", "not-found"),
+                problems=(*DATABASE, "value-not-exact"),
             ),
             Endpoint(
                 "create-table",
@@ -173,6 +185,17 @@ class Endpoints:
                 problems=("bad-request", "busy", "stopping", "query-timeout"),
             ),
             Endpoint(
+                "create",
+                ("POST",),
+                "write" if config.writes_create else "admin",
+                self.create,
+                json,
+                bodies.Named,
+                bodies.Success,
+                problems=DATABASE,
+                creates=True,
+            ),
+            Endpoint(
                 "drop",
                 ("POST",),
                 "admin",
@@ -180,7 +203,7 @@ class Endpoints:
                 json,
                 bodies.Named,
                 bodies.Success,
-                problems=(*DATABASE, "not-found"),
+                problems=DATABASE,
             ),
             Endpoint(
                 "export",
@@ -190,7 +213,7 @@ class Endpoints:
                 out,
                 bodies.Named,
                 file=File.OUT,
-                problems=(*DATABASE, "not-found"),
+                problems=DATABASE,
             ),
             Endpoint(
                 "import",
@@ -202,6 +225,7 @@ class Endpoints:
                 bodies.Success,
                 writes=True,
                 file=File.IN,
+                creates=True,
                 problems=(
                     *DATABASE,
                     "may-have-committed",
@@ -213,12 +237,27 @@ class Endpoints:
             ),
         )
 
+    async def sql(self, call: Call) -> bytes:
+        body = bodies.decode(call.body, bodies.Sql)
+        name = checked(call, body.database)
+        verdict = await self.vet(call, body.sql)
+        if isinstance(verdict, Read):
+            return await self._query(
+                msgspec.structs.replace(call, writes=False), name, body, verdict
+            )
+        if not call.caller.may("write"):
+            raise Refusal("forbidden", "this statement writes, and this key is for scope read")
+        return await self._exec(call, name, body, verdict)
+
     async def query(self, call: Call) -> bytes:
         body = bodies.decode(call.body, bodies.Query)
         name = checked(call, body.database)
         verdict = await self.vet(call, body.sql)
         if isinstance(verdict, Write):
             raise Refusal("wrong-endpoint", "this statement writes: send it to /v1/database/exec")
+        return await self._query(call, name, body, verdict)
+
+    async def _query(self, call: Call, name: str, body: bodies.Query, verdict: Read) -> bytes:
         question = ReadOne(
             self._asked(verdict, body.args), self.config.rows, body.consistency, self._form(body)
         )
@@ -239,6 +278,11 @@ class Endpoints:
             raise Refusal(
                 "wrong-endpoint", "this statement only reads: send it to /v1/database/query"
             )
+        return await self._exec(call, name, body, verdict)
+
+    async def _exec(
+        self, call: Call, name: str, body: bodies.Exec | bodies.Sql, verdict: Write
+    ) -> bytes:
         statement = self.bound(verdict, body.args, first=True)
         if not call.idempotency_key:
             return await self._write(call, name, WriteOne(statement, verdict, self._form(body)))
@@ -369,7 +413,13 @@ class Endpoints:
 
     async def list(self, call: Call) -> bytes:
         names = await self.queues.names(call.app, call.deadline)
-        return orjson.dumps({"databases": sorted(names)})
+        return orjson.dumps({"databases": sorted(filter(call.caller.opens, names))})
+
+    async def create(self, call: Call) -> bytes:
+        """Succeeds once the database answers, also if it was there before."""
+        name = checked(call, bodies.decode(call.body, bodies.Named).database)
+        await self._read(call, name, ReadOne(Bound("SELECT 1", []), 1))
+        return orjson.dumps({"success": True})
 
     async def drop(self, call: Call) -> bytes:
         name = checked(call, bodies.decode(call.body, bodies.Named).database)

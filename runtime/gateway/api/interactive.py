@@ -50,7 +50,7 @@ class Interactive:
 
     def table(self) -> tuple[Endpoint, ...]:
         json = Bounds(self.config.query_timeout_s, self.config.body_bytes)
-        step = (*DATABASE, *SQL, *ROWS, "not-found", "too-many-statements", _GONE)
+        step = (*DATABASE, *SQL, *ROWS, "too-many-statements", _GONE)
         end = (*DATABASE, "sql-refused", "may-have-committed", "conflict", _GONE)
 
         def endpoint(name: str, run: Any, takes: type, gives: type, **more: Any) -> Endpoint:
@@ -79,12 +79,13 @@ class Interactive:
         if len(body.queries) > self.config.statements:
             raise Refusal("too-many-statements", f"at most {self.config.statements} are allowed")
         if body.transaction is not None:
-            one = await self._found(call, Token.read(body.transaction))
+            one = await self._found(call, _token(call, body.transaction))
             return one if isinstance(one, bytes) else await self._run(call, one, body)
         name = checked(call, body.database)
-        for n, each in enumerate(body.queries):  # nobody is woken for a statement that is refused
-            await self._vetted(call, n, each)
-        way = await self.leading.way(call, name)
+        # Nobody is woken for a statement that is refused.
+        vetted = [await self._vetted(call, n, each) for n, each in enumerate(body.queries)]
+        creates = self.config.writes_create and any(isinstance(one, Write) for one, _ in vetted)
+        way = await self.leading.way(msgspec.structs.replace(call, creates=creates), name)
         if isinstance(way, ForwardedAnswer):
             token = Token.read(orjson.loads(way.body)["transaction"])
             self.leading.found(call.app, name, token.peer)
@@ -170,7 +171,9 @@ class Interactive:
         return orjson.dumps({"transaction": str(one.token), "results": results})
 
     async def commit(self, call: Call) -> bytes:
-        token = Token.read(bodies.decode(call.body, bodies.Ended).transaction)
+        token = _token(call, bodies.decode(call.body, bodies.Ended).transaction)
+        if self.ones.committed_reads(call, token):
+            return _COMMITTED
         try:
             one = await self._found(call, token)
         except Refusal as refusal:
@@ -194,11 +197,11 @@ class Interactive:
         return one.committed
 
     async def rollback(self, call: Call) -> bytes:
-        token = Token.read(bodies.decode(call.body, bodies.Ended).transaction)
+        token = _token(call, bodies.decode(call.body, bodies.Ended).transaction)
         try:
             one = await self._found(call, token)
         except Refusal as refusal:
-            if refusal.type != _GONE:
+            if refusal.type not in (_GONE, "no-such-database"):
                 raise
         else:
             if isinstance(one, bytes):
@@ -208,7 +211,7 @@ class Interactive:
         return orjson.dumps({"success": True})
 
     async def outcome(self, call: Call) -> bytes:
-        token = Token.read(bodies.decode(call.body, bodies.Ended).transaction)
+        token = _token(call, bodies.decode(call.body, bodies.Ended).transaction)
         return await self._outcome(call, token)
 
     async def _outcome(self, call: Call, token: Token) -> bytes:
@@ -219,6 +222,13 @@ class Interactive:
 
 
 _COMMITTED: Final = orjson.dumps({"committed": True})
+
+
+def _token(call: Call, text: str) -> Token:
+    """A token, if the caller's key opens its database. Raises :class:`Refusal`."""
+    token = Token.read(text)
+    checked(call, token.database)
+    return token
 
 
 @asynccontextmanager

@@ -14,6 +14,7 @@ import orjson
 
 from runtime.gateway.api.bodies import Problem
 from runtime.gateway.api.endpoint import Bounds, Endpoint, File, Page
+from runtime.gateway.api.tour import TOUR
 from runtime.gateway.calls import Call, public_path
 from runtime.gateway.problems import PREFIX, status_and_title
 
@@ -23,24 +24,6 @@ OF_CONNECTIONS: Final = ("head-too-large", "request-timeout")
 """Problems that any request can end with."""
 KEYED: Final = ("unauthorized", "forbidden", "rate-limited", "unavailable", "internal-error")
 """Problems that every endpoint with a key can answer with."""
-_SUMMARIES: Final = {
-    "query": "Read",
-    "exec": "Write",
-    "transaction": "Several statements, all or nothing",
-    "transaction/step": "Begin a transaction that stays open, or go on with it",
-    "transaction/commit": "Make it happen",
-    "transaction/rollback": "Give it up",
-    "transaction/outcome": "Whether it has happened",
-    "schema": "The tables of a database",
-    "create-table": "Create a table",
-    "drop-table": "Drop a table",
-    "list": "The databases of the application",
-    "drop": "Drop a database, with its data",
-    "export": "The database as an SQLite file",
-    "import": "Fill an empty database from an SQLite file",
-    "/healthz": "Whether this worker serves",
-    "/readyz": "Whether requests should be sent to it",
-}
 
 _UI: Final = {"swagger-ui-bundle.js": "text/javascript", "swagger-ui.css": "text/css"}
 _POLICY: Final = (
@@ -75,7 +58,8 @@ function older(part) {
 }
 fetch("openapi.json").then((answer) => answer.json()).then((document) => {
   const spec = { ...older(document), openapi: "3.0.3" };
-  window.ui = SwaggerUIBundle({ spec, dom_id: "#page", deepLinking: true, validatorUrl: null });
+  const options = { deepLinking: true, tryItOutEnabled: true, validatorUrl: null };
+  window.ui = SwaggerUIBundle({ spec, dom_id: "#page", ...options });
 });
 """
 
@@ -88,11 +72,15 @@ class Description:
 
     def pages(self, bounds: Bounds) -> Iterable[Endpoint]:
         """The endpoints that show the document. They need no key."""
+        yield Endpoint("/", ("GET",), "", self._root, bounds)
         yield Endpoint("/openapi.json", ("GET",), "", self._openapi, bounds)
         yield Endpoint("/docs", ("GET",), "", self._docs, bounds)
         yield Endpoint("/docs/start.js", ("GET",), "", self._start, bounds)
         for name, kind in _UI.items():
             yield Endpoint(f"/docs/{name}", ("GET",), "", _File(name, kind), bounds)
+
+    async def _root(self, _call: Call) -> Page:
+        return Page(b"Torpor: see /docs\n", "text/plain", ((b"location", b"docs"),), 302)
 
     async def _openapi(self, _call: Call) -> bytes:
         return self.document
@@ -142,6 +130,7 @@ def describe(endpoints: Sequence[Endpoint]) -> dict[str, Any]:
         kind for each in endpoints for kind in (each.takes, each.gives) if kind is not None
     } | {Problem}
     ordered = sorted(types, key=lambda kind: kind.__name__)
+    toured = sorted(endpoints, key=lambda each: list(TOUR).index(each.path))
     _refs, components = schema_components(ordered, ref_template=_REF)
     return {
         "openapi": "3.1.0",
@@ -150,11 +139,13 @@ def describe(endpoints: Sequence[Endpoint]) -> dict[str, Any]:
             "version": runtime.__version__,
             "summary": "Replicated SQLite databases that are created on first use, sleep when "
             "idle and wake with the next query.",
-            "description": "The key decides the application. A request that names another one in "
+            "description": "Press Authorize and paste your key. Then execute the examples from the "
+            "top to the bottom: the first two make the database and the table for the others.\n\n"
+            "The key decides the application. A request that names another one in "
             "the header X-Torpor-Application is refused.",
             "license": {"name": "MIT", "identifier": "MIT"},
         },
-        "paths": {_path(each): _operations(each) for each in endpoints},
+        "paths": {_path(each): _operations(each) for each in toured},
         "components": {
             "schemas": components,
             "securitySchemes": {
@@ -176,7 +167,7 @@ def _operations(endpoint: Endpoint) -> dict[str, Any]:
 def _operation(endpoint: Endpoint, method: str) -> dict[str, Any]:
     operation: dict[str, Any] = {
         "operationId": f"{method.lower()}-{endpoint.path.strip('/')}",
-        "summary": _SUMMARIES[endpoint.path],
+        "summary": TOUR[endpoint.path][0],
     }
     if endpoint.scope:
         operation["description"] = f"Needs a key of scope {endpoint.scope}."
@@ -192,8 +183,8 @@ def _operation(endpoint: Endpoint, method: str) -> dict[str, Any]:
 def _parameters(endpoint: Endpoint, method: str) -> list[dict[str, Any]]:
     parameters: list[dict[str, Any]] = []
     if (method == "GET" and endpoint.takes is not None) or endpoint.file is File.IN:
-        schema = {"type": "string", "examples": ["users"]}
-        parameters.append({"name": "database", "in": "query", "required": True, "schema": schema})
+        described = {"schema": {"type": "string"}, "example": TOUR[endpoint.path][1]["database"]}
+        parameters.append({"name": "database", "in": "query", "required": True} | described)
     if endpoint.keyed:
         parameters.append(
             {
@@ -210,7 +201,7 @@ def _content(endpoint: Endpoint) -> dict[str, Any]:
     if endpoint.file is File.IN:
         return {_SQLITE: {"schema": {"type": "string", "format": "binary"}}}
     assert endpoint.takes is not None
-    return {"application/json": {"schema": _ref(endpoint.takes)}}
+    return {"application/json": {"schema": _ref(endpoint.takes), "example": TOUR[endpoint.path][1]}}
 
 
 def _answer(endpoint: Endpoint) -> dict[str, Any]:

@@ -17,10 +17,12 @@ from __future__ import annotations
 
 import base64
 import binascii
+import re
 from collections.abc import Awaitable, Callable
 from typing import Final
 from urllib.parse import urlencode
 
+import msgspec
 import orjson
 from attrs import frozen
 from starlette.datastructures import QueryParams
@@ -64,6 +66,9 @@ _TEXT: Final = "text/plain; charset=utf-8"
 _OPERATIONS: Final = {"query": "read", "execute": "write", "request": "read"}
 """Each operation with the least scope that its key needs. When a request turns out to write, it
 needs the scope for that."""
+_OF_THE_SCHEMA: Final = re.compile(r"^PRAGMA\b|\bsqlite_(?:master|schema)\b", re.IGNORECASE)
+"""An ORM asks for the schema before its first write, and a client of rqlite knows no way to create
+a database. So here these reads create one as writes do (R23)."""
 
 
 @frozen
@@ -128,6 +133,8 @@ class RqliteInterface:
             raise Refusal(
                 "forbidden", f"this key is for scope {call.caller.scope}; writing needs write"
             )
+        prepares = question.writes or any(_OF_THE_SCHEMA.search(one.sql) for one in verdicts)
+        call = msgspec.structs.replace(call, creates=prepares and self.config.writes_create)
         try:
             ask = self.queries.write if question.writes else self.queries.read
             answer = await ask(call, name, question)

@@ -86,7 +86,7 @@ class Callers:
             raise unauthorized(f"the API key {key_id} was revoked")
         if key.expires and key.expires <= self._wall():
             raise unauthorized(f"the API key {key_id} has expired")
-        return Caller(key.app, key.scope, key_id)
+        return Caller(key.app, key.scope, key_id, databases=key.databases)
 
 
 def check_application(headers: ByName, caller: Caller) -> None:

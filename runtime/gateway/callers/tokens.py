@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from attrs import frozen
 
-from protocol.ids import DatabaseName, InvalidName
+from protocol.ids import DatabaseName, InvalidName, check_pattern
 from protocol.wire.records import SCOPES
 from runtime.gateway.calls import Caller
 from runtime.gateway.problems import Refusal
@@ -165,7 +165,14 @@ class Tokens:
             raise unauthorized(
                 f"the token's claim {issuer.scope_claim!r} names none of {', '.join(SCOPES)}"
             )
-        return _Verified(Caller(str(app), named[-1], _BY_TOKEN), expires)
+        databases = claims.get(issuer.database_claim, "*")
+        try:
+            check_pattern(databases if isinstance(databases, str) else "")
+        except InvalidName:
+            raise unauthorized(
+                f"the token's claim {issuer.database_claim!r} names no database and no pattern"
+            ) from None
+        return _Verified(Caller(str(app), named[-1], _BY_TOKEN, databases=databases), expires)
 
 
 def _time(claims: dict[str, Any], name: str) -> float:

@@ -16,7 +16,7 @@ import asyncio
 import re
 import secrets
 import time
-from collections import Counter
+from collections import Counter, OrderedDict
 from typing import Final
 
 import msgspec
@@ -48,6 +48,8 @@ OPEN: Final = 200
 OPEN_OF_ONE: Final = 32
 """The most of one application."""
 _LOOK_S: Final = 1.0
+_READ_ONLY: Final = 10_000
+"""Of so many transactions that have only read, a worker remembers that they have committed."""
 
 _TOKEN: Final = re.compile(
     r"([0-9A-Za-z]+)\.([0-9a-f]{16})\.([0-9a-f]{8,9}-[0-9a-f]{24})\.([a-z0-9_-]+)"
@@ -116,6 +118,8 @@ class OpenOnes:
     _open: dict[str, Open] = field(factory=dict[str, Open], init=False)
     _keys: dict[str, Keys] = field(factory=dict[str, Keys], init=False)
     """By incarnation."""
+    _read_only: OrderedDict[Token, str] = field(factory=OrderedDict[Token, str], init=False)
+    """Those that have committed and left no row that says so, with their applications."""
 
     async def begin(self, call: Call, name: str, passage: Passage) -> Open:
         """Begin a transaction on the local database, which leads. The passage belongs to it from
@@ -162,15 +166,24 @@ class OpenOnes:
         one.used = asyncio.get_running_loop().time()
         return one
 
+    def committed_reads(self, call: Call, token: Token) -> bool:
+        """Whether this one has committed here without a write."""
+        return self._read_only.get(token) == call.app
+
     async def commit(self, call: Call, one: Open) -> None:
         """Make it happen. Raises :class:`Refusal`. If that says that it may have happened,
         :meth:`settle` finds out."""
+        self.find(call, one.token)  # it may have ended while this commit waited for its turn
         tape, keys = one.transaction.tape, one.transaction.keys
         try:
             if tape.writes:
                 tape.check()
                 await self._send(call, one)
                 keys.committed()
+            else:
+                self._read_only[one.token] = one.app
+                if len(self._read_only) > _READ_ONLY:
+                    self._read_only.popitem(last=False)
         finally:
             await self.forget(one)
 
@@ -202,7 +215,7 @@ class OpenOnes:
         :class:`Refusal`."""
         if time.time() - token.began > self.config.idempotency_ttl_s / 2:
             raise Refusal("transaction-gone", "it is too long ago: nobody knows any more")
-        call = msgspec.structs.replace(call, writes=True, idempotency_key=token.id)
+        call = msgspec.structs.replace(call, writes=True, creates=False, idempotency_key=token.id)
         decided = await self.queries.write(call, token.database, Batch(self._key(token, GIVEN_UP)))
         if isinstance(decided, ForwardedAnswer):
             return decided
@@ -223,7 +236,9 @@ class OpenOnes:
         """The call as that of this gateway alone: it is never sent on, since only this worker has
         the statements. It may be repeated, since the transaction's row lets it happen once."""
         caller = msgspec.structs.replace(call.caller, forwarded=True)
-        return msgspec.structs.replace(call, caller=caller, writes=True, idempotency_key=token.id)
+        return msgspec.structs.replace(
+            call, caller=caller, writes=True, creates=False, idempotency_key=token.id
+        )
 
     async def forget(self, one: Open) -> None:
         """End a transaction. Nothing of it happens any more."""

@@ -28,6 +28,7 @@ from runtime.gateway.sql.arguments import Arguments, Blob
 from runtime.gateway.sql.conditions import other_rows, other_value
 from runtime.gateway.sql.pieces import quoted
 from runtime.gateway.sql.rules import OURS, Forbidden
+from runtime.gateway.sql.sequences import taking
 from runtime.gateway.sql.settling import KEPT, Edit, Unsettled, edited, edits_now
 from runtime.gateway.sql.shape import Shape
 from runtime.gateway.sql.values import Form, check_names, written
@@ -175,15 +176,16 @@ class Transaction:
         return first
 
     async def _define(self, write: Write, args: Arguments, seconds: float) -> dict[str, Any]:
+        text = edited(write.sql, _changes(write.open, args))
         ran = await self._ask(
-            Run(write.sql, packed(_plain(args)), math.ceil(seconds), self.rows), seconds
+            Run(text, packed(_plain(args)), math.ceil(seconds), self.rows), seconds
         )
         if isinstance(ran, Failed):
             await self._note_failure(ran, write.sql, seconds)
             raise _refusal(ran)
         self._ids.clear()
         self._wrote(write)
-        self.tape.add(write.sql, args, write.sql)
+        self.tape.add(text, args, write.sql)
         return {"rows_affected": 0, "last_insert_id": 0}
 
     async def _change(
@@ -225,6 +227,8 @@ class Transaction:
         if first:
             there = f"EXISTS(SELECT 1 FROM {new})"
             self.tape.add(other_value(there, 0), None, write.sql, shape.table)
+            for sql, values in taking(shape.table, first, end) if ids.counted else ():
+                self.tape.add(sql, values, write.sql, shape.table)
         query = changed(shape, ids, ran, listed) if write.returning else ""
         if shape.verb == "DELETE" and query:
             told = other_rows(query, ran.form, ordered=False)

@@ -39,5 +39,10 @@ def _read(issuer: JwtIssuer) -> Issuer:
     except BadKey as error:
         raise GatewayFailed(f"security.jwt: {path}: {error}") from None
     return Issuer(
-        issuer.algorithm, data, issuer.audience, issuer.application_claim, issuer.scope_claim
+        issuer.algorithm,
+        data,
+        issuer.audience,
+        issuer.application_claim,
+        issuer.scope_claim,
+        issuer.database_claim,
     )

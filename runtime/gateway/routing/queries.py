@@ -20,7 +20,7 @@ from __future__ import annotations
 
 import asyncio
 import functools
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from typing import Final, TypeVar, cast
 
 from attrs import define, frozen
@@ -69,9 +69,6 @@ T = TypeVar("T")
 _LAST_WORD_S: Final = 0.5
 """When less time than this is left before its deadline, a query is not tried again. Its client then
 gets the cause that rqlited gave, not just a timeout."""
-_EXISTING: Final = 10_000
-"""How many databases are remembered to exist. When there are more, all are forgotten, and the node
-is asked again."""
 _ANY_READ: Final = b'["SELECT 1"]'
 _GRACE_S: Final = 1.0
 """After a read's own timeout, rqlited has this long to report that it ended the read."""
@@ -141,15 +138,10 @@ class Queries:
         copies: Copies,
         leaders: Leaders,
         storage: Storage,
-        complete: Callable[[], Awaitable[bool]],
         large: LargeAnswers,
     ) -> None:
-        """``complete``: whether this node knows all databases of its cluster (P61)."""
         self._storage = storage
-        self._complete = complete
         self._large = large
-        self._existing: set[tuple[str, str]] = set()
-        """Databases that were there when a caller without scope ``write`` asked."""
         self._config = config
         self._doors = doors
         self._queues = queues
@@ -431,33 +423,25 @@ class Queries:
         serve the database. ``refused``: how many tries led nowhere."""
         if not self._room():
             raise Refusal("busy", f"{self._in_flight} queries are in flight")
-        if not call.caller.may("write") or self._storage.is_full(call.app):
-            await self._check_existing(call, name)
-        return await self._queues.way(
-            call.app, name, call.deadline, forwarded=call.caller.forwarded, refused=refused
-        )
-
-    async def _check_existing(self, call: Call, name: str) -> None:
-        """A first query creates its database, which takes room on several nodes for good. So it
-        needs a key that may write (F128), and an application that is not full (F144). Raises
-        :class:`Refusal`."""
-        app = call.app
-        if (app, name) in self._existing:
-            return
-        names = await self._queues.names(app, call.deadline)
-        if len(self._existing) > _EXISTING:
-            self._existing.clear()
-        self._existing.update((app, one) for one in names)
-        if name in names:
-            return
-        if not await self._complete():
-            raise Refusal("listening", "this node does not know yet whether this database exists")
-        if call.caller.may("write"):
-            self._storage.check(app, "", ANYTHING)
-        raise Refusal(
-            "not-found",
-            f"there is no database {name!r}; the first query of a key that may write creates it",
-        )
+        by_write = self._config.writes_create
+        wanted = call.writes and by_write if call.creates is None else call.creates
+        try:
+            return await self._queues.way(
+                call.app,
+                name,
+                call.deadline,
+                forwarded=call.caller.forwarded,
+                # A database takes room on several nodes for good (F128, F144).
+                creates=wanted and call.caller.may("write") and not self._storage.is_full(call.app),
+                refused=refused,
+            )
+        except Refusal as refusal:
+            if refusal.type != "no-such-database":
+                raise
+            if wanted:
+                self._storage.check(call.app, "", ANYTHING)
+            how = "its first write, or `torpor create`," if by_write else "`torpor create`"
+            raise Refusal(refusal.type, f"{refusal.detail}: {how} creates it") from None
 
     @property
     def _in_flight(self) -> int:

@@ -2,7 +2,9 @@
 
 A query waits until a door opens, or until the node names the gateways that serve the database.
 However many queries wait for one database, the worker asks the node only one question at a time for
-all of them (F51). The number of waiting queries and their time are limited. Each wait ends with a
+all that may create it, and one for all others (F51).
+
+The number of waiting queries and their time are limited. Each wait ends with a
 passage, with these gateways, or with the cause of a failure. A query that came from another gateway
 never gets gateways, so it is not forwarded twice (F93).
 """
@@ -11,6 +13,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from itertools import product
 from typing import Any, Final
 
 from attrs import define, field
@@ -37,8 +40,8 @@ _LONGEST_PAUSE_S: Final = 0.25
 report its door as open until it notices the exit."""
 
 
-_Key = tuple[str, str, bool]
-"""Application, name, and whether the query came from another gateway."""
+_Key = tuple[str, str, bool, bool]
+"""Application, name, whether the query came from another gateway, and whether it may create."""
 
 
 @define(eq=False)
@@ -73,12 +76,20 @@ class Queues:
         """Requests that wait for an answer of their own."""
 
     async def way(
-        self, app: str, name: str, deadline: float, *, forwarded: bool, refused: int = 0
+        self,
+        app: str,
+        name: str,
+        deadline: float,
+        *,
+        forwarded: bool,
+        creates: bool,
+        refused: int = 0,
     ) -> Passage | tuple[Hop, ...]:
         """Wait until ``deadline`` (loop time) for a passage, or for the gateways that serve the
         database.
 
         ``forwarded``: the query came from another gateway, so it can only get a passage.
+        ``creates``: the database is created if there is none.
         ``refused``: how many tries led nowhere. After one such try the node is asked even if the
         door looks open, and each further one makes the pause longer. Raises :class:`Refusal` with
         the node's cause, or ``wake-timeout``, ``busy``, ``stopping``."""
@@ -89,7 +100,7 @@ class Queues:
         while True:
             if pause:
                 await self._pause(pause, deadline)
-            await self._one_turn((app, name, forwarded), deadline)
+            await self._one_turn((app, name, forwarded, creates), deadline)
             if way := self._known_way(app, name, forwarded):
                 return way
             # The door has closed again before this query could enter, or the node takes it for open
@@ -125,9 +136,9 @@ class Queues:
         if queue.asked is None:
             queue.asked = self._next()
             self._questions[queue.asked] = key
-            app, name, _ = key
+            app, name, forwarded, creates = key
             elsewhere = self._doors.stands_still(app, name)
-            self._send(Ask(config.worker, queue.asked, *key, elsewhere))
+            self._send(Ask(config.worker, queue.asked, app, name, forwarded, elsewhere, creates))
         waiter = asyncio.get_running_loop().create_future()
         queue.waiters.add(waiter)
         self._waiting += 1
@@ -183,8 +194,8 @@ class Queues:
 
     def opened(self, app: str, name: str) -> None:
         """The door of this database has opened."""
-        for forwarded in (False, True):
-            queue = self._queues.get((app, name, forwarded))
+        for forwarded, creates in product((False, True), repeat=2):
+            queue = self._queues.get((app, name, forwarded, creates))
             for waiter in queue.waiters if queue else ():
                 if not waiter.done():
                     waiter.set_result(None)

@@ -26,7 +26,8 @@ TOLD: Final = "torpor_told"
 _QUERY: Final = f"{OURS}query"
 """No table of a client has this name."""
 _KEPT: Final = 4096
-"""Conditions for longer queries are not kept for the next time."""
+_KEPT_COLUMNS: Final = 64
+"""Conditions for longer or wider queries are not kept for the next time."""
 _STEP: Final = 2.0**53
 _SMALL, _LARGE = 1e-15, 9e18
 """Between these, three integers hold a real exactly. Others are written by SQLite: then both sides
@@ -60,7 +61,7 @@ def text_of(rows: Iterable[Sequence[Any]], *, ordered: bool) -> str | None:
 
 def other_rows(query: str, form: str, *, ordered: bool) -> str:
     """Fails when the query's rows differ from the text that follows as an argument."""
-    if len(query) > _KEPT:
+    if len(query) > _KEPT or len(form) > _KEPT_COLUMNS:
         return _other_rows.__wrapped__(query, form, ordered)
     return _other_rows(query, form, ordered)
 

@@ -141,6 +141,8 @@ class Ids:
     """The columns of all its unique indexes."""
     triggers: bool = False
     """It has some of its own."""
+    counted: bool = False
+    """It has AUTOINCREMENT."""
 
 
 @frozen
@@ -301,7 +303,8 @@ class _Transaction:
         if row is None:
             return Ids(None, None, 0)
         last = ask(f"SELECT max({quoted(row)}) FROM {quoted(table)}")[0][0] or 0
-        if ask("SELECT 1 FROM sqlite_schema WHERE name = 'sqlite_sequence'"):
+        counted = self._connection.column_metadata("main", table, row)[-1]
+        if counted:
             used = ask("SELECT seq FROM sqlite_sequence WHERE name = ? COLLATE NOCASE", table)
             last = max(last, used[0][0] if used else 0)
         triggers = ask("SELECT lower(sql) FROM sqlite_schema WHERE type = 'trigger'")
@@ -322,6 +325,7 @@ class _Transaction:
             not any(itself.search(sql) for (sql,) in triggers),
             tuple(name for (name,) in unique),
             bool(own),
+            counted,
         )
 
     def _try(self, asked: Try) -> Tried:

@@ -1,0 +1,29 @@
+"""``torpor create``: makes a database before anybody writes to it (R23)."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import click
+
+from runtime.cli.asker import Asker, asker
+from runtime.cli.target import failed, options, target
+from runtime.client import TorporError
+
+
+@click.command()
+@click.argument("database", metavar="APP/NAME")
+@options
+@asker
+def create(
+    it: Asker, database: str, url: str | None, key: str | None, key_file: Path | None
+) -> None:
+    """Create an empty database, unless it exists. With `database.create: explicit` this needs a key
+    of scope admin."""
+    where = target(database, it.data_dir, url, key, key_file)
+    try:
+        with where.client() as client:
+            client.database(where.database).create()
+    except TorporError as error:
+        raise failed(error) from None
+    it.show({"app": where.app, "name": where.database}, f"{database}: ready")

@@ -1,0 +1,163 @@
+"""What the owner of many tenants meets, on two real nodes: the examples of ``/docs``, names that do
+not exist, and keys for some databases. Each database has one copy, so one node has to forward."""
+
+from __future__ import annotations
+
+import sys
+from contextlib import closing
+from pathlib import Path
+from typing import Any
+
+import httpx
+import pytest
+import trio
+
+from runtime.client import dbapi
+from runtime.gateway.api.tour import PASTED
+from runtime.spawned_cluster import ask
+from tests.cli.command import answer, torpor
+from tests.cluster.cluster_world import cluster
+from tests.gateway.gateway_world import kind_of, post
+from tests.gateway.transactions_world import Tx
+from tests.node.node_world import APP, World, world
+
+pytestmark = pytest.mark.real
+
+CREATE = "CREATE TABLE IF NOT EXISTS t (a)"
+
+
+async def tour(
+    client: httpx.AsyncClient, other: str = "", token: str = ""
+) -> dict[str, httpx.Response]:
+    """Send the examples in their order; for an ``other`` database, if one is named."""
+    answers: dict[str, httpx.Response] = {}
+    for path, item in (await client.get("/openapi.json")).json()["paths"].items():
+        for method, operation in item.items():
+            parameters = [one for one in operation.get("parameters", ()) if "example" in one]
+            sent: Any = {"params": {one["name"]: other or one["example"] for one in parameters}}
+            for content in operation.get("requestBody", {}).get("content", {}).values():
+                body = sent["json"] = content.get("example")
+                if body is None:
+                    sent["content"] = answers["get export"].content
+                elif body.get("transaction") == PASTED:
+                    body["transaction"] = token or answers["post step"].json()["transaction"]
+                elif other:
+                    body["database"] = other
+            name = f"{method} {path.rpartition('/')[2]}"
+            answers[name] = await client.request(method, path, **sent)
+    return answers
+
+
+async def listed(client: httpx.AsyncClient) -> list[str]:
+    return (await client.get("/v1/database/list")).json()["databases"]
+
+
+async def as_rqlite(node: World, database: str, key: str, sql: str) -> int:
+    url = (await ask(node.node, "status"))["rqlite"]
+    async with httpx.AsyncClient(auth=(database, key), timeout=40, verify=False) as client:
+        return (await client.post(f"{url}/db/request", json=[sql])).status_code
+
+
+async def new_key(nodes: list[World], *options: str) -> str:
+    """As ``KEY=$(torpor key create …)`` gets it, once all nodes know it."""
+    command = [sys.executable, "-m", "runtime.cli.torpor", "--data-dir", str(nodes[0].data)]
+    done = await trio.run_process(
+        [*command, "key", "create", "--app", APP, *options], capture_stdout=True
+    )
+    (key,) = done.stdout.decode().splitlines()
+    for node in nodes:
+        node.keys["tenant"] = key
+        async with node.client(app="tenant") as client:
+            while not (await client.get("/v1/database/list")).is_success:  # noqa: ASYNC110
+                await trio.sleep(0.05)
+    return key
+
+
+async def _examples_work(client: httpx.AsyncClient) -> None:
+    page = await client.get("/", headers={"Authorization": ""}, follow_redirects=True)
+    assert (page.status_code, page.url.path) == (200, "/docs")
+    answers = await tour(client)
+    assert {name: one.text for name, one in answers.items() if not one.is_success} == {}
+    for name in ("post sql", "post query"):
+        assert answers[name].json()["items"] == [{"id": 1, "text": "Hello"}]
+
+
+async def _reads_create_nothing(node: World, client: httpx.AsyncClient, token: str) -> None:
+    for name in ("typo", "docs-example"):  # the second one was dropped
+        made_up = Tx(client, f"{token.rpartition('.')[0]}.{name}")
+        for refused in (
+            await post(client, "query", database=name, sql="SELECT 1"),
+            await post(client, "sql", database=name, sql="SELECT 1"),
+            await post(client, "transaction", database=name, queries=["SELECT 1"]),
+            await post(client, "schema", database=name),
+            await client.get(f"/v1/database/export?database={name}"),
+            await Tx(client, database=name).send("SELECT 1"),
+            await made_up.end("commit"),
+            await made_up.end("outcome"),
+        ):
+            assert (refused.status_code, kind_of(refused)) == (404, "no-such-database")
+        assert await as_rqlite(node, name, node.key, "SELECT 1") == 404
+        assert name not in await listed(client)
+
+
+async def _a_key_opens_only_its_own(node: World, key: str, token: str) -> None:
+    async with node.client(app="tenant") as client:
+        assert (await post(client, "sql", database="t-1", sql=CREATE)).is_success
+        read = await post(client, "sql", database="t-1", sql="SELECT count(*) AS n FROM t")
+        assert read.json()["items"] == [{"n": 0}]
+        assert await listed(client) == ["t-1"]
+        for other in ("users", "not-1"):
+            answers = await tour(client, other, token)
+            passed = {name for name, one in answers.items() if one.status_code != 403}
+            assert passed == {"get list", "get healthz", "get readyz"}
+        assert kind_of(await Tx(client, token).send("SELECT 1", database="t-1")) == "forbidden"
+    assert [await as_rqlite(node, name, key, CREATE) for name in ("t-1", "users")] == [200, 403]
+
+
+async def test_R22_R23_R24_R25_examples_typos_and_keys_of_tenants(tmp_path: Path) -> None:
+    async with (
+        cluster(
+            tmp_path,
+            2,
+            database={"replication_factor": 1, "hibernation_timeout": "10m"},
+            gateway={"rqlite_listen": "127.0.0.1:0"},
+        ) as nodes,
+        nodes[0].client() as owner,
+    ):
+        await _examples_work(owner)
+        key = await new_key(list(nodes), "--scope", "admin", "--database", "t-*")
+        assert [one["databases"] for one in await answer(nodes[1], "key", "list")] == ["t-*"]
+        tx = Tx(owner)
+        await tx.do(CREATE)
+        for node in nodes:
+            await _a_key_opens_only_its_own(node, key, tx.token)
+            async with node.client() as client:
+                await _reads_create_nothing(node, client, tx.token)
+        await new_key(list(nodes), "--scope", "read")
+        for node in nodes:
+            async with node.client(app="tenant") as reader:
+                assert (await post(reader, "sql", sql="SELECT 1")).is_success
+                assert kind_of(await post(reader, "sql", sql=CREATE)) == "forbidden"
+
+
+async def test_R23_where_creation_is_explicit_it_needs_an_admin(tmp_path: Path) -> None:
+    async with world(
+        tmp_path, database={"create": "explicit"}, gateway={"rqlite_listen": "127.0.0.1:0"}
+    ) as node:
+        key = await new_key([node])
+        async with node.client(app="tenant") as client:
+            refused = {
+                kind_of(await post(client, "exec", sql=CREATE)),
+                kind_of(await Tx(client).send(CREATE)),
+            }
+            assert refused == {"no-such-database"}
+            assert await as_rqlite(node, "users", key, CREATE) == 404
+            connection = dbapi.connect(
+                app=APP, database="users", key=key, peers=[node.node.gateway]
+            )
+            with closing(connection), pytest.raises(dbapi.OperationalError, match="torpor create"):
+                await trio.to_thread.run_sync(connection.cursor().execute, CREATE)
+            assert await listed(client) == []
+            created = await torpor(node, "create", f"{APP}/users", "--key", node.key)
+            assert created == (0, f"{APP}/users: ready\n")
+            assert (await post(client, "exec", sql=CREATE)).is_success
