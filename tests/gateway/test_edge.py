@@ -275,7 +275,7 @@ async def test_F85_no_log_line_holds_a_statement_an_argument_or_a_key(
         world.keeper.refuse = Problem("instance-failed", "rqlited did not start")
         async with world.client() as client:
             failed = await client.post(
-                "/v1/database/query", json={"database": "other", "sql": f"SELECT '{MARKER}'"}
+                "/v1/database/exec", json={"database": "other", "sql": f"DELETE FROM '{MARKER}'"}
             )
             assert failed.status_code == 503
         port = int(world.address.rpartition(":")[2])

@@ -20,6 +20,8 @@ pytestmark = pytest.mark.real
 SECRET = "the-secret-of-one"
 REQUESTS: dict[str, tuple[str, dict[str, Any]]] = {
     "query": ("POST", {"sql": "SELECT * FROM t"}),
+    "sql": ("POST", {"sql": "SELECT * FROM t"}),
+    "create": ("POST", {}),
     "exec": ("POST", {"sql": "UPDATE t SET v = 'taken' RETURNING v"}),
     "transaction": ("POST", {"queries": ["UPDATE t SET v = 'taken'", "SELECT v FROM t"]}),
     "transaction/step": ("POST", {"queries": ["UPDATE t SET v = 'taken'", "SELECT v FROM t"]}),

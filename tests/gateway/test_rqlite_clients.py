@@ -177,9 +177,7 @@ async def test_F85_F86_F89_F93_what_rqlites_form_may_not_do(tmp_path: Path) -> N
                 await one_by_one(asking)
         async with client(other, ELSE) as stranger:
             answer = await stranger.post("/db/query", json=["SELECT * FROM t"])
-            assert "no such table" in answer.json()["results"][0]["error"], (
-                "its own database of that name"
-            )
+            assert answer.status_code == 404, "it has no database of that name"
 
 
 async def one_by_one(asking: httpx.AsyncClient) -> None:

@@ -179,10 +179,16 @@ class Executed(Struct, frozen=True):
     rows: list[list[Value]] | msgspec.UnsetType = msgspec.UNSET
 
 
-class Answered(Rows, frozen=True):
+class Answered(Struct, frozen=True):
     """What query answers to a statement that reads, or exec to one that writes."""
 
     count: int | msgspec.UnsetType = msgspec.UNSET
+    items: list[dict[str, Value]] | msgspec.UnsetType = msgspec.UNSET
+    columns: list[str] | msgspec.UnsetType = msgspec.UNSET
+    types: list[str] | msgspec.UnsetType = msgspec.UNSET
+    rows: list[list[Value]] | msgspec.UnsetType = msgspec.UNSET
+    age_s: float | msgspec.UnsetType = msgspec.UNSET
+    asleep: bool | msgspec.UnsetType = msgspec.UNSET
     rows_affected: int | msgspec.UnsetType = msgspec.UNSET
     last_insert_id: int | msgspec.UnsetType = msgspec.UNSET
     repeated: bool | msgspec.UnsetType = msgspec.UNSET
