@@ -1,4 +1,4 @@
-"""The commands for one database: ``torpor sql``, ``export``, ``import``, ``undrop``, ``recover``.
+"""The commands for one database: ``torpor sql``, ``export``, ``undrop``, ``recover``.
 
 When one of them cannot do its work, it prints one line and ends with an exit code (R61): 0 done; 1
 refused; 2 no gateway could be asked, or not with this key.
@@ -23,7 +23,7 @@ from runtime.cli.results import MODES
 from runtime.cli.session import Quit, Session
 from runtime.cli.statements import joined, statements
 from runtime.cli.target import Failed, Target, failed, options, target
-from runtime.cli.transfers import export, load
+from runtime.cli.transfers import export
 from runtime.client import TorporError, dbapi
 from runtime.machine.directories import Directories, Instance
 from runtime.rqlited.binary import RqlitedMissing, find_binary
@@ -130,25 +130,6 @@ def export_(
     click.echo(f"{file}: {size} bytes")
 
 
-@click.command("import")
-@click.argument("file", type=click.Path(path_type=Path, dir_okay=False, exists=True))
-@click.argument("database", metavar="APP/NAME")
-@options
-@click.pass_context
-def import_(
-    context: click.Context,
-    file: Path,
-    database: str,
-    url: str | None,
-    key: str | None,
-    key_file: Path | None,
-) -> None:
-    """Copy a SQLite database into a database that has no tables. This needs a key of scope
-    admin."""
-    load(_target(context, database, url, key, key_file), file)
-    click.echo(f"{database}: imported")
-
-
 @click.command("undrop")
 @click.argument("database", metavar="APP/NAME")
 @click.option(
@@ -187,7 +168,7 @@ def undrop(
     with tempfile.TemporaryDirectory(prefix="torpor-") as beside:
         file = Path(beside) / "database.sqlite"
         _salvage(copies[0], file)
-        load(where, file)
+        _import(where, file)
     click.echo(f"{database}: back again")
 
 
@@ -237,6 +218,13 @@ def _not_lost(view: Mapping[str, Any], known: Mapping[str, bool]) -> str:
     if sum(known.values()) < wanted:
         return f"it needs {wanted} nodes again: let other machines join first"
     return ""
+
+
+def _import(where: Target, file: Path) -> None:
+    from runtime.cli.importing import reading, sending, sources
+
+    with sources.opened(file) as source:
+        sending.send(where, source, reading.read(source.database))
 
 
 def _salvage(copy: Instance, into: Path) -> int:

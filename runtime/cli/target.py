@@ -19,7 +19,7 @@ from runtime.node import ask
 
 F = TypeVar("F")
 LATE_S: Final = 600.0
-"""The time limit for a whole database, out or in."""
+"""The time limit for one step of an import."""
 
 
 class Failed(click.ClickException):

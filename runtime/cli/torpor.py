@@ -27,7 +27,7 @@ SECTIONS: Final = {
     "Data": {
         "sql": ("database_commands:sql", "Open a shell for a database."),
         "export": ("database_commands:export_", "Write a database to a SQLite file."),
-        "import": ("database_commands:import_", "Fill a database from a SQLite file."),
+        "import": ("importing.command:import_", "Fill a database from SQLite or rqlite."),
         "key": ("key_commands:key", "Make, list and revoke API keys."),
     },
     "Databases": {

@@ -1,4 +1,4 @@
-"""Copies a whole database into a file, and back.
+"""Copies a whole database into a file.
 
 The file appears only when it is complete, and an existing file is never overwritten.
 """
@@ -9,15 +9,18 @@ import os
 import tempfile
 import time
 from pathlib import Path
-from typing import BinaryIO, cast
+from typing import BinaryIO, Final, cast
 
 import httpx
 
-from runtime.cli.target import LATE_S, Failed, Target, Unasked, failed
-from runtime.client import TorporError, calls
+from runtime.cli.target import Failed, Target, Unasked, failed
+from runtime.client import calls
 from runtime.client.errors import error_of
 from runtime.client.policy import Answered, problem_of
 from runtime.client.wire import timeouts, wire
+
+_SILENT_S: Final = 86_400.0
+"""The longest ``gateway.transfer_timeout``. A database is copied before its first byte comes."""
 
 
 def export(target: Target, file: Path) -> int:
@@ -47,7 +50,7 @@ def _fetch(target: Target, into: BinaryIO) -> int:
         with (
             httpx.Client(**spoken.options()) as http,
             http.stream(
-                call.method, target.url.rstrip("/") + call.path, timeout=timeouts(LATE_S)
+                call.method, target.url.rstrip("/") + call.path, timeout=timeouts(_SILENT_S)
             ) as answer,
         ):
             if answer.status_code != 200:
@@ -61,16 +64,3 @@ def _fetch(target: Target, into: BinaryIO) -> int:
     except httpx.RequestError as error:
         raise (Failed if size else Unasked)(f"{target.url}: {error}") from None
     return size
-
-
-def load(target: Target, file: Path) -> None:
-    """Fill a database from a file. Raises :class:`Failed`."""
-    try:
-        octets = file.read_bytes()
-    except OSError as error:
-        raise Failed(f"{file}: {error.strerror}") from None
-    try:
-        with target.client(LATE_S) as client:
-            client.carry_out(calls.load(target.database, octets))
-    except TorporError as error:
-        raise failed(error) from None

@@ -179,10 +179,12 @@ def databases() -> Call[tuple[str, ...]]:
     return Call("GET", f"{_BASE}list", _names)
 
 
-def load(database: str, file: bytes) -> Call[bool]:
-    """Fill a database that has no tables. ``file``: a SQLite database."""
-    path = f"{_BASE}import?database={quote(database, safe='')}"
-    return Call("POST", path, _success, file, "application/vnd.sqlite3", writes=True)
+def import_step(database: str, do: str, **members: object) -> Call[bool]:
+    """One step of an import. However often this call is sent, it happens once."""
+    body = orjson.dumps({"database": database, "do": do, **members})
+    return Call(
+        "POST", f"{_BASE}import-step", _success, body, writes=True, idempotency_key=_key(True)
+    )
 
 
 def backup(database: str) -> Call[bytes]:

@@ -30,6 +30,7 @@ _TABLE: Final[dict[str, tuple[int, str]]] = {
     "request-timeout": (408, "The request took too long to arrive"),
     "conflict": (409, "Others have changed what the transaction has seen"),
     "transaction-gone": (410, "The transaction is over, and nothing of it has happened"),
+    "import-over": (409, "The import is not under way any more"),
     "not-empty": (409, "The database has tables already"),
     "quota-reached": (409, "The database or its application holds as much as it may"),
     "body-too-large": (413, "The request is too large"),

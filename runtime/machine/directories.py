@@ -27,6 +27,7 @@ from attrs import frozen
 _PART: Final = re.compile(r"[a-z0-9_-]{1,255}")
 _TRASH: Final = ".trash"
 _FORMAT: Final = 1
+TEMPORARY: Final = "tmp"
 
 
 class DirectoryUnusable(Exception):
@@ -66,8 +67,8 @@ class Instance:
 
     @property
     def temporary(self) -> Path:
-        """For temporary files of its rqlited. Emptied before each start."""
-        return self.path / "tmp"
+        """For temporary files of its rqlited, and of exports. Emptied before each start."""
+        return self.path / TEMPORARY
 
     @property
     def database(self) -> Path:

@@ -56,7 +56,7 @@ _INHERITED: Final = ("PATH", "HOME", "LANG")
 _ZONE: Final = {"TZ": "UTC0"}
 """All copies of a database use one time zone, wherever their machines are. Otherwise a write that
 computes a local time would differ from copy to copy (F115)."""
-_FOREIGN: Final = ("clean_snapshot", "wsnapshots")
+FOREIGN: Final = ("clean_snapshot", "wsnapshots")
 """Files of other majors: rqlited 9 leaves the first when it is stopped, from 9.2 on, and 10 keeps
 its snapshots in the second."""
 
@@ -144,7 +144,7 @@ def prepare(directories: Directories, spec: StartSpec) -> Instance:
     :func:`runtime.machine.directories.make_durable` for the marker. Raises :class:`DataMissing`,
     OSError (disk), ValueError (names)."""
     place = directories.instance(spec.name, spec.incarnation)
-    if any(place.rqlite.joinpath(name).exists() for name in _FOREIGN):
+    if any(place.rqlite.joinpath(name).exists() for name in FOREIGN):
         raise DataForeign(
             "rqlite 9 or 10 has written to this database, only 8 works here, and "
             "nothing was touched; to have the data, "
@@ -166,10 +166,9 @@ def prepare(directories: Directories, spec: StartSpec) -> Instance:
         if identity is not None:
             write_whole(place.tls, identity, private=True)
     mend(place)
-    _settle_peers(place, spec.peers)
-    if place.temporary.exists():
-        shutil.rmtree(place.temporary)
-    place.temporary.mkdir(mode=0o700)
+    settle_peers(place, spec.peers)
+    shutil.rmtree(place.temporary, ignore_errors=True)  # an export may be writing in it
+    place.temporary.mkdir(mode=0o700, exist_ok=True)
     return place
 
 
@@ -203,7 +202,7 @@ def identity_of(place: Instance) -> bytes | None:
     return identity
 
 
-def _settle_peers(place: Instance, peers: tuple[tuple[str, str], ...] | None) -> None:
+def settle_peers(place: Instance, peers: tuple[tuple[str, str], ...] | None) -> None:
     place.peers.unlink(missing_ok=True)
     if peers is None:
         return

@@ -1,12 +1,13 @@
-"""Reads a database from a copy that went to the trash.
+"""Reads a database from a copy in the trash, or from the directory of a plain rqlite.
 
-The copy in the trash is never touched. A second copy of its files is made, and rqlited runs on that
+The original is never touched. A second copy of its files is made, and rqlited runs on that
 alone, as the only member, until it has written everything into one SQLite file. So the file has all
 that this copy had, including what was only in its log.
 """
 
 from __future__ import annotations
 
+import fcntl
 import json
 import shutil
 import subprocess
@@ -22,6 +23,7 @@ from runtime.machine.directories import Directories, Instance
 from runtime.machine.ports import free_port
 from runtime.rqlited.binary import Binary
 from runtime.rqlited.preparation import (
+    FOREIGN,
     LOOPBACK,
     DataForeign,
     DataMissing,
@@ -30,11 +32,13 @@ from runtime.rqlited.preparation import (
     arguments,
     environment,
     prepare,
+    settle_peers,
 )
 
-_STARTED_WITHIN_S: Final = 60.0
-"""Until rqlited has applied its log and leads."""
-_WRITTEN_WITHIN_S: Final = 600.0
+RAFT_LOG: Final = "raft.db"
+_STARTED_WITHIN_S: Final = 3600.0
+"""Until rqlited has applied its log and leads. For gigabytes this takes minutes."""
+_WRITTEN_WITHIN_S: Final = 3600.0
 _LOOK_S: Final = 0.05
 
 
@@ -52,24 +56,65 @@ def salvage(binary: Binary, left: Instance, file: Path) -> int:
     with tempfile.TemporaryDirectory(dir=file.parent, prefix=f".{file.name}.") as beside:
         directories = Directories(beside)
         shutil.copytree(left.path, directories.instance(left.name, left.incarnation).path)
-        http, raft = free_port(LOOPBACK), free_port(LOOPBACK)
-        spec = StartSpec(left.name, left.incarnation, 1, node_id, http, raft)
-        alone = evolve(spec, peers=((node_id, spec.raft_address),))
+        alone = _alone(left, node_id)
         try:
             place = prepare(directories, alone)
         except (DataMissing, DataForeign) as error:
             raise NotSalvaged(str(error)) from None
-        command = arguments(binary, alone, Timers(0.25), place.rqlite, None)
-        with (Path(beside) / "log").open("w+b") as log:
-            process = subprocess.Popen(
-                command, stdout=log, stderr=log, env=environment({}, place.temporary), cwd=beside
-            )
+        return _back_up(binary, alone, place, file)
+
+
+def replay(binary: Binary, directory: Path, file: Path) -> int:
+    """The same for the data directory of an rqlited that was stopped. Its log is applied without
+    foreign keys: in such a recovery, rqlited passes over ``-fk``."""
+    log = directory / RAFT_LOG
+    if not log.is_file() or not log.stat().st_size:
+        raise NotSalvaged(f"{directory} is no data directory of rqlite: it has no {RAFT_LOG}")
+    backup = "import its backup instead: curl -o backup.sqlite HOST:4001/db/backup"
+    if any(directory.joinpath(name).exists() for name in FOREIGN):
+        raise NotSalvaged(f"rqlite 9 or 10 has written {directory}; {backup}")
+    with tempfile.TemporaryDirectory(dir=file.parent, prefix=f".{file.name}.") as beside:
+        place = Directories(beside).instance("rqlite_copy", 32 * "0")
+        with log.open("rb") as held:
             try:
-                _await(process, http, log.name)
-                return _write(http, file)
-            finally:
-                process.kill()
-                process.wait()
+                fcntl.flock(held, fcntl.LOCK_SH | fcntl.LOCK_NB)
+            except BlockingIOError:
+                raise NotSalvaged(f"an rqlited runs on {directory}: stop it, or {backup}") from None
+            # rqlited makes db.sqlite anew, from its snapshot and its log.
+            shutil.copytree(directory, place.rqlite, ignore=shutil.ignore_patterns("db.sqlite*"))
+        for copied in place.path.rglob("*"):
+            copied.chmod(0o700)  # the original may be protected against writing
+        place.temporary.mkdir()
+        alone = _alone(place, "alone")
+        settle_peers(place, alone.peers)
+        return _back_up(binary, alone, place, file)
+
+
+def _alone(copy: Instance, node_id: str) -> StartSpec:
+    spec = StartSpec(
+        copy.name, copy.incarnation, 1, node_id, free_port(LOOPBACK), free_port(LOOPBACK)
+    )
+    return evolve(spec, peers=((node_id, spec.raft_address),))
+
+
+def _back_up(binary: Binary, alone: StartSpec, place: Instance, file: Path) -> int:
+    command = arguments(binary, alone, Timers(0.25), place.rqlite, None)
+    with (place.temporary / "log").open("w+b") as log:
+        process = subprocess.Popen(
+            command,
+            stdout=log,
+            stderr=log,
+            env=environment({}, place.temporary),
+            cwd=place.path,
+        )
+        try:
+            _await(process, alone.http_port, log.name)
+            return _write(alone.http_port, file)
+        except httpx.TransportError as error:
+            raise NotSalvaged(f"rqlited has not written the whole database: {error}") from None
+        finally:
+            process.kill()
+            process.wait()
 
 
 def _await(process: subprocess.Popen[bytes], http: int, log: str) -> None:
@@ -79,7 +124,12 @@ def _await(process: subprocess.Popen[bytes], http: int, log: str) -> None:
             last = Path(log).read_text("utf-8", "replace").strip().rpartition("\n")[2]
             raise NotSalvaged(f"rqlited does not start on this copy: {last[:300]}")
         try:
-            if httpx.get(f"http://{LOOPBACK}:{http}/readyz", timeout=1).status_code == 200:
+            if (
+                httpx.get(
+                    f"http://{LOOPBACK}:{http}/readyz", timeout=1, trust_env=False
+                ).status_code
+                == 200
+            ):
                 return
         except httpx.TransportError:
             pass
@@ -92,7 +142,7 @@ def _write(http: int, file: Path) -> int:
     with (
         file.open("xb") as into,
         httpx.stream(
-            "GET", f"http://{LOOPBACK}:{http}/db/backup", timeout=_WRITTEN_WITHIN_S
+            "GET", f"http://{LOOPBACK}:{http}/db/backup", timeout=_WRITTEN_WITHIN_S, trust_env=False
         ) as answer,
     ):
         if answer.status_code != 200:

@@ -299,7 +299,7 @@ class GatewaySettings:
     max_import: int = setting(
         size(1 << 10, 512 << 20),
         64 << 20,
-        "The largest file to import. rqlited may need 20 times as much memory for it "
+        "The largest request of an import. rqlited may need 20 times as much memory for it "
         "(`rqlite.max_memory`).",
     )
     max_waiting: int = setting(

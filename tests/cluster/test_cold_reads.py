@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import sqlite3
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -20,7 +22,15 @@ async def answer(node: World, sql: str, **members: object) -> dict[str, object]:
     return reply.json()
 
 
-async def test_R39_P35_reads_do_not_wake_and_never_miss_a_write(tmp_path: Path) -> None:
+async def exported(node: World) -> list[tuple[int]]:
+    async with node.client() as client:
+        reply = await client.get("/v1/database/export?database=users")
+    with closing(sqlite3.connect(":memory:")) as database:
+        database.deserialize(reply.content)
+        return database.execute("SELECT n FROM t").fetchall()
+
+
+async def test_R39_P35_reads_and_exports_do_not_wake_and_never_miss_a_write(tmp_path: Path) -> None:
     database = {"replication_factor": 3, "wake_on": "write"}
     async with cluster(tmp_path, 4, hibernation_timeout="500ms", database=database) as nodes:
         await nodes[0].execute("users", "CREATE TABLE t (n INT)")
@@ -42,6 +52,8 @@ async def test_R39_P35_reads_do_not_wake_and_never_miss_a_write(tmp_path: Path) 
                     found = await answer(node, "SELECT n FROM t", consistency=consistency)
                     assert found["asleep"] is True
                     assert found["rows"] == [[n] for n in range(number + 1)]
+            for node in (reader, outside):
+                assert await exported(node) == [(n,) for n in range(number + 1)]
             assert woken == [sum(map(event("woken"), node.lines)) for node in nodes]
 
 

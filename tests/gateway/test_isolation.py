@@ -32,6 +32,7 @@ REQUESTS: dict[str, tuple[str, dict[str, Any]]] = {
     "drop": ("POST", {}),
     "export": ("GET", {}),
     "import": ("POST", {}),
+    "import-step": ("POST", {"do": "abandon"}),
 }
 ENDS = ("transaction/commit", "transaction/rollback", "transaction/outcome")
 """They name a transaction, and no database."""

@@ -41,6 +41,7 @@ async def test_every_endpoint_is_described_with_its_problems() -> None:
                 "drop-table",
                 "drop",
                 "import",
+                "import-step",
             )
         ),
         *(f"get {below}{name}" for name in ("schema", "list", "export")),

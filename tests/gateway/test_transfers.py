@@ -275,6 +275,10 @@ def certificate(directory: Path, name: str) -> Certificate:
     return provide(identity, bytes(32), name)
 
 
+AWAKE: Any = SimpleNamespace(whole=lambda _call, _name: asyncio.sleep(0))
+"""No database has a sealed copy."""
+
+
 @pytest.mark.parametrize("kind", ["not-a-member", "stopping", "unavailable"])
 def test_an_export_tries_the_next_way_where_a_member_cannot_give_it(
     kind: str, monkeypatch: pytest.MonkeyPatch
@@ -300,7 +304,7 @@ def test_an_export_tries_the_next_way_where_a_member_cannot_give_it(
             got.append(piece)
 
         nothing: Any = SimpleNamespace(hops=None, result_bytes=1)
-        exports = Exports(nothing, nothing, cast("Any", Queries()), nothing, nothing)
+        exports = Exports(nothing, nothing, cast("Any", Queries()), nothing, nothing, AWAKE)
         call = SimpleNamespace(
             app="app",
             body=b'{"database": "users"}',
@@ -335,7 +339,9 @@ def test_F147_an_export_waits_until_the_leader_has_every_row() -> None:
     async def scenario() -> None:
         doors: Any = SimpleNamespace(leave=lambda _passage: None)
         nothing: Any = SimpleNamespace(hops=None, result_bytes=1)
-        exports = Exports(nothing, doors, cast("Any", Queries()), cast("Any", Upstream()), nothing)
+        exports = Exports(
+            nothing, doors, cast("Any", Queries()), cast("Any", Upstream()), nothing, AWAKE
+        )
         until = asyncio.get_running_loop().time() + 5
         call = SimpleNamespace(app="app", body=b'{"database": "users"}', deadline=until)
         with pytest.raises(Refusal, match="enough"):

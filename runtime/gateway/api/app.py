@@ -44,6 +44,7 @@ from runtime.gateway.api.endpoint import (
     respond,
 )
 from runtime.gateway.api.endpoints import Endpoints
+from runtime.gateway.api.import_steps import ImportSteps
 from runtime.gateway.api.interactive import Interactive
 from runtime.gateway.api.openapi import Description
 from runtime.gateway.api.rqlite_interface import RqliteInterface
@@ -100,7 +101,7 @@ class Gateway:
         self._log = log
         self._tally = tally
         self._clock = asyncio.get_running_loop().time
-        endpoints = (*sql.table(), *interactive.table())
+        endpoints = (*sql.table(), *interactive.table(), ImportSteps(config, queries).endpoint())
         rqlite = RqliteInterface(config, queries, sql, self._ready)
         bounds = Bounds(config.query_timeout_s, config.body_bytes)
         healthz = Endpoint(

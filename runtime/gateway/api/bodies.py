@@ -47,6 +47,21 @@ class Named(Struct, frozen=True, forbid_unknown_fields=True):
     database: Name
 
 
+class ImportStep(Struct, frozen=True, forbid_unknown_fields=True):
+    """One step of an import of any size. `begin` and `finish` take `outline` and `replace`, and
+    `finish` also `counts`. `rows` takes `table`, `columns` and `values`."""
+
+    database: Name
+    do: Literal["abandon", "begin", "rows", "finish"]
+    id: str = ""
+    outline: bytes = b""
+    replace: bool = False
+    counts: dict[str, int] = {}
+    table: str = ""
+    columns: list[str] = []
+    values: str = ""
+
+
 class Query(Struct, frozen=True, forbid_unknown_fields=True):
     """A statement that reads."""
 

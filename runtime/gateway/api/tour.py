@@ -37,6 +37,10 @@ TOUR: Final[dict[str, tuple[str, dict[str, Any]]]] = {
     "list": ("The databases that the key opens", {}),
     "export": ("The database as an SQLite file", _DATABASE),
     "import": ("Fill an empty database from an SQLite file", {"database": "docs-example-copy"}),
+    "import-step": (
+        "One step of an import of any size, as `torpor import` sends it",
+        _DATABASE | {"do": "abandon"},
+    ),
     "drop-table": ("Drop a table", _DATABASE | {"table_name": "notes"}),
     "drop": ("Drop a database, with its data", _DATABASE),
     "/healthz": ("Whether this worker serves", {}),

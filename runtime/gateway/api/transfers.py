@@ -4,7 +4,8 @@ These rules hold:
 
 - An export shows one state of the database. It passes the door, and is counted until its last byte
   is read or it is given up (P30). It is streamed as fast as its client reads, and ends by
-  ``transfer_timeout`` (R37).
+  ``transfer_timeout`` (R37). A database that sleeps is read from its sealed copy, if that has the
+  newest rows (P35).
 - An import is one transaction of ordinary statements that only add, and fails when there is a table
   already. rqlited may carry it out long after the client or this worker is gone. Even then nothing
   is lost that others have written meanwhile (F122).
@@ -30,11 +31,12 @@ from runtime.gateway.routing.doors import Doors, Passage
 from runtime.gateway.routing.forwarding import Forwarding, refusal_of
 from runtime.gateway.routing.hops import Hops
 from runtime.gateway.routing.queries import ForwardedAnswer, Queries
+from runtime.gateway.routing.sealed import Copies
 from runtime.gateway.sql.answers import failure, results_of, statement_error
 from runtime.gateway.sql.schema import SchemaQuestion
 from runtime.gateway.sql.statements import EXECUTE
 from runtime.gateway.untrusted import files
-from runtime.gateway.untrusted.file_header import MAGIC, plain
+from runtime.gateway.untrusted.file_header import HEADER, MAGIC, plain
 from runtime.gateway.upstream.client import Upstream
 from runtime.gateway.upstream.connection import Broken, Incoming, NotSent, Response
 from runtime.gateway.worker_config import WorkerConfig
@@ -45,7 +47,7 @@ OCTETS: Final = "application/octet-stream"
 _BACKUP: Final = "/db/backup?vacuum"
 """A copy made by SQLite. Without ``vacuum``, rqlited would first take a snapshot, at a moment that
 nobody has chosen (P36)."""
-_IMPORT: Final = f"{EXECUTE}&transaction&noparse&timeout="
+IMPORT: Final = f"{EXECUTE}&transaction&noparse&timeout="
 """rqlited need not look into these statements: none answers with rows. The time is for a follower,
 which would otherwise wait 30 s for its leader."""
 _TEXT: Final = 3
@@ -53,8 +55,7 @@ _TEXT: Final = 3
 twice as many as in the file."""
 _EXISTS: Final = ("already exists", "there is already ")
 """Errors of definitions whose name is taken. A database without tables may still have a view."""
-_HEADER: Final = 100
-"""Bytes in the header of a database file."""
+_CHUNK: Final = 1 << 18
 _TRIES: Final = 5
 _TRIED_ELSEWHERE: Final = ("unavailable", "not-a-member", "stopping")
 """Refusals after which another member may still give the file."""
@@ -72,7 +73,9 @@ class Exports:
         queries: Queries,
         upstream: Upstream,
         forwarding: Forwarding,
+        copies: Copies,
     ) -> None:
+        self._copies = copies
         self._doors = doors
         self._queries = queries
         self._upstream = upstream
@@ -86,8 +89,13 @@ class Exports:
         name = checked(call, decode(call.body, Named).database)
         try:
             async with asyncio.timeout_at(call.deadline):
-                for refused in range(_TRIES):
-                    way = await self._queries.way(call, name, refused)
+                if file := await self._copies.whole(call, name):
+                    with file:
+                        while chunk := await asyncio.to_thread(file.read, _CHUNK):
+                            await sink(chunk)
+                    return
+                for tried in range(_TRIES):
+                    way = await self._queries.way(call, name, tried)
                     if await self._by(way, call, _Once(sink)):
                         return
         except TimeoutError:
@@ -122,7 +130,7 @@ class Exports:
                 head = b""
                 async for chunk in incoming:
                     head += chunk
-                    if len(head) >= _HEADER:
+                    if len(head) >= HEADER:
                         break
                 if not head.startswith(MAGIC):
                     raise Refusal("unavailable", "rqlited's backup is none")
@@ -182,16 +190,16 @@ class _Fill:
     growth: int = ANYTHING
 
     def target(self, seconds_left: float) -> str:
-        return f"{_IMPORT}{max(1, round(seconds_left))}s"
+        return f"{IMPORT}{max(1, round(seconds_left))}s"
 
     def answer(self, response: Response) -> bytes:
         for n, result in enumerate(results_of(response, write=True)):
             if "error" in result:
-                raise _refused(str(result["error"]), first=n == 0)
+                raise refused(str(result["error"]), first=n == 0)
         return orjson.dumps({"success": True})
 
 
-def _refused(error: str, *, first: bool) -> Refusal:
+def refused(error: str, *, first: bool) -> Refusal:
     """Why a statement has failed, and everything with it. The ``first`` one fails when there is a
     table (:data:`runtime.gateway.untrusted.file_statements.ONLY_IF_EMPTY`)."""
     refusal = statement_error(error, write=True)

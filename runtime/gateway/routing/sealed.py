@@ -30,7 +30,7 @@ import asyncio
 import functools
 import math
 from collections.abc import Callable
-from typing import Any, Final
+from typing import Any, BinaryIO, Final
 
 import apsw
 from attrs import define, field
@@ -41,6 +41,7 @@ from runtime.gateway.problems import Refusal
 from runtime.gateway.routing.doors import Doors
 from runtime.gateway.routing.hops import Routes
 from runtime.gateway.sql.arguments import Bound
+from runtime.gateway.untrusted import files
 from runtime.gateway.untrusted.sealed_file import TooLarge, TooMany, Unreadable
 from runtime.gateway.untrusted.sealed_process import Question
 from runtime.gateway.untrusted.sealed_readers import SealedReaders
@@ -204,6 +205,12 @@ class Copies:
             raise Refusal("too-many-rows", str(error)) from None
         finally:
             result.cancel()
+
+    async def whole(self, call: Call, name: str) -> BinaryIO | None:
+        """An open file with the newest rows of the database. None means that rqlited has to be
+        asked."""
+        copy = await self._newest(call, name)
+        return None if copy is None else await files.exported(copy)
 
     def _finished(self, reading: _Reading, done: asyncio.Task[dict[str, Any]]) -> None:
         if not done.cancelled():

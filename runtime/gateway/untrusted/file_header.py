@@ -5,6 +5,8 @@ from __future__ import annotations
 from typing import Final
 
 MAGIC: Final = b"SQLite format 3\0"
+HEADER: Final = 100
+"""Its bytes."""
 
 
 def plain(file: bytes) -> bytes:

@@ -10,8 +10,11 @@ import json
 import socket
 import sqlite3
 import sys
-from contextlib import closing
+from collections.abc import Generator
+from contextlib import closing, contextmanager
 from typing import Any, Final
+
+import msgspec
 
 from runtime.gateway.problems import Refusal
 from runtime.gateway.sql import idempotency, vetting
@@ -20,6 +23,7 @@ from runtime.gateway.sql.settling import settled_now
 from runtime.gateway.sql.vetting import Write
 from runtime.gateway.untrusted import limits
 from runtime.gateway.untrusted.file_header import MAGIC, plain
+from runtime.gateway.untrusted.file_staging import STAGED, plan
 from runtime.gateway.untrusted.file_statements import Definition, statements
 from runtime.gateway.untrusted.framing import READY, receive, send
 
@@ -43,40 +47,56 @@ _BYTES_A_SECOND: Final = 1 << 20
 
 def body_of_file(file: bytes, most: int) -> bytearray:
     """The body with which rqlited makes the same database: a JSON array of statements, of at most
-    ``most`` bytes. The file must be complete, and its schema may only contain what could also come
-    in as statements. Definitions that would be changed as statements are changed in the same way
-    here. Raises :class:`Refusal`."""
-    if not file.startswith(MAGIC) or len(file) < 512:
-        raise Refusal("invalid-file", "it is not an SQLite database")
-    page = int.from_bytes(file[16:18], "big") or 1
-    if len(file) % (65536 if page == 1 else page):
-        raise Refusal("invalid-file", "it is cut short: its last page is not whole")
+    ``most`` bytes. Raises :class:`Refusal`."""
+    with _opened(file) as database:
+        body = bytearray()
+        for sql in statements(database, definitions(database)):
+            body += b"," if body else b"["
+            body += json.dumps(sql, ensure_ascii=False).encode()
+            if len(body) >= most:
+                raise Refusal("file-too-large", f"as SQL it has more than {most} bytes")
+        body += b"]"
+        return body
+
+
+@contextmanager
+def _opened(file: bytes) -> Generator[sqlite3.Connection]:
+    check_whole(file, len(file))
     try:
         with closing(sqlite3.connect(":memory:")) as database:
             database.deserialize(plain(file))
-            database.executescript("PRAGMA trusted_schema = OFF; PRAGMA cell_size_check = ON;")
-            # The definitions come first: the check of the data evaluates some of them.
-            found: list[tuple[str, str, str | None]] = database.execute(
-                "SELECT type, name, sql FROM sqlite_schema ORDER BY rowid"
-            ).fetchall()
-            schema = [
-                Definition(kind, name, _settled(name, sql))
-                for kind, name, sql in found
-                if sql and sql not in _INTERNAL
-            ]
-            checked: list[Any] = database.execute("PRAGMA quick_check(1)").fetchall()
-            if checked != [("ok",)]:
-                raise Refusal("invalid-file", f"it is damaged: {checked[0][0]}")
-            body = bytearray()
-            for sql in statements(database, schema):
-                body += b"," if body else b"["
-                body += json.dumps(sql, ensure_ascii=False).encode()
-                if len(body) >= most:
-                    raise Refusal("file-too-large", f"as SQL it has more than {most} bytes")
-            body += b"]"
-            return body
+            yield database
     except sqlite3.Error as error:
         raise Refusal("invalid-file", f"SQLite cannot read it: {error}") from None
+
+
+def check_whole(head: bytes, size: int) -> None:
+    """Check a file by its first bytes and its size. Raises :class:`Refusal`."""
+    if not head.startswith(MAGIC) or size < 512:
+        raise Refusal("invalid-file", "it is not an SQLite database")
+    page = int.from_bytes(head[16:18], "big") or 1
+    if size % (65536 if page == 1 else page):
+        raise Refusal("invalid-file", "it is cut short: its last page is not whole")
+
+
+def definitions(database: sqlite3.Connection) -> list[Definition]:
+    """The schema of a database that is not damaged. It may only contain what could also come in as
+    statements. Definitions that would be changed as statements are changed in the same way here.
+    An import that had not finished is left out. Raises :class:`Refusal` and sqlite3.Error."""
+    database.executescript("PRAGMA trusted_schema = OFF; PRAGMA cell_size_check = ON;")
+    # The definitions come first: the check of the data evaluates some of them.
+    found: list[tuple[str, str, str | None]] = database.execute(
+        "SELECT type, name, sql FROM sqlite_schema ORDER BY rowid"
+    ).fetchall()
+    schema = [
+        Definition(kind, name, _settled(name, sql))
+        for kind, name, sql in found
+        if sql and sql not in _INTERNAL and not name.startswith(STAGED)
+    ]
+    checked: list[Any] = database.execute("PRAGMA quick_check(1)").fetchall()
+    if checked != [("ok",)]:
+        raise Refusal("invalid-file", f"it is damaged: {' '.join(checked[0][0].split())}")
+    return schema
 
 
 def _settled(name: str, sql: str) -> str:
@@ -95,15 +115,19 @@ def _settled(name: str, sql: str) -> str:
     return settled_now(verdict.sql, verdict.open, (), first=True)
 
 
-def _answer(file: bytes, most: int) -> bytes | bytearray:
+def _answer(file: bytes, most: int, import_id: str) -> bytes | bytearray:
     try:
-        return body_of_file(file, most)
+        if not import_id:
+            return body_of_file(file, most)
+        with _opened(file) as outline:
+            return msgspec.json.encode(plan(outline, definitions(outline), import_id))
     except Refusal as refusal:
         return REFUSED + f"{refusal.type} {refusal.detail}".encode(errors="replace")
 
 
-def main(most: int) -> int:
-    """The process. ``most``: the largest body for rqlited, in bytes; no file is larger."""
+def main(most: int, import_id: str) -> int:
+    """The process. ``most``: the largest body for rqlited, in bytes; no file is larger. With an
+    ``import_id`` the file is an outline, and the answer is the plan of this import."""
     channel = socket.socket(fileno=sys.stdin.fileno())
     vetting.vet("SELECT 1")  # loads the parser: later nothing can be loaded any more
     limits.confine(_MEMORY + 3 * most)
@@ -111,9 +135,9 @@ def main(most: int) -> int:
     file = receive(channel)
     if file is not None:
         limits.allow_seconds(_SECONDS + len(file) // _BYTES_A_SECOND)
-        send(channel, _answer(file, most))
+        send(channel, _answer(file, most, import_id))
     return 0
 
 
 if __name__ == "__main__":
-    sys.exit(main(int(sys.argv[1])))
+    sys.exit(main(int(sys.argv[1]), sys.argv[2]))

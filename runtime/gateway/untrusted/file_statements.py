@@ -50,74 +50,95 @@ class Definition:
     """Its statement."""
 
 
+Kinds = defaultdict[str, list[Definition]]
+"""Definitions by their kind. That of a table may also be ``virtual``, ``shadow``, or ``ours``."""
+
+
 def statements(database: sqlite3.Connection, schema: Iterable[Definition]) -> Iterator[str]:
     """The statements, in their order, for one transaction. ``schema``: all definitions that have a
     text, except those that SQLite makes by itself. Raises :class:`sqlite3.Error`."""
     yield ONLY_IF_EMPTY
-    kinds: dict[str, tuple[str, bool]] = {
-        name: (kind, not has_no_rowid)
-        for place, name, kind, _columns, has_no_rowid, _strict in database.execute(
-            "PRAGMA table_list"
-        )
-        if place == "main"
-    }
-    sorted_: defaultdict[str, list[Definition]] = defaultdict(list)
+    kinds = by_kind(database, schema)
+    for one in kinds["table"]:
+        yield one.sql
+        yield from _rows(database, one.name)
+    yield from sequences(database, kinds["table"])
+    if kinds["ours"]:
+        yield from (idempotency.CREATE, idempotency.INDEX)
+        yield from _rows(database, idempotency.TABLE, verb="INSERT OR IGNORE")
+    if kinds["virtual"]:
+        yield from (one.sql for one in kinds["virtual"])
+        for one in kinds["shadow"]:
+            yield f"DELETE FROM {quoted(one.name)}"
+            yield from _rows(database, one.name)
+        yield from _REOPENED
+    yield from after_the_rows(database, kinds)
+
+
+def by_kind(database: sqlite3.Connection, schema: Iterable[Definition]) -> Kinds:
+    tables = {name: kind for _place, name, kind, *_ in database.execute("PRAGMA main.table_list")}
+    kinds: Kinds = defaultdict(list)
     for one in schema:
         if one.name == idempotency.TABLE:
-            kind = "ours"
-        elif one.name == f"{idempotency.TABLE}_at":
-            continue
-        else:
-            kind = kinds[one.name][0] if one.kind == "table" else one.kind
-        sorted_[kind].append(one)
-    yield from (one.sql for one in sorted_["table"])
-    yield from _sequences(database, sorted_["table"])
-    for one in sorted_["table"]:
-        yield from _rows(database, one.name, has_rowid=kinds[one.name][1])
-    if sorted_["ours"]:
-        yield from (idempotency.CREATE, idempotency.INDEX)
-        yield from _rows(database, idempotency.TABLE, has_rowid=False, verb="INSERT OR IGNORE")
-    if sorted_["virtual"]:
-        yield from (one.sql for one in sorted_["virtual"])
-        for one in sorted_["shadow"]:
-            yield f"DELETE FROM {quoted(one.name)}"
-            yield from _rows(database, one.name, has_rowid=kinds[one.name][1])
-        yield from _REOPENED
+            kinds["ours"].append(one)
+        elif one.name != f"{idempotency.TABLE}_at":
+            kinds[tables[one.name] if one.kind == "table" else one.kind].append(one)
+    return kinds
+
+
+def after_the_rows(database: sqlite3.Connection, kinds: Kinds) -> Iterator[str]:
+    """Indexes, views, triggers, statistics, and the numbers in the header of the file."""
     for kind in ("index", "view", "trigger"):
-        yield from (one.sql for one in sorted_[kind])
-    if "sqlite_stat1" in kinds:
+        yield from (one.sql for one in kinds[kind])
+    if _has(database, "sqlite_stat1"):
         yield "ANALYZE sqlite_schema"  # makes the table for the statistics
-        yield from _rows(database, "sqlite_stat1", has_rowid=False)
+        yield "DELETE FROM sqlite_stat1"
+        yield from _rows(database, "sqlite_stat1")
         yield "ANALYZE sqlite_schema"  # reads them, as a member does that starts later
     for pragma in ("user_version", "application_id"):
         ((value,),) = database.execute(f"PRAGMA {pragma}")
-        if value:
-            yield f"PRAGMA {pragma} = {value}"
+        yield f"PRAGMA {pragma} = {value}"
 
 
-def _sequences(database: sqlite3.Connection, tables: Iterable[Definition]) -> Iterator[str]:
-    """The last ids that AUTOINCREMENT has given. They come before the rows, so that SQLite only
-    raises them."""
+def sequences(database: sqlite3.Connection, tables: Iterable[Definition]) -> Iterator[str]:
+    """The last ids that AUTOINCREMENT has given."""
     counted = {one.name for one in tables if "AUTOINCREMENT" in one.sql.upper()}
-    if counted:
+    if _has(database, "sqlite_sequence"):
         for name, last in database.execute("SELECT name, seq FROM sqlite_sequence").fetchall():
             if name in counted and isinstance(last, int):
+                yield f"DELETE FROM sqlite_sequence WHERE name = {_text(name.encode())}"
                 yield f"INSERT INTO sqlite_sequence VALUES ({_text(name.encode())}, {last})"
 
 
-def _rows(
-    database: sqlite3.Connection, table: str, *, has_rowid: bool, verb: str = "INSERT"
-) -> Iterator[str]:
-    """The statements that insert all rows of a table, with their rowids."""
+def _has(database: sqlite3.Connection, table: str) -> bool:
+    return bool(database.execute("SELECT 1 FROM sqlite_schema WHERE name = ?", [table]).fetchall())
+
+
+def _rows(database: sqlite3.Connection, table: str, *, verb: str = "INSERT") -> Iterator[str]:
+    """The statements that insert all rows of a table."""
+    columns = columns_of(database, table)
+    begin = f"{verb} INTO {quoted(table)}({', '.join(map(quoted, columns))}) VALUES "
+    return (begin + values for _count, values in values_of(database, table, columns))
+
+
+def columns_of(database: sqlite3.Connection, table: str) -> list[str]:
+    """The columns that are not computed, and the rowid."""
     described: list[tuple[Any, ...]] = database.execute(
         f"PRAGMA table_xinfo({quoted(table)})"
     ).fetchall()
-    columns = [quoted(name) for _n, name, *_rest, hidden in described if not hidden]
-    if has_rowid and not _names_its_rowid(database, table, described):
+    columns = [name for _n, name, *_rest, hidden in described if not hidden]
+    ((*_, has_no_rowid, _strict),) = database.execute(f"PRAGMA main.table_list({quoted(table)})")
+    if not has_no_rowid and not _names_its_rowid(database, table, described):
         taken = {name.lower() for _n, name, *_rest in described}
         columns[:0] = [name for name in ROWIDS if name not in taken][:1]
-    chosen = ", ".join(columns)
-    begin = f"{verb} INTO {quoted(table)}({chosen}) VALUES "
+    return columns
+
+
+def values_of(
+    database: sqlite3.Connection, table: str, columns: Iterable[str]
+) -> Iterator[tuple[int, str]]:
+    """All rows of a table, in pieces: how many rows each has, and its text after VALUES."""
+    chosen = ", ".join(map(quoted, columns))
     found = database.execute(f"SELECT {chosen} FROM {quoted(table)} NOT INDEXED")
     rows: list[str] = []
     length = 0
@@ -128,13 +149,13 @@ def _rows(
             rows.append(text)
             length += len(text)
             if length > LENGTH:
-                yield begin + ",".join(rows)
+                yield len(rows), ",".join(rows)
                 rows.clear()
                 length = 0
     finally:
         database.text_factory = str
     if rows:
-        yield begin + ",".join(rows)
+        yield len(rows), ",".join(rows)
 
 
 def _names_its_rowid(

@@ -1,13 +1,23 @@
-"""Checks the file of an import, and writes it as statements, in a process of its own."""
+"""Has whole files read by processes of their own: those of imports, and sealed ones for exports."""
 
 from __future__ import annotations
 
-from typing import Final
+import shutil
+import tempfile
+from pathlib import Path
+from typing import BinaryIO, Final
 
+import msgspec
+
+from runtime.gateway.frames import SealedCopy
 from runtime.gateway.problems import Refusal
-from runtime.gateway.untrusted import file_process
+from runtime.gateway.untrusted import export_process, file_process
 from runtime.gateway.untrusted.child import Child, Ended
 from runtime.gateway.untrusted.file_process import REFUSED
+from runtime.gateway.untrusted.file_staging import Plan
+from runtime.gateway.untrusted.framing import READY
+from runtime.gateway.untrusted.sealed_file import Copy, Stamp, Unreadable, check
+from runtime.machine.directories import TEMPORARY
 
 _DETAIL: Final = 65536
 """Bytes for the reason of a refusal."""
@@ -16,8 +26,17 @@ _DETAIL: Final = 65536
 async def body_of(file: bytes, most: int, within: float) -> bytes:
     """The body with which rqlited makes the same database, of at most ``most`` bytes. The file has
     no more either. Raises :class:`Refusal`."""
+    return await _asked(file, "", most, within)
+
+
+async def plan_of(outline: bytes, import_id: str, most: int, within: float) -> Plan:
+    """How an import in steps begins and ends. Raises :class:`Refusal`."""
+    return msgspec.json.decode(await _asked(outline, import_id, most, within), type=Plan)
+
+
+async def _asked(file: bytes, import_id: str, most: int, within: float) -> bytes:
     try:
-        child = await Child.start(file_process.__name__, str(most), waits=True)
+        child = await Child.start(file_process.__name__, str(most), import_id, waits=True)
     except OSError as error:
         raise Refusal("busy", f"the file cannot be checked now: {error.strerror}") from None
     try:
@@ -35,3 +54,28 @@ async def body_of(file: bytes, most: int, within: float) -> bytes:
         kind, _, detail = answer[1:].decode(errors="replace").partition(" ")
         raise Refusal(kind, detail)
     return answer
+
+
+async def exported(copy: SealedCopy) -> BinaryIO | None:
+    """An open file without a name that has the database of a sealed copy. None: rqlited has to be
+    asked, for example because it has started meanwhile (F234). The start never waits for this."""
+    sealed, stamp = Path(copy.path), Stamp(*copy.stamp)
+    temporary = sealed.parents[1] / TEMPORARY
+    try:
+        if shutil.disk_usage(sealed).free < 2 * stamp.size:
+            return None  # the node watches what an rqlited takes of the disk, but not this (F146)
+        temporary.mkdir(mode=0o700, exist_ok=True)
+        with (
+            sealed.open("rb") as held,  # noqa: ASYNC230 (nothing is read here)
+            tempfile.TemporaryDirectory(dir=temporary, ignore_cleanup_errors=True) as place,
+        ):
+            into = Path(place) / "export"
+            child = await Child.start(export_process.__name__, copy.path, str(into), waits=True)
+            try:
+                await child.channel.answer(len(READY), None)
+            finally:
+                await child.end()
+            check(Copy(held.fileno(), copy.path, stamp))
+            return into.open("rb")
+    except (OSError, Ended, Unreadable):
+        return None

@@ -28,15 +28,20 @@ def confine(memory: int, given: int = 0) -> None:
     """Confine this process for ever. Call it when everything is imported. Only the three standard
     files stay open. ``memory``: bytes that it may take in addition to what it has. ``given``: how
     many files another process may give it at one time."""
+    confine_to((), memory)
+    resource.setrlimit(resource.RLIMIT_FSIZE, (0, 0))
+    os.closerange(_FILES, resource.getrlimit(resource.RLIMIT_NOFILE)[0])
+    _limit(resource.RLIMIT_NOFILE, _FILES + given)
+
+
+def confine_to(files: tuple[tuple[Path, int], ...], memory: int) -> None:
+    """Less strictly, for a process that has to open files: these, with their rights in Landlock."""
     with suppress(OSError):  # if the machine runs out of memory, this process goes first
         Path("/proc/self/oom_score_adj").write_text("1000")
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
-    resource.setrlimit(resource.RLIMIT_FSIZE, (0, 0))
     _limit(resource.RLIMIT_AS, _address_space() + memory)
     if landlock.abi() >= landlock.LEAST:
-        landlock.restrict(Confinement(()))
-    os.closerange(_FILES, resource.getrlimit(resource.RLIMIT_NOFILE)[0])
-    _limit(resource.RLIMIT_NOFILE, _FILES + given)
+        landlock.restrict(Confinement(files))
 
 
 def end_with(parent: int) -> None:

@@ -126,7 +126,7 @@ _files: Final = _Files()
 def read(copy: Copy, sql: str, args: list[Any] | dict[str, Any], bounds: Bounds) -> dict[str, Any]:
     """One result in rqlited's format. Raises :class:`Unreadable`, :class:`TooLarge`,
     :class:`TooMany`."""
-    _check(copy)
+    check(copy)
     try:
         connection = _open(copy, bounds)
         try:
@@ -135,11 +135,11 @@ def read(copy: Copy, sql: str, args: list[Any] | dict[str, Any], bounds: Bounds)
             connection.close(True)
     except (apsw.Error, Inexact, TypeError, OverflowError, UnicodeError) as error:
         raise Unreadable(f"{type(error).__name__}: {error}") from error
-    _check(copy)
+    check(copy)
     return result
 
 
-def _check(copy: Copy) -> None:
+def check(copy: Copy) -> None:
     """Make sure that the file is as the node saw it."""
     try:
         unfolded = Path(f"{copy.path}-wal").stat().st_size

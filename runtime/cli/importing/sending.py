@@ -1,0 +1,85 @@
+"""Gives a database to a gateway, a few rows at a time.
+
+However an import ends, its user hears which of two things is so: all of it has happened, or nothing
+(F232). If no gateway can tell, the user hears that.
+"""
+
+from __future__ import annotations
+
+import base64
+import gc
+import secrets
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Final
+
+from runtime.cli.importing.reading import Contents
+from runtime.cli.importing.sources import Source
+from runtime.cli.target import LATE_S, Failed, Target, failed
+from runtime.client import Client, TorporError, calls
+from runtime.gateway.untrusted.file_statements import columns_of, values_of
+
+_TIDY_S: Final = 20.0
+"""How long an import that has failed tries to remove its rows."""
+
+
+def send(
+    target: Target,
+    source: Source,
+    contents: Contents,
+    *,
+    replace: bool = False,
+    progress: Callable[[int], None] = lambda _rows: None,
+) -> None:
+    """``progress`` hears how many more rows have arrived. Raises :class:`Failed`."""
+    import_id = secrets.token_hex(8)
+
+    def step(do: str, **members: object) -> calls.Call[bool]:
+        return calls.import_step(target.database, do, id=import_id, **members)
+
+    whole = {"outline": base64.b64encode(contents.outline).decode(), "replace": replace}
+    try:
+        with target.client(LATE_S) as client:
+            try:
+                client.carry_out(step("begin", **whole))
+                for table in contents.counts:
+                    columns = columns_of(source.database, table)
+                    for count, values in values_of(source.database, table, columns):
+                        client.carry_out(step("rows", table=table, columns=columns, values=values))
+                        progress(count)
+                        gc.collect(1)  # httpx keeps each request in a cycle of references
+                source.check_unchanged()
+            except BaseException:
+                # If this fails too, the next import removes them.
+                with suppress(TorporError), target.client(_TIDY_S) as hurried:
+                    hurried.carry_out(step("abandon"))
+                raise
+            _finish(client, step("finish", counts=contents.counts, **whole), step("abandon"))
+    except TorporError as error:
+        advice = "; --replace drops its tables" if error.type == "not-empty" else ""
+        raise type(failed(error))(
+            f"nothing was imported: {error.type}: {error.detail}{advice}"
+        ) from None
+    except KeyboardInterrupt:
+        raise Failed("nothing was imported: it was interrupted") from None
+
+
+def _finish(client: Client, finish: calls.Call[bool], abandon: calls.Call[bool]) -> None:
+    """Raises TorporError or KeyboardInterrupt only if it has not happened, and never will."""
+    try:
+        client.carry_out(finish)
+    except (TorporError, KeyboardInterrupt) as cause:
+        if isinstance(cause, TorporError) and not cause.may_have_committed:
+            with suppress(TorporError):
+                client.carry_out(abandon)
+            raise
+        try:
+            client.carry_out(abandon)
+            client.carry_out(finish)  # now this succeeds only if it repeats one that has happened
+        except (TorporError, KeyboardInterrupt) as error:
+            if isinstance(error, TorporError) and error.type == "import-over":
+                raise cause from None
+            raise Failed(
+                f"it is not known whether the import has happened ({str(error) or 'interrupted'}): "
+                "run `torpor import --abandon APP/NAME`; then it has all of it, or nothing"
+            ) from None

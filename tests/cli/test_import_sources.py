@@ -1,0 +1,105 @@
+"""What ``torpor import`` reads: every write is there, and the source stays as it is."""
+
+from __future__ import annotations
+
+import gzip
+import shutil
+import sqlite3
+from contextlib import closing
+from pathlib import Path
+
+import httpx
+import pytest
+
+from runtime.cli.importing.reading import read
+from runtime.cli.importing.sources import opened
+from runtime.cli.target import Failed
+from tests.gateway.gateway_world import Rqlited
+
+
+def rows(path: Path) -> list[object]:
+    def files() -> dict[Path, bytes]:
+        return {one: one.read_bytes() for one in path.parent.rglob("*") if one.is_file()}
+
+    before = files()
+    with opened(path) as source:
+        read(source.database)
+        found = [a for (a,) in source.database.execute("SELECT a FROM t")]
+    assert files() == before
+    return found
+
+
+@pytest.mark.real
+async def test_R80_F233_the_directory_and_the_backups_of_an_rqlite(tmp_path: Path) -> None:
+    rqlited = Rqlited(tmp_path / "data", ("-fk",))
+    rqlited.start()
+    try:
+        await rqlited.ready()
+        async with httpx.AsyncClient(base_url=rqlited.url, timeout=60) as client:
+            table = "CREATE TABLE t (a PRIMARY KEY, b)"
+            await client.post("/db/execute", json=[table, "INSERT INTO t VALUES ('a;\n', NULL)"])
+            backups = [
+                (await client.get(f"/db/backup?{how}")).content
+                for how in ("", "compress", "fmt=sql")
+            ]
+            assert any(rqlited.directory.glob("rsnapshots/*"))
+            for name, sql in (
+                ("logged", "INSERT INTO t VALUES ('logged', NULL)"),
+                ("refers", "CREATE TABLE u (a REFERENCES t)"),
+                ("refused", "INSERT INTO u VALUES ('nobody')"),
+            ):
+                await client.post("/db/execute", json=[sql])
+                shutil.copytree(rqlited.directory, tmp_path / name)  # as a crash leaves it
+        with pytest.raises(Failed, match="an rqlited runs on"):
+            rows(rqlited.directory)
+    finally:
+        rqlited.kill()
+    (tmp_path / "logged" / "db.sqlite-wal").unlink()  # rqlited never forces it to the disk
+    assert rows(tmp_path / "logged") == rows(tmp_path / "refers") == ["a;\n", "logged"]
+    with pytest.raises(Failed, match="its log does not lead to the rows"):
+        rows(tmp_path / "refused")
+    with pytest.raises(Failed, match="may lack writes that are in Raft's log"):
+        rows(rqlited.directory / "db.sqlite")
+    for backup in backups:
+        (tmp_path / "backup").write_bytes(backup)
+        assert rows(tmp_path / "backup") == ["a;\n"]
+        (tmp_path / "backup").write_bytes(backup[:-8])
+        with pytest.raises(Failed, match=r"cut short|ended before"):
+            rows(tmp_path / "backup")
+    (rqlited.directory / "raft.db").write_bytes(b"damaged" * 10_000)
+    with pytest.raises(Failed, match="does not start on this copy"):
+        rows(rqlited.directory)
+    (rqlited.directory / "clean_snapshot").touch()
+    with pytest.raises(Failed, match="rqlite 9 or 10"):
+        rows(rqlited.directory)
+    (rqlited.directory / "raft.db").write_bytes(b"")
+    with pytest.raises(Failed, match="no data directory of rqlite"):
+        rows(rqlited.directory)
+
+
+@pytest.mark.parametrize("mode", ["WAL", "DELETE"])
+def test_F233_of_a_file_with_a_log_exactly_what_was_committed(mode: str, tmp_path: Path) -> None:
+    with closing(sqlite3.connect(tmp_path / "a?b#.db", isolation_level=None)) as database:
+        database.executescript(
+            f"""PRAGMA journal_mode = {mode}; PRAGMA cache_size = 1;
+            CREATE TABLE t (a); CREATE TABLE u (a); INSERT INTO t VALUES (1);
+            BEGIN; UPDATE t SET a = 2; INSERT INTO u VALUES (zeroblob(1000000));"""
+        )
+        (tmp_path / "link").symlink_to("a?b#.db")
+        assert rows(tmp_path / "link") == [1]
+
+
+def test_what_is_no_database_gets_one_line_and_writes_no_file(tmp_path: Path) -> None:
+    attaches = f"PRAGMA foreign_keys=OFF;\nVACUUM INTO '{tmp_path}/other';\n".encode()
+    for data in (
+        b"",
+        b"a,b\n",
+        gzip.compress(b""),
+        b"\x1f\x8b!",
+        b"BEGIN TRANSACTION;\xff",
+        attaches,
+    ):
+        (tmp_path / "file").write_bytes(data)
+        with pytest.raises(Failed, match=r"^[^\n]+$"):
+            rows(tmp_path / "file")
+    assert [one.name for one in tmp_path.iterdir()] == ["file"]

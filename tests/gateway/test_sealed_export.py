@@ -1,0 +1,40 @@
+"""The copy that an export makes of a sealed file. ``tests/cluster/test_cold_reads.py`` shows that
+it has the newest rows, and wakes nobody."""
+
+from __future__ import annotations
+
+import asyncio
+import sqlite3
+from contextlib import closing
+from pathlib import Path
+
+from attrs import astuple
+
+from runtime.gateway.frames import SealedCopy
+from runtime.gateway.untrusted.files import exported
+from runtime.gateway.untrusted.sealed_file import Stamp
+
+
+def test_F234_it_has_no_deleted_rows_and_is_not_used_after_a_write(tmp_path: Path) -> None:
+    file = tmp_path / "rqlite" / "db.sqlite"
+    file.parent.mkdir()
+    with closing(sqlite3.connect(file)) as database:
+        database.executescript(
+            """PRAGMA journal_mode = WAL; PRAGMA secure_delete = OFF; CREATE TABLE t (a);
+            INSERT INTO t VALUES ('it was deleted'), ('kept'); DELETE FROM t WHERE rowid = 1;"""
+        )
+    assert b"deleted" in file.read_bytes()
+    copy = SealedCopy("app", "users", path=str(file), stamp=astuple(Stamp.of(str(file))))
+    with asyncio.run(exported(copy)) as whole:
+        data = whole.read()
+    assert (b"kept" in data, b"deleted" in data, data[18:20]) == (True, False, b"\1\1")
+
+    async def written_meanwhile() -> object:
+        export = asyncio.create_task(exported(copy))
+        await asyncio.sleep(0)
+        with closing(sqlite3.connect(file)) as database:
+            database.execute("DROP TABLE t")
+        return await export
+
+    assert asyncio.run(written_meanwhile()) is None
+    assert [one for one in tmp_path.rglob("*") if one.is_file()] == [file]
