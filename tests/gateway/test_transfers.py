@@ -16,6 +16,7 @@ import pytest
 import trio
 
 from runtime.gateway.api.transfers import Exports
+from runtime.gateway.calls import Call, Caller
 from runtime.gateway.frames import Ask, Believe, DoorAck
 from runtime.gateway.node_side.certificates import Certificate, provide
 from runtime.gateway.problems import Refusal
@@ -275,6 +276,11 @@ def certificate(directory: Path, name: str) -> Certificate:
     return provide(identity, bytes(32), name)
 
 
+def an_export() -> Call:
+    until = asyncio.get_running_loop().time() + 60
+    return Call(Caller("app"), "id", "export", b'{"database": "users"}', 60, until)
+
+
 AWAKE: Any = SimpleNamespace(whole=lambda _call, _name: asyncio.sleep(0))
 """No database has a sealed copy."""
 
@@ -305,13 +311,7 @@ def test_an_export_tries_the_next_way_where_a_member_cannot_give_it(
 
         nothing: Any = SimpleNamespace(hops=None, result_bytes=1)
         exports = Exports(nothing, nothing, cast("Any", Queries()), nothing, nothing, AWAKE)
-        call = SimpleNamespace(
-            app="app",
-            body=b'{"database": "users"}',
-            deadline=asyncio.get_running_loop().time() + 5,
-            too_late="",
-        )
-        await exports.run(cast("Any", call), sink)
+        await exports.run(an_export(), sink)
         return got
 
     assert asyncio.run(scenario()) == [b"the file"]
@@ -342,10 +342,8 @@ def test_F147_an_export_waits_until_the_leader_has_every_row() -> None:
         exports = Exports(
             nothing, doors, cast("Any", Queries()), cast("Any", Upstream()), nothing, AWAKE
         )
-        until = asyncio.get_running_loop().time() + 5
-        call = SimpleNamespace(app="app", body=b'{"database": "users"}', deadline=until)
         with pytest.raises(Refusal, match="enough"):
-            await exports.run(cast("Any", call), cast("Any", None))
+            await exports.run(an_export(), cast("Any", None))
 
     asyncio.run(scenario())
     assert done == ["proved", "proved", "read"]
