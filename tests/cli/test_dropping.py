@@ -15,8 +15,8 @@ pytestmark = [pytest.mark.real, pytest.mark.slow]
 
 async def test_R8_F10_a_dropped_database_is_gone_and_can_be_brought_back(tmp_path: Path) -> None:
     async with world(tmp_path, hibernation_timeout="1h") as w:
-        await w.execute("orders", "CREATE TABLE t (n INTEGER)")
-        await w.execute("orders", "INSERT INTO t VALUES (1), (2)")
+        await w.execute("orders", "CREATE TABLE t (n INTEGER, at DEFAULT CURRENT_TIMESTAMP)")
+        await w.execute("orders", "INSERT INTO t(n) VALUES (1), (2)")
         name, keyed = f"{APP}/orders", ("--key", w.key, "--url", w.node.gateway)
         code, text = await torpor(w, "undrop", name, *keyed)
         assert (code, "no copy" in text) == (1, True), text
@@ -29,13 +29,15 @@ async def test_R8_F10_a_dropped_database_is_gone_and_can_be_brought_back(tmp_pat
         assert code == 0, text
         with sqlite3.connect(file) as copy:
             assert copy.execute("SELECT n FROM t").fetchall() == [(1,), (2,)]
+            copy.execute("INSERT INTO t(n) VALUES (3)")  # its default works outside, too (R26)
         copy.close()
         code, text = await torpor(w, "undrop", name, "--file", str(file))
         assert (code, "there already" in text) == (1, True), text
         code, text = await torpor(w, "undrop", name, *keyed)
         assert (code, "back again" in text) == (0, True), text
-        rows = await w.rows("orders", "SELECT n FROM t ORDER BY n")
-        assert [row["n"] for row in rows] == [1, 2]
+        await w.execute("orders", "INSERT INTO t(n) VALUES (4)")
+        rows = await w.rows("orders", "SELECT n FROM t WHERE at > '2' ORDER BY n")
+        assert [row["n"] for row in rows] == [1, 2, 4]
 
 
 async def test_R8_R36_a_client_drops_a_database_of_its_application(tmp_path: Path) -> None:

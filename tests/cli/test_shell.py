@@ -202,7 +202,9 @@ def _a_large_dump(node: World, tmp_path: Path) -> None:
     """One by one, these rows would be more statements than a transaction may have."""
     file = tmp_path / "out.sqlite"
     with closing(sqlite3.connect(":memory:")) as source:
-        source.execute("CREATE TABLE t (id INTEGER PRIMARY KEY AUTOINCREMENT, a)")
+        source.execute(
+            "CREATE TABLE t (id INTEGER PRIMARY KEY AUTOINCREMENT, a, at DEFAULT CURRENT_DATE)"
+        )
         odd = ["it's);\n", None, b"\0", -1.5e-3]
         source.executemany("INSERT INTO t(a) VALUES (?)", [[odd[n % 4]] for n in range(40_000)])
         dump = "\n".join(source.iterdump())

@@ -129,13 +129,9 @@ def test_F86_the_settled_present_is_what_sqlite_makes_of_it(call: str) -> None:
         ("CREATE TRIGGER x BEFORE INSERT ON t BEGIN INSERT INTO u VALUES (last_insert_rowid()); END", "AFTER INSERT"),
         ("CREATE TRIGGER x AFTER INSERT ON t BEGIN INSERT INTO u VALUES (changes()); END", "there is none"),
         ("CREATE TRIGGER x AFTER INSERT ON t WHEN changes() BEGIN DELETE FROM u; END", "there is none"),
-        ("CREATE TABLE t(a DEFAULT CURRENT_TIMESTAMP)", "definition"),
         ("CREATE TABLE t(a DEFAULT (random()))", "definition"),
         ("CREATE TABLE t(a DEFAULT (hex(randomblob(16))))", "definition"),
-        ("CREATE TABLE t(a DEFAULT (datetime('now')))", "definition"),
         ("CREATE TABLE t AS SELECT random()", "definition"),
-        ("ALTER TABLE t ADD COLUMN a DEFAULT (unixepoch())", "definition"),
-        ("CREATE TRIGGER x AFTER INSERT ON t BEGIN UPDATE t SET a = datetime('now'); END", "definition"),
         ("CREATE VIEW v AS SELECT * FROM t WHERE a > CURRENT_DATE", "definition"),
     ],
 )  # fmt: skip

@@ -11,6 +11,7 @@ from contextlib import closing
 from attrs import frozen
 
 from runtime.gateway.sql.pieces import quoted
+from runtime.gateway.sql.present import unmarked
 from runtime.gateway.untrusted import file_statements
 from runtime.gateway.untrusted.file_process import definitions
 from runtime.gateway.untrusted.file_staging import with_rows
@@ -43,7 +44,7 @@ def read(database: sqlite3.Connection) -> Contents:
         one.name: database.execute(f"SELECT count(*) FROM {quoted(one.name)}").fetchone()[0]
         for one in with_rows(kinds)
     }
-    changed = [new for new, old in zip(settled, given, strict=True) if new != old]
+    changed = [new for new, old in zip(settled, given, strict=True) if unmarked(new.sql) != old.sql]
     return Contents(_outline(database, kinds), counts, kinds, changed)
 
 

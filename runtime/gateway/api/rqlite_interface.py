@@ -19,6 +19,7 @@ import base64
 import binascii
 import re
 from collections.abc import Awaitable, Callable
+from datetime import UTC, datetime
 from typing import Final
 from urllib.parse import urlencode
 
@@ -136,8 +137,14 @@ class RqliteInterface:
         prepares = question.writes or any(_OF_THE_SCHEMA.search(one.sql) for one in verdicts)
         call = msgspec.structs.replace(call, creates=prepares and self.config.writes_create)
         try:
-            ask = self.queries.write if question.writes else self.queries.read
-            answer = await ask(call, name, question)
+            if question.writes:
+                # Statements that fail one by one cannot be sent again when one lacks the time.
+                moment = (
+                    datetime.now(UTC) if len(given) > 1 and "transaction" not in options else None
+                )
+                answer = await self.queries.write(call, name, question, moment)
+            else:
+                answer = await self.queries.read(call, name, question)
         except Refusal as refusal:
             if not call.failure(refusal).may_have_committed or call.caller.forwarded:
                 raise

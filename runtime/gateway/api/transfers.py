@@ -17,7 +17,8 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import Final
+from pathlib import Path
+from typing import BinaryIO, Final
 
 import orjson
 from attrs import frozen
@@ -32,13 +33,14 @@ from runtime.gateway.routing.forwarding import Forwarding, refusal_of
 from runtime.gateway.routing.hops import Hops
 from runtime.gateway.routing.queries import ForwardedAnswer, Queries
 from runtime.gateway.routing.sealed import Copies
-from runtime.gateway.sql.answers import failure, results_of, statement_error
+from runtime.gateway.sql.answers import failure, result_of, results_of, statement_error
+from runtime.gateway.sql.present import MARKED
 from runtime.gateway.sql.schema import SchemaQuestion
-from runtime.gateway.sql.statements import EXECUTE
+from runtime.gateway.sql.statements import EXECUTE, query_target
 from runtime.gateway.untrusted import files
 from runtime.gateway.untrusted.file_header import HEADER, MAGIC, plain
 from runtime.gateway.upstream.client import Upstream
-from runtime.gateway.upstream.connection import Broken, Incoming, NotSent, Response
+from runtime.gateway.upstream.connection import Attempt, Broken, Incoming, NotSent, Response
 from runtime.gateway.worker_config import WorkerConfig
 from runtime.machine.quota import ANYTHING
 
@@ -90,9 +92,7 @@ class Exports:
         try:
             async with asyncio.timeout_at(call.deadline):
                 if file := await self._copies.whole(call, name):
-                    with file:
-                        while chunk := await asyncio.to_thread(file.read, _CHUNK):
-                            await sink(chunk)
+                    await _send(file, sink)
                     return
                 for tried in range(_TRIES):
                     way = await self._queries.way(call, name, tried)
@@ -134,11 +134,27 @@ class Exports:
                         break
                 if not head.startswith(MAGIC):
                     raise Refusal("unavailable", "rqlited's backup is none")
+                if live := await self._marked(passage, call):
+                    await _send(await files.without_marks(plain(head), incoming, live), sink)
+                    return
                 await sink(plain(head))
                 async for chunk in incoming:
                     await sink(chunk)
         finally:
             self._doors.leave(passage)
+
+    async def _marked(self, passage: Passage, call: Call) -> Path | None:
+        """The file of the database, if its schema has marks in the place of the present (R26)."""
+        target = query_target(call.deadline - asyncio.get_running_loop().time(), "weak")
+        response = await self._upstream.post(
+            passage.url, target, orjson.dumps([MARKED]), self._refusal_bytes, Attempt()
+        )
+        if not result_of(response, write=False).get("values"):
+            return None
+        door = self._doors.at(passage.url)
+        if door is None or not door.file:
+            raise Refusal("unavailable", "its files are not known here")
+        return Path(door.file)
 
     async def _elsewhere(self, hops: tuple[Hop, ...], call: Call, sink: _Once) -> None:
         hop = self._hops.best_first(hops)[0]
@@ -167,6 +183,12 @@ class Exports:
             if len(body) > self._refusal_bytes:
                 break
         return body
+
+
+async def _send(file: BinaryIO, sink: Sink) -> None:
+    with file:
+        while chunk := await asyncio.to_thread(file.read, _CHUNK):
+            await sink(chunk)
 
 
 class _Once:

@@ -192,7 +192,7 @@ class OpenOnes:
         key = self._key(one.token, COMMITTED)
         call = self._own(call, one.token)
         decided = await self.queries.write(
-            call, one.token.database, Batch(key, tuple(tape.parts), tape.growth)
+            call, one.token.database, Batch(key, tuple(tape.parts), tape.growth), tape.moment
         )
         assert not isinstance(decided, ForwardedAnswer), (
             "a call that was forwarded is never sent on"

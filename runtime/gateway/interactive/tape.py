@@ -8,6 +8,7 @@ remembered of it, and ordinary writes pay nothing.
 
 from __future__ import annotations
 
+from datetime import datetime
 from typing import Any, Final
 
 from attrs import define, field, frozen
@@ -56,6 +57,8 @@ class Tape:
     """What its writes may add to the database (:mod:`runtime.machine.quota`)."""
     spoiled: str = field(default="", init=False)
     """Why the transaction can only read from now on."""
+    moment: datetime | None = field(default=None, init=False)
+    """The time for all its defaults and triggers, since the first of them has needed one (R26)."""
     _bytes: int = field(default=0, init=False)
     _told: int = field(default=0, init=False)
     _reading: float = field(default=0.0, init=False)

@@ -14,16 +14,18 @@ from __future__ import annotations
 
 import math
 import re
+from datetime import UTC, datetime
 from typing import Any, Final
 
 import orjson
-from attrs import define, field
+from attrs import define, evolve, field
 
 from runtime.gateway.interactive.keys import Keys
 from runtime.gateway.interactive.private import Over, Private
 from runtime.gateway.interactive.taken_apart import changed, part, parted, parts, source, with_ids
 from runtime.gateway.interactive.tape import Tape
 from runtime.gateway.problems import Refusal
+from runtime.gateway.sql import present
 from runtime.gateway.sql.arguments import Arguments, Blob
 from runtime.gateway.sql.conditions import other_rows, other_value
 from runtime.gateway.sql.pieces import quoted
@@ -216,6 +218,9 @@ class Transaction:
                 await self._chooses_again(shape, write, args, asked, ids, seconds)
         run = Run(text, packed(_plain(args)), math.ceil(seconds), self.rows, ids=write.returning)
         ran = await self._ask(run, seconds)
+        if isinstance(ran, Failed) and present.NEEDED in ran.text:
+            self.tape.moment = self.tape.moment or datetime.now(UTC)
+            ran = await self._ask(evolve(run, setting=self._setting), seconds)
         if isinstance(ran, Failed):
             if not await self._fails_again(ran, write, shape, asked, body_args, seconds):
                 await self._note_failure(ran, write.sql, seconds)
@@ -352,8 +357,12 @@ class Transaction:
             self.tape.add(f"RELEASE {_FAILED}", None, write.sql)
         return True
 
+    @property
+    def _setting(self) -> tuple[str, ...]:
+        return present.setting(self.tape.moment) if self.tape.moment else ()
+
     async def _tried(self, text: str, args: Arguments, seconds: float) -> int | None:
-        tried = await self._ask(Try(text, packed(_plain(args))), seconds)
+        tried = await self._ask(Try(text, packed(_plain(args)), self._setting), seconds)
         return tried.affected if isinstance(tried, Tried) else None
 
     async def _ask(self, question: Run | Target | Try, seconds: float) -> Any:

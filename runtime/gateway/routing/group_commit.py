@@ -23,12 +23,14 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import Callable
+from datetime import datetime
 from typing import Any, Final
 
 import orjson
 from attrs import Factory, define
 
 from runtime.gateway.problems import Refusal
+from runtime.gateway.routing.timed import Timed
 from runtime.gateway.sql.last_ids import ZEROED, zeroed
 from runtime.gateway.sql.statements import EXECUTE, body_of
 from runtime.gateway.upstream.client import Upstream
@@ -59,6 +61,7 @@ class _Write:
     check: Callable[[], None]
     """Raises an exception when there is no room for it any more."""
     answer: asyncio.Future[Response]
+    moment: datetime | None
 
     def may_go(self, now: float) -> bool:
         """Whether its caller still waits, and there is room for it."""
@@ -146,6 +149,7 @@ class GroupCommit:
         done: Callable[[], None],
         check: Callable[[], None],
         table: str | None = None,
+        moment: datetime | None = None,
     ) -> Response:
         """Carry out the one statement in ``body`` (a JSON array) at the rqlited of ``url``. The
         answer is the same as if the statement had been sent alone.
@@ -153,6 +157,7 @@ class GroupCommit:
         ``done`` is called when rqlited is done with a statement that was sent. ``check`` raises
         :class:`Refusal` when there is no room for it any more. ``table`` comes from
         :func:`into`; when it is not None, ``body`` has :data:`ZEROED` before the statement.
+        ``moment``: the time for defaults and triggers. Writes that go together share the latest.
 
         Raises what :meth:`Upstream.post` raises: TimeoutError at the loop time ``until``, or a
         moment later."""
@@ -161,14 +166,19 @@ class GroupCommit:
             lane = self._lanes[url] = _Lane()
         if not lane.under_way and not lane.waiting:
             self._begin(lane)
+            timed = Timed(moment)
             try:
-                return await self._upstream.post(
+                body = timed.request(body)
+                response = await self._upstream.post(
                     url, EXECUTE, body, self._max_bytes, attempt, until=until, done=done
                 )
+                return timed.response(response)
             finally:
                 self._over(url, lane)
         statement = body[1 if table is None else 1 + len(_ZEROED) : -1]
-        write = _Write(statement, table, attempt, until, done, check, self._loop.create_future())
+        write = _Write(
+            statement, table, attempt, until, done, check, self._loop.create_future(), moment
+        )
         lane.waiting.append(write)
         if self._looking is None:
             self._looking = self._loop.call_later(STALLED_S, self._look)
@@ -200,7 +210,7 @@ class GroupCommit:
         request.add_done_callback(self._requests.discard)
 
     async def _send(self, url: str, lane: _Lane) -> None:
-        together = _Together()
+        together, timed = _Together(), Timed(None)
 
         def body() -> bytes:
             now = self._loop.time()
@@ -209,14 +219,15 @@ class GroupCommit:
             if not together.writes:
                 raise NotSent("nobody waits for it any longer")
             together.zeroed = list(zeroed(write.table for write in together.writes))
-            return together.body
+            timed.moment = max((one.moment for one in together.writes if one.moment), default=None)
+            return timed.request(together.body)
 
         answers: list[Response] | Exception
         try:
             response = await self._upstream.post(
                 url, EXECUTE, body, self._max_bytes, together, done=together.done
             )
-            answers = _parted(response, together)
+            answers = _parted(timed.response(response), together)
         except Exception as error:  # noqa: BLE001 (whatever it is: somebody waits)
             answers = error
             if lane.calling:  # no connection was made, so all that wait here fail

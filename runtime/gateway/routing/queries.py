@@ -21,6 +21,7 @@ from __future__ import annotations
 import asyncio
 import functools
 from collections.abc import Callable
+from datetime import datetime
 from typing import Final, TypeVar, cast
 
 from attrs import define, frozen
@@ -36,6 +37,7 @@ from runtime.gateway.routing.leaders import ANY, Leaders, failed
 from runtime.gateway.routing.queues import Queues
 from runtime.gateway.routing.sealed import Copies
 from runtime.gateway.routing.storage import Storage
+from runtime.gateway.routing.timed import Moments, Timed
 from runtime.gateway.sql.answers import BROKEN_OFF, results_of
 from runtime.gateway.sql.last_ids import into
 from runtime.gateway.sql.statements import (
@@ -147,6 +149,7 @@ class Queries:
         self._queues = queues
         self._upstream = upstream
         self._commits = GroupCommit(upstream, config.result_bytes)
+        self._moments = Moments()
         self._routes = routes
         self._forwarding = forwarding
         self._copies = copies
@@ -328,8 +331,13 @@ class Queries:
         result, age_s = found
         return question.asleep(result, None if max_stale_s is None else age_s)
 
-    async def write(self, call: Call, name: str, question: Change[T]) -> T | ForwardedAnswer:
-        """Ask a question that writes, and return its answer. Raises :class:`Refusal`."""
+    async def write(
+        self, call: Call, name: str, question: Change[T], moment: datetime | None = None
+    ) -> T | ForwardedAnswer:
+        """Ask a question that writes, and return its answer. Raises :class:`Refusal`.
+
+        ``moment``: the time for defaults and triggers. Without it the question is asked again if it
+        turns out to need one, so it must have no effect when a statement fails."""
         tries = _Tries()
         body = question.body
         joining = _joining(question)
@@ -344,24 +352,28 @@ class Queries:
             # When the deadline ends this request, rqlited still works on the write, so it stays
             # counted until rqlited is done.
             done = functools.partial(self._doors.leave, passage)
+            at = moment or self._moments.of(passage.incarnation)
             try:
                 check()
                 if joining and not tries.refused:
                     table = into(joining.verdict)
                     response = await self._commits.post(
-                        passage.url, body, attempt, call.deadline, done, check, table
+                        passage.url, body, attempt, call.deadline, done, check, table, at
                     )
                 else:
+                    timed = Timed(at)
                     response = await self._upstream.post(
                         passage.url,
                         question.target(call.deadline - self._clock()),
-                        functools.partial(_checked, body, check),
+                        functools.partial(_checked, timed.request(body), check),
                         self._config.result_bytes,
                         attempt,
                         until=call.deadline,
                         done=done,
                     )
-                return question.answer(response)
+                    response = timed.response(response)
+                if at is not None or not self._moments.missed(passage.incarnation, response):
+                    return question.answer(response)
             except TimeoutError:
                 raise Refusal(
                     "query-timeout", call.too_late, may_have_committed=attempt.sent

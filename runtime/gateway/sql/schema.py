@@ -15,6 +15,7 @@ from runtime.gateway.problems import Refusal
 from runtime.gateway.sql.answers import result_of
 from runtime.gateway.sql.arguments import Bound
 from runtime.gateway.sql.pieces import quoted
+from runtime.gateway.sql.present import unmarked
 from runtime.gateway.sql.rules import OURS
 from runtime.gateway.sql.statements import body_of, query_target
 from runtime.gateway.upstream.connection import Response
@@ -39,7 +40,7 @@ class SchemaQuestion:
     def answer(self, response: Response) -> bytes:
         rows = result_of(response, write=False).get("values") or ()
         tables = [
-            {"name": name, "columns": orjson.loads(columns), "sql": sql}
+            {"name": name, "columns": orjson.loads(columns), "sql": unmarked(sql)}
             for name, sql, columns in rows
         ]
         return orjson.dumps({"tables": tables})

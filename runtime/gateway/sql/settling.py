@@ -21,8 +21,9 @@ So in INSERT, UPDATE and DELETE:
   (:mod:`runtime.gateway.sql.guarding`).
 
 A definition (default, trigger, view) cannot be settled, since it is evaluated with later
-statements. So all of this is refused there, except for the last point, which is handled as in
-statements.
+statements. In a default or a trigger the present becomes a mark, which gets its value with each
+write (:mod:`runtime.gateway.sql.present`). The last point is handled as in statements, and all else
+is refused there.
 """
 
 from __future__ import annotations
@@ -36,16 +37,12 @@ from typing import Any, Final
 from attrs import frozen
 
 from runtime.gateway.sql.guarding import TIMES, guards
+from runtime.gateway.sql.present import CLOCKS, MARKS, literal
 from runtime.gateway.sql.rules import OURS, Forbidden, Node, name_of, nodes
 
 RANDOM_BYTES: Final = 1_024
 """The largest ``randomblob(n)`` in a write. Its value goes into the log as text."""
 
-_CLOCKS: Final = {
-    "current_timestamp": "%Y-%m-%d %H:%M:%S",
-    "current_date": "%Y-%m-%d",
-    "current_time": "%H:%M:%S",
-}
 _LATER: Final = frozenset({"strftime", "timediff"})
 """Functions whose second argument is a time, or may be one."""
 _PRESENT: Final = frozenset({"now", "subsec", "subsecond", "localtime", "utc"})
@@ -120,7 +117,7 @@ def unsettled(statement: Node, sql: str, tokens: list[Node], *, definition: bool
             if name == LAST_ID and not trigger:
                 follows = True
                 wanted[name] += statement["type"] == "InsertStmt"
-            elif name in ("random", "randomblob") or name in _CLOCKS:
+            elif name in ("random", "randomblob") or name in CLOCKS:
                 wanted[name] += 1
             elif name in TIMES:
                 now, loose = _times(name, _arguments(node))
@@ -131,12 +128,7 @@ def unsettled(statement: Node, sql: str, tokens: list[Node], *, definition: bool
         _check_trigger(statement)
     wanted = +wanted
     if definition and (wanted or follows):
-        what = next(iter(wanted), LAST_ID)
-        raise Forbidden(
-            f"{what} in a definition would be evaluated on every copy of the database, "
-            "and again after a crash: "
-            "give it in the statement that writes"
-        )
+        _check_definition(statement, [*wanted, LAST_ID] if follows else wanted)
     if not (wanted or follows or dated):
         return SETTLED
     texts = [_compared(token) for token in tokens]
@@ -147,6 +139,8 @@ def unsettled(statement: Node, sql: str, tokens: list[Node], *, definition: bool
     )
     if Counter(gap.kind for gap in gaps) != wanted:
         raise Forbidden(_PLAINLY)
+    if definition:
+        gaps = [Gap("text", gap.start, gap.end, text=MARKS[gap.kind]) for gap in gaps]
     if dated and _evaluated(statement):
         gaps += [
             Gap("text", at, at, text=text)
@@ -154,6 +148,33 @@ def unsettled(statement: Node, sql: str, tokens: list[Node], *, definition: bool
         ]
         gaps.sort(key=lambda gap: (gap.start, gap.end))
     return Unsettled(tuple(gaps), follows, dated)
+
+
+def _check_definition(statement: Node, wanted: Iterable[str]) -> None:
+    """Raises :class:`Forbidden` unless all that a definition wants is the present, in places that
+    only writes evaluate."""
+    for what in wanted:
+        if what not in MARKS:
+            raise Forbidden(
+                f"{what}() in a definition would differ from copy to copy of the database: give "
+                "the value in the statement that writes"
+            )
+    defaults = [node.get("default_expr") for node in nodes(statement)]
+    if statement["type"] != "CreateTriggerStmt" and _presents(defaults) != _presents(statement):
+        raise Forbidden(
+            "a definition can use the present time only in a DEFAULT or a trigger: elsewhere it "
+            "would differ from copy to copy of the database"
+        )
+
+
+def _presents(tree: Any) -> int:
+    """How often it asks for the present."""
+    count = 0
+    for node in nodes(tree):
+        name = name_of(node.get("func_name"))
+        count += node.get("literal_type") == "CURRENT" or name in CLOCKS
+        count += _times(name, _arguments(node))[0] if name in TIMES else 0
+    return count
 
 
 def _evaluated(statement: Node) -> bool:
@@ -239,9 +260,7 @@ def _literal(gap: Gap, moment: datetime, entropy: Entropy) -> str:
         return KEPT
     if gap.kind == "randomblob":
         return f"x'{entropy(gap.size).hex()}'"
-    if gap.kind == "now":
-        return f"'{moment.isoformat(' ', 'milliseconds')[:23]}'"
-    return f"'{moment.strftime(_CLOCKS[gap.kind])}'"
+    return literal(gap.kind, moment)
 
 
 def _arguments(call: Node) -> list[Node]:
@@ -310,7 +329,7 @@ def _gaps(tokens: list[Node], texts: list[str]) -> list[Gap]:
     for i, token in enumerate(tokens):
         before, after = texts[max(0, i - 4) : i], texts[i + 1 : i + 4]
         start, end = token["offset"], token["offset"] + token["length"]
-        if texts[i] in _CLOCKS and token["category"] == "keyword":
+        if texts[i] in CLOCKS and token["category"] == "keyword":
             found.append(Gap(texts[i], start, end))
         elif texts[i] in ("random", LAST_ID) and after[:2] == ["(", ")"]:
             found.append(Gap(texts[i], start, _end(tokens[i + 2])))

@@ -27,7 +27,7 @@ from typing import Any, Final
 
 from attrs import define, field, frozen
 
-from runtime.gateway.sql import allowed
+from runtime.gateway.sql import allowed, present
 from runtime.gateway.sql.rules import Forbidden, Node, check, name_of, nodes, unending, words
 from runtime.gateway.sql.settling import SETTLED, Unsettled, unsettled
 from runtime.gateway.sql.shape import NOTHING_TOLD, Again, Shape, again, shape_of
@@ -138,6 +138,7 @@ def _parser() -> Any:
 def _vet(sql: str, depth: int) -> Verdict:
     if "\0" in sql:
         return Refused("the statement contains a NUL character", syntax=True)
+    sql = present.unmarked(sql)  # tools copy definitions from sqlite_schema
     parser = _parser()
     try:
         raw = sql.encode()
@@ -239,6 +240,8 @@ def _verdict(statement: Node, sql: str, tokens: list[Node]) -> Verdict:
         if (why := unending(statement)) is not None:
             raise Forbidden(f"{why} is not allowed in a write")
         definition = kind in allowed.DEFINITIONS
+        if definition and present.NEEDED in sql:
+            raise Forbidden(f"in a definition, the text {present.NEEDED!r} is the gateway's own")
         returning = bool(statement.get("returning"))
         settling = unsettled(statement, sql, tokens, definition=definition)
         growth = _GROWTH.get(kind, ANYTHING)

@@ -1,4 +1,4 @@
-"""The process that copies the file of a sleeping database for an export.
+"""The process that copies the file of a database for an export.
 
 The file itself must not be sent: its free pages hold rows that were deleted. SQLite reads the
 definitions of strangers to copy it, so this process may read one file and write in one folder.
@@ -14,11 +14,22 @@ from contextlib import closing
 from pathlib import Path
 from typing import Final
 
+from runtime.gateway.sql.present import NEEDED, unmarked
 from runtime.gateway.untrusted import limits
 from runtime.gateway.untrusted.framing import READY, send
 from runtime.machine import landlock
 
 _MEMORY: Final = 1 << 30
+
+
+def unmark(file: Path) -> None:
+    """Give defaults and triggers the present time back, so that they work in any SQLite (R26)."""
+    with closing(sqlite3.connect(file, isolation_level=None)) as database:
+        database.create_function("unmarked", 1, unmarked)
+        database.executescript("PRAGMA trusted_schema = OFF; PRAGMA writable_schema = ON")
+        database.execute(
+            "UPDATE sqlite_schema SET sql = unmarked(sql) WHERE instr(sql, ?)", [NEEDED]
+        )
 
 
 def main(sealed: Path, into: Path) -> None:
@@ -31,6 +42,7 @@ def main(sealed: Path, into: Path) -> None:
     with closing(sqlite3.connect(address, uri=True)) as database:
         database.executescript("PRAGMA trusted_schema = OFF; PRAGMA synchronous = OFF")
         database.execute("VACUUM INTO ?", [str(into)])
+    unmark(into)
     send(channel, READY)
 
 

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
 import shutil
 import tempfile
+from collections.abc import AsyncIterable
 from pathlib import Path
 from typing import BinaryIO, Final
 
@@ -69,13 +71,37 @@ async def exported(copy: SealedCopy) -> BinaryIO | None:
             sealed.open("rb") as held,  # noqa: ASYNC230 (nothing is read here)
             tempfile.TemporaryDirectory(dir=temporary, ignore_cleanup_errors=True) as place,
         ):
-            into = Path(place) / "export"
-            child = await Child.start(export_process.__name__, copy.path, str(into), waits=True)
-            try:
-                await child.channel.answer(len(READY), None)
-            finally:
-                await child.end()
+            into = await _copied(sealed, Path(place))
             check(Copy(held.fileno(), copy.path, stamp))
             return into.open("rb")
     except (OSError, Ended, Unreadable):
         return None
+
+
+async def without_marks(head: bytes, rest: AsyncIterable[bytes], live: Path) -> BinaryIO:
+    """The same for the backup of a database whose schema has marks (R26). ``live``: its file.
+    Raises :class:`Refusal`."""
+    temporary = live.parents[1] / TEMPORARY
+    try:
+        temporary.mkdir(mode=0o700, exist_ok=True)
+        with tempfile.TemporaryDirectory(dir=temporary, ignore_cleanup_errors=True) as place:
+            backup = Path(place) / "backup"
+            with backup.open("wb") as file:
+                file.write(head)
+                async for chunk in rest:
+                    if shutil.disk_usage(place).free < 2 * file.tell():
+                        raise Refusal("storage-low", "this node has no room to write the file")
+                    await asyncio.to_thread(file.write, chunk)
+            return (await _copied(backup, Path(place))).open("rb")
+    except (OSError, Ended):
+        raise Refusal("unavailable", "the file could not be written on this node") from None
+
+
+async def _copied(file: Path, place: Path) -> Path:
+    into = place / "export"
+    child = await Child.start(export_process.__name__, str(file), str(into), waits=True)
+    try:
+        await child.channel.answer(len(READY), None)
+    finally:
+        await child.end()
+    return into

@@ -21,7 +21,7 @@ import orjson
 from attrs import frozen
 
 from protocol.wire import structure
-from runtime.gateway.sql import conditions, idempotency
+from runtime.gateway.sql import conditions, idempotency, present
 from runtime.gateway.sql.allowed import MATHEMATICAL
 from runtime.gateway.sql.pieces import ROWIDS, quoted
 from runtime.gateway.sql.rules import OURS
@@ -67,6 +67,8 @@ class Run:
     ordered: bool = False
     ids: bool = False
     """The last column is not the client's: it has the ids of the rows that were changed."""
+    setting: tuple[str, ...] = ()
+    """The statements that set the time for it (:func:`runtime.gateway.sql.present.setting`)."""
 
 
 @frozen
@@ -82,6 +84,7 @@ class Try:
 
     sql: str
     args: bytes
+    setting: tuple[str, ...] = ()
 
 
 @frozen
@@ -205,11 +208,20 @@ class _Transaction:
 
     def answer(self, asked: Run | Target | Try) -> Answer:
         try:
-            if isinstance(asked, Run):
-                return self._run(asked)
-            return self._try(asked) if isinstance(asked, Try) else self._ids(asked.table)
+            return self._ids(asked.table) if isinstance(asked, Target) else self._timed(asked)
         except Gone:
             return Failed("", "gone", over=True)
+
+    def _timed(self, asked: Run | Try) -> Answer:
+        last_id = self._connection.last_insert_rowid()
+        for sql in asked.setting:
+            self._do(sql)
+        answer = self._run(asked) if isinstance(asked, Run) else self._try(asked)
+        if asked.setting and not self._over:
+            self._do(";".join(present.FORGETTING))
+        if isinstance(answer, Failed) and present.NEEDED in answer.text:
+            self._connection.set_last_insert_rowid(last_id)  # it is asked again, with the time
+        return answer
 
     def _run(self, run: Run) -> Ran | Failed:
         began = time.process_time()

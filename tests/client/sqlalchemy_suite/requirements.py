@@ -26,8 +26,7 @@ WITHOUT: Final = {
 
 REFUSED: Final = {
     "test_dialect_user_setting_is_restored": "it needs two levels beside AUTOCOMMIT, and there is one",
-    "test_server_defaults[DateTime": "CURRENT_TIMESTAMP as a default would be evaluated by each replica, and again "
-    "after a crash (specs/sql.md)",
+    "test_server_defaults[DateTime": "a pragma shows a mark in the place of CURRENT_TIMESTAMP (specs/sql.md)",
 }
 """Single tests, by how their names begin, for which the suite knows no requirement."""
 
