@@ -23,7 +23,7 @@ from tests.node.node_world import APP, World, world
 
 pytestmark = pytest.mark.real
 
-CREATE = "CREATE TABLE IF NOT EXISTS t (a)"
+CREATE = "CREATE TABLE IF NOT EXISTS t (a DEFAULT CURRENT_TIME)"
 
 
 async def tour(
@@ -161,3 +161,11 @@ async def test_R23_where_creation_is_explicit_it_needs_an_admin(tmp_path: Path) 
             created = await torpor(node, "create", f"{APP}/users", "--key", node.key)
             assert created == (0, f"{APP}/users: ready\n")
             assert (await post(client, "exec", sql=CREATE)).is_success
+            file = tmp_path / "users.sqlite"
+            file.write_bytes((await client.get("/v1/database/export?database=users")).content)
+            for more in ((), ("--replace",)):
+                code, text = await torpor(
+                    node, "import", str(file), f"{APP}/copy", "--key", node.key, *more
+                )
+                assert code == 0, text
+                await node.execute("copy", "INSERT INTO t DEFAULT VALUES")

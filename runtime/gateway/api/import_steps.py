@@ -151,8 +151,7 @@ class ImportSteps:
         name = checked(call, step.database)
         if (step.id or step.do != "abandon") and not _ID.fullmatch(step.id):
             raise Refusal("bad-request", "id must be 16 hexadecimal digits, in lower case")
-        if step.do != "begin":
-            call = msgspec.structs.replace(call, creates=False)
+        call = msgspec.structs.replace(call, creates=step.do == "begin")
         if step.do == "rows":
             await _check_literals(step.values)
             return await self._write(call, name, _rows(step))
