@@ -220,7 +220,9 @@ def _rests(after: int) -> str:
 
 def _size(count: int | None) -> str:
     """``-``: the database has no copy here."""
-    return "-" if count is None else f"{count / (1 << 20):,.1f} MiB"
+    if count is None:
+        return "-"
+    return f"{count >> 10} KiB" if count < 1 << 20 else f"{count / (1 << 20):,.1f} MiB"
 
 
 def _when(seconds: int | None) -> str:

@@ -9,6 +9,7 @@ again. So addresses and the key stay, and the settings can be changed there:
 
 from __future__ import annotations
 
+import os
 import shutil
 import tempfile
 from collections.abc import Callable, Sequence
@@ -42,6 +43,7 @@ APP: Final = "app"
 GATEWAY: Final = 8080
 CONSOLE: Final = 8081
 """The ports of the first node, if nobody else has them."""
+_COPIES_PER_CORE: Final = 20
 _HTTP: Final = 130
 _RAFT: Final = 1024
 """Ports for the databases of each node, and three for the node itself."""
@@ -128,9 +130,16 @@ def _write(
     its["gateway"]["listen"] = f"127.0.0.1:{gateway}"
     its["console"]["listen"] = f"127.0.0.1:{console}"
     its["database"]["replication_factor"] = count
+    its["database"]["max_databases"] = _awake(count)
     if nodes:
         join(its, nodes[0])
     write_settings(place / "node.yaml", its)
+
+
+def _awake(nodes: int) -> int:
+    """How many databases may be awake. All their copies share this machine's processor, and each
+    takes some of it even when nobody uses it."""
+    return min(100, max(8, _COPIES_PER_CORE * (os.cpu_count() or 1) // nodes))
 
 
 async def _greet(

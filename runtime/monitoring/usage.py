@@ -26,7 +26,8 @@ HOURS: Final = 24
 STEP: Final = 10
 STEPS: Final = 90
 """The recent past has so many steps of so many seconds."""
-_TIMED: Final = {"woken": ("wake", "wakeup_ms"), "database created": ("create", "creation_ms")}
+_BIRTH: Final = 1
+"""The epoch of a database until its first sleep."""
 _FAILED_WAKES: Final = {"wake refused": "no-room", "wake failed": "not-started"}
 
 
@@ -84,20 +85,27 @@ class Usage:
     def decided(self, decision: Decision) -> None:
         """Count a decision of the engine."""
         event, internal, now = decision.event, decision.database, self._engine.now
-        if event in _TIMED:
-            what, field = _TIMED[event]
-            self._durations[what].observe(float(dict(decision.fields)[field]) / 1000)
-        if event == "woken" and (record := directory.chosen(self._engine.state, internal)):
-            use, hour = self.databases.setdefault(record.incarnation, Use()), self.hour
-            use.wakes += 1
-            use.hourly = {at: count for at, count in use.hourly.items() if at > hour - HOURS}
-            use.hourly[hour] = use.hourly.get(hour, 0) + 1
+        if event == "database created":
+            self._durations["create"].observe(_seconds(decision, "creation_ms"))
+        elif event == "woken":
+            self._woken(decision)
         elif event in _FAILED_WAKES:
             self._failed_wakes[_FAILED_WAKES[event]] += 1
         elif event == "falling asleep":
             self._falling[internal] = now
         elif event == "hibernated" and internal in self._falling:
             self._durations["sleep"].observe((now - self._falling.pop(internal)) / 1e6)
+
+    def _woken(self, decision: Decision) -> None:
+        """The last member to start in a birth is *woken* too, but that database has never slept."""
+        record = directory.chosen(self._engine.state, decision.database)
+        if record is None or record.version.epoch == _BIRTH:
+            return
+        self._durations["wake"].observe(_seconds(decision, "wakeup_ms"))
+        use, hour = self.databases.setdefault(record.incarnation, Use()), self.hour
+        use.wakes += 1
+        use.hourly = {at: count for at, count in use.hourly.items() if at > hour - HOURS}
+        use.hourly[hour] = use.hourly.get(hour, 0) + 1
 
     def forget(self) -> None:
         """Forget databases that were dropped, and steps that are no longer shown."""
@@ -120,3 +128,7 @@ class Usage:
             "wakes_failed": self._failed_wakes,
             "database_hourly_wakes_max": max(wakes, default=0),
         }
+
+
+def _seconds(decision: Decision, field: str) -> float:
+    return float(dict(decision.fields)[field]) / 1000

@@ -20,20 +20,37 @@ pytestmark = pytest.mark.real
 
 
 @contextmanager
-def up(directory: Path, *arguments: str) -> Iterator[Client]:
-    """It runs until the block ends, and then ends by Ctrl-C."""
+def running(directory: Path, *arguments: str) -> Iterator[dict[str, str]]:
+    """It runs until the block ends, and then ends by Ctrl-C. Gives what it says to export."""
     command = [*TORPOR, "up", "--dir", str(directory), *arguments]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
         try:
             assert process.stdout is not None
             export = next(line for line in process.stdout if "export " in line)
-            words = dict(word.split("=", 1) for word in export.split()[1:])
-            with Client("app", [words["TORPOR_URL"]], words["TORPOR_KEY"]) as client:
-                yield client
+            yield dict(word.split("=", 1) for word in export.split()[1:])
         finally:
             process.send_signal(signal.SIGINT)
             process.communicate(timeout=60)
     assert process.returncode == 0
+
+
+@contextmanager
+def up(directory: Path, *arguments: str) -> Iterator[Client]:
+    with (
+        running(directory, *arguments) as words,
+        Client("app", [words["TORPOR_URL"]], words["TORPOR_KEY"]) as client,
+    ):
+        yield client
+
+
+@pytest.mark.slow
+def test_R66_the_example_with_fifty_tenants(rqlited_path: Path, tmp_path: Path) -> None:
+    example = Path(__file__).parents[2] / "specs" / "examples" / "tenants.py"
+    place = {"XDG_DATA_HOME": str(tmp_path), "PATH": str(Path(sys.executable).parent)}
+    with running(tmp_path / "torpor") as words:
+        command = [sys.executable, example, "50"]
+        said = subprocess.check_output(command, cwd=tmp_path, env=words | place, text=True)
+    assert said.endswith(f"staging has 16700 cents\n49 tenants have {49 * 16700} cents\n")
 
 
 def test_R66_what_was_written_is_there_the_next_time(rqlited_path: Path, tmp_path: Path) -> None:

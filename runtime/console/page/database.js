@@ -31,7 +31,7 @@ export function showDatabase(row, { members, sealed_at }) {
     h("div", { class: "buttons" }, ["Wake", "Sleep", "Drop"].map(button), !mayOrder() && faint(LOCKED)),
     h("dl", {}, facts.map(([term, text]) => h("div", {}, h("dt", {}, term), h("dd", {}, text)))),
     part("Copies", h("table", {}, members.map(copy))),
-    part("Wakes", bars(wakes(members), "Wakes an hour"), line(faint("a day ago"), faint("now"))),
+    part("Wakes", ...wakes(members)),
     part(
       "What happened, and why",
       past.length ? h("ol", {}, past) : faint("Nothing since its machines started."),
@@ -52,8 +52,12 @@ function copy({ name, answers, state, leader, error, size: bytes }) {
 }
 
 /** Each member counts the same wakes, unless it was away. */
-const wakes = (members) =>
-  Array.from({ length: 24 }, (_, hour) => Math.max(...members.map((one) => one.hourly[hour] ?? 0)));
+function wakes(members) {
+  const inHour = (_, hour) => Math.max(...members.map((one) => one.hourly[hour] ?? 0));
+  const hourly = Array.from({ length: 24 }, inHour);
+  if (!hourly.some(Boolean)) return [faint("None in the last 24 hours.")];
+  return [bars(hourly, "Wakes an hour"), line(faint("a day ago"), faint("now"))];
+}
 
 /** The newest first. What several members decided alike at one time stands once. */
 function decisions(members) {

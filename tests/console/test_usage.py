@@ -1,0 +1,33 @@
+"""What a node remembers of each database, and what it forgets (R62)."""
+
+from __future__ import annotations
+
+from protocol.effects import Decision
+from runtime.gateway.frames import Served
+from runtime.histogram import Histogram
+from runtime.monitoring.usage import HOUR, HOURS, Usage, Use
+from tests.protocol.solo import Solo
+
+
+def test_R62_a_birth_is_no_wake_and_old_hours_are_forgotten() -> None:
+    solo, now = Solo().awake(), [0]
+    usage = Usage(solo.node, {}, lambda: now[0])
+    woken = Decision("woken", solo.db.internal, "", "", (("wakeup_ms", 400),))
+    usage.decided(woken)
+    assert usage.databases == {}
+    solo.asleep()
+    for _ in range(100):
+        now[0] += HOUR // 2
+        usage.decided(woken)
+    (use,) = usage.databases.values()
+    assert (use.wakes, len(use.hourly)) == (100, HOURS)
+    assert usage.totals()["database_hourly_wakes_max"] == 2
+    now[0] += 2 * HOUR
+    assert usage.totals()["database_hourly_wakes_max"] == 0
+
+
+def test_R62_databases_that_do_not_exist_take_no_memory() -> None:
+    usage = Usage(Solo().node, {"dropped": Use(1)}, lambda: 0)
+    usage.forget()
+    usage.served(Served(1, (), (("shop", "typo", 1),), tuple(Histogram().counts), 0.0, 0, 0))
+    assert usage.databases == {}
