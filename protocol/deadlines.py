@@ -101,6 +101,7 @@ def _of_the_node(state: State) -> Iterator[str]:
         due.setdefault(kind, set()).add(key)
     owed: tuple[tuple[str, set[str]], ...] = (
         ("request", set(state.pending)),
+        ("inquiry", set(state.inquiries)),
         ("seek", set(state.seeking)),
         ("drop", set(state.dropping)),
         ("lease", {str(ticket) for ticket in state.leases}),

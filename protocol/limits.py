@@ -61,6 +61,10 @@ ASK_PATIENCE: Final = 60 * SECOND
 BIRTH_WINDOW: Final = 2 * SECOND
 CREATION_DEADLINE: Final = 9 * SECOND
 """From the coordinator's first answer to the acknowledged database."""
+INQUIRIES: Final = 64
+"""So many unknown names of one application are looked up at one time (R23)."""
+INQUIRY_AGAIN: Final = 500 * MILLISECOND
+"""A node that has not said whether it knows a name is asked again after this time."""
 REQUEST_DEADLINE: Final = 10 * SECOND
 """How long the clients of a creation wait at the node that they asked."""
 OFFER_LEASE: Final = 15 * SECOND

@@ -36,7 +36,7 @@ from protocol.rounds import (
     Vain,
 )
 from protocol.timers import Timers
-from protocol.waits import Pending, Seeking
+from protocol.waits import Inquiry, Pending, Seeking
 from protocol.wire.records import ApiKey, Attempt, Membership, Record
 from protocol.wire.rows import EpochPromise, Identity, Known, NamePromise, Outcome, Stay
 
@@ -326,6 +326,7 @@ class State:
     (F93)."""
     lookups: set[int] = Factory(set[int])
     """Unanswered requests for which no database is created (R23)."""
+    inquiries: dict[str, Inquiry] = Factory(dict[str, Inquiry])
     creations: dict[str, Creation] = Factory(dict[str, Creation])
     leases: dict[int, Lease] = Factory(dict[int, Lease])
     timers: Timers = Factory(Timers)

@@ -32,3 +32,16 @@ class Seeking:
     epoch: int = 0
     """The epoch of the sleep that the wake intent named (P40)."""
     waiters: list[int] = Factory(list[int])
+
+
+@define
+class Inquiry:
+    """A name that this node does not know, and about which it asks the others for one client."""
+
+    request: int
+    app: str
+    name: str
+    internal: str
+    deadline: int
+    answers: dict[str, bool] = Factory(dict[str, bool])
+    """The nodes that do not know it either, and whether each is sure."""

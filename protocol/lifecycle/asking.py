@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from protocol import limits
 from protocol.cluster import coordination
-from protocol.cluster.membership import majority
 from protocol.effects import Problem
 from protocol.ids import DatabaseName, Peer
 from protocol.lifecycle import forsaken
@@ -23,9 +22,6 @@ def ask(turn: Turn, app: str, name: str, request: int) -> None:
     """A client of this node touched a name that nobody here knows: ask all nodes (R1, R40)."""
     internal = DatabaseName.internal_of(app, name)
     pending = turn.state.pending.get(internal)
-    if pending is None and request in turn.state.lookups and not turn.state.listening:
-        _deny(turn, name, request)
-        return
     if pending is None:
         queue = sum(one.waits for one in turn.state.pending.values())
         if queue >= _at_once(turn) * limits.CREATIONS_WAITING and not turn.state.listening:
@@ -35,30 +31,6 @@ def ask(turn: Turn, app: str, name: str, request: int) -> None:
         turn.after("request", internal, limits.REQUEST_DEADLINE)
         begin_next(turn)
     _enqueue(turn, pending, request)
-
-
-def _deny(turn: Turn, name: str, request: int) -> None:
-    """Tell a client that there is no such database (R23). A node that is cut off cannot know that:
-    the others may have created it meanwhile."""
-    known = turn.state.known
-    if len(coordination.heard(turn, known)) < majority(len(known)):
-        detail = f"this node knows no database {name!r}, but hears too few nodes to be sure"
-        turn.answer(request, "members-unheard", detail)
-    else:
-        turn.answer(request, "no-such-database", f"there is no database {name!r}")
-
-
-def _end_lookups(turn: Turn) -> None:
-    """Clients that create nothing have waited while this node listened. Answer those whose names it
-    has not learned."""
-    state = turn.state
-    for internal, one in list(state.pending.items()):
-        unwanted = one.waits and one.waiters and state.lookups.issuperset(one.waiters)
-        if unwanted and not forsaken.living(state, internal):
-            turn.cancel("request", internal)
-            del state.pending[internal]
-            for request in one.waiters:
-                _deny(turn, one.name, request)
 
 
 def _at_once(turn: Turn) -> int:
@@ -74,7 +46,6 @@ def begin_next(turn: Turn, _key: str = "") -> None:
     exists."""
     if turn.state.listening:
         return
-    _end_lookups(turn)
     pending = turn.state.pending.values()
     begun = sum(not one.waits and turn.now < one.begun + limits.START_SHARE for one in pending)
     waiting = [one for one in pending if one.waits]

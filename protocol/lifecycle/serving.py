@@ -9,7 +9,17 @@ from protocol import limits
 from protocol.cluster import directory
 from protocol.ids import DatabaseName, InvalidName
 from protocol.inputs import Ask, DoorAck, Used
-from protocol.lifecycle import asking, forsaken, leftovers, rebuild, routing, sleep, stopping, wake
+from protocol.lifecycle import (
+    asking,
+    forsaken,
+    leftovers,
+    lookup,
+    rebuild,
+    routing,
+    sleep,
+    stopping,
+    wake,
+)
 from protocol.state import Hosted
 from protocol.turn import Turn
 from protocol.wire.records import Record
@@ -28,6 +38,9 @@ def on_ask(turn: Turn, ask: Ask) -> None:
     living = forsaken.living(turn.state, internal)
     if not living and ask.forwarded:
         turn.answer(ask.request, "not-a-member", f"this node knows of no {internal}")
+        return
+    if not living and ask.request in turn.state.lookups and internal not in turn.state.pending:
+        lookup.begin(turn, ask, internal)
         return
     if not living:
         asking.ask(turn, ask.app, ask.name, ask.request)
@@ -65,6 +78,7 @@ def resume(turn: Turn, internal: str) -> None:
 def on_record(turn: Turn, record: Record) -> None:
     """News of a database. Clients may have waited until another node serves it: ask again for
     them."""
+    ask_again(turn, record, lookup.found(turn, record.birth.internal))
     quarantined = record.phase == "quarantined"
     ask_again(
         turn,

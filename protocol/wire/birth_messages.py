@@ -54,3 +54,21 @@ class OutcomeStored:
 
     incarnation: str
     epoch: int
+
+
+@frozen
+class NameAsk:
+    """Direct, to every known node: is there a database of this name? The answer is its record, or
+    :class:`NameUnknown`. Nothing is promised (R23)."""
+
+    token: str
+    internal: str
+
+
+@frozen
+class NameUnknown:
+    """Direct: this node has no record of the name. It is not ``sure`` if it has stored a birth of
+    it, which may have been finished elsewhere (F203)."""
+
+    token: str
+    sure: bool

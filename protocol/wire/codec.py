@@ -75,6 +75,8 @@ TAGS: Final[dict[int, type]] = {
     63: messages.DropAsk,
     130: messages.SyncKeys,
     131: messages.KeyNews,
+    132: messages.NameAsk,
+    133: messages.NameUnknown,
     # Durable rows are never on the wire. They have the same encoding, so that tools that read
     # messages can read a store too.
     65: rows.NamePromise,
@@ -95,7 +97,9 @@ TAGS: Final[dict[int, type]] = {
 """Wire tags. A tag never gets another meaning. A class whose shape changes gets a new tag."""
 
 WIRE: Final = frozenset(tag for tag in TAGS if not 64 <= tag < 128)
-ROWS: Final = TAGS.keys() - WIRE
+GROWN: Final = {74: (83, ["*"])}
+"""Rows that an earlier version has stored: their tag of today, and the fields added since."""
+ROWS: Final = (TAGS.keys() - WIRE) | GROWN.keys()
 
 
 # --- encoding -------------------------------------------------------------------------------------
@@ -138,6 +142,9 @@ def _decode(data: bytes, tags: typing.Container[int]) -> Any:
     if type(tag) is not int or tag not in tags:
         raise CodecError(f"unknown tag {tag!r}")
     try:
+        if tag in GROWN:
+            tag, added = GROWN[tag]
+            body = [*body, *added]
         return _DECODERS[tag](body)
     except CodecError:
         raise

@@ -13,7 +13,14 @@ from typing import Literal
 
 from attrs import frozen
 
-from protocol.wire.birth_messages import BirthAnswer, OutcomeStored, StoreBirth, StoreOutcome
+from protocol.wire.birth_messages import (
+    BirthAnswer,
+    NameAsk,
+    NameUnknown,
+    OutcomeStored,
+    StoreBirth,
+    StoreOutcome,
+)
 from protocol.wire.member_messages import (
     CurrentAnswer,
     CurrentAsk,
@@ -340,6 +347,8 @@ Message = (
     | BirthAnswer
     | CreateConfirm
     | CreateFailed
+    | NameAsk
+    | NameUnknown
     | DropAsk
     | Withdraw
     | Withdrawn
@@ -413,6 +422,8 @@ __all__ = [
     "Member",
     "MembersStored",
     "Message",
+    "NameAsk",
+    "NameUnknown",
     "OutcomeStored",
     "PromiseAnswer",
     "PromiseAsk",

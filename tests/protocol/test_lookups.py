@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
-from protocol.inputs import Ask
-from protocol.limits import SECOND
-from tests.protocol.several import Several
+from protocol.inputs import Ask, Received
+from protocol.limits import INQUIRIES, SECOND
+from protocol.wire.messages import NameAsk, NameUnknown, StoreBirth
+from protocol.wire.records import Attempt, Birth
+from tests.protocol.several import Several, only
 
 REQUEST = 9_000
 
@@ -25,8 +27,8 @@ def test_R23_a_read_that_waited_while_its_node_listened_creates_nothing() -> Non
 
 def test_R23_a_read_waits_with_the_write_that_creates() -> None:
     world = Several(3)
-    look_up(world)
     world.ask("p2")
+    look_up(world)
     world.run(20 * SECOND)
     assert world.problem(REQUEST) is None
 
@@ -37,4 +39,55 @@ def test_R23_a_node_that_is_cut_off_denies_no_database() -> None:
     world.partition("p2")
     world.run(60 * SECOND)
     look_up(world)
+    assert world.problem(REQUEST) == "members-unheard"
+
+
+def formed() -> Several:
+    world = Several(3, rf=1)
+    world.run(5 * SECOND)
+    return world
+
+
+def test_F203_a_node_that_has_missed_a_birth_finds_the_database() -> None:
+    world = formed()
+    world.lose = lambda _from, to, message: to == "p2" and type(message).__name__ != "Heartbeat"
+    created = world.ask("p1")
+    world.run(4 * SECOND)
+    assert (world.problem(created), world.state("p2").records) == (None, {})
+    world.lose = lambda _from, _to, message: type(message).__name__.startswith("Sync")
+    look_up(world)
+    world.run(SECOND)
+    assert world.hops(REQUEST)
+
+
+def test_F203_a_stored_birth_counts_until_all_have_answered() -> None:
+    world = formed()
+    birth = Birth(f"{'0' * 16}-1-{'0' * 8}", "myapp", "users", 1, "p1", (), Attempt(1, "p1"))
+    world.step("p3", Received, sender="p1", message=StoreBirth(birth, birth.attempt))
+    world.lose = only(NameAsk, "p1")
+    look_up(world)
+    world.run(2 * SECOND)
+    assert REQUEST not in world.answers
+    world.lose = lambda *_: False
+    world.run(SECOND)
+    assert world.problem(REQUEST) == "no-such-database"
+
+
+def test_F203_a_majority_is_enough() -> None:
+    world = formed()
+    world.crash("p1")
+    look_up(world)
+    world.run(SECOND // 10)
+    assert world.problem(REQUEST) == "no-such-database"
+
+
+def test_F203_lookups_without_answers_are_bounded_in_number_and_time() -> None:
+    world = formed()
+    world.lose = only(NameUnknown)
+    for number in range(INQUIRIES + 1):
+        world.step("p2", Ask, request=number, app="other", name=f"d{number}", creates=False)
+    look_up(world)
+    world.step("p2", Received, sender="p1", message=NameUnknown(f"earlier/{REQUEST}", True))
+    assert {request: world.problem(request) for request in world.answers} == {INQUIRIES: "busy"}
+    world.run(11 * SECOND)
     assert world.problem(REQUEST) == "members-unheard"
