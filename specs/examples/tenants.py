@@ -14,7 +14,7 @@ import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 
-from runtime.client import Client, Database, Transaction, Unavailable
+from runtime.client import Client, Database, Transaction, Unavailable  # or: torpor_client
 
 APP = "app"
 AMOUNTS = (1900, 4900, 9900)
@@ -22,7 +22,7 @@ MIGRATIONS = {
     1: """CREATE TABLE invoices (
             number INTEGER PRIMARY KEY,
             cents INTEGER NOT NULL,
-            written TEXT)""",
+            written TEXT DEFAULT CURRENT_TIMESTAMP)""",
     2: "ALTER TABLE invoices ADD COLUMN currency TEXT NOT NULL DEFAULT 'EUR'",
 }
 
@@ -87,7 +87,7 @@ def main(count: int) -> None:
         torpor("drop", f"{APP}/tenant-{count}", "--yes")
         with tempfile.TemporaryDirectory() as directory:
             torpor("export", f"{APP}/tenant-1", f"{directory}/copy.sqlite")
-            torpor("import", f"{directory}/copy.sqlite", f"{APP}/staging")
+            torpor("import", f"{directory}/copy.sqlite", f"{APP}/staging", "--replace")
         print(f"staging has {revenue(client.database('staging'))} cents")
 
         left = [client.database(name) for name in client.list() if name.startswith("tenant-")]

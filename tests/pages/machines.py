@@ -24,6 +24,7 @@ from tests.pages.blocks import ROOT, Block
 START_WITHIN: Final = 60.0
 COMMANDS: Final = """
 make() { [ "$*" = install ]; }                # it is installed, and this would need the network
+torpor() { .venv/bin/torpor "$@"; }
 scp() { cp "$MACHINES/${1%%:*}/${1#*:}" "$2"; }
 """
 """Commands that do something else here than on real machines."""
