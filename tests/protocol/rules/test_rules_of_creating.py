@@ -198,3 +198,37 @@ def test_P12_a_birth_of_retired_members_is_given_up_only_when_all_nodes_have_ans
     early = stores.when(known, passes("offers"))
     assert "Dropped" not in early.deeds
     assert "p5 may know" in early.first(fx.Answer).detail
+
+
+def test_F5_an_answer_begins_a_creation_only_if_it_has_overtaken_its_request() -> None:
+    answered = moment("p1", on=ms.CreateAnswer)
+    unpromised, over = node(names={}), node(creations={})
+    assert "create request received" in answered.when(unpromised, over).deeds
+    for other in (unpromised, over, both(unpromised, over, LISTENS)):
+        assert not answered.when(other).deeds
+
+
+def test_P11_nodes_that_an_answer_names_are_asked_too() -> None:
+    named = said(known=(Counted("p9", "", 0, True),))
+    assert moment("p1", on=ms.CreateAnswer).when(named).told(ms.CreateRequest) == ["p9"]
+    assert moment("p1", on=ms.BirthAnswer).when(named).told(ms.StoreBirth) == ["p9"]
+
+
+def test_P8_only_reports_of_members_finish_a_birth() -> None:
+    reported = moment("p1", on=ms.Report)
+    for second, counts in (("p2", True), ("p4", False)):
+        trial = reported.when(creation(reports={}), given(sender="p3")).take(given(sender=second))
+        assert ("database created" in trial.deeds) == counts
+
+
+@pytest.mark.parametrize(("life", "finished"), [(1, False), (2, True)])
+def test_P12_who_never_was_a_voter_drops_a_birth_unless_it_has_lost_a_store(
+    life: int, finished: bool
+) -> None:
+    trial = moment("p2", "Start").when().take(passes("takeover"), database(process="none"))
+    ask = trial.first(ms.PromiseAsk)
+    serves = ms.Standing(ask.incarnation, ask.epoch, "creating", ready=True, complete=True)
+    trial.take(
+        comes("p3", ms.PromiseAnswer(ask.incarnation, ask.epoch, True, serves)), node(life=life)
+    )
+    assert trial.first(ms.StoreOutcome).outcome.finished == finished

@@ -3,13 +3,20 @@
 from __future__ import annotations
 
 from protocol import effects as fx
+from protocol import inputs as ip
+from protocol import limits
+from protocol.chart import TABLE
+from protocol.cluster import membership
 from protocol.limits import SECOND
+from protocol.turn import Turn
 from protocol.wire import messages as ms
-from protocol.wire.node_messages import Awaited
+from protocol.wire.node_messages import Awaited, Counted
 from protocol.wire.records import Member, Stamp
+from protocol.wire.rows import Stay
 from tests.protocol.rules import stories
 from tests.protocol.rules.circumstances import (
     DRAINS,
+    HOUR,
     LISTENS,
     comes,
     heard,
@@ -22,9 +29,11 @@ from tests.protocol.rules.moments import (
     Change,
     Moment,
     Trial,
+    ago,
     both,
     but,
     database,
+    each,
     given,
     node,
     said,
@@ -152,3 +161,43 @@ def test_P62_only_members_report_promises_and_only_those_that_were_asked_for() -
     assert any(hears.when().state.forgotten.values())
     for other in (given(sender="p4"), node(forgotten={}), node(hosted={})):
         assert not any(hears.when(other).state.forgotten.values())
+
+
+def test_P61_a_peer_that_joins_may_have_voted_if_an_earlier_store_of_it_is_known() -> None:
+    trial = Moment(stories.rolled_back, "p2", "store rolled back").when()
+    for store, voted in ((trial.state.nodes["p3"].store, False), ("another", True), ("", True)):
+        trial.state.unjoined["p3"] = store
+        assert ("p3" in membership.may_have_voted(Turn(trial.state, TABLE, trial.now))) == voted
+
+
+def test_P61_a_node_that_joins_asks_those_that_an_exchange_has_named() -> None:
+    done = Moment(stories.rolled_back, "p2", on=ms.SyncDone)
+    named = said(known=(Counted("p9", "", 0, True),))
+    assert "p9" in done.when(named).told(ms.SyncAsk)
+    for other in (node(whole=True), node(listening=False)):
+        assert not done.when(named, other).told(ms.SyncAsk)
+
+
+def test_P62_a_process_that_no_longer_fits_into_the_trail_is_no_rollback() -> None:
+    back = Moment(stories.rolled_back, "p2", "store rolled back")
+    old = said(store="", life=1, process="long ago")
+    trail = tuple(Stay(str(number), 0) for number in range(limits.TRAIL))
+    back.unless(both(old, node(trail=trail)))
+    back.even_if(both(old, node(trail=trail[1:])), both(old, node(trail=trail), said(promised=99)))
+
+
+def test_P63_a_twin_speaks_once_more_before_it_stops() -> None:
+    trial = Moment(stories.falls_asleep, "p2", on=ms.Heartbeat).when(
+        comes("p1", ms.Twin("p2", "other", ""))
+    )
+    assert trial.deeds == {"Heartbeat"}
+    assert not trial.take().deeds
+    assert trial.take(said(twin=trial.state.process)).deeds >= {"Heartbeat", "Halt"}
+
+
+def test_F80_a_node_that_listens_throws_no_data_away() -> None:
+    for listening in (True, False):
+        trial = Moment(stories.dropped, "p4", on=ms.Dropped).when()
+        trial.given = ip.DataFound(trial.now, (("myapp_users", trial.given.message.incarnation),))
+        trial.take().take(node(listening=listening, leftovers=each(since=ago(HOUR))))
+        assert ("Trash" in trial.deeds) != listening

@@ -35,6 +35,7 @@ from tests.protocol.rules.moments import (
     database,
     given,
     node,
+    said,
 )
 
 
@@ -193,3 +194,21 @@ def test_F129_a_start_that_waits_for_its_turn_ends_with_its_reason() -> None:
     assert other.due("backoff")
     late = starts.when(crowded, database(waiters=[7])).take(passes("wake"))
     assert late.first(fx.Answer).problem == "busy"
+
+
+@pytest.mark.parametrize(("digits", "copied"), [("4", False), ("14", True)])
+def test_F68_an_only_member_without_its_copy_has_nobody_to_copy_from(
+    digits: str, copied: bool
+) -> None:
+    named, news = (
+        Moment(stories.replaced, "p4", "new member"),
+        said(record=but(members=members(digits))),
+    )
+    assert bool(named.when(news).state.hosted) == copied
+    assert bool(named.when(news, said(record=but(phase="hibernating"))).state.uncopied) == copied
+
+
+@pytest.mark.parametrize(("replicas", "text"), [(1, "has 1 replica"), (2, "gets 2 replicas")])
+def test_R9_an_operator_is_told_how_many_replicas_there_will_be(replicas: int, text: str) -> None:
+    told = Moment(stories.grown, "p1", on=ip.SetPreference).when(given(replicas=replicas))
+    assert told.first(fx.Answer).detail.endswith(text)

@@ -262,3 +262,10 @@ def test_P32_a_member_whose_vote_is_void_does_nothing_for_the_seal() -> None:
     moment("p2", "Probe", ms.SealAsk).unless(void)
     for deed in ("Contents", "SealAnswer", "falling asleep"):
         moment("p2", deed).unless(void)
+
+
+def test_P33_a_member_follows_a_recorded_sleep_only_while_its_process_serves() -> None:
+    news = comes("p1", moment("p1", "hibernated").when().first(ms.RecordNews))
+    idle = moment("p2", "database idle")
+    assert idle.when(news).deeds == {"Door"}
+    assert not idle.when(news, database(process="stopping")).deeds

@@ -10,6 +10,7 @@ from protocol import limits
 from protocol.limits import SECOND
 from protocol.rounds import SleepRound
 from protocol.wire import messages as ms
+from protocol.wire.records import Stamp
 from tests.protocol.rules import stories
 from tests.protocol.rules.circumstances import (
     FULL,
@@ -18,6 +19,7 @@ from tests.protocol.rules.circumstances import (
     UNKNOWN,
     comes,
     exits,
+    member,
     passes,
     recorded,
     silent,
@@ -71,7 +73,7 @@ def test_P42_a_member_starts_at_once_only_where_its_group_knows_it() -> None:
 
 def test_P42_P6_a_member_moves_when_the_others_serve_and_have_stored_it() -> None:
     Moment(stories.moved, "p3", "StoreMembers").unless(
-        OUTBID, database(process="none"), said(standing=but(ready=False))
+        OUTBID, said(granted=False), database(process="none"), said(standing=but(ready=False))
     )
     starts = Moment(stories.moved, "p3", "Start")
     starts.unless(
@@ -189,3 +191,20 @@ def test_F176_a_start_is_a_use_only_if_a_client_asked_for_it() -> None:
     ):
         done = serves.when(who)
         assert done.now - done.hosted.last_used == unused
+
+
+@pytest.mark.parametrize("port", [1, 60_000])
+def test_P42_F24_a_move_is_remembered_until_the_database_is_gone(port: int) -> None:
+    trial = Moment(stories.falls_asleep, "p2", on=ms.RecordNews).when(
+        member("p2", raft=port), said(record=but(stamp=Stamp(0, 9, 0)))
+    )
+    incarnation = trial.hosted.incarnation
+    assert trial.hosted.moved_from == port
+    trial.take(comes("p1", ms.Dropped(incarnation)), database(joining=3))
+    erased = {write.key for write in trial.effects.writes if write.value is None}
+    assert erased >= {f"moved/{incarnation}", f"joining/{incarnation}"}
+
+
+def test_F49_a_process_that_still_stops_takes_room() -> None:
+    assert Moment(stories.falls_asleep, "p2", "Terminate").when().state.load() == 1
+    assert Moment(stories.falls_asleep, "p2", "SleepReport").when().state.load() == 0
