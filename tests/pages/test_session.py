@@ -25,7 +25,7 @@ NOT_HERE = {
 }
 FOUNDS = "torpor init"
 JOINS = "bootstrap_peers"
-CREATES_KEY = "torpor key create"
+CREATES_KEY = "torpor key create --app myapp --scope"
 RETIRES = "node retire"
 """A machine has to be gone for it, so this comes last."""
 
