@@ -151,7 +151,9 @@ def test_it_stops_where_it_is_told_and_shows_that_step(
 ) -> None:
     code, said = replayed(capsys, recorded.directory, "--until", 3)
     assert code == 0
-    assert "000001.rec, step 3, at 0.000002 s: Ask(2, 1, 'myapp', 'users', False, False)" in said
+    assert (
+        "000001.rec, step 3, at 0.000002 s: Ask(2, 1, 'myapp', 'users', False, False, True)" in said
+    )
     assert "! ReservePorts(" in said
     assert "steps: 3;" in said
 
