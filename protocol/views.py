@@ -192,15 +192,20 @@ def _advice(state: State, peers: tuple[PeerStatus, ...]) -> list[str]:
             f"max_databases ({state.config.max_databases}) reached: for each database that is "
             "created or woken here, an idle one falls asleep early"
         )
-    said += [
+    said += troubles(state)
+    said += [_parted(one) for one in state.records.values() if one.phase == "quarantined"]
+    return said
+
+
+def troubles(state: State) -> list[str]:
+    """What is wrong with the copies on this node. No other node knows it."""
+    said = [
         f"{one.internal}: {one.error}"
         for one in state.hosted.values()
         if one.error and one.state != "quarantined"
     ]
     said += _leftover(state)
-    said += [_differing(one.record) for one in state.hosted.values() if one.conflict]
-    said += [_parted(one) for one in state.records.values() if one.phase == "quarantined"]
-    return said
+    return said + [_differing(one.record) for one in state.hosted.values() if one.conflict]
 
 
 def _short(state: State, missing: set[Peer]) -> list[str]:

@@ -175,8 +175,10 @@ async def first_ended(nodes: Sequence[SpawnedNode]) -> int:
 
 
 async def until_interrupted(work: Callable[[], Awaitable[None]]) -> None:
-    """Do this work. Ctrl-C and SIGTERM cancel it at any moment."""
-    with trio.open_signal_receiver(signal.SIGINT, signal.SIGTERM) as signals:
+    """Do this work. Ctrl-C and SIGTERM cancel it at any moment. So does the end of the terminal,
+    except under nohup: nodes have sessions of their own, and would stay behind (F253)."""
+    hangup = [] if signal.getsignal(signal.SIGHUP) == signal.SIG_IGN else [signal.SIGHUP]
+    with trio.open_signal_receiver(signal.SIGINT, signal.SIGTERM, *hangup) as signals:
         async with trio.open_nursery() as nursery:
 
             async def interrupted() -> None:

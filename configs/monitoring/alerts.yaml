@@ -80,6 +80,13 @@ groups:
         annotations:
           summary: >-
             {{ $labels.instance }} takes no writes, since its disk is nearly full. Make room.
+      - alert: TorporWakesFail
+        expr: increase(torpor_wakes_failed_total{reason="not-started"}[15m]) > 2
+        labels: {severity: critical}
+        annotations:
+          summary: >-
+            Databases do not wake on {{ $labels.instance }}. `torpor status` there says which, and
+            why.
       - alert: TorporWokenOften
         expr: max by (job) (torpor_database_hourly_wakes_max) > 20
         labels: {severity: info}

@@ -54,6 +54,8 @@ SECTIONS: Final = {
 _PLACES: Final = {name: place for part in SECTIONS.values() for name, (place, _) in part.items()}
 DATA_DIR: Final = Path("data")
 """The default of ``node.data_dir``. To load the settings takes longer than most commands."""
+STORE: Final = "torpor.db"
+"""Each node has this file in its data directory."""
 
 
 class _Commands(click.Group):
@@ -100,13 +102,21 @@ def main(
 
 def _data_dir(config: Path | None) -> Path:
     if config is None:
-        return FIRST_NODE if FIRST_NODE.exists() and not DATA_DIR.exists() else DATA_DIR
+        return FIRST_NODE if FIRST_NODE.exists() and not _is_of_a_node(DATA_DIR) else DATA_DIR
     from runtime.settings.load import SettingsError, load
 
     try:
         return load(config).node.data_dir
     except SettingsError as error:
         raise Unreachable(str(error)) from None
+
+
+def _is_of_a_node(directory: Path) -> bool:
+    """Many projects have a folder ``data`` of their own (F254)."""
+    try:
+        return (directory / STORE).exists()
+    except PermissionError:  # as with the node of another user
+        return True
 
 
 if __name__ == "__main__":

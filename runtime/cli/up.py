@@ -10,6 +10,7 @@ again. So addresses and the key stay, and the settings can be changed there:
 from __future__ import annotations
 
 import os
+import shlex
 import shutil
 import tempfile
 from collections.abc import Callable, Sequence
@@ -23,7 +24,8 @@ import trio
 from runtime.gateway.callers.key_ring import digest_of, new_key
 from runtime.machine.directories import write_whole
 from runtime.machine.ports import can_bind
-from runtime.node.ask import Refused
+from runtime.node.ask import Refused, Unreachable
+from runtime.settings.load import SettingsError, load
 from runtime.spawned import (
     NodeDidNotStart,
     PortBlock,
@@ -60,6 +62,8 @@ def run(directory: Path | None, nodes: int | None, say: Callable[[str], None]) -
             await _serve(place, _count(place, nodes), say, stays=directory is not None)
         except NodeDidNotStart as error:
             failed.append(error)
+        except (OSError, SettingsError, Refused, Unreachable) as error:
+            failed.append(NodeDidNotStart(str(error)))
 
     try:
         trio.run(until_interrupted, serve)
@@ -87,15 +91,35 @@ async def _serve(directory: Path, count: int, say: Callable[[str], None], *, sta
             place = directory / f"node{number}"
             if block is not None:
                 _write(place, block, key, nodes, count)
+            _check_place(place)
             founds = not nodes and not (place / "data" / DIRECTORY / SECRET).exists()
             start = partial(spawned, place / "node.yaml", *(["--found"] if founds else []))
             nodes.append(await stack.enter_async_context(start(data=place / "data", stderr=None)))
         await formed(nodes)
         await _greet(directory, nodes, key, say, stays=stays)
-        ended = await first_ended(nodes)
-        code = nodes[ended].process.returncode
-        log = directory / f"node{ended + 1}" / "node.log"
-        raise NodeDidNotStart(f"node {ended + 1} ended by itself, exit code {code}; see {log}")
+        await _until_all_ended(nodes, say)
+
+
+async def _until_all_ended(nodes: list[SpawnedNode], say: Callable[[str], None]) -> None:
+    """Whoever kills a node wants to see that the others go on (F256)."""
+    while True:
+        node = nodes.pop(await first_ended(nodes))
+        place, code = node.data.parent, node.process.returncode
+        ended = f"{place.name} has ended, exit code {code}; see {place / 'node.log'}"
+        if not nodes:
+            raise NodeDidNotStart(ended)
+        say(f"\n{ended}\nThe others go on: {' '.join(one.gateway for one in nodes)}")
+        say(f"To bring it back: torpor start --config {shlex.quote(str(place / 'node.yaml'))}")
+
+
+def _check_place(place: Path) -> None:
+    """The settings in a copy of the directory still lead to the original's data (F255)."""
+    named = load(place / "node.yaml").node.data_dir
+    if named.resolve() != (place / "data").resolve():
+        raise NodeDidNotStart(
+            f"{place / 'node.yaml'} names {named}, not {place / 'data'}: if the directory was "
+            "moved or copied, change the paths in each node.yaml"
+        )
 
 
 def _key(directory: Path) -> str:

@@ -37,6 +37,9 @@ PAGE: Final = Path(__file__).with_name("page")
 TOP: Final = 20
 BETWEEN_S: Final = 0.05
 """The node rests for so long after each question about a single database."""
+WAITING: Final = 16
+"""So many of these questions may wait. More would use up the connections, which Prometheus needs
+too, and would keep the node busy long after their askers have gone (F251)."""
 _TYPES: Final = {
     ".html": "text/html",
     ".css": "text/css",
@@ -68,6 +71,7 @@ class Console:
         self._metrics = Shared(self._make_metrics)
         self._cluster = Shared(self._make_cluster)
         self._one_database = asyncio.Lock()
+        self._places = asyncio.Semaphore(WAITING)
 
     def application(self) -> Starlette:
         return Starlette(
@@ -108,7 +112,8 @@ class Console:
             peer | cluster["machines"].get(peer["peer"], {})
             for peer in sorted(status["peers"], key=itemgetter("name"))
         ]
-        cluster["problems"] = [with_names(text, names) for text in status["problems"]]
+        problems = (*status["problems"], *cluster.pop("problems_elsewhere"))
+        cluster["problems"] = [with_names(text, names) for text in problems]
         cluster["version"] = status["version"]
         return cluster, gzip.compress(orjson.dumps(cluster), 1)
 
@@ -123,7 +128,9 @@ class Console:
     async def database(self, request: Request) -> Response:
         self._check_host(request)
         which = request.path_params | {"incarnation": request.query_params.get("incarnation", "")}
-        async with self._one_database:
+        if self._places.locked():
+            raise HTTPException(429, "too many ask about single databases: try again in a moment")
+        async with self._places, self._one_database:
             try:
                 return _json(await ask_node(self._data_dir, "copies", **which))
             except Refused as refused:

@@ -14,9 +14,10 @@ from typing import Any, Final
 import msgspec
 import trio
 
+from protocol import views
 from protocol.node import Node
 from protocol.wire.records import Record
-from runtime.monitoring import health, notes
+from runtime.monitoring import health, notes, plain
 from runtime.monitoring.health import Consumption
 from runtime.monitoring.others import Question
 from runtime.monitoring.usage import HOURS, STEP, STEPS, Usage, Use
@@ -31,6 +32,8 @@ SAVE_S: Final = 60.0
 """A node that is killed loses the counts of so many seconds."""
 REPORTED: Final = 12_000
 """So many databases fit into the answer of a node: those that were used last."""
+PROBLEMS: Final = 10
+"""A node tells the others so many of its problems."""
 
 
 class Report(msgspec.Struct):
@@ -42,6 +45,8 @@ class Report(msgspec.Struct):
     awake: int
     most_awake: int
     machine: dict[str, float]
+    problems: list[str]
+    """Those that only this node can know of."""
 
 
 class Copy(msgspec.Struct):
@@ -59,7 +64,7 @@ class Copy(msgspec.Struct):
 
 class Monitor:
     """``engine`` is only read; ``clock`` is its clock. ``sizes`` has the bytes of each copy here,
-    by incarnation."""
+    by incarnation. ``about`` returns what the process adds to the status."""
 
     def __init__(
         self,
@@ -69,9 +74,11 @@ class Monitor:
         network: Network,
         sizes: Mapping[str, int],
         consumption: Consumption,
+        about: Callable[[], Mapping[str, Any]],
     ) -> None:
         self._state = state = engine.state
         self._clock = clock
+        self._about = about
         self._consumption = consumption
         self._directory = directory = consumption.data_dir
         me = state.config.peer
@@ -150,10 +157,20 @@ class Monitor:
                 peer: {"awake": one.awake, "most_awake": one.most_awake, **one.machine}
                 for peer, one in fresh.items()
             },
+            "problems_elsewhere": self._problems_elsewhere(heard, fresh),
             "step_s": STEP,
             "requests": [sum(one.recent.get(at, 0) for one in reports.values()) for at in steps],
             "awake": list(self._awake),
         }
+
+    def _problems_elsewhere(self, heard: set[str], fresh: Mapping[str, Report]) -> list[str]:
+        """A node counts as heard for some time after its last heartbeat. That it is well is known
+        only if it says so now (F252)."""
+        return [
+            f"{peer}: {text}"
+            for peer in sorted(heard - {self._state.config.peer})
+            for text in (fresh[peer].problems if peer in fresh else ["does not answer just now"])
+        ]
 
     def _row(self, record: Record, heard: set[str]) -> dict[str, Any]:
         """A query is counted by one node, and a wake by each member."""
@@ -200,6 +217,7 @@ class Monitor:
             self._state.load(),
             self._state.config.max_databases,
             self._consumption.look(),
+            [*plain.found_by_watches(self._about()), *views.troubles(self._state)][:PROBLEMS],
         )
 
     def _own_copy(self, incarnation: str) -> Copy:

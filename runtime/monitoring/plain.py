@@ -43,8 +43,8 @@ def of(view: Any) -> dict[str, Any]:
     return plain
 
 
-def problems(status: Mapping[str, Any]) -> list[str]:
-    """All that the engine and the watches have found."""
+def found_by_watches(status: Mapping[str, Any]) -> list[str]:
+    """What the watches of a node have found."""
     stuck = [
         f"{one['database']} answers no strong read for {one['seconds']:.0f} s, and its "
         f"rqlited (pid {one['pid']}) uses {one['cores']:.1f} cores: "
@@ -58,7 +58,6 @@ def problems(status: Mapping[str, Any]) -> list[str]:
         for one in status["standstill"]
     ]
     return [
-        *status["advice"],
         *stuck,
         *still,
         *status["full"],

@@ -298,6 +298,10 @@ async def assemble(means: Prerequisites, instances: trio.Nursery) -> Parts:
             gateway.limit,
         ),
     )
+
+    def about() -> Mapping[str, Any]:
+        return _about(means, config, engine, gateway, network, executor, watches)
+
     monitor = Monitor(
         settings.node.name or name_of(socket.gethostname()),
         engine,
@@ -305,6 +309,7 @@ async def assemble(means: Prerequisites, instances: trio.Nursery) -> Parts:
         network,
         watches.sizes.sizes,
         Consumption(data_dir, supervisor.resources),
+        about,
     )
     gateway.served = monitor.usage.served
     logs.name_nodes(monitor.names.shown)
@@ -316,7 +321,7 @@ async def assemble(means: Prerequisites, instances: trio.Nursery) -> Parts:
         engine,
         feed,
         monotonic,
-        lambda: _about(means, config, engine, gateway, network, executor, watches),
+        about,
         restart=gateway.restart,
         monitor=monitor,
         console=console,

@@ -182,7 +182,8 @@ class Control:
     def _status(self, _request: Mapping[str, Any]) -> Any:
         status = self._node() | dict(self._about())
         console = "" if self._console is None else self._console.url
-        return status | {"problems": plain.problems(status), "console": console}
+        problems = [*status["advice"], *plain.found_by_watches(status)]
+        return status | {"problems": problems, "console": console}
 
     def _node(self) -> dict[str, Any]:
         node, names = plain.of(views.node(self._engine.state, self._clock())), self._names()

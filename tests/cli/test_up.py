@@ -9,11 +9,14 @@ import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
+from typing import Any
 
 import pytest
 
 from runtime.client import Client
+from runtime.node.store import FILE
 from runtime.settings.load import load
+from runtime.spawned import children
 
 TORPOR = [str(Path(sys.executable).parent / "torpor")]
 pytestmark = pytest.mark.real
@@ -103,3 +106,50 @@ def test_F230_without_its_key_no_node_accepts_an_empty_one(
         process.send_signal(signal.SIGINT)
         assert "torpor key create" in export
     assert not load(place / "node2" / "node.yaml").security.api_keys
+
+
+def refusal(*arguments: str | Path, **options: Any) -> str:
+    """The one line with which the command fails."""
+    done = subprocess.run(
+        [*TORPOR, *arguments], capture_output=True, text=True, check=False, **options
+    )
+    assert done.returncode != 0
+    (line,) = done.stderr.splitlines()
+    return line
+
+
+def test_F253_F256_nodes_outlive_each_other_but_not_their_terminal(
+    rqlited_path: Path, tmp_path: Path
+) -> None:
+    command = ["env", "--default-signal=HUP", *TORPOR, "up", "--dir", tmp_path, "--nodes", "2"]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
+        try:
+            assert process.stdout is not None
+            assert any("Ctrl-C" in line for line in process.stdout)
+            killed, other = children(process.pid, "runtime.node")
+            killed.kill()
+            assert any("To bring it back" in line for line in process.stdout)
+            assert other.is_running()
+        finally:
+            process.send_signal(signal.SIGHUP)
+            process.wait(60)
+    assert (process.returncode, other.is_running()) == (0, False)
+
+
+def test_F254_the_folder_data_of_a_project_is_not_taken_for_a_node(tmp_path: Path) -> None:
+    first, own = tmp_path / "torpor" / "node1" / "data", tmp_path / "data"
+    first.mkdir(parents=True)
+    own.mkdir()
+    there = {"cwd": tmp_path, "env": {"XDG_DATA_HOME": str(tmp_path)}}
+    assert f"no node serves {first};" in refusal("status", **there)
+    (own / FILE).touch()
+    assert f"no node serves {own};" in refusal("status", **there)
+
+
+def test_F255_a_directory_that_cannot_be_used_is_refused_in_one_line(tmp_path: Path) -> None:
+    settings = tmp_path / "copy" / "node1" / "node.yaml"
+    settings.parent.mkdir(parents=True)
+    settings.write_text(f"node:\n  data_dir: {tmp_path}/original/node1/data\n")
+    assert "moved or copied" in refusal("up", "--dir", tmp_path / "copy")
+    assert not (tmp_path / "original").exists()
+    assert "Not a directory" in refusal("up", "--dir", settings / "below")

@@ -14,6 +14,7 @@ DAY = 86400
 ENDS = "torpor_certificate_expiry_timestamp_seconds"
 KNOWN, HEARD = "torpor_peers_known", "torpor_peers_heard"
 SHORT, REPAIRS = "torpor_databases_underreplicated", "torpor_repairs_in_progress"
+FAILED = 'torpor_wakes_failed_total, reason="not-started"'
 STORIES: dict[str, tuple[int, dict[str, Any], dict[str, Any]]] = {
     "NodeDown": (10, {"up": 0}, {"up": 1}),
     "NodeUnheard": (10, {KNOWN: 3, HEARD: 2}, {HEARD: 3}),
@@ -25,10 +26,16 @@ STORIES: dict[str, tuple[int, dict[str, Any], dict[str, Any]]] = {
     "CertificateEnds": (2, {ENDS: 3 * DAY + 90}, {ENDS: 4 * DAY}),
     "DiskFills": (11, {"torpor_disk_free_bytes": "200-1"}, {"torpor_disk_free_bytes": "300-1"}),
     "WritesRefused": (1, {"torpor_writes_refused": 1}, {"torpor_writes_refused": 0}),
+    "WakesFail": (3, {FAILED: "0+1"}, {FAILED: 9}),
     "WokenOften": (2, {"torpor_database_hourly_wakes_max": "19+1"}, {"torpor_database_hourly_wakes_max": 20}),
 }  # fmt: skip
 """Alert → the minute in which it fires, for which values, and what has to differ so that it never
 does. ``200-1`` is 200, and one less in each minute."""
+
+
+def labelled(series: str) -> str:
+    name, comma, labels = series.partition(",")
+    return f'{name}{{job="torpor", instance="a"{comma}{labels}}}'
 
 
 def story(alert: str, series: dict[str, Any], firing: dict[int, int]) -> dict[str, Any]:
@@ -37,8 +44,7 @@ def story(alert: str, series: dict[str, Any], firing: dict[int, int]) -> dict[st
     return {
         "interval": "1m",
         "input_series": [
-            {"series": f'{name}{{job="torpor", instance="a"}}', "values": f"{values}x20"}
-            for name, values in series.items()
+            {"series": labelled(name), "values": f"{values}x20"} for name, values in series.items()
         ],
         "promql_expr_test": [
             {"expr": count, "eval_time": f"{at}m", "exp_samples": [{"labels": "{}", "value": many}]}

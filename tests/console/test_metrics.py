@@ -14,12 +14,13 @@ import pytest
 import trio
 
 from runtime.console.__main__ import CONNECTIONS
-from runtime.console.app import Console
+from runtime.console.app import WAITING, Console
 from runtime.console.asking import Shared
 from runtime.monitoring.monitor import NAMES, USAGE
 from runtime.spawned import children
 from runtime.spawned_cluster import ask
 from tests.cli.command import answer, torpor
+from tests.cluster import cluster_world
 from tests.cluster.cluster_world import cluster, die, members, until_named
 from tests.console.console_world import CONFIGS, TABLE, promtool, request, until_metrics
 from tests.node.node_world import APP, World, inspected, until_asleep, world
@@ -171,3 +172,36 @@ def test_F200_a_thousand_viewers_are_one_question_to_the_node() -> None:
         return await asyncio.gather(*(shared.get() for _ in range(1000)))
 
     assert set(asyncio.run(look())) == {1}
+
+
+def test_F251_only_a_few_questions_about_single_databases_wait(tmp_path: Path) -> None:
+    async def flood() -> Counter[int]:
+        transport = httpx.ASGITransport(Console(tmp_path, "k", "").application())
+        async with httpx.AsyncClient(transport=transport) as client:
+            asked = [client.get("http://localhost/api/databases/a/b") for _ in range(100)]
+            return Counter(reply.status_code for reply in await asyncio.gather(*asked))
+
+    assert asyncio.run(flood()) == {503: WAITING, 429: 100 - WAITING}
+
+
+@pytest.mark.real
+async def test_F252_the_console_shows_what_is_wrong_on_another_machine(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(
+        cluster_world, "HEALTH", "10s"
+    )  # the dead count as heard for three of these
+    async with cluster(tmp_path, 2, hibernation_timeout="1h") as (first, second):
+
+        async def until_shown(text: str) -> None:
+            with trio.fail_after(60):
+                while text not in (await request(first, "/api/cluster")).text:  # noqa: ASYNC110
+                    await trio.sleep(0.2)
+
+        await first.execute("users", "CREATE TABLE t AS SELECT zeroblob(2000000) AS n")
+        await second.node.stop()
+        second.configure(database={"max_size": "1MiB"})
+        await second.start()
+        await until_shown(f"node1: {APP}/users holds as much")
+        await die(second)
+        await until_shown("node1: does not answer just now")

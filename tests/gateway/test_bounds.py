@@ -422,3 +422,11 @@ def test_F108_there_are_no_tunnels() -> None:
                 b"CONNECT " + target + b" HTTP/1.1\r\nHost: x\r\n\r\nGET / HTTP/1.1\r\n\r\n"
             )
             problem(rest(client), 400, "bad-request")
+
+
+def test_F250_of_requests_that_are_sent_ahead_only_a_few_are_kept() -> None:
+    with serve(ok) as served, served.client() as client:
+        client.sendall(500 * GET + MALFORMED)
+        answers = rest(client).split(b"HTTP/1.1 ")[1:]
+    assert [one[:3] for one in answers] == [b"200"] * (1 + connection_module.AHEAD)
+    assert b"connection: close" in answers[-1]

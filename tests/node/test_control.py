@@ -21,7 +21,7 @@ async def test_R61_a_view_that_cannot_be_written_down_is_one_refusal(tmp_path: P
 
     node = Solo().node
     about = {"stuck": [], "standstill": [], "full": [], "shortage": "", "tls": None, "odd": {1, 2}}
-    monitor = Monitor("one", node, lambda: 0, Asking(), {}, Consumption(tmp_path, dict))
+    monitor = Monitor("one", node, lambda: 0, Asking(), {}, Consumption(tmp_path, dict), dict)
     control = Control(node, lambda _: None, lambda: 0, lambda: about, restart, monitor, None)
     async with trio.open_nursery() as nursery:
         await nursery.start(control.run, tmp_path)

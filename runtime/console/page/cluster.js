@@ -63,6 +63,7 @@ function machine(one) {
 function machineState(one) {
   if (one.awaited_s) return badge("short", "stopped");
   if (!one.heard) return badge("stuck", "silent");
+  if (!one.most_awake) return badge("short", "does not answer");
   return one.draining ? badge("short", "drains") : badge("awake", "serves");
 }
 

@@ -12,6 +12,8 @@ It extends uvicorn's own connection. These rules hold:
   ``Connection: close`` (F108).
 - A request that asks for another protocol (an upgrade) is answered like any other (RFC 9110, 7.8).
   llhttp would end it at its head, and take its body for the next request (F108).
+- Only a few requests wait behind the one that is answered. If a client sends more ahead, the answer
+  to the last of these says ``Connection: close``, and the others never begin (F250).
 - A worker that is about to stop sends ``Connection: close`` with every answer. It closes a
   connection only when it knows that nothing is on its way there. A connection that has sent nothing
   yet gets an answer when it does.
@@ -39,6 +41,8 @@ from runtime.gateway.edge.exchange import HARDENED, Exchange
 from runtime.gateway.problems import Refusal
 
 HEAD_BYTES: Final = 64 << 10
+AHEAD: Final = 128
+"""So many requests may wait on one connection. Each takes a hundred times its size in memory."""
 RATE: Final = 32 << 10
 """The fewest bytes a second that a client must send or take, once its patience time is over."""
 KEEP_ALIVE_S: Final = 75
@@ -231,6 +235,8 @@ class Connection(HttpToolsProtocol):
         return b"\r\n".join(lines) + b"\r\n\r\n"
 
     def on_message_begin(self) -> None:
+        if len(self.pipeline) >= AHEAD:
+            raise httptools.HttpParserError("too many requests wait")
         self.url = b""
         self.headers = []
         self.expect_100_continue = False
@@ -307,7 +313,8 @@ class Connection(HttpToolsProtocol):
             self._phase, self._since = _WAITING, self.loop.time()
         if self.transport.is_closing():
             return
-        self.flow.resume_reading()
+        if len(self.pipeline) <= 1:  # only the newest request can lack bytes
+            self.flow.resume_reading()
         if self.pipeline:
             self._start_asgi_task(*self.pipeline.pop())
         elif self._wrong is not None:
