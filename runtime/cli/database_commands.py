@@ -6,7 +6,6 @@ refused; 2 no gateway could be asked, or not with this key.
 
 from __future__ import annotations
 
-import sqlite3
 import sys
 import tempfile
 import time
@@ -230,6 +229,8 @@ def _import(where: Target, file: Path) -> None:
 
 def _salvage(copy: Instance, into: Path) -> int:
     # Loaded here: no other command has to wait for trio.
+    import apsw
+
     from runtime.gateway.untrusted.export_process import unmark
     from runtime.rqlited.salvage import NotSalvaged, salvage
 
@@ -237,7 +238,7 @@ def _salvage(copy: Instance, into: Path) -> int:
         size = salvage(find_binary(), copy, into)
         unmark(into)
         return size
-    except (NotSalvaged, RqlitedMissing, sqlite3.Error) as error:
+    except (NotSalvaged, RqlitedMissing, apsw.Error) as error:
         raise Failed(str(error)) from None
     except FileExistsError:
         raise Failed(f"{into} is there already") from None

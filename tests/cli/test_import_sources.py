@@ -103,3 +103,19 @@ def test_what_is_no_database_gets_one_line_and_writes_no_file(tmp_path: Path) ->
         with pytest.raises(Failed, match=r"^[^\n]+$"):
             rows(tmp_path / "file")
     assert [one.name for one in tmp_path.iterdir()] == ["file"]
+
+
+@pytest.mark.parametrize("change", ["type = 'TABLE'", "name = 'T'", "sql = CAST(sql AS BLOB)"])
+def test_F245_no_table_is_left_out_without_a_word(change: str, tmp_path: Path) -> None:
+    with closing(sqlite3.connect(tmp_path / "file")) as database:
+        database.executescript(
+            f"CREATE TABLE t (a); PRAGMA writable_schema = ON; UPDATE sqlite_schema SET {change}"
+        )
+    with pytest.raises(Failed, match="by hand"):
+        rows(tmp_path / "file")
+
+
+def test_R26_the_present_in_a_default_is_not_listed_as_a_change() -> None:
+    with closing(sqlite3.connect(":memory:")) as database:
+        database.execute("CREATE TABLE t (a DEFAULT current_timestamp)")
+        assert read(database).changed == []

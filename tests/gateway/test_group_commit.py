@@ -17,6 +17,9 @@ import pytest
 import trio
 
 from runtime.gateway.routing.group_commit import BYTES, STALLED_S, TOGETHER, GroupCommit
+from runtime.gateway.sql.arguments import Bound
+from runtime.gateway.sql.last_ids import ZEROED
+from runtime.gateway.sql.statements import body_of
 from runtime.gateway.upstream.client import Upstream
 from runtime.gateway.upstream.connection import Attempt, Broken, NotSent, Response
 from tests.gateway.gateway_world import gateway, kind_of, post, rqliteds
@@ -37,7 +40,7 @@ class Writers:
     def write(self, name: str, within: float = 4.0) -> Write:
         attempt = self.attempts[name] = Attempt()
         until = asyncio.get_running_loop().time() + within
-        body = orjson.dumps([[name]])
+        body = body_of(*ZEROED, Bound(name, []))
         return asyncio.create_task(
             self._commits.post(
                 self._url, body, attempt, until, lambda: self.done.append(name), lambda: None
@@ -79,7 +82,7 @@ def against(
 
 
 def name_of(task: Write) -> Any:
-    (result,) = orjson.loads(task.result().body)["results"]
+    (result,) = orjson.loads(task.result().body)["results"][len(ZEROED) :]
     return result["name"]
 
 

@@ -186,6 +186,59 @@ async def test_F117_nor_for_a_client_of_rqlite(served: World) -> None:
         assert asked.json()["results"][0]["values"] == [[2]]
 
 
+async def test_F240_a_trigger_never_sees_the_id_of_an_earlier_request(served: World) -> None:
+    """A member that has started since then would see another one."""
+    triggers = [
+        "CREATE TRIGGER a AFTER INSERT ON w BEGIN UPDATE w SET of = last_insert_rowid() WHERE k = new.k; END",
+        "CREATE TRIGGER b AFTER UPDATE ON t BEGIN INSERT INTO w (k) SELECT count(*) FROM w; END",
+    ]
+    update, rqlite = "UPDATE t SET n = 1", f"{served.host.rqlite_url}/db/execute"
+    async with served.client() as client:
+
+        async def many() -> None:
+            async with trio.open_nursery() as nursery:
+                for _ in range(6):
+                    nursery.start_soon(lambda: post(client, "exec", sql=update))
+
+        await post(client, "transaction", queries=triggers)
+        for write in (
+            many,
+            lambda: post(client, "exec", sql="INSERT INTO w (k) VALUES ('k') RETURNING k"),
+            lambda: post(client, "transaction", queries=["SELECT 1", update]),
+            lambda: client.post(rqlite, json=[update], auth=("users", served.keys["one"])),
+        ):
+            await post(client, "exec", sql="INSERT INTO child (of) VALUES (1)")
+            await write()
+        seen = await post(client, "query", sql="SELECT of FROM w")
+        assert seen.json()["items"] == [{"of": 0}] * 9
+
+
+async def test_F243_nobody_is_told_the_count_of_the_gateways_own_statement(served: World) -> None:
+    queries = ["INSERT INTO child (of) VALUES (1), (2)", "SELECT changes(), last_insert_rowid()"]
+    rqlite = f"{served.host.rqlite_url}/db/request"
+    async with served.client() as client:
+        for answer in (
+            await post(client, "transaction", queries=queries),
+            await client.post(rqlite, json=queries, auth=("users", served.keys["one"])),
+        ):
+            assert "changes() is not certain" in answer.text
+        assert (await post(client, "query", sql="SELECT * FROM child")).json()["items"] == []
+
+
+async def test_F244_a_returning_that_rolls_back_gets_its_own_error(served: World) -> None:
+    """First without a table of keys, then with one, then with the present time."""
+    insert = "INSERT OR ROLLBACK INTO t (v) VALUES ('{}') RETURNING id".format
+    timed = "CREATE TRIGGER x BEFORE INSERT ON t BEGIN UPDATE t SET n = unixepoch(); END"
+    async with served.client() as client:
+        for key, sql in (("1", insert("b")), ("2", timed), ("3", insert("c"))):
+            client.headers["Idempotency-Key"] = key
+            failed = await post(client, "exec", sql=insert("a"))
+            assert failed.json()["detail"] == "UNIQUE constraint failed: t.v"
+            assert (await post(client, "exec", sql=sql)).is_success
+        del client.headers["Idempotency-Key"]
+        assert (await post(client, "query", sql="SELECT v FROM t")).json()["count"] == 3
+
+
 FAILS = [
     "INSERT OR FAIL INTO t (v) VALUES ('b'), ('a')",
     "UPDATE OR FAIL t SET v = 'a'",

@@ -248,9 +248,10 @@ async def test_F107_a_gateway_that_fails_over_the_answer_to_a_write_does_not_kno
     None
 ):
     spoilt = (200, '{"results":[{"columns":["x"],"types":["integer"],"values":5}]}')
+    after_ours = (200, spoilt[1].replace("[", "[{},{},", 1))
     insert = "INSERT INTO t VALUES (1) RETURNING x"
     async with (
-        saying(spoilt) as rqlited,
+        saying(after_ours, spoilt) as rqlited,
         gateway({("one", "users"): rqlited.url}) as world,
         world.client() as client,
     ):

@@ -28,6 +28,7 @@ SCHEMA = (
     ),
     f"CREATE TABLE log (what, at DEFAULT ({NOW}))",
     "CREATE TABLE plain (a)",
+    "CREATE TABLE documents (a CHECK (json_valid(a)), b AS (a ->> 'b'))",
     "CREATE VIRTUAL TABLE five USING fts5(a)",
     "CREATE VIRTUAL TABLE four USING fts4(a)",
     (
@@ -172,7 +173,9 @@ async def _no_time_stays_behind(client: httpx.AsyncClient, rqlited: str) -> None
 
 
 @pytest.mark.real
-async def test_R26_F221_defaults_and_triggers_get_the_time_of_their_write(tmp_path: Path) -> None:
+async def test_R26_F221_F246_defaults_and_triggers_get_the_time_of_their_write(
+    tmp_path: Path,
+) -> None:
     with closing(sqlite3.connect(":memory:")) as source:
         source.executescript(";".join(SCHEMA))
         file = source.serialize()

@@ -8,6 +8,7 @@ import sqlite3
 from contextlib import closing
 from pathlib import Path
 
+import apsw
 from attrs import astuple
 
 from runtime.gateway.frames import SealedCopy
@@ -38,3 +39,17 @@ def test_F234_it_has_no_deleted_rows_and_is_not_used_after_a_write(tmp_path: Pat
 
     assert asyncio.run(written_meanwhile()) is None
     assert [one for one in tmp_path.rglob("*") if one.is_file()] == [file]
+
+
+def test_F246_F248_checks_and_new_functions_change_no_row(tmp_path: Path) -> None:
+    file = tmp_path / "rqlite" / "db.sqlite"
+    file.parent.mkdir()
+    with closing(apsw.Connection(str(file))) as database:
+        database.execute(
+            """CREATE TABLE t (a CHECK (a > 0)); INSERT INTO t (rowid, a) VALUES (7, 1);
+            CREATE TABLE u (a CHECK (json_valid(a)), b AS (concat(a, 2))); INSERT INTO u VALUES (1)"""
+        )
+    copy = SealedCopy("app", "users", path=str(file), stamp=astuple(Stamp.of(str(file))))
+    with asyncio.run(exported(copy)) as whole, closing(apsw.Connection(":memory:")) as database:
+        database.deserialize("main", whole.read())
+        assert database.execute("SELECT t.rowid, b FROM t, u").fetchall() == [(7, "12")]

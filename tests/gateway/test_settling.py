@@ -141,6 +141,34 @@ def test_F86_what_cannot_be_settled_is_refused(sql: str, reason: str) -> None:
     assert reason in verdict.reason
 
 
+@pytest.mark.parametrize(
+    "query",
+    [
+        "WITH date('now') AS (SELECT 1) SELECT julianday(ALL 'now')",
+        'SELECT "current_timestamp"() AS current_timestamp',
+        "SELECT CAST(1 AS int randomblob(5)), randomblob(2 + 3)",
+    ],
+)
+def test_F241_a_name_does_not_make_up_for_a_call_that_is_not_settled(query: str) -> None:
+    verdict = vet(f"INSERT INTO t {query}")
+    assert isinstance(verdict, Refused), verdict
+    assert "plainly" in verdict.reason
+
+
+def test_F247_no_write_stores_what_only_one_member_has() -> None:
+    verdict = vet("CREATE TABLE names AS SELECT name FROM pragma_table_list")
+    assert isinstance(verdict, Refused)
+    assert "would differ" in verdict.reason
+
+
+def test_F242_a_select_gives_a_trigger_no_count() -> None:
+    trigger = (
+        "CREATE TRIGGER x AFTER DELETE ON t BEGIN SELECT 1; {} UPDATE u SET a = changes(); END"
+    )
+    assert isinstance(vet(trigger.format("")), Refused)
+    assert isinstance(vet(trigger.format("DELETE FROM v;")), Write)
+
+
 def test_F86_a_write_tells_what_it_hangs_on() -> None:
     def opened(sql: str) -> tuple[bool, bool]:
         verdict = vet(sql)

@@ -74,7 +74,7 @@ class Server:
                 await self.open.wait()
                 self.held -= len(asked)
                 status, body = 200, orjson.dumps({"results": [{"name": one} for one in statements]})
-                if self.says is not None and len(statements) > 1:
+                if self.says is not None and len(asked) > 1:
                     status, body = self.says
                 if not status:
                     return

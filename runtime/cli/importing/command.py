@@ -15,6 +15,7 @@ from runtime.cli.importing.sending import send
 from runtime.cli.importing.sources import opened
 from runtime.cli.target import LATE_S, Failed, Target, failed, options, target
 from runtime.client import TorporError, calls
+from runtime.gateway.sql.present import unmarked
 from runtime.gateway.sql.rules import OURS
 
 _THERE: Final = (
@@ -101,4 +102,4 @@ def _list(contents: Contents, verb: str) -> None:
             rows = f", rows: {contents.counts[one.name]:,}" if kind == "table" else ""
             click.echo(f"{verb} {one.kind} {one.name}{rows}")
     for one in contents.changed:
-        click.echo(f"so that all copies agree, {one.name} is defined as: {one.sql}")
+        click.echo(f"so that all copies agree, {one.name} is defined as: {unmarked(one.sql)}")

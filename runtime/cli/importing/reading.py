@@ -44,8 +44,13 @@ def read(database: sqlite3.Connection) -> Contents:
         one.name: database.execute(f"SELECT count(*) FROM {quoted(one.name)}").fetchone()[0]
         for one in with_rows(kinds)
     }
-    changed = [new for new, old in zip(settled, given, strict=True) if unmarked(new.sql) != old.sql]
+    changed = [new for new, old in zip(settled, given, strict=True) if _plain(new) != _plain(old)]
     return Contents(_outline(database, kinds), counts, kinds, changed)
+
+
+def _plain(definition: Definition) -> str:
+    """Marks of the present do not count as a change, however their words were spelled."""
+    return unmarked(definition.sql).lower()
 
 
 def _outline(database: sqlite3.Connection, kinds: Kinds) -> bytes:

@@ -29,6 +29,7 @@ from runtime.gateway.sql import last_ids
 from runtime.gateway.sql.answers import NOT_TEXT, failure
 from runtime.gateway.sql.arguments import Arguments, Blob, Bound
 from runtime.gateway.sql.statements import EXECUTE, body_of, query_target
+from runtime.gateway.sql.transactions import NO_COUNT
 from runtime.gateway.sql.values import exact
 from runtime.gateway.sql.vetting import Read, Write
 from runtime.gateway.upstream.connection import Response
@@ -203,6 +204,8 @@ def passed(
             "sql-refused",
             "a read that may never end cannot be in one request with a write: send the two apart",
         )
+    if both and any(isinstance(verdict, Read) and verdict.counts for verdict in verdicts):
+        raise Refusal("sql-refused", NO_COUNT)
     if together and any(verdict.returning for verdict in writes):
         raise Refusal(
             "sql-refused",

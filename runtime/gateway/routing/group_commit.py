@@ -156,7 +156,7 @@ class GroupCommit:
 
         ``done`` is called when rqlited is done with a statement that was sent. ``check`` raises
         :class:`Refusal` when there is no room for it any more. ``table`` comes from
-        :func:`into`; when it is not None, ``body`` has :data:`ZEROED` before the statement.
+        :func:`into`. ``body`` has :data:`ZEROED` before the statement.
         ``moment``: the time for defaults and triggers. Writes that go together share the latest.
 
         Raises what :meth:`Upstream.post` raises: TimeoutError at the loop time ``until``, or a
@@ -175,7 +175,7 @@ class GroupCommit:
                 return timed.response(response)
             finally:
                 self._over(url, lane)
-        statement = body[1 if table is None else 1 + len(_ZEROED) : -1]
+        statement = body[1 + len(_ZEROED) : -1]
         write = _Write(
             statement, table, attempt, until, done, check, self._loop.create_future(), moment
         )
@@ -278,9 +278,8 @@ def _parted(response: Response, together: _Together) -> list[Response]:
     answers: list[Response] = []
     rest = iter(results)
     before: list[Any] = []
-    for write, zero in zip(together.writes, together.zeroed, strict=True):
+    for zero in together.zeroed:
         if zero:
             before = [next(rest) for _ in ZEROED]
-        own = [next(rest)] if write.table is None else [*before, next(rest)]
-        answers.append(Response(200, orjson.dumps({"results": own})))
+        answers.append(Response(200, orjson.dumps({"results": [*before, next(rest)]})))
     return answers

@@ -68,6 +68,8 @@ PRAGMAS_BARE: Final = _words(
 PRAGMA_TABLES: Final = frozenset(
     f"pragma_{name}" for name in (*PRAGMAS_WITH_ARGUMENT, "compile_options", "collation_list")
 )
+OF_A_MEMBER: Final = _words("pragma_table_list pragma_compile_options pragma_collation_list")
+"""These tell of a member's own connection, and not of the database alone."""
 
 TABLE_FUNCTIONS: Final = PRAGMA_TABLES | {"json_each", "json_tree", "jsonb_each", "jsonb_tree"}
 """Tables that take arguments. None gives more rows than its argument has parts."""

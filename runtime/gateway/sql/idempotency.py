@@ -58,6 +58,9 @@ _COUNT_OR_FAIL: Final = (
 )
 """This fails and rolls everything back when the statement before it has changed no row. It is
 needed because rqlited continues after a RETURNING that has failed."""
+_SAVEPOINT: Final = Bound(f"SAVEPOINT {TABLE}", [])
+"""A RETURNING that fails may roll the transaction back itself. Then this begins an empty one.
+Otherwise rqlited's commit would fail, and hide the error of the statement (F244)."""
 TRIGGERS: Final = "SELECT count(*) FROM sqlite_schema WHERE type = 'trigger'"
 """With triggers, a statement that changed no row may still have had an effect."""
 _STORED: Final = f"SELECT digest, counts FROM {TABLE} WHERE key = ?"
@@ -99,7 +102,8 @@ class Key:
         if isinstance(verdict, Read) or verdict.definition:
             return [], []
         if verdict.returning:
-            return [Bound(TRIGGERS, []), Bound(_NO_CHANGE, [])], [Bound(_COUNT_OR_FAIL, [self.key])]
+            after = [_SAVEPOINT, Bound(_COUNT_OR_FAIL, [self.key])]
+            return [Bound(TRIGGERS, []), Bound(_NO_CHANGE, [])], after
         return [], [Bound(_COUNT_INSERT if verdict.insert else _COUNT, [self.key])]
 
 

@@ -16,6 +16,9 @@ the last id is kept in the same row as the zero. An INSERT that asks for it read
 (:mod:`runtime.gateway.sql.settling`), and after an INSERT that has made none it is put back. Such a
 transaction begins without a last id, because a member that has started since then has not run the
 earlier statements.
+
+A trigger may ask for it too, and no statement shows that. So every request that changes rows begins
+with a last id of zero (F240).
 """
 
 from __future__ import annotations
@@ -38,7 +41,7 @@ _RESTORE: Final = Bound(
     [],
 )
 ZEROED: Final = (_CREATE, _ZERO)
-"""These statements go before an INSERT that is alone."""
+"""These statements go before an INSERT, UPDATE or DELETE that is alone."""
 
 
 def into(verdict: Read | Write) -> str | None:
@@ -55,8 +58,8 @@ def zeroed(tables: Iterable[str | None]) -> Iterator[bool]:
     """For each of several statements in a row, as given by :func:`into`: whether the last id must
     be set to zero before it."""
     last = ""
-    for table in tables:
-        yield table is not None and (not table or table != last)
+    for n, table in enumerate(tables):
+        yield n == 0 or (table is not None and (not table or table != last))
         last = last if table is None else table
 
 
@@ -75,8 +78,5 @@ def around(verdicts: Sequence[Read | Write]) -> list[tuple[list[Bound], list[Bou
     for verdict, zero in zip(verdicts, zeroed(tables), strict=True):
         inserts = asks and isinstance(verdict, Write) and verdict.insert
         parts.append(([_ZERO] if zero or inserts else [], [_RESTORE] if inserts else []))
-    if asks:
-        parts[0][0][:0] = [_CREATE, _EMPTY, _ZERO]
-    elif any(before for before, _after in parts):
-        parts[0][0].insert(0, _CREATE)
+    parts[0][0][:0] = [_CREATE, _EMPTY, _ZERO] if asks else [_CREATE]
     return parts

@@ -19,6 +19,7 @@ These rules hold (F82, F85, F90):
 from __future__ import annotations
 
 import re
+import threading
 from collections import Counter
 from collections.abc import Iterator
 from typing import Any, Final, cast
@@ -50,9 +51,21 @@ _COLUMN: Final = re.compile(rf"\+?(?:\w+|{_QUOTED})(?:\s+\w+)*(?:\s*\(\s*\d+(?:\
 _OPTION: Final = re.compile(rf"(\w+)\s*=\s*((?:\w+|{_QUOTED})(?:\s+(?:\w+|{_QUOTED}))*)")
 _OPTION_VALUE: Final = re.compile(rf"\w+|{_QUOTED}")
 
+_parsers = threading.local()
+
 
 class Forbidden(Exception):
     """A statement that is valid SQL but not allowed here. The text is for the client."""
+
+
+def own_parser() -> Any:
+    """The parser of this thread."""
+    parser = getattr(_parsers, "one", None)
+    if parser is None:
+        import syntaqlite  # takes 80 ms, so it is loaded when the worker already serves
+
+        parser = _parsers.one = syntaqlite.Syntaqlite()
+    return parser
 
 
 def check(node: Node) -> None:

@@ -36,9 +36,10 @@ from typing import Any, Final
 
 from attrs import frozen
 
+from runtime.gateway.sql.allowed import CHANGES, OF_A_MEMBER
 from runtime.gateway.sql.guarding import TIMES, guards
 from runtime.gateway.sql.present import CLOCKS, MARKS, literal
-from runtime.gateway.sql.rules import OURS, Forbidden, Node, name_of, nodes
+from runtime.gateway.sql.rules import OURS, Forbidden, Node, name_of, nodes, own_parser
 
 RANDOM_BYTES: Final = 1_024
 """The largest ``randomblob(n)`` in a write. Its value goes into the log as text."""
@@ -103,6 +104,9 @@ def unsettled(statement: Node, sql: str, tokens: list[Node], *, definition: bool
             wanted[_lower(node["source"])] += 1
         elif node["type"] == "OrderingTerm":
             _check_ordering(node)
+        elif node["type"] == "TableRef" and name_of(node["table_name"]) in OF_A_MEMBER:
+            # One lists the temporary table of last ids, which a restart takes away (F247).
+            raise Forbidden(f"{node['table_name']} in a write would differ from copy to copy")
         elif "func_name" in node:
             name = name_of(node["func_name"]) or ""
             if name in _OF_THE_PROCESS:
@@ -137,7 +141,7 @@ def unsettled(statement: Node, sql: str, tokens: list[Node], *, definition: bool
         if wanted
         else []
     )
-    if Counter(gap.kind for gap in gaps) != wanted:
+    if Counter(gap.kind for gap in gaps) != wanted or (gaps and _stays_open(sql, gaps)):
         raise Forbidden(_PLAINLY)
     if definition:
         gaps = [Gap("text", gap.start, gap.end, text=MARKS[gap.kind]) for gap in gaps]
@@ -148,6 +152,19 @@ def unsettled(statement: Node, sql: str, tokens: list[Node], *, definition: bool
         ]
         gaps.sort(key=lambda gap: (gap.start, gap.end))
     return Unsettled(tuple(gaps), follows, dated)
+
+
+def asks_for(function: str, tree: Any) -> bool:
+    """Whether a part of a statement calls this function."""
+    return any(name_of(node.get("func_name")) == function for node in nodes(tree))
+
+
+def _stays_open(sql: str, gaps: list[Gap]) -> bool:
+    """Whether the statement would still ask for the present or for chance. Equal numbers do not
+    rule that out: a name that looks like a call can make up for a call that was missed (F241)."""
+    trees = own_parser().parse_raw(edited(sql, [(gap.start, gap.end, "(0)") for gap in gaps]))
+    chance = asks_for("random", trees) or asks_for("randomblob", trees)
+    return not trees or chance or _presents(trees) > 0
 
 
 def _check_definition(statement: Node, wanted: Iterable[str]) -> None:
@@ -196,15 +213,19 @@ def _evaluated(statement: Node) -> bool:
 def _check_trigger(trigger: Node) -> None:
     """A trigger can see what happened before on its connection, and a copy that was started later
     sees something else. Raises :class:`Forbidden` when a trigger asks for that."""
-    before = [trigger["when_expr"], trigger["body"]["children"][0]]
-    if any(name_of(node.get("func_name")) == "changes" for node in nodes(before)):
+    before = [trigger["when_expr"]]
+    for step in trigger["body"]["children"]:
+        before.append(step)
+        if step["type"] in CHANGES:  # a SELECT leaves the count as it was (F242)
+            break
+    if asks_for("changes", before):
         raise Forbidden(
-            "changes() in a trigger tells of the statement before it in the same "
+            "changes() in a trigger tells of an earlier INSERT, UPDATE or DELETE in the same "
             "trigger, and there is none"
         )
     if trigger["timing"] == "AFTER" and trigger["event"]["event_type"] == "INSERT":
         return
-    if any(name_of(node.get("func_name")) == LAST_ID for node in nodes(trigger)):
+    if asks_for(LAST_ID, trigger):
         raise Forbidden(
             f"{LAST_ID}() in a trigger is certain AFTER INSERT alone: write new.rowid or old.rowid"
         )

@@ -12,6 +12,7 @@ from typing import Any, Final, cast
 
 from attrs import frozen
 
+from runtime.gateway.sql.allowed import OF_A_MEMBER
 from runtime.gateway.sql.pieces import ROWIDS
 from runtime.gateway.sql.rules import Forbidden, Node, name_of, nodes
 from runtime.gateway.sql.settling import SETTLED, Unsettled, unsettled
@@ -35,10 +36,6 @@ class Again:
 
 
 NOTHING_TOLD: Final = Again()
-_OF_A_MEMBER: Final = frozenset(
-    {"pragma_table_list", "pragma_compile_options", "pragma_collation_list"}
-)
-"""These tell of a member's own connection, and not of the database alone."""
 _DIFFERS: Final = "what this tells may differ from member to member"
 _HIDDEN: Final = frozenset({*ROWIDS, "rank"})
 """Columns that ``*`` does not show. The last one is that of a full-text search."""
@@ -95,21 +92,21 @@ def again(statement: Node, sql: str, tokens: Sequence[Node]) -> Again:
     """How a read is asked again. ``tokens``: those of the statement, without space and comments."""
     if statement["type"] == "PragmaStmt":
         name = f"pragma_{name_of(statement['pragma_name'])}"
-        if name in _OF_A_MEMBER:
+        if name in OF_A_MEMBER:
             return Again(forbidden=_DIFFERS)
         if statement["pragma_form"] == "BARE":
             return Again(instead=f"SELECT * FROM {name}") if name in _OF_ALL else NOTHING_TOLD
         argument = exact_name(str(statement["value"])).replace("'", "''")
         return Again(instead=f"SELECT * FROM {name}('{argument}')")
     tables = {name_of(n["table_name"]) for n in nodes(statement) if n["type"] == "TableRef"}
+    if tables & OF_A_MEMBER:
+        return Again(forbidden=_DIFFERS)
     try:
         open_ = unsettled(statement, sql, list(tokens), definition=False)
     except Forbidden as error:
         return Again(forbidden=str(error) if tables else "")
     if open_.follows and tables:
         return Again(forbidden="last_insert_rowid() together with a table")
-    if tables & _OF_A_MEMBER:
-        return Again(forbidden=_DIFFERS)
     return Again(itself=True, open=open_, ordered=_is_ordered(statement))
 
 

@@ -20,7 +20,7 @@ from msgspec import Struct
 from runtime.gateway.problems import Refusal
 from runtime.gateway.sql.answers import result_of
 from runtime.gateway.sql.arguments import Bound
-from runtime.gateway.sql.last_ids import ZEROED, into
+from runtime.gateway.sql.last_ids import ZEROED
 from runtime.gateway.sql.values import ITEMS, Form, check_names, written
 from runtime.gateway.sql.vetting import Write
 from runtime.gateway.upstream.connection import Response
@@ -130,7 +130,7 @@ class WriteOne(Struct, frozen=True):
 
     @property
     def _before(self) -> tuple[Bound, ...]:
-        return () if into(self.verdict) is None else ZEROED
+        return () if self.verdict.definition else ZEROED
 
     @property
     def growth(self) -> int:

@@ -239,7 +239,9 @@ def check(verdicts: Sequence[Read | Write]) -> None:
         isinstance(v, Write) for v in verdicts
     )
     for n, verdict in enumerate(verdicts):
-        if isinstance(verdict, Read):
+        if isinstance(verdict, Read) and mixed and verdict.counts:
+            reason = NO_COUNT
+        elif isinstance(verdict, Read):
             reason = _NO_READ if mixed and not verdict.ends else ""
         elif verdict.returning:
             reason = (
@@ -256,6 +258,8 @@ def check(verdicts: Sequence[Read | Write]) -> None:
             raise Refusal("sql-refused", f"queries[{n}]: {reason}")
 
 
+NO_COUNT: Final = "changes() is not certain here: the answer to each write has its rows_affected"
+"""It would count the rows of a statement that the gateway has added (F243)."""
 _NO_READ: Final = (
     "in a transaction that also writes, only SELECT and VALUES are possible, and no "
     "recursive table expression"

@@ -21,15 +21,23 @@ deep overflows the stack and kills the process. So the depth is first estimated 
 
 from __future__ import annotations
 
-import threading
 from functools import lru_cache
-from typing import Any, Final
+from typing import Final
 
 from attrs import define, field, frozen
 
 from runtime.gateway.sql import allowed, present
-from runtime.gateway.sql.rules import Forbidden, Node, check, name_of, nodes, unending, words
-from runtime.gateway.sql.settling import SETTLED, Unsettled, unsettled
+from runtime.gateway.sql.rules import (
+    Forbidden,
+    Node,
+    check,
+    name_of,
+    nodes,
+    own_parser,
+    unending,
+    words,
+)
+from runtime.gateway.sql.settling import SETTLED, Unsettled, asks_for, unsettled
 from runtime.gateway.sql.shape import NOTHING_TOLD, Again, Shape, again, shape_of
 from runtime.machine.quota import ANYTHING, NOTHING, TRIGGERED
 
@@ -44,6 +52,8 @@ class Read:
     """It is a SELECT or VALUES that certainly ends, so it may be part of a transaction that writes
     (F90)."""
     again: Again = field(default=NOTHING_TOLD, eq=False)
+    counts: bool = field(default=False, eq=False)
+    """It asks for ``changes()``."""
 
 
 @frozen
@@ -101,8 +111,6 @@ _AFTER_FROM: Final = frozenset(
 
 _GROWTH: Final = {"DeleteStmt": TRIGGERED, "DropStmt": NOTHING, "VacuumStmt": NOTHING}
 
-_parsers = threading.local()
-
 
 def vet(sql: str, depth: int = DEPTH) -> Verdict:
     """The verdict on a text. Thread-safe.
@@ -115,31 +123,22 @@ def vet(sql: str, depth: int = DEPTH) -> Verdict:
 
 def load() -> None:
     """Load this thread's parser now, so that the first statement need not wait for it."""
-    _parser()
+    own_parser()
 
 
 def parameters(sql: str) -> list[tuple[int, str]]:
     """The parameters of a vetted statement: their positions, in bytes from its beginning, and their
     texts."""
     return [
-        (t["offset"], t["text"]) for t in _parser().tokenize(sql) if t["category"] == "parameter"
+        (t["offset"], t["text"]) for t in own_parser().tokenize(sql) if t["category"] == "parameter"
     ]
-
-
-def _parser() -> Any:
-    parser = getattr(_parsers, "one", None)
-    if parser is None:
-        import syntaqlite  # takes 80 ms, so it is loaded when the worker already serves
-
-        parser = _parsers.one = syntaqlite.Syntaqlite()
-    return parser
 
 
 def _vet(sql: str, depth: int) -> Verdict:
     if "\0" in sql:
         return Refused("the statement contains a NUL character", syntax=True)
     sql = present.unmarked(sql)  # tools copy definitions from sqlite_schema
-    parser = _parser()
+    parser = own_parser()
     try:
         raw = sql.encode()
         tokens = [t for t in parser.tokenize(sql) if _weighs(t)]
@@ -233,7 +232,8 @@ def _verdict(statement: Node, sql: str, tokens: list[Node]) -> Verdict:
             raise Forbidden("EXPLAIN is answered for queries only")
         return Read(sql)
     if kind in allowed.READS:
-        return Read(sql, unending(statement) is None, again(statement, sql, tokens))
+        ends = unending(statement) is None
+        return Read(sql, ends, again(statement, sql, tokens), asks_for("changes", statement))
     if kind == "PragmaStmt":
         return Read(sql, again=again(statement, sql, tokens))
     if kind in allowed.CHANGES or kind in allowed.DEFINITIONS:

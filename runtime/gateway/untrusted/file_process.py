@@ -38,6 +38,10 @@ _INTERNAL: Final = frozenset(
     }
 )
 """The definitions that SQLite makes by itself. Nothing else may have such a name."""
+_ODD: Final = """SELECT quote(name) FROM sqlite_schema
+    WHERE typeof(name) != 'text' OR typeof(sql) NOT IN ('text', 'null')
+    OR coalesce(type, '') NOT IN ('table', 'index', 'view', 'trigger')"""
+"""SQLite accepts such entries, though it never writes them. They would be left out (F245)."""
 _MEMORY: Final = 1 << 30
 """Bytes that the process may take, besides those for the file and for its statements."""
 _SECONDS: Final = 5
@@ -83,7 +87,11 @@ def definitions(database: sqlite3.Connection) -> list[Definition]:
     """The schema of a database that is not damaged. It may only contain what could also come in as
     statements. Definitions that would be changed as statements are changed in the same way here.
     An import that had not finished is left out. Raises :class:`Refusal` and sqlite3.Error."""
-    database.executescript("PRAGMA trusted_schema = OFF; PRAGMA cell_size_check = ON;")
+    # The vetting decides which functions a schema may have. With trusted_schema off, SQLite 3.40
+    # would refuse those of JSON (F246).
+    database.execute("PRAGMA cell_size_check = ON")
+    if odd := database.execute(_ODD).fetchone():
+        raise Refusal("invalid-file", f"its entry {odd[0]} in sqlite_schema was changed by hand")
     # The definitions come first: the check of the data evaluates some of them.
     found: list[tuple[str, str, str | None]] = database.execute(
         "SELECT type, name, sql FROM sqlite_schema ORDER BY rowid"
@@ -93,6 +101,10 @@ def definitions(database: sqlite3.Connection) -> list[Definition]:
         for kind, name, sql in found
         if sql and sql not in _INTERNAL and not name.startswith(STAGED)
     ]
+    known = {name for _place, name, *_ in database.execute("PRAGMA main.table_list")}
+    for one in schema:
+        if one.kind == "table" and one.name not in known:
+            raise Refusal("invalid-file", f"its table {one.name!r} was renamed by hand")
     checked: list[Any] = database.execute("PRAGMA quick_check(1)").fetchall()
     if checked != [("ok",)]:
         raise Refusal("invalid-file", f"it is damaged: {' '.join(checked[0][0].split())}")

@@ -64,7 +64,7 @@ async def exported(copy: SealedCopy) -> BinaryIO | None:
     sealed, stamp = Path(copy.path), Stamp(*copy.stamp)
     temporary = sealed.parents[1] / TEMPORARY
     try:
-        if shutil.disk_usage(sealed).free < 2 * stamp.size:
+        if shutil.disk_usage(sealed).free < 3 * stamp.size:
             return None  # the node watches what an rqlited takes of the disk, but not this (F146)
         temporary.mkdir(mode=0o700, exist_ok=True)
         with (
