@@ -283,12 +283,16 @@ class Control:
         return wanted or view.incarnation
 
     def _peer(self, text: str) -> str:
-        """The peer id for a name. Other texts stay as they are. Raises :class:`Refused`."""
+        """The peer id for a name or a peer id. Raises :class:`Refused`."""
+        if text in self._engine.state.known or text in self._engine.state.retired:
+            return text
         meant = self._monitor.names.meant(text)
+        if not meant:
+            raise Refused(f"{text} is no known node; torpor nodes lists those that are")
         if len(meant) > 1:
             each = " or ".join(self._names()[peer] for peer in meant)
             raise Refused(f"{len(meant)} nodes are called {text}: write {each}")
-        return meant[0] if meant else text
+        return meant[0]
 
     async def _retire(self, request: Mapping[str, Any]) -> Any:
         peer = self._peer(str(request.get("peer")))

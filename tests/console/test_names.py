@@ -23,6 +23,8 @@ def test_F202_an_address_keeps_its_peer_id() -> None:
 async def test_F202_a_name_that_two_nodes_have_retires_neither(tmp_path: Path) -> None:
     async with cluster(tmp_path, 2) as (first, second):
         await until_named(first, "node0", "node1")
+        with pytest.raises(Refused, match="nod1 is no known node"):
+            await ask(first.node, "drain", peer="nod1")
         await second.node.stop()
         second.configure(node={"name": "node0"})
         await second.start()

@@ -53,7 +53,7 @@ def test_F86_what_differs_from_copy_to_copy_is_settled(sql: str, sent: str) -> N
         ('INSERT INTO t VALUES (date(date(a)), [time](("(")))', "INSERT INTO t VALUES (date(min(date(min(a, ':')), ':')), [time](min((\"(\"), ':')))"),
         ("INSERT INTO t VALUES (date(x'6e6f77'), date(-5), date(NULL), date('2020-01-01', a), date(1))", "INSERT INTO t VALUES (date(min(x'6e6f77', ':')), date(-5), date(NULL), date('2020-01-01', a), date(1))"),
         ("INSERT INTO date(a) SELECT strftime('%s', ?) FROM main.time", "INSERT INTO date(a) SELECT strftime('%s', min(?, ':')) FROM main.time"),
-        ("INSERT INTO t VALUES (1) ON CONFLICT (date(a)) DO UPDATE SET a = date(excluded.a) RETURNING date(a)", "INSERT INTO t VALUES (1) ON CONFLICT (date(a)) DO UPDATE SET a = date(min(excluded.a, ':')) RETURNING date(a)"),
+        ("INSERT INTO t VALUES (1) ON CONFLICT (date(a)) DO UPDATE SET a = date(excluded.a) RETURNING date(a)", "INSERT INTO t VALUES (1) ON CONFLICT (date(a)) DO UPDATE SET a = date(min(excluded.a, ':')) RETURNING date(min(a, ':')) AS \"date(a)\""),
         ("UPDATE t SET a = date(min(a, ':'))", "UPDATE t SET a = date(min(a, ':'))"),
         ("UPDATE t SET a = date(min(a, ':') || min(b, ':'))", "UPDATE t SET a = date(min(min(a, ':') || min(b, ':'), ':'))"),
         ("CREATE VIEW v AS SELECT DISTINCT date(a), date(b) AS c, 'x' || date(a) IS DISTINCT FROM b FROM t", "CREATE VIEW v AS SELECT DISTINCT date(min(a, ':')) AS \"date(a)\", date(min(b, ':')) AS c, 'x' || date(min(a, ':')) IS DISTINCT FROM b AS \"'x' || date(a) IS DISTINCT FROM b\" FROM t"),
@@ -277,3 +277,12 @@ async def test_F86_a_repeat_with_its_key_is_the_same_request_though_its_time_is_
                 ("UPDATE t SET w = last_insert_rowid()", []),
             ):
                 assert kind_of(await post(client, "exec", sql=sql, args=args)) == "sql-refused"
+
+
+@pytest.mark.parametrize("write", ["INSERT INTO t (a) SELECT 'n' || 'ow'", "DELETE FROM t"])
+def test_F204_returning_takes_no_text_for_the_present_and_keeps_its_names(write: str) -> None:
+    with closing(sqlite3.connect(":memory:")) as database:
+        database.execute("CREATE TABLE t AS SELECT 'now' AS a")
+        rows = database.execute(settled(f"{write} RETURNING date(a), *, time(a) AS b, time(a);"))
+        assert [column[0] for column in rows.description] == ["date(a)", "a", "b", "time(a)"]
+        assert rows.fetchall() == [(None, "now", None, None)]

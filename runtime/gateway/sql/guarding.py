@@ -13,7 +13,8 @@ time. (The same happens to bytes.)
 
 Modifiers need no guard: ``localtime`` and ``utc`` give the same on every copy, since every rqlited
 runs in UTC (:func:`runtime.rqlited.preparation.environment`). Indexes, generated columns and CHECK
-need none either, because SQLite itself refuses the present there.
+need none either, because SQLite itself refuses the present there. RETURNING does: what it returns
+is not stored, but can make the statement fail (F204).
 """
 
 from __future__ import annotations
@@ -74,16 +75,14 @@ def guards(
     functions of time the tree has. Raises :class:`Forbidden` when the tokens show another
     number."""
     found: list[Insertion] = []
-    returning = _returning(statement, texts)
     opened: list[_Parenthesis] = []
     closed: dict[int, int] = {}
     for i, text in enumerate(texts):
         if text == "(":
             called = i > 0 and texts[i - 1] in TIMES and (i == 1 or texts[i - 2] not in _NO_CALL)
             calls -= called
-            # The target of ON CONFLICT must have the same text as its index. What RETURNING returns
-            # is not stored. So neither gets a guard.
-            free = i > returning or texts[i - 1] == "conflict" or (bool(opened) and opened[-1].free)
+            # The target of ON CONFLICT must have the same text as its index. So it gets no guard.
+            free = texts[i - 1] == "conflict" or (bool(opened) and opened[-1].free)
             opened.append(_Parenthesis(i, TIMES[texts[i - 1]] if called else (), free, i + 1))
         elif text in (",", ")") and opened:
             inside = opened[-1]
@@ -104,15 +103,6 @@ def guards(
             "beside it, or write the two in two statements"
         )
     return found + _names(statement, sql, tokens, texts, found)
-
-
-def _returning(statement: Node, texts: Sequence[str]) -> int:
-    """The position of RETURNING among the tokens, or their number if there is none."""
-    return (
-        len(texts) - 1 - texts[::-1].index("returning")
-        if statement.get("returning")
-        else len(texts)
-    )
 
 
 def _harmless(
@@ -143,19 +133,22 @@ def _names(
     texts: Sequence[str],
     guarded: Sequence[Insertion],
 ) -> list[Insertion]:
-    """Keep the names of columns. In a view, or in a table made from a query, a column without a
-    name is called by its text, which a guard would change. So such a column gets its old text as
-    its name."""
+    """Keep the names of columns. In a view, in RETURNING, or in a table made from a query, a
+    column without a name is called by its text, which a guard would change. So such a column gets
+    its old text as its name."""
     if not guarded or statement["type"] == "CreateTriggerStmt" or statement.get("column_names"):
         return []
     select = statement.get("select") or statement.get("as_select")
     while select and select["type"] != "SelectStmt":
         select = select.get("left") or select.get("select")
-    if not select:
+    returning = statement.get("returning")
+    columns = returning or (select and select["columns"])
+    if not columns:
         return []
+    ranges = _columns(texts, "returning" if returning else "select")
     raw = sql.encode()
     found: list[Insertion] = []
-    for column, (begin, end) in zip(select["columns"]["children"], _columns(texts), strict=True):
+    for column, (begin, end) in zip(columns["children"], ranges, strict=True):
         first, last = tokens[begin]["offset"], _end(tokens[end - 1])
         if column["alias"] is None and any(first <= place < last for place, _text in guarded):
             name = raw[first:last].decode().replace('"', '""')
@@ -163,16 +156,16 @@ def _names(
     return found
 
 
-def _columns(texts: Sequence[str]) -> Iterator[tuple[int, int]]:
-    """Where each column of the first SELECT outside of parentheses begins and ends, as a range of
-    tokens."""
+def _columns(texts: Sequence[str], word: str) -> Iterator[tuple[int, int]]:
+    """Where each column begins and ends, as a range of tokens. They follow the first such word
+    outside of parentheses."""
     depth, begin = 0, 0
     for i, text in enumerate(texts):
         depth += (text == "(") - (text == ")")
         if depth:
             continue
         if not begin or (i == begin and text in ("distinct", "all")):
-            begin = i + 1 if begin or text == "select" else 0
+            begin = i + 1 if begin or text == word else 0
         elif text == "," or (text in _AFTER_COLUMNS and texts[i - 1] != "distinct"):
             yield begin, i
             if text != ",":
