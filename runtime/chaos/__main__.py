@@ -49,6 +49,9 @@ def main(arguments: Sequence[str] | None = None) -> int:
         command = alone("--net", "--mount")
         if not command:
             parser.error("this machine gives a process no namespaces of its own (unshare, ip)")
+        # Only out here can Go fetch what the checker needs. A failure is reported inside.
+        with tempfile.TemporaryDirectory() as place, suppress(CheckerMissing):
+            build(Path(place))
         os.environ[ALONE] = "1"
         again = [*command, sys.executable, "-m", "runtime.chaos", *(arguments or sys.argv[1:])]
         os.execvp(again[0], again)  # noqa: S606 (no shell is wanted)

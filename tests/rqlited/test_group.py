@@ -233,7 +233,7 @@ async def test_F55_without_the_removal_an_acknowledged_write_is_lost(
         def keep(_place: Instance, _peers: object) -> None:
             """The mutation."""
 
-        monkeypatch.setattr(preparation, "_settle_peers", keep)
+        monkeypatch.setattr(preparation, "settle_peers", keep)
         await g.start(2)
         await g.until_voters(2, (g.specs[2].node_id,))
         await g.insert(2, 2)
