@@ -12,7 +12,7 @@ import httpx
 import pytest
 import trio
 
-from tests.cluster.cluster_world import cluster, die, hears, merged, until_unheard
+from tests.cluster.cluster_world import cluster, die, hears, merged, until_named, until_unheard
 from tests.node.node_world import World, event, until_asleep, until_one
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
@@ -103,10 +103,11 @@ async def test_F33_R61_two_nodes_lose_one_and_the_other_says_what_to_do(tmp_path
         await left.execute("users", "CREATE TABLE t (n INT)")
         await left.execute("users", "INSERT INTO t VALUES (7)")
         await die(lost)
+        await until_named(left, "node0", "node1")
         await until_unheard(left, lost)
         said = await torpor(left, "status")
         assert "hears 1 of 2 known nodes, 2 are needed: nothing is created or replaced" in said
-        assert "torpor node retire PEER (silent: node1)" in said
+        assert f"torpor node retire PEER (silent: {lost.directory.name})" in said
         for what, sql in (("query", "SELECT n FROM t"), ("exec", "INSERT INTO t VALUES (8)")):
             refused = await left.post(what, "users", sql)
             assert refused.status_code in (503, 504), refused.text
