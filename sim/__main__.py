@@ -25,7 +25,7 @@ from sim.scenario.scenario import MOST_NODES
 from sim.search import ablate, coverage, fuzz, shrink, sweep, twice, workers
 from sim.timeline import command as timeline
 from sim.timeline.story import Story
-from sim.world.trace import first_divergence
+from sim.world.trace import Trace, first_divergence
 
 
 def _duration(text: str) -> int:
@@ -60,7 +60,7 @@ def _scenario(arguments: argparse.Namespace) -> int:
     keep = arguments.trace is not None
     story = Story()
     on_step = story.step if arguments.html else None
-    outcome = play.play(scenario, arguments.engine, keep, arguments.until, on_step=on_step)
+    outcome = play.play(scenario, arguments.engine, Trace(keep), arguments.until, on_step=on_step)
     if arguments.html:
         timeline.write(timeline.of_scenario(story, outcome), arguments.html)
     if keep:

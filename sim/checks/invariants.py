@@ -47,6 +47,12 @@ OF_DATABASE: Final = frozenset((Start, Probe, Snapshot, Terminate, Trash, Door, 
 ASLEEP: Final = "hibernating"
 
 
+def _promises(machine: Site, key: str) -> int:
+    """How many promises a store has made, by this row of the machine."""
+    row = machine.disk.rows.get(key)
+    return 0 if row is None else wire.decode_row(row).promised
+
+
 class Checks:
     """The invariants of all machines. Raises :class:`sim.violation.Violation` from within the event
     that broke one."""
@@ -159,7 +165,9 @@ class Checks:
         writer = self._writers.setdefault(
             (row.incarnation, version.generation, version.epoch), version.writer
         )
-        if writer != version.writer:
+        if writer != version.writer and not self.quorums.given_twice_unseen(
+            row.incarnation, version.epoch
+        ):
             raise Violation(
                 "P5",
                 f"epoch {version.epoch} of {row.incarnation} has two writers: "
@@ -218,6 +226,10 @@ class Checks:
         self._births = {
             key: one for key, one in self._births.items() if key[1].coordinator != machine.name
         }
+        own = _promises(machine, "identity")
+        others = machine.sites.values()
+        witnesses = {one.peer for one in others if _promises(one, f"known/{machine.peer}") > own}
+        self.quorums.put_back(machine.peer, witnesses)
 
     # Where processes begin and end.
 

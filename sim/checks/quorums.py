@@ -117,6 +117,8 @@ class Quorums:
         self._robbed = False
         """Some store was lost or put back. A clone may then create births with numbers that were
         used already (P15)."""
+        self._witnesses: dict[str, set[str]] = {}
+        """A peer whose store was put back → those who know that it had come further."""
 
     # What nodes have made durable.
 
@@ -151,6 +153,19 @@ class Quorums:
         Its earlier promises and reports stay: others have counted them."""
         self._robbed = True
         self._obeyed = {key: epoch for key, epoch in self._obeyed.items() if key[0] != peer}
+
+    def put_back(self, peer: str, witnesses: set[str]) -> None:
+        self._witnesses[peer] = witnesses
+
+    def given_twice_unseen(self, incarnation: str, epoch: int) -> bool:
+        """Whether a store that was put back has promised this epoch again, in a majority of which
+        nobody could know that. No protocol can prevent it: it is the known gap of P62."""
+        given = [peers for key, peers in self._promised.items() if key[:2] == (incarnation, epoch)]
+        for peer, witnesses in self._witnesses.items():
+            with_it = [peers for peers in given if peer in peers]
+            if len(with_it) > 1 and not with_it[-1] & witnesses:
+                return True
+        return False
 
     # What the messages of a step say.
 

@@ -41,6 +41,8 @@ MOMENTS: Final = (
     ),
 )
 """Moments for which a fault may wait."""
+NTH: Final = 24
+"""A fault waits until its moment has come so many times, at most."""
 
 STRIKES: Final = (
     *(
@@ -81,8 +83,8 @@ def scenario(seed: int, nodes: int = 0) -> Scenario:
         late=late,
     )
     asked = [chance.sample(names, 2) for _ in range(NAMES)]
-    faults = [_fault(chance, names) for _ in range(chance.choice((0, 4) if torn else (4, 12, 24)))]
-    faults += [_lost_message(chance, names) for _ in range(chance.choice((0, 5, 20)))]
+    faults = [fault(chance, names) for _ in range(chance.choice((0, 4) if torn else (4, 12, 24)))]
+    faults += [lost_message(chance, names) for _ in range(chance.choice((0, 5, 20)))]
     if torn:
         faults += _torn(chance, names, late, asked)
     else:
@@ -90,12 +92,7 @@ def scenario(seed: int, nodes: int = 0) -> Scenario:
             Fault("start", "node", FORMED + chance.randrange(0, 40_000) * MS, node=node)
             for node in late
         ]
-    if (
-        machines.replication_factor > 2 and chance.random() < 0.5
-    ):  # with fewer replicas the disk might be the only one with acknowledged writes
-        faults.append(
-            Fault("wipe", "disk", _moment(chance), node=chance.choice(names), back=_back(chance))
-        )
+    faults += lost_disk(chance, machines)
     return Scenario(
         title=f"births from seed {seed}, {len(names)} nodes",
         seed=seed,
@@ -115,9 +112,9 @@ def scenario(seed: int, nodes: int = 0) -> Scenario:
     )
 
 
-def _moment(chance: Random) -> Moment:
+def _moment(chance: Random, nth: int) -> Moment:
     return Moment(
-        chance.choice(MOMENTS), chance.randrange(1, 25), chance.choice((0, 0, 1, 2, 5, 50)) * MS
+        chance.choice(MOMENTS), chance.randint(1, nth), chance.choice((0, 0, 1, 2, 5, 50)) * MS
     )
 
 
@@ -129,12 +126,12 @@ def _side(chance: Random, names: tuple[str, ...]) -> tuple[str, ...]:
     return tuple(sorted(chance.sample(names, chance.randrange(1, len(names) // 2 + 1))))
 
 
-def _fault(chance: Random, names: tuple[str, ...]) -> Fault:
+def fault(chance: Random, names: tuple[str, ...], nth: int = NTH) -> Fault:
     verb, target = chance.choice(STRIKES)
     return Fault(
         verb,
         target,
-        _moment(chance),
+        _moment(chance, nth),
         node=chance.choice(names),
         side=_side(chance, names) if verb in ("hold", "partition") else (),
         lasts=chance.choice((500, 2500, 4000, 8000)) * MS,
@@ -143,17 +140,26 @@ def _fault(chance: Random, names: tuple[str, ...]) -> Fault:
     )
 
 
-def _lost_message(chance: Random, names: tuple[str, ...]) -> Fault:
+def lost_message(chance: Random, names: tuple[str, ...], nth: int = NTH) -> Fault:
     """Lose the messages that one node sends, or receives, in a fifth of a millisecond."""
     node = chance.choice(names)
     return Fault(
         "partition",
         chance.choice(("in", "out")),
-        _moment(chance),
+        _moment(chance, nth),
         node=node,
         side=(node,),
         lasts=MS // 5,
     )
+
+
+def lost_disk(chance: Random, machines: Machines, nth: int = NTH) -> list[Fault]:
+    """In half of the scenarios. With fewer than three replicas, never: the disk might be the only
+    one with acknowledged writes."""
+    if machines.replication_factor < 3 or chance.random() >= 0.5:
+        return []
+    at = _moment(chance, nth)
+    return [Fault("wipe", "disk", at, node=chance.choice(machines.names), back=_back(chance))]
 
 
 def _torn(
@@ -168,7 +174,16 @@ def _torn(
     away, others = side[0], [name for name in names if name not in side]
     name = chance.randrange(1, NAMES // 2)
     asked[name : name + 2] = [[away, chance.choice(others)] for _ in range(2)]
-    cut = FORMED + name * APART - chance.choice((1, 5, 20, 60)) * MS
+    return joining_apart(chance, late, side, FORMED + name * APART)
+
+
+def joining_apart(
+    chance: Random, late: tuple[str, ...], side: tuple[str, ...], asked: int
+) -> list[Fault]:
+    """The late nodes join while the first one of ``side`` is away. That side is cut off just before
+    the time ``asked``."""
+    away = side[0]
+    cut = asked - chance.choice((1, 5, 20, 60)) * MS
     faults = [Fault("start", "node", cut - 1400 * MS, node=node) for node in late]
     faults.append(
         Fault("partition", "both", cut - 1500 * MS, node=away, side=(away,), lasts=1500 * MS)

@@ -156,7 +156,7 @@ def _raft_ports(machines: Machines, name: str) -> tuple[int, int]:
 def play(
     scenario: Scenario,
     engine: Engine = "table",
-    keep_trace: bool = False,
+    trace: Trace | None = None,
     until: int | None = None,
     paths: Counter[str] | None = None,
     on_step: OnStep | None = None,
@@ -172,7 +172,7 @@ def play(
         machines | {f"{name}{TWIN}": twin(machines[name]) for name in doubled},
         checks,
         CHARTS[engine] if paths is None else Counted(CHARTS[engine], paths),
-        keep_trace,
+        trace,
         paths=paths,
     )
     world.on_step = on_step

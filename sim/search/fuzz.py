@@ -20,6 +20,7 @@ from sim.families import (
     births,
     calm,
     cluster,
+    durability,
     generate,
     healing,
     late,
@@ -33,12 +34,14 @@ from sim.scenario.scenario import Scenario
 from sim.search import workers
 from sim.search.workers import Verdict
 from sim.violation import place
+from sim.world.trace import NoTrace
 
 SHOWN_EVERY: Final = 2.0
 """Seconds between two lines of progress."""
 
 
 FAMILIES: Final[dict[str, Callable[[int], Scenario]]] = {
+    "durability": durability.scenario,
     "late": late.scenario,
     "lives": lives.scenario,
     "healing": healing.scenario,
@@ -79,7 +82,7 @@ Chosen = Callable[[int], Scenario]
 def judge(seed: int, chosen: Chosen = scenario, covering: bool = False) -> Verdict:
     """Play one seed."""
     paths: Counter[str] | None = Counter() if covering else None
-    outcome = play(chosen(seed), paths=paths)
+    outcome = play(chosen(seed), trace=NoTrace(), paths=paths)
     return Verdict(seed, outcome.failure, outcome.events, dict(paths or {}))
 
 

@@ -17,6 +17,7 @@ from protocol.limits import MILLISECOND
 from sim.scenario.play import Outcome, play
 from sim.scenario.scenario import Fault, Moment, Scenario
 from sim.world.moments import EFFECTS
+from sim.world.trace import Trace
 
 VICTIMS: Final = ("rqlited", "worker", "node")
 
@@ -24,7 +25,7 @@ VICTIMS: Final = ("rqlited", "worker", "node")
 def effects(scenario: Scenario) -> list[str]:
     """The names of all effects of the scenario's first node, in order. ``Write`` is the commit of
     one step."""
-    outcome = play(scenario, keep_trace=True, until=scenario.end - 1)
+    outcome = play(scenario, trace=Trace(keep=True), until=scenario.end - 1)
     name = scenario.machines.names[0]
     found: list[str] = []
     wrote = False

@@ -42,12 +42,10 @@ class StoryLine:
 class Environment:
     """``telling``: keep the story. A long benchmark keeps none."""
 
-    def __init__(
-        self, seed: int, keep_trace: bool, telling: bool, paths: Counter[str] | None
-    ) -> None:
+    def __init__(self, seed: int, trace: Trace, telling: bool, paths: Counter[str] | None) -> None:
         self.schedule = Schedule()
         self.streams = Streams(seed)
-        self.trace = Trace(keep_trace)
+        self.trace = trace
         self.moments = Moments()
         self.groups = Groups()
         self.story: list[StoryLine] = []

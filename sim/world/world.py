@@ -16,6 +16,7 @@ from sim.world.environment import Environment
 from sim.world.machine import Machine
 from sim.world.network import Network
 from sim.world.site import Observer, Settings
+from sim.world.trace import Trace
 
 SCAN_PAUSE: Final = 5 * MILLISECOND
 """After a full scan the next one waits for so long for each replica that there is."""
@@ -39,11 +40,11 @@ class World(Environment):
         machines: dict[str, Settings],
         checks: Judge,
         chart: Chart = TABLE,
-        keep_trace: bool = False,
+        trace: Trace | None = None,
         telling: bool = True,
         paths: Counter[str] | None = None,
     ) -> None:
-        super().__init__(seed, keep_trace, telling, paths)
+        super().__init__(seed, trace or Trace(), telling, paths)
         self.checks = checks
         self.clients: dict[tuple[str, str], Client] = {}
         """(machine, ``app/name``) → the clients that query this database from that machine."""

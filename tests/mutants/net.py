@@ -31,6 +31,7 @@ from sim.scenario import loader
 from sim.scenario.play import play
 from sim.scenario.scenario import Scenario
 from sim.search import fuzz
+from sim.world.trace import NoTrace
 from tests.mutants.plant import MARK, Mistake, marked
 
 LONGEST: Final = 30.0
@@ -66,7 +67,7 @@ def generated(seed: int) -> Iterator[tuple[str, Scenario]]:
 
 
 def verdict(scenario: Scenario) -> str:
-    return play(scenario).failure
+    return play(scenario, trace=NoTrace()).failure
 
 
 class _Session:

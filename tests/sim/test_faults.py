@@ -16,6 +16,7 @@ from sim.scenario.faults import STRIKES
 from sim.scenario.play import play
 from sim.scenario.scenario import VERBS, Fault, Machines, Scenario, Traffic
 from sim.streams import Streams
+from sim.world.trace import Trace
 
 ROOT = Path(__file__).parent.parent.parent
 EACH = [(verb, target) for verb, targets in VERBS.items() for target in targets]
@@ -68,7 +69,7 @@ def struck(verb: str, target: str) -> Scenario:
 @pytest.mark.parametrize(("verb", "target"), EACH)
 def test_each_fault_is_told_and_changes_the_run(verb: str, target: str) -> None:
     outcome, undisturbed = (
-        play(scenario, keep_trace=True, until=THREE.lasts - 1)
+        play(scenario, trace=Trace(keep=True), until=THREE.lasts - 1)
         for scenario in (struck(verb, target), evolve(struck(verb, target), faults=()))
     )
     lines = [line for line in outcome.story if line.kind == "fault" and line.event not in FOLLOWS]

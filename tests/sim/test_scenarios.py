@@ -14,7 +14,7 @@ from sim import bench
 from sim.scenario import loader, tale
 from sim.scenario.play import play
 from sim.search import twice
-from sim.world.trace import first_divergence
+from sim.world.trace import Trace, first_divergence
 from tests.sim.command import ROOT, command
 
 STORIES = sorted(loader.SCENARIOS.glob("*.yaml"))
@@ -53,7 +53,9 @@ def test_a_shipped_scenario_has_a_story_and_holds(path: Path) -> None:
 def test_whole_lives_are_the_same_with_the_library(name: str) -> None:
     """``tests/protocol/test_chart.py`` compares every single transition."""
     scenario = loader.load(loader.find(name))
-    table, library = (play(scenario, engine, keep_trace=True) for engine in ("table", "library"))
+    table, library = (
+        play(scenario, engine, trace=Trace(keep=True)) for engine in ("table", "library")
+    )
     assert first_divergence(table.trace.lines, library.trace.lines) is None
     assert table.digest == library.digest
 
