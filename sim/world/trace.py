@@ -99,6 +99,7 @@ class NoTrace(Trace):
     """For a search, which only asks whether a seed holds. It saves a tenth of the time."""
 
     def step(self, node: str, given: inputs.Input, wanted: effects.Effects) -> None:
+        del node, given, wanted
         self._lines.clear()
 
     def digest(self) -> str:

@@ -11,6 +11,7 @@ it."""
 from __future__ import annotations
 
 import argparse
+import json
 import sys
 from pathlib import Path
 from random import Random
@@ -20,7 +21,7 @@ import pytest
 from attrs import define
 
 from tests.mutants.net import Net
-from tests.mutants.plant import Mistake, draw
+from tests.mutants.plant import Mistake, by_hand, draw
 
 ROOT: Final = Path(__file__).parents[2]
 DESCRIPTIVE: Final = frozenset(
@@ -55,6 +56,15 @@ def chosen(number: int, only: str) -> tuple[Path, Mistake]:
             return path, mistake
 
 
+def listed(file: Path) -> list[tuple[Path, Mistake]]:
+    """The mistakes of a JSON list. Each has ``file``, ``old``, ``new`` and ``story``."""
+    found = json.loads(file.read_text("utf-8"))
+    paths = [ROOT / one.pop("file") for one in found]
+    return [
+        (path, by_hand(path.read_bytes(), **one)) for path, one in zip(paths, found, strict=True)
+    ]
+
+
 @define
 class Search:
     """As a plugin of pytest: in place of running the tests that were collected, it lays them over
@@ -77,10 +87,15 @@ class Search:
 
     def pytest_runtestloop(self, session: pytest.Session) -> bool:
         given = self.given
-        planted = [
-            chosen(number, given.only) for number in range(given.first, given.first + given.count)
-        ]
-        net = Net(planted, session.items, given.seconds, given.jobs)
+        planted = (
+            listed(given.list)
+            if given.list
+            else [
+                chosen(number, given.only)
+                for number in range(given.first, given.first + given.count)
+            ]
+        )
+        net = Net(planted, session.items, given.seconds, given.jobs, not given.tests)
 
         def tell(place: int, why: str) -> None:
             path, mistake = planted[place]
@@ -92,8 +107,9 @@ class Search:
             self.passed += not why
 
         net.judge(tell)
-        caught = given.count - self.passed
-        print(f"\n{given.count} mistakes, {caught} caught: {caught / given.count:.0%}", flush=True)
+        count = len(planted)
+        caught = count - self.passed
+        print(f"\n{count} mistakes, {caught} caught: {caught / count:.0%}", flush=True)
         return True
 
 
@@ -104,6 +120,8 @@ def main() -> int:
     parser.add_argument("--count", type=int, default=20, help="how many mistakes (20)")
     parser.add_argument("--first", type=int, default=1, help="the number of the first (1)")
     parser.add_argument("--seconds", type=float, default=40.0, help="CPU time for each (40)")
+    parser.add_argument("--list", type=Path, help="mistakes that a person has written down")
+    parser.add_argument("--tests", nargs="+", help="only these tests, and no scenarios")
     parser.add_argument("--only", default="", help="files with this in their path alone")
     parser.add_argument(
         "--jobs", type=int, default=1, help="mistakes that are judged at a time (1)"
@@ -118,7 +136,7 @@ def main() -> int:
             "no:cacheprovider",
             *ignored,
             f"--rootdir={ROOT}",
-            f"{ROOT}/tests/protocol",
+            *(search.given.tests or [f"{ROOT}/tests/protocol"]),
         ],
         plugins=[search],
     )

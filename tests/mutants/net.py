@@ -97,6 +97,7 @@ class Net:
     tests: list[pytest.Item]
     seconds: float
     jobs: int
+    scenarios: bool = True
     looks: list[Look] = field(factory=list[Look])
     mistaken: list[CodeType] = field(factory=list[CodeType])
     """The module of each, made at the beginning: somebody may edit the files meanwhile."""
@@ -107,7 +108,10 @@ class Net:
             for path, mistake in self.planted
         ]
         self.looks = [Look(item.name, partial(test, item)) for item in self.tests]
-        self.looks += [Look(name, partial(verdict, one)) for name, one in (*kept(), *generated(1))]
+        if self.scenarios:
+            self.looks += [
+                Look(name, partial(verdict, one)) for name, one in (*kept(), *generated(1))
+            ]
         self._play_all()
 
     def _play_all(self) -> None:
@@ -182,7 +186,7 @@ class Net:
             key=lambda look: look.took / (EARLIER if cited & {*NUMBER.findall(look.name)} else 1),
         )
         yield from ((look.name, look.play) for look in reaching)
-        for seed in count(2) if reaching else ():
+        for seed in count(2) if reaching and self.scenarios else ():
             yield from ((name, partial(verdict, one)) for name, one in generated(seed))
 
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import ast
 from collections.abc import Iterator
+from os.path import commonprefix
 from random import Random
 from typing import Final
 
@@ -66,6 +67,8 @@ class Mistake:
     new: str
     line: int
     function: str
+    reached: int | None = None
+    """Whoever gets to this offset may meet the mistake. None: to ``start``."""
 
     def planted(self, source: bytes) -> bytes:
         old = self.old.encode()
@@ -116,6 +119,19 @@ def draw(source: bytes, chance: Random) -> Mistake | None:
     return chance.choice([one for one in found if one.kind == kind])
 
 
+def by_hand(source: bytes, old: str, new: str, story: str) -> Mistake:
+    """A mistake that a person has written down. ``old`` stands once in the file."""
+    if source.count(old.encode()) != 1:
+        raise ValueError(f"this does not stand exactly once in its file: {old!r}")
+    start = source.index(old.encode())
+    changed = start + len(commonprefix([old, new]).rstrip().encode())
+    line = source.count(b"\n", 0, changed) + 1
+    before = [one for one in _functions(ast.parse(source)) if one.lineno <= line]
+    function = before[-1]
+    first, _ = _Source(source).span(function.body[0])
+    return Mistake(story, start, old, new, line, function.name, first)
+
+
 MARK: Final = "_planted_mistake_reached"
 """A call that says so, with the mistake's number."""
 
@@ -136,7 +152,9 @@ def marked(source: bytes, planted: dict[int, Mistake]) -> ast.Module:
                         and not hasattr(one, "mark")
                     ):
                         start, end = read.span(one)
-                        if start <= mistake.start < end and (best is None or end - start < best[0]):
+                        if start <= (mistake.reached or mistake.start) < end and (
+                            best is None or end - start < best[0]
+                        ):
                             best = end - start, body, one
         assert best is not None
         _, body, one = best
