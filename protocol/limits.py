@@ -133,6 +133,8 @@ counts as not stopped."""
 DROP_REPEAT: Final = 500 * MILLISECOND
 DROP_DEADLINE: Final = 10 * SECOND
 """How long an operator's drop is asked for, and how often."""
+DROP_FRESH: Final = 3 * SECOND
+"""A member begins a drop only if the operator has waited for it at most so long ago."""
 DROP_TRIES: Final = 6
 """How often one member is asked for it before the next one is."""
 LEASE: Final = 2 * SECOND

@@ -163,8 +163,8 @@ class Hosted:
     set_aside_at: int = 0
     spoiled: bool = False
     """Its copy still differs after that. The data is set aside once the process has ended (P38)."""
-    conflict: bool = False
-    """When it fell asleep, no majority of the copies was alike (P38)."""
+    conflict: Literal["", "suspected", "found"] = ""
+    """When the copies were compared last, no majority was alike, or that stayed open (P38)."""
     resting: bool = False
     """It was awake when the node's last process ended. It is not started before a client asks for
     it, or another member runs it (F130)."""

@@ -205,7 +205,20 @@ def troubles(state: State) -> list[str]:
         if one.error and one.state != "quarantined"
     ]
     said += _leftover(state)
-    return said + [_differing(one.record) for one in state.hosted.values() if one.conflict]
+    return said + [
+        _differing(one.record) if one.conflict == "found" else _uncompared(one.record)
+        for one in state.hosted.values()
+        if one.conflict
+    ]
+
+
+def _uncompared(record: Record) -> str:
+    return (
+        f"the copies of {record.birth.app}/{record.birth.name} may differ: their bytes do, which "
+        "can be harmless, and their rows could not be compared. That needs free disk of twice its "
+        "size on each member, and is tried again at its next sleep. If it is too large for that, "
+        "export it and import it under a new name"
+    )
 
 
 def _short(state: State, missing: set[Peer]) -> list[str]:

@@ -1,7 +1,8 @@
 """How an operator drops a database (R8).
 
     the node that was asked   asks one member after the other, until the database is gone
-    that member               gets an epoch for it, and asks all members to withdraw the database
+    that member               makes sure that the operator still waits (F264), gets an epoch,
+                              and asks all members to withdraw the database
     every member              stores that, ends its rqlited, and starts it no more
     the one that asked them   once a majority has: tells every node that it was dropped
     every node                forgets the record; the members move their copy to the trash (F80)
@@ -31,7 +32,7 @@ from protocol.lifecycle.orders import Subject, complain, fire
 from protocol.rounds import Dropping, DropRound, PromiseRound
 from protocol.state import Hosted
 from protocol.turn import Turn
-from protocol.wire.messages import DropAsk, Dropped, RecordNews, Withdraw, Withdrawn
+from protocol.wire.messages import DropAsk, DropCheck, Dropped, RecordNews, Withdraw, Withdrawn
 from protocol.wire.records import Record, enough
 from protocol.wire.rows import Withdrawal
 
@@ -76,6 +77,13 @@ def _ask(turn: Turn, record: Record, dropping: Dropping) -> None:
     turn.send(member, DropAsk(record.incarnation))
 
 
+def on_check(turn: Turn, sender: Peer, message: DropCheck) -> None:
+    """Say yes only so early that the drop begins before the operator is told that it has not."""
+    dropping = turn.state.dropping.get(message.incarnation)
+    if dropping is not None and turn.now + limits.DROP_FRESH <= dropping.deadline:
+        turn.send(sender, DropAsk(message.incarnation, message.until))
+
+
 def on_timer(turn: Turn, incarnation: str) -> None:
     """A message was lost, or the members had something else to agree on: ask again."""
     record, dropping = turn.state.records.get(incarnation), turn.state.dropping[incarnation]
@@ -86,8 +94,9 @@ def on_timer(turn: Turn, incarnation: str) -> None:
     else:
         heard = coordination.heard(turn, record.peers)
         detail = (
-            f"{record.birth.internal} is not dropped: no majority of its {len(record.peers)} "
-            f"members agreed; this node hears {', '.join(heard) or 'none of them'}"
+            f"{record.birth.internal} is not dropped yet: no majority of its {len(record.peers)} "
+            f"members agreed; this node hears {', '.join(heard) or 'none of them'}; "
+            "only a drop that they have already begun may still be finished"
         )
         for request in turn.state.dropping.pop(incarnation).waiters:
             turn.answer(request, "members-unheard", detail)
@@ -112,10 +121,19 @@ def on_ask(turn: Turn, sender: Peer, message: DropAsk) -> None:
         standing.tell(turn, sender, message.incarnation)
     elif turn.state.listening or hosted.discard or hosted.record.phase == "creating":
         return
-    elif hosted.drop is None:
-        coordination.seek_epoch(turn, hosted, "drop")
-    else:
+    elif _stale(turn, message):
+        turn.send(sender, DropCheck(message.incarnation, turn.now + limits.DROP_FRESH))
+    elif hosted.drop is not None:
         _ask_others(turn, hosted, hosted.drop)
+    elif hosted.round is None:
+        coordination.seek_epoch(turn, hosted, "drop")
+        if message.until < turn.now + coordination.patience(hosted):
+            turn.after("promise", hosted.incarnation, message.until - turn.now)
+
+
+def _stale(turn: Turn, message: DropAsk) -> bool:
+    """The question may have waited for minutes, while this machine stood still (F264)."""
+    return not turn.now < message.until <= turn.now + limits.DROP_FRESH
 
 
 def drop(turn: Turn, hosted: Hosted, asked: PromiseRound) -> None:

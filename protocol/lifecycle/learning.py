@@ -102,7 +102,9 @@ def _follow(turn: Turn, hosted: Hosted, before: Record) -> None:
             turn.cancel("doubt", hosted.incarnation)
     elif record.phase == "hibernating" and hosted.state == "waking":
         behind = hosted.needs_copy or nothing_newer_promised(Subject(turn, hosted))
-        if not hosted.waiters and behind and fire(turn, hosted, "given_up"):
+        # An only member that moves has written this record itself, in order to wake (F270).
+        own = [one.peer for one in record.joined] == [turn.me]
+        if not hosted.waiters and behind and not own and fire(turn, hosted, "given_up"):
             turn.decide(
                 "asleep after the others",
                 hosted,

@@ -98,6 +98,7 @@ class Subject:
         wake (P38)."""
         self.hosted.folded = -1
         self.hosted.doubt = ""
+        self.hosted.wished = 0  # if it is woken at once, it needs a place like any other
         self.turn.cancel("drain", self.hosted.incarnation)
         self.turn.cancel("idle", self.hosted.incarnation)
         if self.hosted.compared:

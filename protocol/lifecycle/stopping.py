@@ -34,6 +34,19 @@ def commit(turn: Turn, hosted: Hosted, index: int, conflict: bool = False) -> No
         turn.send(peer, SleepCommit(hosted.incarnation, hosted.sleep.epoch, index, conflict))
 
 
+def _note_comparison(turn: Turn, hosted: Hosted, message: SleepCommit) -> None:
+    """A difference is forgotten only when the copies are found alike (F268)."""
+    if message.index >= 0:
+        hosted.replayed, hosted.copies_set_aside, hosted.conflict = False, 0, ""
+    elif message.conflict:
+        hosted.conflict = "found"
+    elif hosted.thorough and not hosted.conflict:
+        hosted.conflict = "suspected"
+        because = "their bytes differ, and their rows could not be compared"
+        turn.decide("copies may differ", hosted, because, "F268")
+    hosted.thorough = False
+
+
 def on_commit(turn: Turn, sender: Peer, message: SleepCommit) -> None:
     """Stop only for the epoch that this very process voted for, and only while that is still its
     highest promise (P32)."""
@@ -44,9 +57,7 @@ def on_commit(turn: Turn, sender: Peer, message: SleepCommit) -> None:
     hosted.compared = message.index >= 0
     if hosted.process == "ready" and fire(turn, hosted, "commit", message.epoch):
         hosted.leaving = Leaving("stopping", message.epoch)
-        hosted.conflict = message.conflict
-        if message.index >= 0:
-            hosted.replayed, hosted.copies_set_aside = False, 0  # its copy equals the others
+        _note_comparison(turn, hosted, message)
         because = (
             "every member voted for it"
             if message.index >= 0

@@ -72,11 +72,12 @@ TAGS: Final[dict[int, type]] = {
     60: messages.CreateAnswer,
     61: messages.ReplacementNeeded,
     62: messages.ReplacementOffer,
-    63: messages.DropAsk,
     130: messages.SyncKeys,
     131: messages.KeyNews,
     132: messages.NameAsk,
     133: messages.NameUnknown,
+    134: messages.DropAsk,
+    135: messages.DropCheck,
     # Durable rows are never on the wire. They have the same encoding, so that tools that read
     # messages can read a store too.
     65: rows.NamePromise,

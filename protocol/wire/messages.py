@@ -144,6 +144,17 @@ class DropAsk:
     """Direct, to a member: an operator drops this database. See to it (R8)."""
 
     incarnation: str
+    until: int = 0
+    """From that member's :class:`DropCheck`; 0 before it."""
+
+
+@frozen
+class DropCheck:
+    """Direct, to the node that asked for a drop: does the operator still wait for it? (F264)"""
+
+    incarnation: str
+    until: int
+    """By the sender's own clock, the answer counts until then."""
 
 
 @frozen
@@ -350,6 +361,7 @@ Message = (
     | NameAsk
     | NameUnknown
     | DropAsk
+    | DropCheck
     | Withdraw
     | Withdrawn
     | Dropped

@@ -30,6 +30,7 @@ from runtime.rqlited.binary import RqlitedMissing, find_binary
 
 _TRASHED_WITHIN_S: Final = 2.0
 """A database that was dropped just now comes to the trash once its rqlited has ended."""
+_STOPPED_WITHIN_S: Final = 60.0
 
 
 def _data_dir(context: click.Context) -> Path:
@@ -138,19 +139,28 @@ def export_(
     type=click.Path(path_type=Path, dir_okay=False),
     help="Only write a SQLite database to this file, and change nothing else.",
 )
+@click.option(
+    "--copy",
+    "number",
+    type=click.IntRange(1),
+    help="Which copy in the trash, also if it may be old: 1 came there last.",
+)
+@click.option("--replace", is_flag=True, help="Drop the tables that the name has got since.")
 @options
 @click.pass_context
 def undrop(
     context: click.Context,
     database: str,
+    *,
     into: Path | None,
+    number: int | None,
+    replace: bool,
     url: str | None,
     key: str | None,
     key_file: Path | None,
 ) -> None:
     """Bring a dropped database back, from the copy in the trash of the local node. Run it on a
-    machine that had a copy. The name must have no tables again yet, and the key needs the scope
-    admin."""
+    machine that had a copy. The key needs the scope admin."""
     data_dir = _data_dir(context)
     internal = _internal(database)
     directories, until = Directories(data_dir), time.monotonic() + _TRASHED_WITHIN_S
@@ -161,15 +171,33 @@ def undrop(
             f"the trash of this node ({data_dir}) has no copy of {database}: try it on the other "
             "nodes; a copy is kept for 7 days"
         )
+    copy = _chosen(copies, number)
     if into is not None:
-        click.echo(f"{into}: {_salvage(copies[0], into)} bytes")
+        click.echo(f"{into}: {_salvage(copy, into)} bytes")
         return
     where = _target(context, database, url, key, key_file)
     with tempfile.TemporaryDirectory(prefix="torpor-") as beside:
         file = Path(beside) / "database.sqlite"
-        _salvage(copies[0], file)
-        _import(where, file)
+        _salvage(copy, file)
+        _import(where, file, replace=replace)
     click.echo(f"{database}: back again")
+
+
+def _chosen(copies: list[Instance], number: int | None) -> Instance:
+    """An old copy, or that of another database of this name, never comes back unasked (F263)."""
+    if number is None and len(copies) == 1 and copies[0].withdrawn.exists():
+        return copies[0]
+    if number is not None and number <= len(copies):
+        return copies[number - 1]
+    lines = [f"  --copy {n}  {_described(copy)}" for n, copy in enumerate(copies, 1)]
+    raise Failed("\n".join(["say which copy you want, or try another node:", *lines]))
+
+
+def _described(copy: Instance) -> str:
+    since = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(copy.path.stat().st_ctime))
+    if copy.withdrawn.exists():
+        return f"dropped at {since}"
+    return f"set aside at {since}; it may lack writes, since this node took no part in a drop"
 
 
 @click.command("recover")
@@ -197,7 +225,14 @@ def recover(
     if because := _not_lost(view, known):
         raise Failed(f"{database} is not recovered: {because}")
     it.ask("drop", app=app, name=name, incarnation=view["incarnation"])
-    context.invoke(undrop, database=database, into=None, url=url, key=key, key_file=key_file)
+    # The trash may have older copies of this name: wait until this one lies on top of them.
+    place = Directories(it.data_dir).instance(_internal(database), view["incarnation"])
+    until = time.monotonic() + _STOPPED_WITHIN_S
+    while place.path.exists():
+        if time.monotonic() > until:
+            raise Failed(f"its copy is not in the trash yet; try later: torpor undrop {database}")
+        time.sleep(0.1)
+    context.invoke(undrop, database=database, number=1, url=url, key=key, key_file=key_file)
 
 
 def _not_lost(view: Mapping[str, Any], known: Mapping[str, bool]) -> str:
@@ -220,11 +255,11 @@ def _not_lost(view: Mapping[str, Any], known: Mapping[str, bool]) -> str:
     return ""
 
 
-def _import(where: Target, file: Path) -> None:
+def _import(where: Target, file: Path, *, replace: bool) -> None:
     from runtime.cli.importing import reading, sending, sources
 
     with sources.opened(file) as source:
-        sending.send(where, source, reading.read(source.database))
+        sending.send(where, source, reading.read(source.database), replace=replace)
 
 
 def _salvage(copy: Instance, into: Path) -> int:

@@ -47,6 +47,11 @@ class Instance:
         return self.path / "marker"
 
     @property
+    def withdrawn(self) -> Path:
+        """A copy in the trash has this empty file if its node took part in the drop."""
+        return self.path / "withdrawn"
+
+    @property
     def run(self) -> Path:
         """The process that was started here last; see :mod:`runtime.rqlited.orphans`."""
         return self.path / "run.json"

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from typing import Any, Final, Protocol
 
@@ -342,9 +343,11 @@ class Executor:
     def _trash(self, action: effects.Trash) -> None:
         self._resting.forget(action.incarnation)
         try:
-            self._directories.to_trash(
-                self._directories.instance(action.internal, action.incarnation)
-            )
+            place = self._directories.instance(action.internal, action.incarnation)
+            if action.withdrawn:
+                with suppress(OSError):  # a full disk needs the move most of all
+                    place.withdrawn.touch()
+            self._directories.to_trash(place)
         except OSError as error:
             # The data stays where it is. Nothing is lost, and no later database uses this
             # incarnation's directory.

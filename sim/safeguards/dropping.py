@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 from typing import Final
+from unittest.mock import patch
 
 from protocol import limits
 from protocol.cluster import coordination
-from protocol.lifecycle import leftovers
+from protocol.lifecycle import dropping, leftovers
+from protocol.turn import Turn
+from protocol.wire.messages import DropAsk
 from sim.safeguards.safeguard import Safeguard
-from sim.safeguards.switches import never, replaced
+from sim.safeguards.switches import MESSAGES, never, replaced
 
 
 def nobody(*_: object) -> set[str]:
@@ -17,6 +20,10 @@ def nobody(*_: object) -> set[str]:
 
 def of_no_use(*_: object) -> str:
     return "nothing here needs it"
+
+
+def whenever_it_comes(turn: Turn, sender: str, message: DropAsk) -> None:
+    dropping.on_ask(turn, sender, DropAsk(message.incarnation, turn.now + limits.DROP_FRESH))
 
 
 DROPPING: Final[tuple[Safeguard, ...]] = (
@@ -37,6 +44,12 @@ DROPPING: Final[tuple[Safeguard, ...]] = (
         "nobody looks after a drop whose coordinator is gone",
         replaced(coordination, "_withdrawn", nobody),
         ("drop_carried_on",),
+    ),
+    Safeguard(
+        "F264",
+        "a drop begins although its operator has long given up",
+        lambda: patch.dict(MESSAGES, {DropAsk: whenever_it_comes}),
+        ("drop_comes_late",),
     ),
 )
 

@@ -13,7 +13,9 @@ from tests.node.node_world import APP, world
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 
 
-async def test_R8_F10_a_dropped_database_is_gone_and_can_be_brought_back(tmp_path: Path) -> None:
+async def test_R8_F10_F263_a_dropped_database_is_gone_and_can_be_brought_back(
+    tmp_path: Path,
+) -> None:
     async with world(tmp_path, hibernation_timeout="1h") as w:
         await w.execute("orders", "CREATE TABLE t (n INTEGER, at DEFAULT CURRENT_TIMESTAMP)")
         await w.execute("orders", "INSERT INTO t(n) VALUES (1), (2)")
@@ -38,6 +40,15 @@ async def test_R8_F10_a_dropped_database_is_gone_and_can_be_brought_back(tmp_pat
         await w.execute("orders", "INSERT INTO t(n) VALUES (4)")
         rows = await w.rows("orders", "SELECT n FROM t WHERE at > '2' ORDER BY n")
         assert [row["n"] for row in rows] == [1, 2, 4]
+
+        await torpor(w, "drop", name, "--yes")
+        await w.execute("orders", "CREATE TABLE t (n)")  # the application goes on
+        for unclear in ((), ("--copy=3",)):
+            code, text = await torpor(w, "undrop", name, *unclear, *keyed)
+            assert (code, "--copy 2  dropped at" in text) == (1, True), text
+        code, text = await torpor(w, "undrop", name, "--copy=2", "--replace", *keyed)
+        assert code == 0, text
+        assert await w.rows("orders", "SELECT n FROM t") == [{"n": 1}, {"n": 2}]
 
 
 async def test_R8_R36_a_client_drops_a_database_of_its_application(tmp_path: Path) -> None:

@@ -30,7 +30,7 @@ def rows(path: Path) -> list[object]:
 
 
 @pytest.mark.real
-async def test_R80_F233_the_directory_and_the_backups_of_an_rqlite(tmp_path: Path) -> None:
+async def test_R80_F233_F267_the_directory_and_the_backups_of_an_rqlite(tmp_path: Path) -> None:
     rqlited = Rqlited(tmp_path / "data", ("-fk",))
     rqlited.start()
     try:
@@ -55,6 +55,9 @@ async def test_R80_F233_the_directory_and_the_backups_of_an_rqlite(tmp_path: Pat
     finally:
         rqlited.kill()
     (tmp_path / "logged" / "db.sqlite-wal").unlink()  # rqlited never forces it to the disk
+    with pytest.raises(Failed, match="move these files away"):
+        rows(tmp_path / "logged")
+    (tmp_path / "logged" / "db.sqlite").unlink()
     assert rows(tmp_path / "logged") == rows(tmp_path / "refers") == ["a;\n", "logged"]
     with pytest.raises(Failed, match="its log does not lead to the rows"):
         rows(tmp_path / "refused")

@@ -25,6 +25,7 @@ from attrs import define, evolve, field, frozen
 from runtime.gateway.api.endpoints import Endpoints
 from runtime.gateway.api.interactive import Interactive
 from runtime.gateway.api.openapi import KEYED
+from runtime.gateway.api.table import endpoints_of
 from runtime.gateway.callers.key_ring import new_key
 from runtime.gateway.calls import public_path
 from runtime.gateway.frames import (
@@ -347,6 +348,6 @@ def _described() -> dict[tuple[str, str], tuple[str, ...]]:
     endpoint can."""
     nothing: Any = SimpleNamespace(run=None)
     config = WorkerConfig({})
-    table = Endpoints(config, nothing, nothing, nothing, nothing).table()
+    table = endpoints_of(Endpoints(config, nothing, nothing, nothing, nothing))
     table += Interactive(config, nothing, nothing, nothing, nothing).table()
     return {(m, public_path(e.path)): (*e.problems, *KEYED) for e in table for m in e.methods}

@@ -320,6 +320,8 @@ async def test_F125_a_misspelled_argument_writes_no_null(served: World) -> None:
             "bad-request",
             "no argument for two",
         )
+        unnamed = await post(client, "exec", sql=sql.replace("@two", "?"), args={"one": 1})
+        assert unnamed.json()["detail"] == "no argument for ?"
         for args in ({"one": 1, "two": None}, {"one": 1, "two": 2, "unused": 3}):
             assert (await post(client, "exec", sql=sql, args=args)).status_code == 200
 

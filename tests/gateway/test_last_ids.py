@@ -239,6 +239,15 @@ async def test_F244_a_returning_that_rolls_back_gets_its_own_error(served: World
         assert (await post(client, "query", sql="SELECT v FROM t")).json()["count"] == 3
 
 
+async def test_F244_a_full_text_table_does_not_change_the_stored_count(served: World) -> None:
+    async with served.client() as client:
+        await post(client, "exec", sql="CREATE VIRTUAL TABLE f USING fts5(v)")
+        client.headers["Idempotency-Key"] = "key"
+        for _ in range(2):
+            answer = await post(client, "exec", sql="INSERT INTO f VALUES (1), (2) RETURNING v")
+            assert answer.json()["rows_affected"] == 2
+
+
 FAILS = [
     "INSERT OR FAIL INTO t (v) VALUES ('b'), ('a')",
     "UPDATE OR FAIL t SET v = 'a'",

@@ -147,3 +147,14 @@ def test_F195_an_older_state_never_replaces_a_newer_one(tmp_path: Path) -> None:
     assert live.state is newer
     live.close()
     cursor.connection.close()
+
+
+def test_F269_the_spare_copy_of_an_empty_log_is_whole(tmp_path: Path) -> None:
+    path = tmp_path / "db.sqlite"
+    cursor = _written(path)
+    cursor.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchall()
+    os.utime(path, (1, 1))
+    with closing(live_file.read(str(path), None)) as live:
+        live.copy()
+        assert os.fstat(live.spares[1].fileno()).st_size >= live.state.log_size
+    cursor.connection.close()

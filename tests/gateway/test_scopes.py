@@ -11,6 +11,7 @@ import pytest
 from protocol.wire.records import SCOPES
 from runtime.gateway.api.endpoint import CALLER, REQUEST
 from runtime.gateway.api.endpoints import Endpoints
+from runtime.gateway.api.table import endpoints_of
 from runtime.gateway.calls import Caller
 from runtime.gateway.problems import Refusal
 from runtime.gateway.worker_config import WorkerConfig
@@ -34,7 +35,7 @@ NEEDS = {
 def test_R36_each_endpoint_needs_its_scope_and_each_scope_implies_the_smaller_ones() -> None:
     nothing: Any = None
     exports: Any = type("Exports", (), {"run": None})
-    table = Endpoints(WorkerConfig({}), nothing, nothing, nothing, exports).table()
+    table = endpoints_of(Endpoints(WorkerConfig({}), nothing, nothing, nothing, exports))
     assert {each.path: each.scope for each in table} == NEEDS
     assert [[have for have in SCOPES if Caller("app", have).may(need)] for need in SCOPES] == [
         ["read", "write", "admin"],

@@ -286,3 +286,8 @@ def test_F204_returning_takes_no_text_for_the_present_and_keeps_its_names(write:
         rows = database.execute(settled(f"{write} RETURNING date(a), *, time(a) AS b, time(a);"))
         assert [column[0] for column in rows.description] == ["date(a)", "a", "b", "time(a)"]
         assert rows.fetchall() == [(None, "now", None, None)]
+
+
+def test_F266_no_trigger_changes_statistics_unseen() -> None:
+    trigger = "CREATE TRIGGER x AFTER INSERT ON t BEGIN DELETE FROM sqlite_stat1; END"
+    assert vet(trigger) == Refused("a trigger cannot use the tables of ANALYZE")

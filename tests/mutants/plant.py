@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import ast
 from collections.abc import Iterator
-from os.path import commonprefix
 from random import Random
 from typing import Final
 
@@ -124,7 +123,8 @@ def by_hand(source: bytes, old: str, new: str, story: str) -> Mistake:
     if source.count(old.encode()) != 1:
         raise ValueError(f"this does not stand exactly once in its file: {old!r}")
     start = source.index(old.encode())
-    changed = start + len(commonprefix([old, new]).rstrip().encode())
+    same = next((n for n, letter in enumerate(old) if letter != new[n : n + 1]), len(old))
+    changed = start + len(old[:same].rstrip().encode())
     line = source.count(b"\n", 0, changed) + 1
     before = [one for one in _functions(ast.parse(source)) if one.lineno <= line]
     function = before[-1]

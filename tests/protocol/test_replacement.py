@@ -281,10 +281,12 @@ def test_F187_two_members_that_want_the_same_epoch_do_not_wait_for_a_dead_third(
     world.crash("p3")
     world.run(5 * SECOND)
     for peer, other in (("p1", "p2"), ("p2", "p1")):
-        world.step(peer, ip.Received, sender=other, message=DropAsk(incarnation))
+        world.step(
+            peer, ip.Received, sender=other, message=DropAsk(incarnation, world.now + SECOND)
+        )
     world.run(SECOND // 10)
     assert sorted(world.events("epoch lost")) == ["p1", "p2"], world.story()
-    world.step("p1", ip.Received, sender="p2", message=DropAsk(incarnation))
+    world.step("p1", ip.Received, sender="p2", message=DropAsk(incarnation, world.now + SECOND))
     world.run(SECOND // 10)
     assert world.states() == {"p1": "withdrawn", "p2": "withdrawn"}
 

@@ -5,14 +5,12 @@ The checks are the gateway's own. So a dry run finds what a gateway would refuse
 
 from __future__ import annotations
 
-import sqlite3
-from contextlib import closing
-
 from attrs import frozen
 
 from runtime.gateway.sql.pieces import quoted
 from runtime.gateway.sql.present import unmarked
 from runtime.gateway.untrusted import file_statements
+from runtime.gateway.untrusted.database import Database, connected
 from runtime.gateway.untrusted.file_process import definitions
 from runtime.gateway.untrusted.file_staging import with_rows
 from runtime.gateway.untrusted.file_statements import Definition, Kinds
@@ -31,8 +29,8 @@ class Contents:
     """Definitions that the gateway writes otherwise, so that all copies compute the same."""
 
 
-def read(database: sqlite3.Connection) -> Contents:
-    """Raises :class:`~runtime.gateway.problems.Refusal` and :class:`sqlite3.Error`."""
+def read(database: Database) -> Contents:
+    """Raises :class:`~runtime.gateway.problems.Refusal` and :class:`apsw.Error`."""
     settled = definitions(database)
     texts = {
         (kind, name): sql
@@ -53,10 +51,12 @@ def _plain(definition: Definition) -> str:
     return unmarked(definition.sql).lower()
 
 
-def _outline(database: sqlite3.Connection, kinds: Kinds) -> bytes:
-    with closing(sqlite3.connect(":memory:", isolation_level=None)) as outline:
-        for one in (*kinds["table"], *kinds["ours"], *kinds["virtual"]):
+def _outline(database: Database, kinds: Kinds) -> bytes:
+    with connected() as outline:
+        for one in (*kinds["table"], *kinds["ours"]):
             outline.execute(one.sql)
+        for sql in file_statements.virtual_tables(kinds):
+            outline.execute(sql)
         made = {name for (name,) in outline.execute("SELECT name FROM sqlite_schema")}
         for sql in (
             *(one.sql for one in kinds["shadow"] if one.name not in made),
@@ -64,4 +64,4 @@ def _outline(database: sqlite3.Connection, kinds: Kinds) -> bytes:
             *file_statements.after_the_rows(database, kinds),
         ):
             outline.execute(sql)
-        return outline.serialize()
+        return outline.serialize("main")

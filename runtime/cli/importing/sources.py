@@ -9,18 +9,19 @@ from __future__ import annotations
 import gzip
 import hashlib
 import shutil
-import sqlite3
 import tempfile
 import zlib
 from collections.abc import Generator
-from contextlib import closing, contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 from typing import Final
 
+import apsw
 from attrs import frozen
 
 from runtime.cli.target import Failed
 from runtime.gateway.problems import Refusal
+from runtime.gateway.untrusted.database import Database, connected
 from runtime.gateway.untrusted.file_header import HEADER, MAGIC
 from runtime.gateway.untrusted.file_process import check_whole, definitions
 from runtime.gateway.untrusted.file_statements import statements
@@ -40,7 +41,7 @@ _Stamps = dict[str, tuple[int, int, int]]
 class Source:
     """An open database."""
 
-    database: sqlite3.Connection
+    database: Database
     path: Path
     stamps: _Stamps
     """Of its file and its logs, before the first byte was read."""
@@ -66,7 +67,7 @@ def opened(path: Path) -> Generator[Source]:
         raise Failed(f"{path}: {refusal.type}: {refusal.detail}") from None
     except (NotSalvaged, RqlitedMissing) as error:
         raise Failed(str(error)) from None
-    except (sqlite3.Error, OSError, EOFError, zlib.error, ValueError) as error:
+    except (apsw.Error, OSError, EOFError, zlib.error, ValueError) as error:
         raise Failed(f"{path} cannot be read: {error}") from None
 
 
@@ -97,24 +98,25 @@ def _with_its_log(path: Path, copy: Path) -> Path:
         return path
     for ending in endings:
         shutil.copyfile(f"{path}{ending}", f"{copy}{ending}")
-    with closing(sqlite3.connect(copy)) as database:
-        database.execute("PRAGMA journal_mode = DELETE")  # takes the log in
+    with connected(copy) as database:
+        database.execute("PRAGMA journal_mode = DELETE").fetchall()  # takes the log in
     return copy
 
 
 def _check_replay(directory: Path, replayed: Path) -> None:
-    """Raft's log was applied without foreign keys, and nothing tells whether rqlited has enforced
-    them. Rows that it refused or deleted could be back. So its own file has to agree."""
-    with _reading(replayed) as database:
-        if not database.execute(_REFERS).fetchall():
-            return
+    """Raft's log may lead to other rows than rqlited had. It was applied without foreign keys,
+    random values come out anew, and a snapshot that failed has lost rows (F100). So rqlited's own
+    file has to agree (F267)."""
     own = directory / _RQLITES
-    if not own.exists() or _digest(replayed) != _digest(
-        _with_its_log(own, replayed.with_name("own"))
-    ):
+    if not own.exists():
+        with _reading(replayed) as database:
+            if database.execute(_REFERS).fetchall():
+                raise Failed(f"{directory} has foreign keys, and no {_RQLITES}: import a backup")
+    elif _digest(replayed) != _digest(_with_its_log(own, replayed.with_name("own"))):
         raise Failed(
-            f"{directory} has foreign keys, and its log does not lead to the rows in its "
-            f"{_RQLITES}: start its rqlited as before, and import what /db/backup gives"
+            f"{directory}: its log does not lead to the rows in its {_RQLITES}. After a clean "
+            f"stop, copy {_RQLITES}* to another folder and import that file. After a loss of "
+            "power, move these files away and import the directory again"
         )
 
 
@@ -126,22 +128,22 @@ def _digest(file: Path) -> bytes:
     return digest.digest()
 
 
-def _reading(file: Path) -> closing[sqlite3.Connection]:
-    return closing(sqlite3.connect(f"{file.as_uri()}?immutable=1", uri=True))
+def _reading(file: Path) -> AbstractContextManager[Database]:
+    return connected(f"{file.as_uri()}?immutable=1")
 
 
 def _carry_out(dump: Path, into: Path) -> None:
     """Make a database of a dump in SQL, as rqlite and the shell of SQLite write it."""
     with (
-        closing(sqlite3.connect(into, isolation_level=None)) as database,
+        connected(into) as database,
         dump.open(encoding="utf-8", newline="") as lines,
     ):
-        database.setlimit(sqlite3.SQLITE_LIMIT_ATTACHED, 0)  # it shall write no other file
+        database.limit(apsw.SQLITE_LIMIT_ATTACHED, 0)  # it shall write no other file
         statement = last = ""
         for line in lines:
             statement += line
-            if ";" in line and sqlite3.complete_statement(statement):
-                database.execute(statement)
+            if ";" in line and apsw.complete(statement):
+                database.execute(statement).fetchall()
                 statement, last = "", statement
         if statement.strip() or last.strip() != "COMMIT;":
             raise Refusal("invalid-file", "the dump is cut short: it does not end with COMMIT")

@@ -48,6 +48,7 @@ from runtime.gateway.api.import_steps import ImportSteps
 from runtime.gateway.api.interactive import Interactive
 from runtime.gateway.api.openapi import Description
 from runtime.gateway.api.rqlite_interface import RqliteInterface
+from runtime.gateway.api.table import endpoints_of
 from runtime.gateway.api.tally import Tally
 from runtime.gateway.callers.allowances import Allowances
 from runtime.gateway.callers.authentication import Callers, check_application
@@ -101,7 +102,11 @@ class Gateway:
         self._log = log
         self._tally = tally
         self._clock = asyncio.get_running_loop().time
-        endpoints = (*sql.table(), *interactive.table(), ImportSteps(config, queries).endpoint())
+        endpoints = (
+            *endpoints_of(sql),
+            *interactive.table(),
+            ImportSteps(config, queries).endpoint(),
+        )
         rqlite = RqliteInterface(config, queries, sql, self._ready)
         bounds = Bounds(config.query_timeout_s, config.body_bytes)
         healthz = Endpoint(

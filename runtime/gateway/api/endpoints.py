@@ -13,7 +13,8 @@ import asyncio
 import math
 import re
 import time
-from collections.abc import Sequence
+from collections.abc import Generator, Sequence
+from contextlib import contextmanager
 from typing import Any, Final
 
 import msgspec
@@ -22,11 +23,10 @@ from attrs import evolve, frozen
 
 from runtime import durations
 from runtime.gateway.api import bodies
-from runtime.gateway.api.endpoint import Bounds, Endpoint, File
-from runtime.gateway.api.transfers import Exports, Imports
+from runtime.gateway.api.transfers import Exports
 from runtime.gateway.calls import Call
 from runtime.gateway.names import checked
-from runtime.gateway.problems import NODE, Refusal
+from runtime.gateway.problems import Refusal
 from runtime.gateway.routing.queries import ForwardedAnswer, Queries
 from runtime.gateway.routing.queues import Queues
 from runtime.gateway.sql import transactions
@@ -50,25 +50,6 @@ _NAMES: Final = 3
 _CREATE_TABLE: Final = re.compile(r"CREATE\s+(VIRTUAL\s+)?TABLE\b", re.IGNORECASE)
 
 
-DATABASE: Final = (
-    "bad-request",
-    "body-too-large",
-    "invalid-name",
-    "result-too-large",
-    "storage-failed",
-    "storage-low",
-    "quota-reached",
-    "unavailable",
-    "busy",
-    "stopping",
-    "query-timeout",
-    *sorted(NODE),
-)
-"""The problems that any call about a database can end with."""
-SQL: Final = ("sql-error", "sql-refused", "sql-too-long", "sql-too-deep", "too-many-parameters")
-ROWS: Final = ("too-many-rows", "value-not-exact")
-
-
 @frozen
 class Endpoints:
     """All endpoints below ``/v1/database/``."""
@@ -78,164 +59,6 @@ class Endpoints:
     queries: Queries
     vetters: VettingPool
     exports: Exports
-
-    def table(self) -> tuple[Endpoint, ...]:
-        """All of them, the most used first, because routes are searched in order."""
-        config = self.config
-        json = Bounds(config.query_timeout_s, config.body_bytes)
-        several = Bounds(config.transaction_timeout_s, config.body_bytes)
-        out = Bounds(
-            config.transfer_timeout_s, config.body_bytes, asyncio.Semaphore(config.transfers)
-        )
-        into = Bounds(
-            config.transfer_timeout_s, config.import_bytes, asyncio.Semaphore(config.transfers)
-        )
-        write = (*DATABASE, *SQL, "may-have-committed")
-        key = "idempotency-key-reused"
-        definition = (*DATABASE, *SQL, "wrong-endpoint", "may-have-committed", key)
-        return (
-            Endpoint(
-                "query",
-                ("POST",),
-                "read",
-                self.query,
-                json,
-                bodies.Query,
-                bodies.Rows,
-                problems=(*DATABASE, *SQL, *ROWS, "wrong-endpoint"),
-            ),
-            Endpoint(
-                "exec",
-                ("POST",),
-                "write",
-                self.exec,
-                json,
-                bodies.Exec,
-                bodies.Executed,
-                writes=True,
-                keyed=True,
-                problems=(*write, *ROWS, "wrong-endpoint", key),
-            ),
-            Endpoint(
-                "sql",
-                ("POST",),
-                "read",
-                self.sql,
-                json,
-                bodies.Sql,
-                bodies.Answered,
-                writes=True,
-                keyed=True,
-                problems=(*write, *ROWS, key),
-            ),
-            Endpoint(
-                "transaction",
-                ("POST",),
-                "write",
-                self.transaction,
-                several,
-                bodies.Transaction,
-                bodies.Done,
-                writes=True,
-                keyed=True,
-                problems=(*write, *ROWS, "too-many-statements", key),
-            ),
-            Endpoint(
-                "schema",
-                ("GET", "POST"),
-                "read",
-                self.schema,
-                json,
-                bodies.Named,
-                bodies.Schema,
-                problems=(*DATABASE, "value-not-exact"),
-            ),
-            Endpoint(
-                "create-table",
-                ("POST",),
-                "write",
-                self.create_table,
-                json,
-                bodies.CreateTable,
-                bodies.Affected,
-                writes=True,
-                keyed=True,
-                problems=definition,
-            ),
-            Endpoint(
-                "drop-table",
-                ("POST",),
-                "write",
-                self.drop_table,
-                json,
-                bodies.DropTable,
-                bodies.Affected,
-                writes=True,
-                keyed=True,
-                problems=definition,
-            ),
-            Endpoint(
-                "list",
-                ("GET",),
-                "read",
-                self.list,
-                json,
-                None,
-                bodies.Databases,
-                problems=("bad-request", "busy", "stopping", "query-timeout"),
-            ),
-            Endpoint(
-                "create",
-                ("POST",),
-                "write" if config.writes_create else "admin",
-                self.create,
-                json,
-                bodies.Named,
-                bodies.Success,
-                problems=DATABASE,
-                creates=True,
-            ),
-            Endpoint(
-                "drop",
-                ("POST",),
-                "admin",
-                self.drop,
-                json,
-                bodies.Named,
-                bodies.Success,
-                problems=DATABASE,
-            ),
-            Endpoint(
-                "export",
-                ("GET",),
-                "read",
-                self.exports.run,
-                out,
-                bodies.Named,
-                file=File.OUT,
-                problems=DATABASE,
-            ),
-            Endpoint(
-                "import",
-                ("POST",),
-                "admin",
-                Imports(self.queries, config.import_bytes).run,
-                into,
-                None,
-                bodies.Success,
-                writes=True,
-                file=File.IN,
-                creates=True,
-                problems=(
-                    *DATABASE,
-                    "may-have-committed",
-                    "not-empty",
-                    "file-too-large",
-                    "invalid-file",
-                    "value-not-exact",
-                ),
-            ),
-        )
 
     async def sql(self, call: Call) -> bytes:
         body = bodies.decode(call.body, bodies.Sql)
@@ -259,7 +82,7 @@ class Endpoints:
 
     async def _query(self, call: Call, name: str, body: bodies.Query, verdict: Read) -> bytes:
         question = ReadOne(
-            self._asked(verdict, body.args), self.config.rows, body.consistency, self._form(body)
+            self.as_sent(verdict, body.args), self.config.rows, body.consistency, self._form(body)
         )
         stale = body.max_stale is not None and _seconds_stale(body.max_stale, body.consistency)
         answer = None
@@ -286,7 +109,7 @@ class Endpoints:
         statement = self.bound(verdict, body.args, first=True)
         if not call.idempotency_key:
             return await self._write(call, name, WriteOne(statement, verdict, self._form(body)))
-        asked = (self._asked(verdict, body.args),)
+        asked = (self.as_sent(verdict, body.args),)
         return await self._atomic(
             call, name, Atomic((statement,), (verdict,), self.config.rows, self._form(body)), asked
         )
@@ -301,22 +124,22 @@ class Endpoints:
             )
             raise Refusal("too-many-statements" if body.queries else "bad-request", detail)
         verdicts: list[Read | Write] = []
-        statements: list[Bound] = []
         asked: list[Bound] = []
-        for n, each in enumerate(body.queries):
-            given = each if isinstance(each, bodies.Statement) else bodies.Statement(each)
-            try:
-                verdicts.append(await self.vet(call, given.sql))
-                statements.append(self.bound(verdicts[-1], given.args, first=n == 0))
-                asked.append(self._asked(verdicts[-1], given.args))
-            except Refusal as refusal:
-                raise Refusal(refusal.type, f"queries[{n}]: {refusal.detail}") from None
+        given = [bodies.Statement(one) if isinstance(one, str) else one for one in body.queries]
+        for n, one in enumerate(given):
+            with _numbered(n):
+                verdicts.append(await self.vet(call, one.sql))
+                asked.append(self.as_sent(verdicts[-1], one.args))
         transactions.check(verdicts)
         if not any(isinstance(verdict, Write) for verdict in verdicts):
             call = msgspec.structs.replace(call, writes=False)
             return await self._read(
-                call, name, ReadAll(tuple(statements), self.config.rows, self._form(body))
+                call, name, ReadAll(tuple(asked), self.config.rows, self._form(body))
             )
+        statements: list[Bound] = []
+        for n, (one, verdict) in enumerate(zip(given, verdicts, strict=True)):
+            with _numbered(n):
+                statements.append(self.bound(verdict, one.args, first=n == 0))
         atomic = Atomic(tuple(statements), tuple(verdicts), self.config.rows, self._form(body))
         return await self._atomic(call, name, atomic, asked, whole=True)
 
@@ -332,16 +155,18 @@ class Endpoints:
                 call.idempotency_key, digest, int(time.time()), round(self.config.idempotency_ttl_s)
             )
             atomic = evolve(atomic, key=key)
+        reads = any(isinstance(verdict, Read) for verdict in atomic.verdicts)
         for _ in range(_SCHEMAS):
-            if any(isinstance(verdict, Read) for verdict in atomic.verdicts):
-                schema = await self.queries.read(call, name, Preflight(atomic.statements))
-                if isinstance(schema, ForwardedAnswer):
-                    return schema.body
-                atomic = evolve(atomic, schema=schema)
             try:
+                if reads:
+                    schema = await self.queries.read(call, name, Preflight(atomic.statements))
+                    if isinstance(schema, ForwardedAnswer):
+                        return schema.body
+                    atomic = evolve(atomic, schema=schema)
                 results = await self.queries.write(call, name, atomic)
             except Refusal as refusal:
-                if refusal.type != "quota-reached" or not await self._happened(call, name, atomic):
+                unsent = refusal.type == "quota-reached" or (reads and refusal.type == "sql-error")
+                if not unsent or not await self._happened(call, name, atomic):
                     raise
                 results = Undone.REPEATED
             if isinstance(results, ForwardedAnswer):
@@ -354,7 +179,7 @@ class Endpoints:
 
     async def _happened(self, call: Call, name: str, atomic: Atomic) -> bool:
         """Whether this request repeats one that was carried out while there was still room
-        (F152)."""
+        (F152), or before the schema changed (F262)."""
         if atomic.key is None:
             return False
         try:
@@ -401,7 +226,7 @@ class Endpoints:
             raise Refusal("wrong-endpoint", otherwise)
         statement = self.bound(verdict, None, first=True)
         if call.idempotency_key:
-            asked = (self._asked(verdict, None),)
+            asked = (self.as_sent(verdict, None),)
             encoded = await self._atomic(
                 call, name, Atomic((statement,), (verdict,), self.config.rows, ITEMS), asked
             )
@@ -431,18 +256,22 @@ class Endpoints:
             body.format == "rows", body.big_integers == "text", _NAMES * self.config.result_bytes
         )
 
-    def _asked(self, verdict: Read | Write, args: Arguments) -> Bound:
+    def as_sent(self, verdict: Read | Write, args: Arguments) -> Bound:
         return bind(verdict.sql, args, self.config.parameters)
 
     def bound(self, verdict: Read | Write, args: Arguments, *, first: bool) -> Bound:
         """The statement with its arguments. Whatever would differ from copy to copy, such as the
         time, is replaced by a fixed value. ``first``: it is the first statement of its transaction.
-        Raises :class:`Refusal`."""
+        A read among writes needs this too: each copy carries it out, and rolls the writes back if
+        it fails (F260). Raises :class:`Refusal`."""
         sql = verdict.sql
-        if isinstance(verdict, Write) and verdict.open != SETTLED:
+        if isinstance(verdict, Read) and verdict.again.differs:
+            raise Refusal("sql-refused", verdict.again.differs)
+        open_ = verdict.open if isinstance(verdict, Write) else verdict.again.open
+        if open_ != SETTLED:
             values = args.values() if isinstance(args, dict) else args or ()
             try:
-                sql = settled_now(sql, verdict.open, values, first=first)
+                sql = settled_now(sql, open_, values, first=first)
             except Forbidden as refusal:
                 raise Refusal("sql-refused", str(refusal)) from None
         return bind(sql, args, self.config.parameters)
@@ -473,6 +302,15 @@ class Endpoints:
                 return await self.vetters.vet(call.app, sql, self.config.depth)
         except TimeoutError:
             raise Refusal("query-timeout", call.too_late) from None
+
+
+@contextmanager
+def _numbered(n: int) -> Generator[None]:
+    """A refusal says which statement of a transaction it is about."""
+    try:
+        yield
+    except Refusal as refusal:
+        raise Refusal(refusal.type, f"queries[{n}]: {refusal.detail}") from None
 
 
 def _seconds_stale(given: float | str, consistency: str) -> float:

@@ -25,7 +25,7 @@ from attrs import frozen
 
 from runtime.gateway.api.bodies import ImportStep, Success, decode
 from runtime.gateway.api.endpoint import Bounds, Endpoint
-from runtime.gateway.api.endpoints import DATABASE
+from runtime.gateway.api.table import DATABASE
 from runtime.gateway.api.transfers import IMPORT, refused
 from runtime.gateway.calls import Call
 from runtime.gateway.names import checked

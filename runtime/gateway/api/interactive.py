@@ -21,7 +21,8 @@ from attrs import frozen
 
 from runtime.gateway.api import bodies
 from runtime.gateway.api.endpoint import Bounds, Endpoint
-from runtime.gateway.api.endpoints import DATABASE, ROWS, SQL, Endpoints
+from runtime.gateway.api.endpoints import Endpoints
+from runtime.gateway.api.table import DATABASE, ROWS, SQL
 from runtime.gateway.calls import Call
 from runtime.gateway.interactive.open_ones import Open, OpenOnes, Token
 from runtime.gateway.interactive.private import Over

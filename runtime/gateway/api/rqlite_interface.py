@@ -114,8 +114,12 @@ class RqliteInterface:
         bound: list[Bound] = []
         for n, one in enumerate(given):
             try:
-                verdicts.append(_fitting(await self.sql.vet(call, one.sql), operation))
-                bound.append(self.sql.bound(verdicts[-1], one.args, first=n == 0))
+                verdict = _fitting(await self.sql.vet(call, one.sql), operation)
+                verdicts.append(verdict)
+                if isinstance(verdict, Read):  # here it can roll no write back
+                    bound.append(self.sql.as_sent(verdict, one.args))
+                else:
+                    bound.append(self.sql.bound(verdict, one.args, first=n == 0))
             except Refusal as refusal:
                 if refusal.type not in (
                     "sql-error",

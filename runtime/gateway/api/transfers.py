@@ -16,7 +16,7 @@ These rules hold:
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable
 from pathlib import Path
 from typing import BinaryIO, Final
 
@@ -38,7 +38,7 @@ from runtime.gateway.sql.present import MARKED
 from runtime.gateway.sql.schema import SchemaQuestion
 from runtime.gateway.sql.statements import EXECUTE, query_target
 from runtime.gateway.untrusted import files
-from runtime.gateway.untrusted.file_header import HEADER, MAGIC, plain
+from runtime.gateway.untrusted.file_header import HEADER, MAGIC, plain, size
 from runtime.gateway.upstream.client import Upstream
 from runtime.gateway.upstream.connection import Attempt, Broken, Incoming, NotSent, Response
 from runtime.gateway.worker_config import WorkerConfig
@@ -46,9 +46,9 @@ from runtime.machine.quota import ANYTHING
 
 SQLITE: Final = "application/vnd.sqlite3"
 OCTETS: Final = "application/octet-stream"
-_BACKUP: Final = "/db/backup?vacuum"
+_BACKUP: Final = "/db/backup?vacuum&timeout=24h"
 """A copy made by SQLite. Without ``vacuum``, rqlited would first take a snapshot, at a moment that
-nobody has chosen (P36)."""
+nobody has chosen (P36). Without ``timeout``, a follower would end the file after 30 s (F261)."""
 IMPORT: Final = f"{EXECUTE}&transaction&noparse&timeout="
 """rqlited need not look into these statements: none answers with rows. The time is for a follower,
 which would otherwise wait 30 s for its leader."""
@@ -134,11 +134,12 @@ class Exports:
                         break
                 if not head.startswith(MAGIC):
                     raise Refusal("unavailable", "rqlited's backup is none")
+                rest = _exactly(size(head) - len(head), incoming)
                 if live := await self._marked(passage, call):
-                    await _send(await files.without_marks(plain(head), incoming, live), sink)
+                    await _send(await files.without_marks(plain(head), rest, live), sink)
                     return
                 await sink(plain(head))
-                async for chunk in incoming:
+                async for chunk in rest:
                     await sink(chunk)
         finally:
             self._doors.leave(passage)
@@ -183,6 +184,16 @@ class Exports:
             if len(body) > self._refusal_bytes:
                 break
         return body
+
+
+async def _exactly(missing: int, chunks: AsyncIterable[bytes]) -> AsyncIterator[bytes]:
+    """Raises :class:`Broken` unless so many bytes come. When its leader dies, a follower writes the
+    error into the backup, and ends it as if it were whole (F261)."""
+    async for chunk in chunks:
+        missing -= len(chunk)
+        yield chunk
+    if missing:
+        raise Broken("rqlited's backup has ended too early")
 
 
 async def _send(file: BinaryIO, sink: Sink) -> None:

@@ -94,7 +94,7 @@ class LiveFile:
         state, (database, log) = self.state, self.spares
         if state.size > SPARE_BYTES:
             return
-        end = state.log_size if state.count else 0
+        end = state.log_size
         while self._copied < end:
             part = os.pread(self.log, min(_CHUNK, end - self._copied), self._copied)
             if not part or os.pread(self.log, 8, _MARKS_AT) != state.marks:

@@ -3,10 +3,15 @@
 A worker does not know schemas. It sends a write as it is, and learns from its failure that the
 database needs the time (:mod:`runtime.gateway.sql.present`). So other databases pay nothing, and
 nothing that a worker remembers can be out of date in a way that harms.
+
+The same statements that make SQLite forget the time also end each request that may change what its
+planner knows. Otherwise a connection would keep old statistics in memory, and put rows in another
+order than one that was opened later and applies the same log (F266).
 """
 
 from __future__ import annotations
 
+import re
 from datetime import UTC, datetime
 from typing import Any, Final
 
@@ -16,11 +21,22 @@ from attrs import define, field
 
 from runtime.gateway.sql import present
 from runtime.gateway.sql.answers import failure
+from runtime.gateway.sql.rules import OURS, STATISTICS
 from runtime.gateway.upstream.connection import Response
 
 _NEEDED: Final = present.NEEDED.encode()
 _REMEMBERED: Final = 10_000
 """Of so many databases a worker remembers that they need the time. Then it forgets all."""
+_DEFINES: Final = re.compile(
+    rf'\["(?i:CREATE|DROP|ANALYZE)(?![A-Z ]{{,12}} IF NOT EXISTS {OURS})'.encode()
+)
+
+
+def _changes_plans(body: bytes) -> bool:
+    """A yes too many only costs time. The plain texts of an import read their statistics anew."""
+    return body.startswith(b"[[") and (
+        _DEFINES.search(body) is not None or STATISTICS.encode() in body.lower()
+    )
 
 
 @define(eq=False)
@@ -28,24 +44,27 @@ class Timed:
     """One request to rqlited."""
 
     moment: datetime | None
-    """None: the request and its answer stay as they are."""
+    """None: no time is set."""
     _ours: set[int] = field(factory=set[int], init=False)
     """The places of the statements that were added."""
 
     def request(self, body: bytes) -> bytes:
         """The body, with the time set for each of its changes."""
-        if self.moment is None:
+        replans = _changes_plans(body)
+        if self.moment is None and not replans:
             return body
-        setting = present.setting(self.moment)
+        setting = present.setting(self.moment) if self.moment else ()
         sent: list[Any] = []
+        if replans:
+            self._add(sent, present.ON_ROLLBACK)
         is_set = False
         for statement in orjson.loads(body):
             wanted = present.wanted_by(statement if isinstance(statement, str) else statement[0])
-            if wanted is not None and wanted != is_set:
+            if setting and wanted is not None and wanted != is_set:
                 is_set = wanted
                 self._add(sent, setting if is_set else present.FORGETTING)
             sent.append([statement] if isinstance(statement, str) else statement)
-        if is_set:
+        if is_set or replans:
             self._add(sent, present.FORGETTING)
         return orjson.dumps(sent)
 
@@ -65,7 +84,7 @@ class Timed:
             return response  # a failure of rqlited, which the question reports
         for n in self._ours:
             if n < len(results) and b'"error"' in bytes(results[n]):
-                raise failure(f"the time was not set: {bytes(results[n]).decode()}", write=True)
+                raise failure(f"the schema was not read: {bytes(results[n]).decode()}", write=True)
         answer["results"] = [one for n, one in enumerate(results) if n not in self._ours]
         return Response(200, msgspec.json.encode(answer))
 

@@ -71,9 +71,9 @@ def bind(sql: str, args: Arguments, most: int) -> Bound:
 
 
 def _check_names(sql: str, args: dict[str, Argument]) -> None:
-    """Make sure that each named parameter has an argument. Otherwise rqlited would write NULL for
+    """Make sure that each parameter has an argument. Otherwise rqlited would write NULL for
     it. Raises :class:`Refusal`."""
-    wanted = {name[1:] for _, name in vetting.parameters(sql) if name[0] != "?"}
+    wanted = {name if name[0] == "?" else name[1:] for _, name in vetting.parameters(sql)}
     if missing := sorted(wanted - args.keys()):
         raise Refusal("bad-request", f"no argument for {', '.join(missing)}"[:200])
 

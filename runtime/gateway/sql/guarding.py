@@ -66,9 +66,7 @@ class _Parenthesis:
     """The number of the present argument."""
 
 
-def guards(
-    statement: Node, sql: str, tokens: Sequence[Node], texts: Sequence[str], calls: int
-) -> list[Insertion]:
+def guards(tokens: Sequence[Node], texts: Sequence[str], calls: int) -> list[Insertion]:
     """The insertions that keep the present out of a statement's data, in any order.
 
     ``texts``: the tokens in the form in which SQLite compares them. ``calls``: how many calls of
@@ -102,7 +100,7 @@ def guards(
             "a table or a column is named as a function of time is: put another name "
             "beside it, or write the two in two statements"
         )
-    return found + _names(statement, sql, tokens, texts, found)
+    return found
 
 
 def _harmless(
@@ -126,19 +124,23 @@ def _harmless(
     )
 
 
-def _names(
+def names(
     statement: Node,
     sql: str,
     tokens: Sequence[Node],
     texts: Sequence[str],
-    guarded: Sequence[Insertion],
+    changed: Sequence[int],
 ) -> list[Insertion]:
-    """Keep the names of columns. In a view, in RETURNING, or in a table made from a query, a
-    column without a name is called by its text, which a guard would change. So such a column gets
-    its old text as its name."""
-    if not guarded or statement["type"] == "CreateTriggerStmt" or statement.get("column_names"):
+    """Keep the names of columns. In a query, a view and RETURNING, a column without a name is
+    called by its text. If one of the ``changed`` places is in it, it gets its old text as its
+    name."""
+    if not changed or statement["type"] == "CreateTriggerStmt" or statement.get("column_names"):
         return []
     select = statement.get("select") or statement.get("as_select")
+    if statement["type"] == "InsertStmt":
+        select = None  # its columns have no names that anybody sees
+    elif statement["type"] in ("SelectStmt", "CompoundSelect"):
+        select = statement
     while select and select["type"] != "SelectStmt":
         select = select.get("left") or select.get("select")
     returning = statement.get("returning")
@@ -150,7 +152,7 @@ def _names(
     found: list[Insertion] = []
     for column, (begin, end) in zip(columns["children"], ranges, strict=True):
         first, last = tokens[begin]["offset"], _end(tokens[end - 1])
-        if column["alias"] is None and any(first <= place < last for place, _text in guarded):
+        if column["alias"] is None and any(first <= place < last for place in changed):
             name = raw[first:last].decode().replace('"', '""')
             found.append((last, f' AS "{name}"'))
     return found
@@ -162,7 +164,7 @@ def _columns(texts: Sequence[str], word: str) -> Iterator[tuple[int, int]]:
     depth, begin = 0, 0
     for i, text in enumerate(texts):
         depth += (text == "(") - (text == ")")
-        if depth:
+        if depth or (text == "window" and list(texts[i + 2 : i + 4]) != ["as", "("]):
             continue
         if not begin or (i == begin and text in ("distinct", "all")):
             begin = i + 1 if begin or text == word else 0

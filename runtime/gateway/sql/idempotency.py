@@ -60,7 +60,8 @@ _COUNT_OR_FAIL: Final = (
 needed because rqlited continues after a RETURNING that has failed."""
 _SAVEPOINT: Final = Bound(f"SAVEPOINT {TABLE}", [])
 """A RETURNING that fails may roll the transaction back itself. Then this begins an empty one.
-Otherwise rqlited's commit would fail, and hide the error of the statement (F244)."""
+Otherwise rqlited's commit would fail, and hide the error of the statement (F244). It comes after
+the count, because it makes a full-text table write rows of its own."""
 TRIGGERS: Final = "SELECT count(*) FROM sqlite_schema WHERE type = 'trigger'"
 """With triggers, a statement that changed no row may still have had an effect."""
 _STORED: Final = f"SELECT digest, counts FROM {TABLE} WHERE key = ?"
@@ -102,7 +103,7 @@ class Key:
         if isinstance(verdict, Read) or verdict.definition:
             return [], []
         if verdict.returning:
-            after = [_SAVEPOINT, Bound(_COUNT_OR_FAIL, [self.key])]
+            after = [Bound(_COUNT_OR_FAIL, [self.key]), _SAVEPOINT]
             return [Bound(TRIGGERS, []), Bound(_NO_CHANGE, [])], after
         return [], [Bound(_COUNT_INSERT if verdict.insert else _COUNT, [self.key])]
 

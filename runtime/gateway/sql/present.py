@@ -31,10 +31,10 @@ MARKED: Final = f"SELECT 1 FROM sqlite_schema WHERE instr(sql, '{NEEDED}') LIMIT
 
 _NAME: Final = f"{OURS}present"
 _RESET: Final = "PRAGMA writable_schema = RESET"
-_ON_ROLLBACK: Final = (f"CREATE TEMP VIEW {_NAME} AS SELECT 1", f"DROP VIEW temp.{_NAME}")
+ON_ROLLBACK: Final = (f"CREATE TEMP VIEW {_NAME} AS SELECT 1", f"DROP VIEW temp.{_NAME}")
 """After a definition, a rollback lets SQLite read the schema again. Without this, a transaction
 that fails would leave its time behind, except on a member that starts later."""
-FORGETTING: Final = (f"SAVEPOINT {_NAME}", _RESET, f"RELEASE {_NAME}", *_ON_ROLLBACK)
+FORGETTING: Final = (f"SAVEPOINT {_NAME}", _RESET, f"RELEASE {_NAME}", *ON_ROLLBACK)
 """At a savepoint, full-text tables write what they hold in memory. The reset opens them anew."""
 
 _CHANGE: Final = re.compile(r"INSERT|REPLACE|UPDATE|DELETE|WITH", re.IGNORECASE)
@@ -71,7 +71,7 @@ def setting(moment: datetime) -> tuple[str, ...]:
         "SELECT 1 FROM sqlite_schema LIMIT 0",
         f"ROLLBACK TO {_NAME}",
         f"RELEASE {_NAME}",
-        *_ON_ROLLBACK,
+        *ON_ROLLBACK,
     )
 
 

@@ -28,6 +28,8 @@ from runtime.gateway.sql import allowed
 
 Node = dict[str, Any]
 
+STATISTICS: Final = "sqlite_stat"
+"""The tables that ANALYZE fills have names that begin like this."""
 OURS: Final = "_torpor_"
 """The gateway's own tables in a database have names with this prefix, and are hidden."""
 FREE_SOURCES: Final = 3

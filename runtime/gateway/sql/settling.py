@@ -37,9 +37,9 @@ from typing import Any, Final
 from attrs import frozen
 
 from runtime.gateway.sql.allowed import CHANGES, OF_A_MEMBER
-from runtime.gateway.sql.guarding import TIMES, guards
+from runtime.gateway.sql.guarding import TIMES, guards, names
 from runtime.gateway.sql.present import CLOCKS, MARKS, literal
-from runtime.gateway.sql.rules import OURS, Forbidden, Node, name_of, nodes, own_parser
+from runtime.gateway.sql.rules import OURS, STATISTICS, Forbidden, Node, name_of, nodes, own_parser
 
 RANDOM_BYTES: Final = 1_024
 """The largest ``randomblob(n)`` in a write. Its value goes into the log as text."""
@@ -146,11 +146,10 @@ def unsettled(statement: Node, sql: str, tokens: list[Node], *, definition: bool
     if definition:
         gaps = [Gap("text", gap.start, gap.end, text=MARKS[gap.kind]) for gap in gaps]
     if dated and _evaluated(statement):
-        gaps += [
-            Gap("text", at, at, text=text)
-            for at, text in guards(statement, sql, tokens, texts, calls)
-        ]
-        gaps.sort(key=lambda gap: (gap.start, gap.end))
+        gaps += [Gap("text", at, at, text=text) for at, text in guards(tokens, texts, calls)]
+    named = names(statement, sql, tokens, texts, [gap.start for gap in gaps])
+    gaps += [Gap("text", at, at, text=text) for at, text in named]
+    gaps.sort(key=lambda gap: (gap.start, gap.end))
     return Unsettled(tuple(gaps), follows, dated)
 
 
@@ -213,6 +212,8 @@ def _evaluated(statement: Node) -> bool:
 def _check_trigger(trigger: Node) -> None:
     """A trigger can see what happened before on its connection, and a copy that was started later
     sees something else. Raises :class:`Forbidden` when a trigger asks for that."""
+    if any((name_of(one.get("table_name")) or "").startswith(STATISTICS) for one in nodes(trigger)):
+        raise Forbidden("a trigger cannot use the tables of ANALYZE")  # F266
     before = [trigger["when_expr"]]
     for step in trigger["body"]["children"]:
         before.append(step)

@@ -33,6 +33,8 @@ class Again:
     """Its rows have an order that they do not show."""
     forbidden: str = ""
     """Why an open transaction cannot have this read."""
+    differs: str = ""
+    """Why it cannot be settled, so that it may fail on one copy and succeed on another."""
 
 
 NOTHING_TOLD: Final = Again()
@@ -100,13 +102,13 @@ def again(statement: Node, sql: str, tokens: Sequence[Node]) -> Again:
         return Again(instead=f"SELECT * FROM {name}('{argument}')")
     tables = {name_of(n["table_name"]) for n in nodes(statement) if n["type"] == "TableRef"}
     if tables & OF_A_MEMBER:
-        return Again(forbidden=_DIFFERS)
+        return Again(forbidden=_DIFFERS, differs=_DIFFERS)
     try:
         open_ = unsettled(statement, sql, list(tokens), definition=False)
     except Forbidden as error:
-        return Again(forbidden=str(error) if tables else "")
+        return Again(forbidden=str(error) if tables else "", differs=str(error))
     if open_.follows and tables:
-        return Again(forbidden="last_insert_rowid() together with a table")
+        return Again(forbidden="last_insert_rowid() together with a table", open=open_)
     return Again(itself=True, open=open_, ordered=_is_ordered(statement))
 
 

@@ -2,8 +2,6 @@
 
 The file itself must not be sent: its free pages hold rows that were deleted. SQLite reads the
 definitions of strangers to copy it, so this process may read one file and write in one folder.
-
-Python's own SQLite may be older than that of rqlited, and then cannot read every schema (F246).
 """
 
 from __future__ import annotations
@@ -12,14 +10,12 @@ import os
 import shutil
 import socket
 import sys
-from contextlib import closing
 from pathlib import Path
-from typing import Any, Final
-
-import apsw
+from typing import Final
 
 from runtime.gateway.sql.present import NEEDED, unmarked
 from runtime.gateway.untrusted import limits
+from runtime.gateway.untrusted.database import connected
 from runtime.gateway.untrusted.framing import READY, send
 from runtime.machine import landlock
 
@@ -28,13 +24,14 @@ _MEMORY: Final = 1 << 30
 
 def unmark(file: Path) -> None:
     """Give defaults and triggers the present time back, so that they work in any SQLite (R26)."""
-    with closing(apsw.Connection(str(file))) as database:
-        cursor: Any = database.cursor()  # apsw's own hints name a class that Python 3.11 has not
-        cursor.execute("PRAGMA trusted_schema = OFF; PRAGMA writable_schema = ON")
+    with connected(file) as database:
+        database.execute("PRAGMA trusted_schema = OFF; PRAGMA writable_schema = ON; BEGIN")
         marked = "SELECT rowid, sql FROM sqlite_schema WHERE instr(sql, ?)"
-        plain = [(unmarked(sql), row) for row, sql in cursor.execute(marked, [NEEDED])]
-        with database:
-            cursor.executemany("UPDATE sqlite_schema SET sql = ? WHERE rowid = ?", plain)
+        for row, sql in database.execute(marked, [NEEDED]).fetchall():
+            database.execute(
+                "UPDATE sqlite_schema SET sql = ? WHERE rowid = ?", [unmarked(sql), row]
+            )
+        database.execute("COMMIT")
 
 
 def main(sealed: Path, into: Path) -> None:
@@ -46,10 +43,9 @@ def main(sealed: Path, into: Path) -> None:
     # From a file that it may not write, SQLite copies a table with a CHECK in another way: its rows
     # get new ids, and a generated column is an error (F248).
     own = sealed if sealed.parent == into.parent else shutil.copyfile(sealed, f"{into}-source")
-    with closing(apsw.Connection(str(own))) as database:
-        cursor: Any = database.cursor()
-        cursor.execute("PRAGMA trusted_schema = OFF; PRAGMA synchronous = OFF")
-        cursor.execute("VACUUM INTO ?", [str(into)])
+    with connected(own) as database:
+        database.execute("PRAGMA trusted_schema = OFF; PRAGMA synchronous = OFF")
+        database.execute("VACUUM INTO ?", [str(into)])
     unmark(into)
     send(channel, READY)
 

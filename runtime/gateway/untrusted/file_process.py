@@ -8,12 +8,12 @@ from __future__ import annotations
 
 import json
 import socket
-import sqlite3
 import sys
 from collections.abc import Generator
-from contextlib import closing, contextmanager
-from typing import Any, Final
+from contextlib import contextmanager
+from typing import Final
 
+import apsw
 import msgspec
 
 from runtime.gateway.problems import Refusal
@@ -22,6 +22,7 @@ from runtime.gateway.sql.rules import OURS
 from runtime.gateway.sql.settling import settled_now
 from runtime.gateway.sql.vetting import Write
 from runtime.gateway.untrusted import limits
+from runtime.gateway.untrusted.database import Database, connected
 from runtime.gateway.untrusted.file_header import MAGIC, plain
 from runtime.gateway.untrusted.file_staging import STAGED, plan
 from runtime.gateway.untrusted.file_statements import Definition, statements
@@ -42,6 +43,9 @@ _ODD: Final = """SELECT quote(name) FROM sqlite_schema
     WHERE typeof(name) != 'text' OR typeof(sql) NOT IN ('text', 'null')
     OR coalesce(type, '') NOT IN ('table', 'index', 'view', 'trigger')"""
 """SQLite accepts such entries, though it never writes them. They would be left out (F245)."""
+_HARMLESS: Final = ("NUMERIC value in ", "malformed inverted index ", "unable to validate the inv")
+"""SQLite says this of healthy files too: after ``ADD COLUMN … TEXT DEFAULT true``, and of a
+full-text index that its user has not kept up with its content."""
 _MEMORY: Final = 1 << 30
 """Bytes that the process may take, besides those for the file and for its statements."""
 _SECONDS: Final = 5
@@ -64,13 +68,13 @@ def body_of_file(file: bytes, most: int) -> bytearray:
 
 
 @contextmanager
-def _opened(file: bytes) -> Generator[sqlite3.Connection]:
+def _opened(file: bytes) -> Generator[Database]:
     check_whole(file, len(file))
     try:
-        with closing(sqlite3.connect(":memory:")) as database:
-            database.deserialize(plain(file))
+        with connected() as database:
+            database.deserialize("main", plain(file))
             yield database
-    except sqlite3.Error as error:
+    except (apsw.Error, UnicodeDecodeError) as error:
         raise Refusal("invalid-file", f"SQLite cannot read it: {error}") from None
 
 
@@ -83,12 +87,10 @@ def check_whole(head: bytes, size: int) -> None:
         raise Refusal("invalid-file", "it is cut short: its last page is not whole")
 
 
-def definitions(database: sqlite3.Connection) -> list[Definition]:
+def definitions(database: Database) -> list[Definition]:
     """The schema of a database that is not damaged. It may only contain what could also come in as
     statements. Definitions that would be changed as statements are changed in the same way here.
-    An import that had not finished is left out. Raises :class:`Refusal` and sqlite3.Error."""
-    # The vetting decides which functions a schema may have. With trusted_schema off, SQLite 3.40
-    # would refuse those of JSON (F246).
+    An import that had not finished is left out. Raises :class:`Refusal` and apsw.Error."""
     database.execute("PRAGMA cell_size_check = ON")
     if odd := database.execute(_ODD).fetchone():
         raise Refusal("invalid-file", f"its entry {odd[0]} in sqlite_schema was changed by hand")
@@ -105,9 +107,9 @@ def definitions(database: sqlite3.Connection) -> list[Definition]:
     for one in schema:
         if one.kind == "table" and one.name not in known:
             raise Refusal("invalid-file", f"its table {one.name!r} was renamed by hand")
-    checked: list[Any] = database.execute("PRAGMA quick_check(1)").fetchall()
-    if checked != [("ok",)]:
-        raise Refusal("invalid-file", f"it is damaged: {' '.join(checked[0][0].split())}")
+    for (said,) in database.execute("PRAGMA quick_check(2147483647)"):
+        if said != "ok" and not said.startswith(_HARMLESS):
+            raise Refusal("invalid-file", f"it is damaged: {' '.join(said[:200].split())}")
     return schema
 
 

@@ -8,9 +8,7 @@ triggers and virtual tables.
 
 from __future__ import annotations
 
-import sqlite3
 from collections.abc import Iterable, Iterator
-from contextlib import closing
 from typing import Final
 
 from msgspec import Struct
@@ -19,6 +17,7 @@ from runtime.gateway.sql import idempotency
 from runtime.gateway.sql.pieces import quoted
 from runtime.gateway.sql.rules import OURS
 from runtime.gateway.untrusted import file_statements
+from runtime.gateway.untrusted.database import Database, connected
 from runtime.gateway.untrusted.file_statements import Definition, Kinds
 
 STAGED: Final = f"{OURS}import_"
@@ -50,8 +49,8 @@ def with_rows(kinds: Kinds) -> list[Definition]:
     return [*kinds["table"], *kinds["ours"], *kinds["shadow"]]
 
 
-def plan(outline: sqlite3.Connection, schema: Iterable[Definition], import_id: str) -> Plan:
-    """``schema``: its vetted definitions. Raises :class:`sqlite3.Error`."""
+def plan(outline: Database, schema: Iterable[Definition], import_id: str) -> Plan:
+    """``schema``: its vetted definitions. Raises :class:`apsw.Error`."""
     kinds = file_statements.by_kind(outline, schema)
     tables = [
         Table(one.name, _renamed(one, import_id), file_statements.columns_of(outline, one.name))
@@ -63,13 +62,13 @@ def plan(outline: sqlite3.Connection, schema: Iterable[Definition], import_id: s
 def _renamed(table: Definition, import_id: str) -> str:
     """SQLite knows best where a definition names its own table."""
     name = staged(import_id, table.name)
-    with closing(sqlite3.connect(":memory:")) as alone:
+    with connected() as alone:
         alone.execute(table.sql)
         alone.execute(f"ALTER TABLE {quoted(table.name)} RENAME TO {quoted(name)}")
         return alone.execute("SELECT sql FROM sqlite_schema WHERE name = ?", [name]).fetchone()[0]
 
 
-def _finish(outline: sqlite3.Connection, kinds: Kinds, import_id: str) -> Iterator[str]:
+def _finish(outline: Database, kinds: Kinds, import_id: str) -> Iterator[str]:
     def shown(table: Definition) -> str:
         return f"ALTER TABLE {quoted(staged(import_id, table.name))} RENAME TO {quoted(table.name)}"
 
@@ -80,7 +79,7 @@ def _finish(outline: sqlite3.Connection, kinds: Kinds, import_id: str) -> Iterat
         yield from (idempotency.CREATE, idempotency.INDEX)
         yield f"INSERT OR IGNORE INTO {idempotency.TABLE} SELECT * FROM {keys}"
         yield f"DROP TABLE {keys}"
-    yield from (one.sql for one in kinds["virtual"])
+    yield from file_statements.virtual_tables(kinds)
     for one in kinds["shadow"]:
         yield f"DROP TABLE IF EXISTS {quoted(one.name)}"
         yield shown(one)

@@ -12,9 +12,10 @@ These rules hold:
 
 from __future__ import annotations
 
-import sqlite3
+import codecs
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator
+from functools import partial
 from typing import Any, Final
 
 from attrs import frozen
@@ -22,6 +23,7 @@ from attrs import frozen
 from runtime.gateway.sql import idempotency
 from runtime.gateway.sql.pieces import FAILS, ROWIDS, quoted
 from runtime.gateway.sql.rules import OURS
+from runtime.gateway.untrusted.database import Database
 
 ONLY_IF_EMPTY: Final = (
     f"{FAILS}EXISTS (SELECT 1 FROM sqlite_schema "
@@ -54,9 +56,9 @@ Kinds = defaultdict[str, list[Definition]]
 """Definitions by their kind. That of a table may also be ``virtual``, ``shadow``, or ``ours``."""
 
 
-def statements(database: sqlite3.Connection, schema: Iterable[Definition]) -> Iterator[str]:
+def statements(database: Database, schema: Iterable[Definition]) -> Iterator[str]:
     """The statements, in their order, for one transaction. ``schema``: all definitions that have a
-    text, except those that SQLite makes by itself. Raises :class:`sqlite3.Error`."""
+    text, except those that SQLite makes by itself. Raises :class:`apsw.Error`."""
     yield ONLY_IF_EMPTY
     kinds = by_kind(database, schema)
     for one in kinds["table"]:
@@ -67,15 +69,17 @@ def statements(database: sqlite3.Connection, schema: Iterable[Definition]) -> It
         yield from (idempotency.CREATE, idempotency.INDEX)
         yield from _rows(database, idempotency.TABLE, verb="INSERT OR IGNORE")
     if kinds["virtual"]:
-        yield from (one.sql for one in kinds["virtual"])
+        yield from virtual_tables(kinds)
         for one in kinds["shadow"]:
+            # It may be a table of the user, which only has the name of a shadow table.
+            yield one.sql.replace("CREATE TABLE", "CREATE TABLE IF NOT EXISTS", 1)
             yield f"DELETE FROM {quoted(one.name)}"
             yield from _rows(database, one.name)
         yield from _REOPENED
     yield from after_the_rows(database, kinds)
 
 
-def by_kind(database: sqlite3.Connection, schema: Iterable[Definition]) -> Kinds:
+def by_kind(database: Database, schema: Iterable[Definition]) -> Kinds:
     tables = {name: kind for _place, name, kind, *_ in database.execute("PRAGMA main.table_list")}
     kinds: Kinds = defaultdict(list)
     for one in schema:
@@ -86,7 +90,15 @@ def by_kind(database: sqlite3.Connection, schema: Iterable[Definition]) -> Kinds
     return kinds
 
 
-def after_the_rows(database: sqlite3.Connection, kinds: Kinds) -> Iterator[str]:
+def virtual_tables(kinds: Kinds) -> Iterator[str]:
+    """A full-text table may take its columns from a view. So the views are there meanwhile. They
+    cannot stay, because no table can be renamed while a view names one that is missing."""
+    views = kinds["view"] if kinds["virtual"] else []
+    yield from (one.sql for one in (*views, *kinds["virtual"]))
+    yield from (f"DROP VIEW {quoted(one.name)}" for one in views)
+
+
+def after_the_rows(database: Database, kinds: Kinds) -> Iterator[str]:
     """Indexes, views, triggers, statistics, and the numbers in the header of the file."""
     for kind in ("index", "view", "trigger"):
         yield from (one.sql for one in kinds[kind])
@@ -100,7 +112,7 @@ def after_the_rows(database: sqlite3.Connection, kinds: Kinds) -> Iterator[str]:
         yield f"PRAGMA {pragma} = {value}"
 
 
-def sequences(database: sqlite3.Connection, tables: Iterable[Definition]) -> Iterator[str]:
+def sequences(database: Database, tables: Iterable[Definition]) -> Iterator[str]:
     """The last ids that AUTOINCREMENT has given."""
     counted = {one.name for one in tables if "AUTOINCREMENT" in one.sql.upper()}
     if _has(database, "sqlite_sequence"):
@@ -110,18 +122,18 @@ def sequences(database: sqlite3.Connection, tables: Iterable[Definition]) -> Ite
                 yield f"INSERT INTO sqlite_sequence VALUES ({_text(name.encode())}, {last})"
 
 
-def _has(database: sqlite3.Connection, table: str) -> bool:
+def _has(database: Database, table: str) -> bool:
     return bool(database.execute("SELECT 1 FROM sqlite_schema WHERE name = ?", [table]).fetchall())
 
 
-def _rows(database: sqlite3.Connection, table: str, *, verb: str = "INSERT") -> Iterator[str]:
+def _rows(database: Database, table: str, *, verb: str = "INSERT") -> Iterator[str]:
     """The statements that insert all rows of a table."""
     columns = columns_of(database, table)
     begin = f"{verb} INTO {quoted(table)}({', '.join(map(quoted, columns))}) VALUES "
     return (begin + values for _count, values in values_of(database, table, columns))
 
 
-def columns_of(database: sqlite3.Connection, table: str) -> list[str]:
+def columns_of(database: Database, table: str) -> list[str]:
     """The columns that are not computed, and the rowid."""
     described: list[tuple[Any, ...]] = database.execute(
         f"PRAGMA table_xinfo({quoted(table)})"
@@ -134,33 +146,26 @@ def columns_of(database: sqlite3.Connection, table: str) -> list[str]:
     return columns
 
 
-def values_of(
-    database: sqlite3.Connection, table: str, columns: Iterable[str]
-) -> Iterator[tuple[int, str]]:
+def values_of(database: Database, table: str, columns: Iterable[str]) -> Iterator[tuple[int, str]]:
     """All rows of a table, in pieces: how many rows each has, and its text after VALUES."""
-    chosen = ", ".join(map(quoted, columns))
-    found = database.execute(f"SELECT {chosen} FROM {quoted(table)} NOT INDEXED")
+    chosen = ", ".join(_READ.format(quoted(column)) for column in columns)
+    ((encoding,),) = database.execute("PRAGMA encoding")
+    written = _WRITTEN if encoding == "UTF-8" else _WRITTEN | {bytes: partial(_in_utf8, encoding)}
     rows: list[str] = []
     length = 0
-    database.text_factory = _text
-    try:
-        for row in found:
-            text = f"({','.join([_WRITTEN[type(value)](value) for value in row])})"
-            rows.append(text)
-            length += len(text)
-            if length > LENGTH:
-                yield len(rows), ",".join(rows)
-                rows.clear()
-                length = 0
-    finally:
-        database.text_factory = str
+    for row in database.execute(f"SELECT {chosen} FROM {quoted(table)} NOT INDEXED"):
+        text = f"({','.join([written[type(value)](value) for value in row])})"
+        rows.append(text)
+        length += len(text)
+        if length > LENGTH:
+            yield len(rows), ",".join(rows)
+            rows.clear()
+            length = 0
     if rows:
         yield len(rows), ",".join(rows)
 
 
-def _names_its_rowid(
-    database: sqlite3.Connection, table: str, described: list[tuple[Any, ...]]
-) -> bool:
+def _names_its_rowid(database: Database, table: str, described: list[tuple[Any, ...]]) -> bool:
     """Whether a column is the rowid: an INTEGER PRIMARY KEY. Any other primary key has an index."""
     return any(key for *_before, key, _hidden in described) and not any(
         origin == "pk"
@@ -180,6 +185,12 @@ def _text(raw: bytes) -> str:
     return f"CAST(x'{raw.hex()}' AS TEXT)"
 
 
+def _in_utf8(encoding: str, raw: bytes) -> str:
+    # By its name, a codec would have to be loaded, which a confined process cannot do.
+    decode = codecs.utf_16_le_decode if encoding == "UTF-16le" else codecs.utf_16_be_decode
+    return _text(decode(raw, "surrogatepass", True)[0].encode(errors="surrogatepass"))
+
+
 def _real(value: float) -> str:
     if value in (float("inf"), float("-inf")):
         return "9e999" if value > 0 else "-9e999"
@@ -191,7 +202,12 @@ _WRITTEN: Final[dict[type, Callable[[Any], str]]] = {
     type(None): lambda _null: "NULL",
     int: str,
     float: _real,
-    bytes: lambda raw: f"x'{raw.hex()}'",
-    str: lambda literal: literal,  # a text that _text has already written
+    bytes: _text,
+    str: lambda digits: f"x'{digits.lower()}'",
 }
 """How a value is written, by the type that it has in Python."""
+_READ: Final = (
+    "CASE typeof({0}) WHEN 'text' THEN CAST({0} AS BLOB) WHEN 'blob' THEN hex({0}) ELSE {0} END"
+)
+"""A text need not be Unicode, so it is read as bytes. To tell the two apart, a blob is read as
+text."""

@@ -60,7 +60,7 @@ class State:
     @property
     def log_size(self) -> int:
         """Of the log, as far as it belongs to this state."""
-        return HEADER + self.count * (FRAME + self.page)
+        return HEADER + self.count * (FRAME + self.page) if self.count else 0
 
     @property
     def count(self) -> int:

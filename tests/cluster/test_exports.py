@@ -1,0 +1,34 @@
+"""An export that ends without an error is whole."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from random import Random
+
+import httpx
+import pytest
+
+from tests.cluster.cluster_world import cluster, until_leader
+
+pytestmark = pytest.mark.real
+
+
+async def test_F261_an_export_through_a_follower_fails_if_the_leader_dies(tmp_path: Path) -> None:
+    database = {"replication_factor": 3}
+    async with cluster(tmp_path, 3, hibernation_timeout="1h", database=database) as nodes:
+        # rqlited packs a backup, and this one has to stay larger than the buffers on its way.
+        noise = Random(1).randbytes(40_000).hex()
+        await nodes[0].execute("users", f"CREATE TABLE t AS SELECT x'{noise}' AS b")
+        for _ in range(10):
+            await nodes[0].execute("users", "INSERT INTO t SELECT * FROM t")
+        leader = await until_leader(nodes)
+        follower = next(node for node in nodes if node is not leader)
+        (rqlited,) = leader.rqliteds()
+        async with (
+            follower.client() as client,
+            client.stream("GET", "/v1/database/export?database=users") as answer,
+        ):
+            assert answer.status_code == 200
+            rqlited.kill()
+            with pytest.raises(httpx.TransportError):
+                await answer.aread()

@@ -1,0 +1,38 @@
+"""What a database may have can be imported again, at once and in steps."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+import pytest
+
+from runtime.cli.importing.reading import read
+from runtime.gateway.untrusted.database import connected
+from runtime.gateway.untrusted.file_process import body_of_file, definitions
+from runtime.gateway.untrusted.file_staging import plan
+
+NAMES = "SELECT type, name FROM sqlite_schema ORDER BY name"
+
+
+@pytest.mark.parametrize(
+    "script",
+    [
+        "CREATE VIRTUAL TABLE f USING fts5(a, content='', contentless_delete=1)",
+        "CREATE VIEW v AS SELECT group_concat(a ORDER BY a) FROM t",
+        "CREATE INDEX i ON t (concat(a, a))",
+        "ALTER TABLE t ADD b TEXT DEFAULT true",
+        "CREATE VIEW v AS SELECT a FROM t; CREATE VIRTUAL TABLE f USING fts4(content=v)",
+        "CREATE TABLE f_content (a); CREATE VIRTUAL TABLE f USING fts5(a, content=f_content)",
+    ],
+)
+def test_F265_a_healthy_database_is_not_refused(script: str, tmp_path: Path) -> None:
+    with connected(tmp_path / "file") as given, connected() as outline:
+        given.execute(f"CREATE TABLE t (a); INSERT INTO t VALUES (1); {script}")
+        at_once = json.loads(body_of_file(given.serialize("main"), 1 << 20))
+        outline.deserialize("main", read(given).outline)
+        steps = plan(outline, definitions(outline), "id")
+        for statements in (at_once, [*(one.sql for one in steps.tables), *steps.finish]):
+            with connected() as made:
+                made.execute(";".join(statements)).fetchall()
+                assert made.execute(NAMES).fetchall() == given.execute(NAMES).fetchall()
