@@ -48,4 +48,4 @@ def test_F270_an_only_member_that_has_to_move_wakes_for_another_node() -> None:
     world = stories.Taped(stories.TIMEOUT, replicas=1).after(7)
     world.taken.add(("p1", port_of(world, "p1")))
     request = world.ask("p4")
-    assert world.after(2).answers[request].problem is None
+    assert isinstance(world.after(2).answers.get(request), fx.Route)
