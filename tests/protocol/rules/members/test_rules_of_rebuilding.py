@@ -65,7 +65,7 @@ def test_P54_a_member_asks_less_and_less_often() -> None:
 def test_P38_a_member_pauses_after_its_second_copy_was_set_aside() -> None:
     asks = Moment(stories.rebuilt, "p3", "RebuildAsk")
     asks.unless(
-        database(copies_set_aside=2, set_aside_at=ago(SECOND)),
+        database(copies_set_aside=2, set_aside_at=ago(limits.SET_ASIDE_PAUSE - 1)),
         given(asked=plus(1)),
         given(asked=plus(-1)),
     )
@@ -83,6 +83,7 @@ def test_F119_a_damaged_copy_is_tried_again_after_three_requests() -> None:
         True,
     ]
     assert not trial.hosted.lost
+    assert "RebuildAsk" not in trial.deeds
 
 
 def test_F119_a_copy_is_of_no_use_once_five_starts_have_crashed() -> None:

@@ -34,6 +34,7 @@ from tests.protocol.rules.circumstances import (
     wanted,
     without,
 )
+from tests.protocol.rules.members.steps import LOOKS
 from tests.protocol.rules.moments import (
     Change,
     Moment,
@@ -47,8 +48,6 @@ from tests.protocol.rules.moments import (
     peer,
     said,
 )
-
-LOOKS = passes("repairs")
 
 
 def silent_for(time: int) -> Change:

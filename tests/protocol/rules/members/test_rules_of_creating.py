@@ -10,8 +10,6 @@ from protocol import limits
 from protocol.wire import messages as ms
 from protocol.wire.node_messages import Counted
 from protocol.wire.records import Attempt, Member
-from protocol.wire.rows import NamePromise
-from tests.protocol.rules import stories
 from tests.protocol.rules.circumstances import (
     DRAINS,
     FULL,
@@ -23,9 +21,8 @@ from tests.protocol.rules.circumstances import (
     recorded,
     silent,
 )
+from tests.protocol.rules.members.births import EARLIER, LATER, creation, moment, promised
 from tests.protocol.rules.moments import (
-    Change,
-    Moment,
     both,
     but,
     database,
@@ -35,21 +32,6 @@ from tests.protocol.rules.moments import (
     plus,
     said,
 )
-
-
-def moment(member: str, deed: str = "", on: type = object) -> Moment:
-    return Moment(stories.born, member, deed, on)
-
-
-EARLIER, LATER = Attempt(0, "p1"), Attempt(5, "p1")
-
-
-def promised(attempt: Attempt) -> Change:
-    return node(names={"myapp_users": NamePromise("myapp_users", attempt)})
-
-
-def creation(**fields: object) -> Change:
-    return node(creations=each(**fields))
 
 
 def test_P10_F8_each_attempt_is_higher_and_names_the_next_coordinator() -> None:
@@ -75,6 +57,7 @@ def test_F129_creations_wait_for_each_other_up_to_a_limit(starts: int, at_once: 
         assert ("CreateRequest" in trial.deeds) == (number < at_once)
         assert "Answer" not in trial.deeds
     assert trial.take(given(name="last")).first(fx.Answer).problem == "busy"
+    assert "myapp_last" not in trial.state.pending
     assert not trial.take(LISTENS).deeds
 
 
@@ -209,9 +192,9 @@ def test_F5_an_answer_begins_a_creation_only_if_it_has_overtaken_its_request() -
 
 
 def test_P11_nodes_that_an_answer_names_are_asked_too() -> None:
-    named = said(known=(Counted("p9", "", 0, True),))
-    assert moment("p1", on=ms.CreateAnswer).when(named).told(ms.CreateRequest) == ["p9"]
-    assert moment("p1", on=ms.BirthAnswer).when(named).told(ms.StoreBirth) == ["p9"]
+    named = said(known=tuple(Counted(one, "", 0, True) for one in ("p8", "p9")))
+    assert moment("p1", on=ms.CreateAnswer).when(named).told(ms.CreateRequest) == ["p8", "p9"]
+    assert moment("p1", on=ms.BirthAnswer).when(named).told(ms.StoreBirth) == ["p8", "p9"]
 
 
 def test_P8_only_reports_of_members_finish_a_birth() -> None:

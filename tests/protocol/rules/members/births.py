@@ -1,0 +1,72 @@
+"""What the rules of a birth have in common. In its story, a client of p1 asks, and p1 coordinates
+the first attempt."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from attrs import evolve
+
+from protocol.wire import messages as ms
+from protocol.wire.records import Attempt, Birth, Member, Record, acknowledged, newborn
+from protocol.wire.rows import NamePromise
+from tests.protocol.rules import stories
+from tests.protocol.rules.circumstances import comes
+from tests.protocol.rules.members.steps import at
+from tests.protocol.rules.moments import Change, Moment, Trial, both, each, node
+
+NAME = "myapp_users"
+EARLIER, FIRST, LATER = Attempt(0, "p1"), Attempt(1, "p1"), Attempt(5, "p1")
+RIVAL = Attempt(1, "p4")
+"""Above the first attempt, though it has the same number."""
+
+
+def birth_on(*peers: str, attempt: Attempt = EARLIER, store: str = "aaaa") -> Birth:
+    """Another birth of the same name."""
+    members = tuple(Member(one, f"h{one}", 7001) for one in peers)
+    return Birth(f"{store}-1-00", "myapp", "users", len(peers), peers[0], members, attempt)
+
+
+OTHER, FORSAKEN = birth_on("p3", "p4", "p5"), birth_on("p9", store="ffff")
+EXISTING = acknowledged(newborn(OTHER))
+
+
+def moment(member: str, deed: str = "", on: type = object) -> Moment:
+    return at(stories.born, member, deed, on)
+
+
+def promised(attempt: Attempt, birth: Birth | None = None, stored: Attempt | None = None) -> Change:
+    return node(names={NAME: NamePromise(NAME, attempt, birth, stored)})
+
+
+def creation(**fields: Any) -> Change:
+    return node(creations=each(**fields))
+
+
+def has_heard(message: Any) -> Change:
+    """This has come from p5, just before the step."""
+
+    def change(trial: Trial) -> None:
+        given = trial.given
+        trial.take(comes("p5", message)).given = given
+
+    return change
+
+
+def knows(record: Record) -> Change:
+    return has_heard(ms.RecordNews(record))
+
+
+STILLBORN = both(node(retired={"p9"}), knows(newborn(FORSAKEN)))
+OTHER_DROPPED = has_heard(ms.Dropped(OTHER.incarnation))
+
+
+def requests(sender: str, attempt: Attempt = FIRST, replicas: int = 3) -> Change:
+    return comes(sender, ms.CreateRequest(attempt, "myapp", "users", replicas))
+
+
+def denies(sender: str, **fields: Any) -> Change:
+    """This node answers the first attempt with an offer, unless the fields say otherwise."""
+    offer = Member(sender, f"h{sender}", 7001)
+    usual = ms.CreateAnswer(FIRST, "myapp", "users", 3, "denied", offer, room=100)
+    return comes(sender, evolve(usual, **fields))

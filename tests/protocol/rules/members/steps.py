@@ -1,0 +1,132 @@
+"""More that may come in a step, and more that can be seen of it."""
+
+from __future__ import annotations
+
+from copy import deepcopy
+from functools import cache
+from typing import Any
+
+from attrs import evolve
+
+from protocol import effects as fx
+from protocol import inputs as ip
+from protocol.state import Hosted
+from protocol.wire import codec
+from protocol.wire import messages as ms
+from protocol.wire.records import Member, Version, voters
+from tests.protocol.rules.circumstances import comes, instead, passes, recorded
+from tests.protocol.rules.moments import Change, Moment, Trial, both, but
+
+at = cache(Moment)
+"""Many tests begin at the same moment."""
+
+AS_IT_IS = both()
+LOOKS = passes("repairs")
+
+
+def expires(timer: str) -> Change:
+    """This deadline was set, and passes."""
+
+    def change(trial: Trial) -> None:
+        assert trial.due(timer) is not None, f"no deadline {timer!r} is set"
+        passes(timer)(trial)
+
+    return change
+
+
+def happens(kind: type, **fields: Any) -> Change:
+    """This input comes, in place of what was to come."""
+
+    def change(trial: Trial) -> None:
+        trial.given = kind(now=trial.now, **fields)
+
+    return change
+
+
+def client(request: int, name: str = "users", app: str = "myapp", creates: bool = True) -> Change:
+    return happens(ip.Ask, request=request, app=app, name=name, creates=creates)
+
+
+def news(**fields: Any) -> Change:
+    """p5 sends a later record of the database, with these fields."""
+
+    def change(trial: Trial) -> None:
+        old = trial.hosted.record
+        later = {"version": Version(0, 50, 0, "ff"), "stamp": old.stamp._replace(epoch=50)}
+        comes("p5", ms.RecordNews(but(**later, **fields)(trial, old)))(trial)
+
+    return change
+
+
+def promises(sender: str, state: str = "active", granted: bool = True, **standing: Any) -> Change:
+    """This member answers the question for an epoch."""
+
+    def change(trial: Trial) -> None:
+        about = trial.hosted.incarnation, trial.hosted.round.epoch
+        answer = ms.PromiseAnswer(*about, granted, ms.Standing(*about, state, **standing))
+        comes(sender, answer)(trial)
+
+    return change
+
+
+def sampled(**fields: Any) -> Change:
+    """Its rqlited answers the last probe."""
+
+    def change(trial: Trial) -> None:
+        hosted = trial.hosted
+        usual = {"ok": True, "leader": hosted.leader, "voters": hosted.voters}
+        instead(ip.Probed, run=hosted.run, token=hosted.probe[0], **usual | fields)(trial)
+
+    return change
+
+
+def reserved(trial: Trial) -> None:
+    """The ports come for which the last step has asked."""
+    ask = trial.first(fx.ReservePorts)
+    happens(ip.PortsReserved, ticket=ask.ticket, http=5001, raft=7001, asked=ask.asked)(trial)
+
+
+def newcomer(name: str) -> Change:
+    return recorded(members=lambda _, old: (*old, Member(name, f"h{name}", 0)))
+
+
+def voter(name: str) -> Change:
+    """The database has this member too, and it has a vote."""
+
+    def change(trial: Trial) -> None:
+        new = Member(name, f"h{name}", 7001)
+        recorded(members=lambda _, old: (*old, new))(trial)
+        trial.hosted.voters += (new.node_id(trial.hosted.incarnation),)
+
+    return change
+
+
+def actions(trial: Trial, kind: type) -> list[Any]:
+    return [one for one in trial.effects.actions if isinstance(one, kind)]
+
+
+def answers(trial: Trial) -> dict[int, str | None]:
+    """Request → its problem."""
+    return {one.request: one.problem for one in actions(trial, fx.Answer)}
+
+
+def rows(trial: Trial) -> dict[str, Any]:
+    """What the step has made durable, by the kind of the row. None: it was erased."""
+    return {
+        one.key.partition("/")[0]: one.value and codec.decode_row(one.value)
+        for one in trial.effects.writes
+    }
+
+
+def twin(trial: Trial, *members: str, **fields: Any) -> Hosted:
+    """Let the node host one more database like its first, perhaps with other members."""
+    state, old = trial.state, trial.hosted.record
+    number = len(state.hosted)
+    birth = evolve(old.birth, incarnation=f"{'f' * 16}-{number}-00", name=f"twin{number}")
+    listed = tuple(Member(one, f"h{one}", 7001) for one in members) or old.members
+    record = state.records[birth.incarnation] = evolve(old, birth=birth, members=listed)
+    hosted = evolve(
+        deepcopy(trial.hosted), record=record, voters=voters(birth.incarnation, listed), **fields
+    )
+    state.host(hosted)
+    return hosted

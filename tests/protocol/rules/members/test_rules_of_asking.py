@@ -1,0 +1,198 @@
+"""How clients wait for a birth, and when they are told that a name is unknown (R1, R23)."""
+
+from __future__ import annotations
+
+import pytest
+from attrs import evolve
+
+from protocol import effects as fx
+from protocol import limits
+from protocol.wire import messages as ms
+from protocol.wire.records import Attempt, newborn
+from tests.protocol.rules.circumstances import LISTENS, comes, passes, silent
+from tests.protocol.rules.members.births import (
+    EARLIER,
+    EXISTING,
+    FIRST,
+    FORSAKEN,
+    LATER,
+    NAME,
+    OTHER,
+    OTHER_DROPPED,
+    STILLBORN,
+    knows,
+    moment,
+    promised,
+)
+from tests.protocol.rules.members.steps import AS_IT_IS, actions, answers, client, expires
+from tests.protocol.rules.moments import (
+    Change,
+    Trial,
+    both,
+    but,
+    each,
+    given,
+    node,
+    peer,
+    plus,
+)
+
+
+def asked(*changes: Change) -> Trial:
+    """The clients 7 and 8 of p2 wait for the name, of which no other node has asked before."""
+    return moment("p2", "ReservePorts").when(*changes, client(7)).take(client(8))
+
+
+def looked_up(*changes: Change) -> Trial:
+    return moment("p2", "ReservePorts").when(*changes, client(7, creates=False))
+
+
+def next_attempt(trial: Trial, *changes: Change) -> Attempt:
+    assert trial.due("attempt") == limits.COORDINATOR_PATIENCE
+    return (
+        trial.take(*changes, node(creations={}), expires("attempt")).first(ms.CreateRequest).attempt
+    )
+
+
+@pytest.mark.parametrize("why", [AS_IT_IS, LISTENS, knows(newborn(OTHER))])
+def test_R40_all_clients_of_a_birth_are_answered_at_the_deadline(why: Change) -> None:
+    trial = asked(why)
+    assert trial.due("request") == limits.REQUEST_DEADLINE
+    assert answers(trial.take(expires("request"))) == dict.fromkeys((7, 8), "create-timeout")
+    assert trial.due("attempt") is None
+
+
+def test_F129_only_so_many_clients_wait_for_one_name() -> None:
+    trial = asked().take(client(9), node(pending=each(waiters=[0] * (limits.WAITERS - 1))))
+    assert not answers(trial)
+    assert answers(trial.take(client(10))) == {10: "busy"}
+
+
+def test_F129_the_oldest_name_goes_next_when_a_creation_ends_or_takes_long() -> None:
+    def queued() -> Trial:
+        return asked(node(config=but(starts=1))).take(client(9, "b")).take(client(10, "a"))
+
+    def slow(trial: Trial) -> None:
+        trial.state.pending[NAME].begun -= limits.START_SHARE
+
+    assert queued().take(expires("next")).due("next") == limits.ROOM_LOOK
+    for why in (expires("request"), both(slow, expires("next"))):
+        assert [one.name for one in queued().take(why).effects.broadcasts] == ["b"]
+    never_begun = node(pending=each(begun=-1))
+    assert answers(asked().take(expires("request"), never_begun))[7] == "busy"
+
+
+def test_F3_a_node_that_has_made_an_offer_joins_that_attempt() -> None:
+    trial = moment("p2", "CreateAnswer").when().take(client(7))
+    assert (trial.told(ms.CreateRequest), trial.first(ms.CreateRequest).attempt) == (["p1"], FIRST)
+    assert trial.due("attempt") == limits.COORDINATOR_PATIENCE
+    assert trial.take(client(8, "other")).effects.broadcasts
+
+
+def test_F8_a_known_birth_is_waited_for_until_it_is_dropped() -> None:
+    confirmed = knows(newborn(evolve(OTHER, attempt=LATER)))
+    meanwhile = asked(LISTENS).take(confirmed, node(listening=False), passes("next"))
+    for trial in (asked(confirmed), meanwhile):
+        assert (trial.deeds, trial.due("attempt")) == (set(), limits.COORDINATOR_PATIENCE)
+        assert not trial.take(expires("attempt")).deeds
+        assert next_attempt(trial, OTHER_DROPPED) == (6, "p2")
+
+
+def test_F106_nobody_waits_for_a_stillborn_database() -> None:
+    assert next_attempt(asked(STILLBORN)) == (2, "p2")
+
+
+def test_F8_the_candidates_are_asked_in_a_circle() -> None:
+    trial = asked(peer("p3", listening=True), silent("p4"))
+    assert [next_attempt(trial).coordinator for _ in range(3)] == ["p2", "p5", "p1"]
+
+
+def test_P10_the_next_attempt_is_above_all_that_have_superseded_this_one() -> None:
+    trial = asked()
+    for higher in (7, 4):
+        trial.take(comes("p1", ms.CreateSuperseded(FIRST, "myapp", "users", higher)))
+    assert next_attempt(trial) == (8, "p2")
+
+
+@pytest.mark.parametrize(
+    ("attempt", "name", "answered", "released"),
+    [
+        (FIRST, "users", True, True),
+        (LATER, "users", True, True),
+        (Attempt(1, "p0"), "users", True, False),
+        (EARLIER, "users", False, False),
+        (FIRST, "other", False, False),
+    ],
+)
+def test_F2_a_failure_ends_no_later_attempt(
+    attempt: Attempt, name: str, answered: bool, released: bool
+) -> None:
+    trial = asked().take(comes("p1", ms.CreateFailed(attempt, "myapp", name, "no-ports", "")))
+    assert answers(trial) == ({7: "no-ports", 8: "no-ports"} if answered else {})
+    assert (trial.due("request") is None) == answered
+    assert ("ReleasePorts" in trial.deeds) == (trial.due("lease") is None) == released
+
+
+def test_F203_a_node_is_sure_of_an_unknown_name_only_if_it_holds_no_birth_of_it() -> None:
+    def told(*changes: Change) -> Trial:
+        return moment("p2", "ReservePorts").when(*changes, comes("p1", ms.NameAsk("t", NAME)))
+
+    stored = promised(FIRST, OTHER, FIRST)
+    for why in (promised(FIRST), both(OTHER_DROPPED, stored), STILLBORN):
+        assert told(why).first(ms.NameUnknown).sure
+    assert not told(stored).first(ms.NameUnknown).sure
+    assert not told(LISTENS).deeds
+    for record in (EXISTING, newborn(OTHER)):
+        assert told(knows(record)).deeds == {"RecordNews"}
+    two = told(knows(EXISTING), knows(newborn(FORSAKEN)))
+    assert two.told(ms.RecordNews) == ["p1", "p1"]
+
+
+def test_F203_a_name_is_unknown_when_most_nodes_are_sure_or_all_have_answered() -> None:
+    def after(why: Change, **sure: bool) -> Trial:
+        trial = looked_up()
+        token = trial.first(ms.NameAsk).token
+        for sender, one in sure.items():
+            why(trial.take(comes(sender, ms.NameUnknown(token, one))))
+        return trial
+
+    most = after(AS_IT_IS, p1=True, p3=True)
+    assert (answers(most), most.due("inquiry")) == ({7: "no-such-database"}, None)
+    assert not most.take(given(sender="p4")).deeds
+    assert answers(after(AS_IT_IS, p1=False, p3=False, p4=False, p5=False))
+    assert not answers(after(node(known=("p2", "p3", "p4", "p5")), p1=True, p3=True))
+    few = after(silent("p5"), p1=True, p3=False, p4=False)
+    assert few.take(expires("inquiry")).told(ms.NameAsk) == ["p3", "p4", "p5"]
+
+
+def test_F203_an_answer_fits_only_the_question_of_one_process_for_one_client() -> None:
+    trials = looked_up(), looked_up(node(process="next")), looked_up().take(given(request=8))
+    assert len({one.first(ms.NameAsk).token for one in trials}) == 3
+
+
+def test_R23_a_lookup_needs_a_majority_in_reach_and_waits_while_its_node_listens() -> None:
+    two = both(silent("p4"), silent("p5"))
+    assert looked_up(two).deeds == {"NameAsk"}
+    assert answers(looked_up(two, silent("p3"))) == {7: "members-unheard"}
+    assert looked_up(two, silent("p3")).due("inquiry") is None
+    waits = looked_up(two, silent("p3"), LISTENS)
+    assert (waits.deeds, waits.due("inquiry")) == (set(), limits.INQUIRY_AGAIN)
+    for time, over in ((limits.REQUEST_DEADLINE - 1, False), (1, True)):
+        assert bool(answers(waits.take(given(now=plus(time)), expires("inquiry")))) == over
+
+
+def test_F203_the_lookups_of_one_application_do_not_hinder_another() -> None:
+    trial = looked_up()
+    for _ in range(limits.INQUIRIES):
+        assert not answers(trial)
+        trial.take(given(request=plus(1)))
+    assert (trial.deeds, trial.first(fx.Answer).problem) == ({"Answer"}, "busy")
+    assert trial.take(given(app="another")).deeds == {"NameAsk"}
+
+
+def test_F203_a_record_serves_all_that_look_for_its_name_and_nobody_else() -> None:
+    trial = looked_up().take(given(request=8)).take(given(request=9, name="other"))
+    STILLBORN(trial)
+    assert not trial.deeds
+    trial.take(comes("p3", ms.RecordNews(evolve(EXISTING, birth=evolve(OTHER, attempt=LATER)))))
+    assert [one.request for one in actions(trial, fx.Route)] == [7, 8]

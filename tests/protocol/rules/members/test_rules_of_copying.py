@@ -1,0 +1,200 @@
+"""What a member without a copy asks for, remembers and forgets (P51–P54)."""
+
+from __future__ import annotations
+
+import pytest
+from attrs import evolve
+
+from protocol import effects as fx
+from protocol import inputs as ip
+from protocol import limits
+from protocol.wire import messages as ms
+from protocol.wire.records import Member
+from tests.protocol.rules import stories
+from tests.protocol.rules.circumstances import CLOSING, DRAINS, HOUR, LISTENS, exits, member, passes
+from tests.protocol.rules.members.births import EXISTING, OTHER, knows
+from tests.protocol.rules.members.steps import (
+    AS_IT_IS,
+    answers,
+    at,
+    expires,
+    news,
+    reserved,
+    rows,
+    sampled,
+    twin,
+    voter,
+)
+from tests.protocol.rules.moments import Change, Trial, both, but, database, given, node, plus, said
+
+
+def copying(*changes: Change) -> Trial:
+    return at(stories.rebuilt, "p3", "copy begun").when(*changes)
+
+
+def others_lack(*processes: str, asked: int = HOUR) -> Change:
+    """The node lacks the copies of more databases, for which it has asked so long ago."""
+
+    def change(trial: Trial) -> None:
+        for process in processes:
+            other = twin(trial, process=process, lost="missing")
+            other.repair.asked_at["p3"] = trial.now - asked
+
+    return change
+
+
+def test_P62_a_member_that_adopts_a_database_durably_distrusts_its_promises() -> None:
+    adopts = at(stories.replaced, "p4", "new member")
+    two = said(record=but(members=lambda _, old: (old[0], evolve(old[3], raft=7044))))
+    for trial, port in ((adopts.when(), 0), (adopts.when(two, DRAINS), 7044)):
+        row, record = rows(trial), trial.hosted.record
+        assert (row["promise"].epoch, row["promise"].holder) == (record.version.epoch, "")
+        assert row["forgotten"]
+        assert row["instance"].raft == trial.first(fx.ReservePorts).raft == port
+        assert trial.hosted.needs_copy == (not port)
+        assert trial.due("wake") == trial.state.config.wake_deadline
+        assert trial.due("quorum") == limits.QUORUM_PATIENCE
+
+
+def test_P54_nothing_is_adopted_that_nobody_could_copy() -> None:
+    adopts = at(stories.replaced, "p4", "new member")
+    alone = said(record=but(members=lambda _, old: old[3:]))
+    for why in (
+        alone,
+        both(alone, said(record=but(phase="hibernating"))),
+        said(record=but(phase="quarantined")),
+    ):
+        state = adopts.when(why).state
+        assert (state.hosted, state.uncopied) == ({}, {})
+
+
+def test_F185_a_newcomer_beside_an_only_member_wants_its_copy_awake_or_asleep() -> None:
+    adopts = at(stories.grown, "p2", "new member")
+    assert adopts.when().take(reserved).told(ms.RebuildAsk) == ["p1"]
+    assert adopts.when(said(record=but(phase="hibernating"))).state.uncopied
+
+
+def test_P61_what_came_while_a_node_listened_is_adopted_afterwards_and_once() -> None:
+    trial = at(stories.replaced, "p4", "new member").when(LISTENS)
+    assert not trial.take(knows(evolve(EXISTING, birth=evolve(OTHER, name="other")))).state.hosted
+    assert len(trial.take(node(listening=False), passes("listened")).state.hosted) == 2
+    assert "new member" not in trial.take(passes("listened")).deeds
+
+
+def test_P51_a_node_asks_for_and_makes_only_so_many_copies_at_once() -> None:
+    asks, joins = (at(stories.rebuilt, "p3", deed) for deed in ("RebuildAsk", "copy begun"))
+    for step in (asks, joins):
+        step.unless(others_lack("starting", "ready"))
+        step.even_if(others_lack("starting", "none", "stopping", asked=0))
+    crowded = others_lack("starting", "reserving", asked=limits.PROMISE_WINDOW - 1)
+    asks.unless(crowded)
+    asks.even_if(others_lack("starting", "reserving", asked=limits.PROMISE_WINDOW))
+    assert asks.when(crowded).take(expires("rebuild")).due("rebuild") == limits.REBUILD_REPEAT
+    assert copying(others_lack("ready", "ready")).due("rebuild")
+    trial = asks.when(others_lack("ready"))
+    assert trial.hosted.repair.asked_at == {"p3": trial.now}
+    assert "RebuildAsk" in trial.take(expires("rebuild")).deeds
+
+
+def test_P53_an_order_for_other_ports_or_an_earlier_process_is_void() -> None:
+    at(stories.rebuilt, "p3", "copy begun").unless(
+        node(process="next"), database(reserving=plus(1))
+    )
+
+
+def test_P54_a_request_names_the_reserved_port_and_a_copy_that_can_go_on() -> None:
+    asks = at(stories.rebuilt, "p3", "RebuildAsk")
+    new = member("p3", raft=0)
+    for why, join in (
+        (AS_IT_IS, 4),
+        (both(new, voter("p4")), 0),
+        (both(new, database(copied=True)), 4),
+    ):
+        trial = asks.when(why, database(joining=4), given(raft=7044))
+        assert trial.first(ms.RebuildAsk).offer == Member("p3", "hp3", 7044, join)
+
+
+def test_P54_a_copy_goes_on_only_under_the_stamp_that_it_was_begun_with() -> None:
+    anew = copying(database(joining=1), said(index=77))
+    stamp = anew.hosted.record.member("p3").join
+    assert (anew.first(fx.Start).mode, rows(anew)["joining"].join) == ("join", stamp)
+    assert (anew.hosted.awaited, anew.hosted.woken_at) == (77, anew.now)
+    assert "instance" in rows(anew)
+    start = copying(database(joining=stamp)).first(fx.Start)
+    assert (start.mode, start.join) == ("restart", ("hp1:7001", "hp2:7001"))
+
+
+def test_P62_only_a_new_stamp_with_a_vote_makes_lost_promises_harmless() -> None:
+    forgot = node(forgotten=lambda trial, _: {trial.hosted.incarnation: {}})
+    assert rows(copying(forgot))["forgotten"] is None
+    goes_on = copying(forgot, database(joining=copying().hosted.joining))
+    assert goes_on.due("recall") == 0
+    for trial in (goes_on, at(stories.grown, "p2", "copy begun").when(forgot)):
+        assert trial.state.forgotten
+
+
+def test_P54_a_complete_copy_is_one_like_any_other() -> None:
+    trial = at(stories.rebuilt, "p3", "copy complete").when()
+    assert (rows(trial)["joining"], trial.hosted.joining, trial.hosted.lost) == (None, 0, "")
+    assert trial.first(ms.Standing).state != "absent"
+    at(stories.woken, "p2", "Door", ip.InstanceReady).even_if(database(awaited=999))
+
+
+def test_P54_an_incomplete_copy_is_looked_at_again_while_it_wakes() -> None:
+    for state in ("waking", "hibernating"):
+        trial = at(stories.rebuilt, "p3", "copy complete").when(database(awaited=50))
+        trial.take(expires("reprobe")).take(
+            sampled(applied=50), database(state=state, moved_from=1)
+        )
+        assert (
+            ("copy complete" in trial.deeds) == (not trial.hosted.moved_from) == (state == "waking")
+        )
+
+
+@pytest.mark.parametrize(
+    ("end", "lost", "kept"),
+    [
+        (exits(), "missing", True),
+        (exits("disk"), "missing", True),
+        (exits("data_foreign"), "foreign", True),
+        (exits("data_missing"), "missing", False),
+        (both(exits(), database(spoiled=True)), "missing", False),
+        (both(exits(), database(failures=limits.DAMAGED)), "damaged", False),
+        (both(exits(), database(failures=limits.DAMAGED), member("p2", raft=0)), "missing", True),
+    ],
+)
+def test_P54_an_incomplete_copy_is_kept_unless_it_is_of_no_use(
+    end: Change, lost: str, kept: bool
+) -> None:
+    trial = copying().take(end)
+    assert (trial.hosted.lost, "joining" not in rows(trial)) == (lost, kept)
+
+
+def test_P38_a_spoiled_copy_is_set_aside_once_and_counted() -> None:
+    spoiled = database(spoiled=True, replayed=True, copies_set_aside=1)
+    trial = at(stories.woken, "p2", on=ip.InstanceReady).when(spoiled, exits())
+    hosted = trial.hosted
+    assert "Trash" in trial.deeds
+    assert (hosted.lost, hosted.spoiled, hosted.replayed) == ("missing", False, False)
+    assert (hosted.copies_set_aside, hosted.set_aside_at) == (2, trial.now)
+
+
+def test_P53_a_process_ends_when_the_record_names_another_node_id() -> None:
+    renamed = news(members=lambda _, old: (*old[:2], evolve(old[2], join=50)))
+    assert not copying().take(news()).deeds
+    starting = copying().take(renamed)
+    assert ("Terminate" in starting.deeds, starting.due("backoff")) == (True, None)
+    assert not starting.take().deeds
+    serving = at(stories.rebuilt, "p3", "copy complete").when().take(renamed, CLOSING)
+    assert "Terminate" in serving.deeds
+    assert (serving.first(fx.Door).open, serving.hosted.closing) == (False, 0)
+    assert copying(node(config=but(starts=0))).take(renamed).due("backoff")
+
+
+def test_P53_a_replaced_member_sends_its_clients_on_and_ends_its_work_once() -> None:
+    replaced = news(members=lambda _, old: old[1:])
+    trial = at(stories.rebuilt, "p1", "JoinOrder").when(replaced, database(waiters=[7]))
+    assert trial.deeds >= {"Route", "Terminate"}
+    assert (answers(trial), trial.hosted.waiters, trial.hosted.rebuilding) == ({}, [], None)
+    assert trial.take(database(waiters=[8])).deeds == {"Route"}
+    assert "Trash" in trial.take(exits("stopped")).deeds

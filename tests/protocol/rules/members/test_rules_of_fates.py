@@ -1,0 +1,211 @@
+"""What becomes of a birth without a coordinator (P12), and of a second one of a name (P15)."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+from attrs import evolve
+
+from protocol import effects as fx
+from protocol import inputs as ip
+from protocol.lifecycle import forsaken
+from protocol.wire import messages as ms
+from protocol.wire.records import acknowledged, newborn
+from protocol.wire.rows import Outcome
+from tests.protocol.rules import stories
+from tests.protocol.rules.circumstances import (
+    CLOSING,
+    LISTENS,
+    OTHER_EPOCHS,
+    OUTBID,
+    UNKNOWN,
+    comes,
+    exits,
+    recorded,
+    silent,
+    without,
+)
+from tests.protocol.rules.members.births import EXISTING, LATER, OTHER, birth_on, knows, moment
+from tests.protocol.rules.members.steps import (
+    AS_IT_IS,
+    actions,
+    answers,
+    at,
+    expires,
+    newcomer,
+    news,
+    promises,
+    rows,
+)
+from tests.protocol.rules.moments import Change, Trial, both, but, database, given, node, plus
+
+SERVES = {"ready": True, "complete": True}
+VOTED = database(joined=True)
+
+
+def failed(cause: str = "crashed", before: Change = AS_IT_IS) -> Trial:
+    """The start of p2 has failed, and it asks for an epoch."""
+    trial = moment("p2", "Start").when().take(before, exits(cause))
+    return trial.take(expires("takeover"), database(reported_epoch=8))
+
+
+def ready() -> Trial:
+    """p3 has seen all voters, and asks for an epoch."""
+    return moment("p3", "Report").when().take(expires("takeover"), silent("p1"), silent("p2"))
+
+
+def fate(trial: Trial, *changes: Change, **standing: Any) -> bool | None:
+    """Whether the birth is finished, once p1 has promised the epoch. None: nothing is decided."""
+    trial.take(*changes, promises("p1", "creating", **standing))
+    return trial.first(ms.StoreOutcome).outcome.finished if "StoreOutcome" in trial.deeds else None
+
+
+@pytest.mark.parametrize(
+    ("cause", "before", "expected"),
+    [
+        ("port_taken", AS_IT_IS, False),
+        ("binary_missing", AS_IT_IS, False),
+        ("data_missing", database(joined=True, complete=True), False),
+        ("port_taken", VOTED, None),
+        ("crashed", AS_IT_IS, None),
+        ("killed", AS_IT_IS, None),
+        ("disk", AS_IT_IS, None),
+        ("port_taken", node(life=2), None),
+        ("port_taken", both(node(life=2), without("p3")), False),
+    ],
+)
+def test_P12_who_may_have_been_a_voter_drops_no_birth_that_another_has_seen_complete(
+    cause: str, before: Change, expected: bool | None
+) -> None:
+    assert fate(failed(cause, before), complete=True) is expected
+    assert fate(failed(cause, before), ready=True) is False
+
+
+def test_P13_a_member_finishes_a_birth_only_while_it_runs_with_all_voters() -> None:
+    assert fate(ready()) is True
+    for why in (database(voters=()), database(process="stopping"), database(state="waking")):
+        trial = ready()
+        assert (fate(trial, why), trial.due("backoff")) == (None, None)
+
+
+def test_P12_who_can_decide_nothing_starts_again_and_does_not_put_that_off() -> None:
+    trial = failed()
+    fate(trial, **SERVES)
+    pause = trial.due("backoff")
+    fate(trial.take(given(now=plus(1)), expires("takeover")), **SERVES)
+    assert trial.due("backoff") == pause - 1
+
+
+@pytest.mark.parametrize("phase", ["active", "hibernating"])
+def test_P12_one_promise_that_tells_of_a_success_prevents_a_drop(phase: str) -> None:
+    trial = failed()
+    assert fate(trial, record=evolve(acknowledged(trial.hosted.record), phase=phase)) is None
+
+
+@pytest.mark.parametrize("finished", [False, True])
+def test_P12_the_latest_stored_outcome_holds_whatever_it_is_and_whoever_has_it(
+    finished: bool,
+) -> None:
+    old, new = Outcome("", 2, not finished), Outcome("", 3, finished)
+    for own, other in ((old, new), (new, old)):
+        assert fate(failed(before=database(outcome=own)), outcome=other) is finished
+    assert fate(ready(), outcome=new) is finished
+
+
+@pytest.mark.parametrize(("member", "deed"), [(failed, "Dropped"), (ready, "RecordNews")])
+def test_P12_an_outcome_is_told_once_most_members_have_stored_it_in_this_epoch(
+    member: Callable[[], Trial], deed: str
+) -> None:
+    def stored(*changes: Change) -> Trial:
+        trial = member()
+        fate(trial)
+        outcome = rows(trial)["outcome"]
+        assert deed not in trial.deeds
+        return trial.take(
+            comes("p1", ms.OutcomeStored(outcome.incarnation, outcome.epoch)), *changes
+        )
+
+    assert stored().deeds & {"Dropped", "RecordNews"} == {deed}
+    assert not stored().take().deeds
+    stranger = given(sender="p4")
+    for void in (*OTHER_EPOCHS, UNKNOWN, OUTBID, stranger, both(stranger, newcomer("p4"))):
+        assert not stored(void).deeds
+    for other in (plus(-1), plus(1)):
+        assert not stored(database(deciding=but(outcome=but(epoch=other)))).deeds
+
+
+@pytest.mark.parametrize(
+    ("members", "retired", "here", "expected"),
+    [
+        (3, 1, AS_IT_IS, False),
+        (3, 2, AS_IT_IS, True),
+        (3, 2, recorded(phase="hibernating"), False),
+        (3, 2, VOTED, False),
+        (2, 1, VOTED, True),
+        (2, 1, database(complete=True), False),
+        (2, 1, database(joined=True, outcome=Outcome("", 2, True)), False),
+        (2, 1, database(joined=True, outcome=Outcome("", 2, False)), True),
+    ],
+)
+def test_F106_a_birth_is_stillborn_only_if_this_member_rules_out_a_success(
+    members: int, retired: int, here: Change, expected: bool
+) -> None:
+    trial = moment("p2", "Start").when()
+    size = recorded(birth=but(members=lambda _, old: old[:members]))
+    both(size, here, node(retired={*("p1", "p3")[:retired]}))(trial)
+    assert forsaken.stillborn(trial.state, trial.hosted.record) == expected
+
+
+def test_P12_a_member_keeps_the_outcome_of_a_member_until_the_birth_is_over() -> None:
+    def asked(*changes: Change) -> Trial:
+        trial = moment("p2", "Start").when()
+        return trial.take(
+            comes("p3", ms.StoreOutcome(Outcome(trial.hosted.incarnation, 3, True))), *changes
+        )
+
+    for why in (OUTBID, given(sender="p4"), recorded(phase="hibernating")):
+        assert (asked(why).deeds, rows(asked(why))) == ({"Standing"}, {})
+    assert not asked(LISTENS).deeds
+    trial = asked()
+    assert trial.told(ms.OutcomeStored) == ["p3"]
+    assert trial.take(given(sender="p1")).first(ms.Standing).outcome.epoch == 3
+    assert (rows(trial.take(news(phase="active")))["outcome"], trial.hosted.outcome) == (None, None)
+
+
+def test_P13_a_drop_that_is_being_stored_ends_with_the_news_of_a_success() -> None:
+    trial = failed()
+    fate(trial)
+    stored = comes("p1", ms.OutcomeStored(trial.hosted.incarnation, trial.hosted.promise.epoch))
+    assert "Dropped" not in trial.take(news(phase="active")).take(stored).deeds
+
+
+OUTBORN = comes("p5", ms.RecordNews(evolve(EXISTING, birth=evolve(OTHER, attempt=LATER))))
+
+
+def test_P15_a_quarantine_ends_all_work_on_the_replica_once() -> None:
+    trial = at(stories.rebuilt, "p1", "JoinOrder").when(OUTBORN, CLOSING, database(waiters=[7]))
+    assert trial.deeds >= {"Terminate", "Forget", "Route"}
+    assert (trial.hosted.rebuilding, trial.hosted.closing, trial.due("idle")) == (None, 0, None)
+    assert OTHER.incarnation in trial.hosted.error
+    assert (answers(trial), trial.hosted.waiters) == ({}, [])
+    assert not trial.take(news()).deeds
+
+
+def test_P15_nobody_reads_the_sealed_copy_of_a_quarantined_database() -> None:
+    trial = at(stories.read_asleep, "p1", "SealedCopy").when().take(OUTBORN)
+    assert not trial.first(fx.SealedCopy).open
+
+
+def test_P15_a_quarantine_opens_no_door_of_a_database_that_is_not_ready() -> None:
+    chosen = newborn(birth_on("p1", "p4", "p5", attempt=LATER))
+    trial = at(stories.rebuilt, "p1", "JoinOrder").when(knows(chosen), news(phase="quarantined"))
+    assert "quarantined" in trial.deeds
+    assert not any(door.open for door in actions(trial, fx.Door))
+
+
+def test_P15_a_quarantined_replica_is_not_started_for_doubt_of_its_sleep() -> None:
+    trial = at(stories.falls_asleep, "p2", on=ip.InstanceExited).when()
+    assert trial.due("doubt")
+    assert trial.take(OUTBORN).due("doubt") is None
