@@ -14,7 +14,6 @@ from protocol.chart import TABLE
 from protocol.lifecycle import vacancy
 from protocol.turn import Turn
 from protocol.wire import messages as ms
-from protocol.wire.records import Member
 from tests.protocol.rules import stories
 from tests.protocol.rules.circumstances import (
     DRAINS,
@@ -37,12 +36,7 @@ from tests.protocol.rules.moments import (
     node,
     said,
 )
-
-
-def members(digits: str) -> tuple[Member, ...]:
-    """``12+4``: p1 and p2 have joined, and p4 is a newcomer."""
-    joined = digits.partition("+")[0]
-    return tuple(Member(f"p{n}", f"hp{n}", 7001 * (n in joined)) for n in digits.replace("+", ""))
+from tests.protocol.rules.nodes.bench import members
 
 
 def leader_of(digits: str, replicas: int, *changes: Change) -> tuple[Turn, Trial]:

@@ -1,0 +1,149 @@
+"""The node p1 by itself, started on a store that the test has written. The test speaks for all
+other nodes, so it can say what a real story brings only once in a long while."""
+
+from __future__ import annotations
+
+from typing import Any, Self
+
+from attrs import evolve
+
+from protocol import durable, recording
+from protocol import inputs as ip
+from protocol.chart import TABLE
+from protocol.node import Config, Node
+from protocol.turn import Turn
+from protocol.wire import codec, rows
+from protocol.wire import messages as ms
+from protocol.wire.records import ApiKey, Attempt, Birth, Member, Record, Stamp, Version
+from tests.protocol.rules.circumstances import HOUR
+from tests.protocol.rules.moments import Change, Trial
+
+ID, NAME = "s2-1-00", "myapp_users"
+EPOCH = 5
+"""Of the record, and of the promise."""
+ALL = ("p1", "p2", "p3", "p4", "p5")
+CONFIG = Config("p1", "hp1")
+IDENTITY = rows.Identity("p1", "s1", 4, 1, "before", 7, (), whole=True, draining=False)
+JOINING = evolve(IDENTITY, whole=False)
+KEYS = {
+    rows.Identity: "identity",
+    rows.Known: "known/{0.peer}",
+    rows.Retired: "retired/{0.peer}",
+    rows.NamePromise: "name/{0.internal}",
+    rows.Seen: "seen/{0.store}",
+    rows.EpochPromise: "promise/{0.incarnation}",
+    rows.Withdrawal: "withdrawn/{0.incarnation}",
+    ApiKey: "key/{0.digest}",
+}
+"""Other rows are stored under their kind and their incarnation."""
+
+
+def peers(digits: str) -> tuple[str, ...]:
+    return tuple(f"p{n}" for n in digits)
+
+
+def members(digits: str) -> tuple[Member, ...]:
+    """``12+4``: p1 and p2 have joined, and p4 is a newcomer."""
+    joined = digits.partition("+")[0]
+    return tuple(Member(f"p{n}", f"hp{n}", 7001 * (n in joined)) for n in digits.replace("+", ""))
+
+
+def record(digits: str = "123", incarnation: str = ID, **fields: Any) -> Record:
+    """A database that sleeps. The fields may be those of its birth too."""
+    birth = Birth(incarnation, "myapp", "users", 3, "p2", members("123"), Attempt(2, "p2"))
+    birth = evolve(birth, **{key: fields.pop(key) for key in [*fields] if hasattr(birth, key)})
+    version, stamp = Version(0, EPOCH, 0, "s2"), Stamp(0, 3, 1)
+    return evolve(Record(birth, version, "hibernating", members(digits), stamp), **fields)
+
+
+def replica(digits: str = "123", incarnation: str = ID, **fields: Any) -> tuple[Any, ...]:
+    """The rows that a member has of such a database."""
+    one = record(digits, incarnation, **fields)
+    promise = rows.EpochPromise(incarnation, one.version.epoch, "p2")
+    return one, promise, rows.Instance(incarnation, one.birth.internal, 5001, 7001)
+
+
+def promise_ask(epoch: int) -> ms.PromiseAsk:
+    return ms.PromiseAsk(ID, epoch, "wake", record().stamp)
+
+
+def sync_ask(**fields: Any) -> ms.SyncAsk:
+    """Of p2, whose directory is empty."""
+    return evolve(ms.SyncAsk(8, b"", b"", "s2", 1, "first", 3, (), whole=True), **fields)
+
+
+def known(name: str, **fields: Any) -> rows.Known:
+    return evolve(rows.Known(name, True, f"s{name[1:]}", 1, "first", 3), **fields)
+
+
+class Bench(Trial):
+    """p1 has just started, and knows the ``others``. Of two rows with one key the later is stored.
+    After each step, the disk must have all that a restart needs (F24)."""
+
+    def __init__(self, *stored: Any, others: str = "2345", **settings: Any) -> None:
+        self.disk: dict[str, bytes] = {}
+        for row in (IDENTITY, *map(known, peers(others)), *stored):
+            key = KEYS.get(type(row), type(row).__name__.lower() + "/{0.incarnation}")
+            self.disk[key.format(row)] = codec.encode(row)
+        self.config, self.starts = evolve(CONFIG, **settings), 0
+        self.restarted()
+
+    def restarted(self) -> Self:
+        self.starts += 1
+        boot = ip.Boot(2 * HOUR, bytes([self.starts]) * 32, tuple(self.disk.items()))
+        super().__init__(recording.checkpoint(Node(self.config)), boot)
+        return self.take()
+
+    def take(self, *changes: Change) -> Self:
+        super().take(*changes)
+        for write in self.effects.writes:
+            if write.value is None:
+                self.disk.pop(write.key, None)
+            else:
+                self.disk[write.key] = write.value
+        assert not [*durable.violations(self.state, self.disk, codec.decode_row)]
+        return self
+
+    def having(self, *changes: Change) -> Self:
+        for change in changes:
+            change(self)
+        return self
+
+    def does(self, kind: type, *values: Any, after: int = 0) -> Self:
+        """An input of this kind comes, so many µs later."""
+        self.given = kind(self.now + after, *values)
+        return self.take()
+
+    def waits(self, time: int) -> Self:
+        return self.does(ip.Tick, after=time)
+
+    def gets(self, message: Any, sender: str = "p2") -> Self:
+        return self.does(ip.Received, sender, message)
+
+    def hears(self, digits: str, **fields: Any) -> Self:
+        """Heartbeats of nodes that hear everybody, and have another directory."""
+        for n in digits:
+            beat = ms.Heartbeat("", f"s{n}", 0, (), ALL, 9, b"", False, process="first", promised=3)
+            self.gets(evolve(beat, **fields), f"p{n}")
+        return self
+
+    def merges(self, digits: str, **fields: Any) -> Self:
+        """These nodes are heard, and answer that they have nothing to list."""
+        for n in digits:
+            number = self.hears(n).state.exchanges[f"p{n}"].number
+            self.gets(evolve(ms.SyncDone(number, 0, True, f"s{n}"), **fields), f"p{n}")
+        return self
+
+    def listened(self) -> Self:
+        return self.merges("".join(name[1:] for name in self.state.nodes)).waits(0)
+
+    def sent(self, kind: type) -> list[Any]:
+        return [send.message for send in self.effects.sends if isinstance(send.message, kind)]
+
+    def beat(self) -> ms.Heartbeat:
+        """What it tells a node that connects."""
+        return self.does(ip.PeerConnected, "p2").sent(ms.Heartbeat)[-1]
+
+    @property
+    def turn(self) -> Turn:
+        return Turn(self.state, TABLE, self.now)

@@ -1,0 +1,321 @@
+"""Who asks for an epoch, who promises it, and when it is won or lost (P1–P5)."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+from attrs import evolve
+
+from protocol import limits, rounds
+from protocol.cluster import (
+    coordination,
+    promises,
+)
+from protocol.leaving import Leaving
+from protocol.wire import messages as ms
+from protocol.wire import rows
+from protocol.wire.records import Stamp, Version
+from tests.protocol.rules.circumstances import (
+    LISTENS,
+    passes,
+    recorded,
+    silent,
+)
+from tests.protocol.rules.moments import (
+    Change,
+    both,
+    but,
+    database,
+    node,
+)
+from tests.protocol.rules.nodes.bench import (
+    ALL,
+    EPOCH,
+    ID,
+    Bench,
+    peers,
+    promise_ask,
+    record,
+    replica,
+)
+
+NEXT = EPOCH + 1
+ANSWERS = {
+    "y": (True, ms.Standing(ID, NEXT, "hibernating", NEXT)),
+    "n": (False, ms.Standing(ID, NEXT, "active", ready=True)),
+    "r": (True, ms.Standing(ID, NEXT, "active", ready=True)),
+    "w": (True, ms.Standing(ID, NEXT, "withdrawn", NEXT)),
+    "x": (False, ms.Standing(ID, NEXT, "withdrawn", NEXT)),
+    "o": (True, ms.Standing(ID, NEXT, "withdrawn", EPOCH - 1)),
+}
+"""Yes; no; yes and ready; yes but withdrawn; no and withdrawn; withdrawn for a drop that is over."""
+
+
+def asking(digits: str, purpose: Any, left: str = "") -> Bench:
+    bench = Bench(*replica(digits), rows.EpochPromise(ID, NEXT, "p1")).hears("2345")
+    bench.hosted.round = rounds.PromiseRound(NEXT, purpose, record(left) if left else None)
+    return bench
+
+
+def outcome(bench: Bench, answers: str) -> str:
+    """What follows from the answers of p1, p2 and so on. A dot is one that does not come."""
+    calls: list[str] = []
+    purpose = bench.hosted.round.purpose
+    won = {"drop": lambda *_: calls.append("drop"), purpose: lambda *_: calls.append("won")}
+    lost = {purpose: lambda *_: calls.append("lost")}
+    for name, letter in zip(ALL, answers, strict=False):
+        if letter != ".":
+            answer = ms.PromiseAnswer(ID, NEXT, *ANSWERS[letter])
+            coordination.on_promise_answer(bench.turn, name, answer, won, lost)
+    return " ".join(calls)
+
+
+@pytest.mark.parametrize(
+    ("digits", "answers", "unheard", "result"),
+    [
+        ("123", "yn", "", ""),
+        ("123", "yny", "", "won"),
+        ("123", "yn", "3", "lost"),
+        ("123", "y", "23", ""),
+        ("1234", "yy", "", ""),
+        ("1234", "ynn", "", "lost"),
+        ("12345", "ynn", "4", ""),
+        ("12345", "ynnn", "", "lost"),
+        ("123+4", "yy", "", "won"),
+        ("123+4", "y..y", "", ""),
+        ("123+4", "yn.n", "", ""),
+        ("123+4", "yn", "3", "lost"),
+    ],
+)
+def test_P2_P3_F187_an_epoch_is_won_by_a_majority_and_spent_when_none_can_come(
+    digits: str, answers: str, unheard: str, result: str
+) -> None:
+    bench = asking(digits, "wake").having(*map(silent, peers(unheard)))
+    assert outcome(bench, answers) == result
+    assert bench.hosted.promise.holder == ("" if result == "lost" else "p1")
+    assert (bench.hosted.round is None) == bool(result)
+
+
+@pytest.mark.parametrize("purpose", ["address", "rebuild", "replace"])
+@pytest.mark.parametrize(
+    ("digits", "left", "answers", "won"),
+    [
+        ("123", "", "yrr", True),
+        ("123", "", "yry", False),
+        ("123", "", "yrn", False),
+        ("123", "13", "rr", False),
+        ("123", "13", "r.r", True),
+        ("1+2", "", "y", True),
+        ("12", "", "yr", False),
+    ],
+)
+def test_P42_P51_F153_voters_change_only_if_those_that_stay_are_a_running_quorum(
+    purpose: str, digits: str, left: str, answers: str, won: bool
+) -> None:
+    assert (outcome(asking(digits, purpose, left), answers) == "won") == won
+
+
+@pytest.mark.parametrize(("former", "result"), [(7001, "won"), (7002, "lost")])
+def test_P42_only_a_return_to_the_former_address_needs_no_running_quorum(
+    former: int, result: str
+) -> None:
+    assert outcome(asking("123", "address").having(database(moved_from=former)), "yyy") == result
+
+
+@pytest.mark.parametrize("purpose", ["rebuild", "replace"])
+def test_F187_a_repair_asks_again_with_the_same_members_in_mind(purpose: str) -> None:
+    bench = asking("123", purpose, "13")
+    assert not outcome(bench, "ynn")
+    assert bench.hosted.round == rounds.PromiseRound(NEXT + 1, purpose, record("13"), again=True)
+
+
+@pytest.mark.parametrize(
+    ("digits", "answers", "change", "result", "spared"),
+    [
+        ("123", "yo", both(), "won", True),
+        ("123", "yw", silent("p3"), "", False),
+        ("123", "ywy", both(), "lost drop", True),
+        ("123", "ywn", both(), "lost drop", False),
+        ("123", "yxy", both(), "lost drop", True),
+        ("123", "ww", both(), "lost drop", False),
+        ("123", "yw", node(retired={"p3"}), "lost drop", False),
+        ("123+4", "yw", database(absent={"p3"}), "lost drop", False),
+        ("1234", "yyw", both(), "lost drop", True),
+        ("123+45", "ywy", both(), "lost drop", True),
+        ("12345", "yyw", node(retired={"p4"}), "", False),
+    ],
+)
+def test_R8_F165_an_interrupted_drop_is_settled_first_and_only_when_its_end_is_known(
+    digits: str, answers: str, change: Change, result: str, spared: bool
+) -> None:
+    bench = asking(digits, "wake").having(change)
+    asked = bench.hosted.round
+    assert outcome(bench, answers) == result
+    assert coordination.spared(bench.hosted, asked) == spared
+    assert bench.hosted.promise.holder == "p1"
+
+
+def test_R8_an_operator_may_drop_again_while_a_member_is_silent() -> None:
+    assert outcome(asking("123", "drop"), "yw") == "won"
+
+
+@pytest.mark.parametrize("promise", [but(holder=""), but(holder="p2"), but(epoch=NEXT + 1)])
+def test_P5_what_an_epoch_was_asked_for_ends_if_it_is_lost_meanwhile(promise: Any) -> None:
+    assert outcome(asking("123", "wake").having(database(promise=promise)), "yy") == "lost"
+
+
+def test_F22_a_round_goes_on_beside_further_wishes_and_answers_for_other_epochs() -> None:
+    bench = Bench(*replica()).listened().gets(ms.DropAsk(ID))
+    assert bench.first(ms.PromiseAsk) == ms.PromiseAsk(ID, NEXT, "drop", record().stamp)
+    assert not bench.take().deeds
+    for epoch in (NEXT - 1, NEXT + 1, NEXT):
+        assert bool(bench.gets(ms.PromiseAnswer(ID, epoch, *ANSWERS["y"])).deeds) == (epoch == NEXT)
+
+
+@pytest.mark.parametrize(("unheard", "windows"), [("3", (1, 2, 4, 4)), ("23", (1, 1))])
+def test_F179_patience_doubles_while_members_that_are_heard_answer_late(
+    unheard: str, windows: tuple[int, ...]
+) -> None:
+    bench = Bench(*replica()).listened().having(*map(silent, peers(unheard)))
+    for window in windows:
+        assert bench.gets(ms.DropAsk(ID)).due("promise") == window * limits.PROMISE_WINDOW
+        assert not bench.take(passes("promise")).hosted.promise.holder
+    epoch = bench.gets(ms.DropAsk(ID)).first(ms.PromiseAsk).epoch
+    bench.gets(ms.PromiseAnswer(ID, epoch, *ANSWERS["y"]))
+    assert coordination.patience(bench.hosted) == limits.PROMISE_WINDOW
+
+
+@pytest.mark.parametrize(
+    ("digits", "change", "first", "rank"),
+    [
+        ("321", both(), "p1", 0),
+        ("321", LISTENS, "p2", 2),
+        ("23+1", both(), "p2", 2),
+        ("13+2", LISTENS, "p3", 1),
+        ("123", both(LISTENS, database(absent={"p2"})), "p3", 1),
+        ("123", both(LISTENS, silent("p2")), "p3", 1),
+        ("23+1", both(*map(silent, peers("245"))), "p3", 1),
+        ("2+1", silent("p2"), "p1", 0),
+    ],
+)
+def test_P2_F156_the_lowest_eligible_member_with_a_copy_tries_first(
+    digits: str, change: Change, first: str, rank: int
+) -> None:
+    bench = Bench(*replica(digits)).listened().having(change)
+    assert coordination.coordinator(bench.turn, bench.hosted) == first
+    assert coordination.rank(bench.turn, bench.hosted) == rank
+
+
+@pytest.mark.parametrize(
+    ("holder", "epoch", "stamp", "granted"),
+    [
+        ("p2", 9, Stamp(0, 3, 1), True),
+        ("p2", 8, Stamp(0, 3, 1), False),
+        ("", 9, Stamp(0, 3, 1), False),
+        ("p3", 9, Stamp(0, 3, 1), False),
+        ("p3", 10, Stamp(0, 3, 0), False),
+        ("p3", 10, Stamp(1, 0, 0), True),
+    ],
+)
+def test_P1_an_epoch_has_one_holder_who_knows_the_newest_members(
+    holder: str, epoch: int, stamp: Stamp, granted: bool
+) -> None:
+    before = rows.EpochPromise(ID, 9, holder)
+    bench = Bench(*replica(), before).listened().gets(ms.PromiseAsk(ID, epoch, "wake", stamp))
+    answer = bench.first(ms.PromiseAnswer)
+    assert (answer.epoch, answer.granted) == (epoch, granted)
+    assert bench.hosted.promise == (rows.EpochPromise(ID, epoch, "p2") if granted else before)
+
+
+def test_P8_P61_nothing_is_promised_by_who_listens_or_to_who_is_no_member() -> None:
+    bench = Bench(*replica())
+    assert not bench.gets(promise_ask(9)).deeds
+    assert bench.listened().gets(promise_ask(9), "p4").deeds == {"Standing"}
+
+
+@pytest.mark.parametrize(("spent", "vote"), [(EPOCH - 1, EPOCH), (EPOCH, 0), (NEXT, 0)])
+def test_P3_P32_spending_voids_a_vote_but_lowers_no_promise_and_opens_no_door(
+    spent: int, vote: int
+) -> None:
+    bench = Bench(*replica()).having(database(leaving=Leaving("voted", EPOCH)))
+    promises.spend(bench.turn, bench.hosted, spent)
+    assert (bench.hosted.vote, bench.hosted.closing) == (vote, EPOCH)
+    assert bench.hosted.promise.epoch == max(spent, EPOCH)
+
+
+@pytest.mark.parametrize(
+    ("digits", "before", "after"),
+    [
+        ("12", (0, 5, 4), (0, 6, 0)),
+        ("12", (1, 6, 4), (1, 6, 5)),
+        ("1", (0, 9, 4), (2, 6, 0)),
+        ("1+2", (0, 5, 0), (2, 6, 0)),
+        ("1", (4, 5, 0), (4, 6, 0)),
+    ],
+)
+def test_P5_P62_only_an_only_member_writes_in_the_generation_of_its_life(
+    digits: str, before: tuple[int, int, int], after: tuple[int, int, int]
+) -> None:
+    bench = asking(digits, "wake").having(node(life=3), recorded(version=Version(*before, "s2")))
+    assert promises.next_version(bench.turn, bench.hosted, NEXT) == Version(*after, "s1")
+
+
+@pytest.mark.parametrize(
+    ("stored", "change", "fields"),
+    [
+        ((), database(leaving=Leaving("stopping", 7)), {"slept": 7}),
+        ((), database(state="waking", process="starting"), {"state": "waking", "slept": 0}),
+        ((), database(state="idle", process="ready"), {"state": "idle", "slept": 0, "ready": True}),
+        ((), database(process="snapshotting", joined=True), {}),
+        ((), database(complete=True), {"complete": True}),
+        ((), database(lost="foreign"), {"state": "absent"}),
+        ((), database(lost="no room"), {"state": "absent"}),
+        ((rows.Withdrawal(ID, 8),), database(lost="missing"), {"state": "withdrawn", "slept": 8}),
+        ((rows.Outcome(ID, 2, False),), both(), {"outcome": rows.Outcome(ID, 2, False)}),
+    ],
+)
+def test_P4_a_member_says_how_it_stands(
+    stored: tuple[Any, ...], change: Change, fields: dict[str, Any]
+) -> None:
+    bench = Bench(*replica(), rows.EpochPromise(ID, 9, ""), *stored).having(change)
+    asleep = ms.Standing(ID, 9, "hibernating", EPOCH, record=record())
+    assert bench.gets(ms.StandingAsk(ID)).first(ms.Standing) == evolve(asleep, **fields)
+
+
+def test_P4_P20_a_node_without_a_replica_says_only_what_it_is_sure_of() -> None:
+    bench, ask, other = Bench(), ms.StandingAsk(ID), record("234")
+    assert not bench.gets(ask).deeds
+    assert not bench.gets(ms.RecordNews(other)).gets(ask).deeds
+    assert bench.listened().gets(ask).first(ms.Standing) == ms.Standing(
+        ID, 0, "absent", record=other
+    )
+    assert bench.gets(ms.Dropped(ID)).gets(ask).deeds == {"Dropped"}
+
+
+def test_P4_F28_a_record_is_learned_from_every_message_that_has_one_however_late() -> None:
+    newer = record(version=Version(0, 9, 0, "s2"))
+    stands = ms.Standing(ID, 9, "hibernating", 9, record=newer)
+    for message in (
+        ms.PromiseAnswer(ID, 2, False, stands),
+        ms.PromiseAnswer(ID, 2, True, stands),
+        ms.SleepVote(ID, 2, False, standing=stands),
+        ms.MembersStored(ID, 2, False, stands),
+        ms.JoinOrder(newer, "", 0),
+        ms.SyncRecords(0, 0, (newer,), (), ()),
+    ):
+        assert Bench(*replica()).gets(message).hosted.record == newer
+
+
+def test_P2_F112_every_member_is_asked_also_one_that_was_silent_or_absent() -> None:
+    bench = Bench(*replica()).listened().having(silent("p2"), database(absent={"p3"}))
+    assert bench.gets(ms.DropAsk(ID), "p4").told(ms.PromiseAsk) == ["p2", "p3"]
+
+
+def test_P2_a_member_that_is_to_leave_still_counts_for_the_majority_of_promises() -> None:
+    assert not outcome(asking("1234", "replace", "123"), "rr")
+
+
+def test_F165_the_promise_of_a_member_that_has_left_since_spares_no_database() -> None:
+    asked = rounds.PromiseRound(NEXT, "wake", granted={"p1", "p4"})
+    assert not coordination.spared(Bench(*replica()).hosted, asked)

@@ -1,0 +1,333 @@
+"""How two directories are compared, and when a node has listened enough (P20, P23, P61)."""
+
+from __future__ import annotations
+
+from itertools import count, islice, permutations
+from typing import Any
+
+import pytest
+from attrs import evolve
+
+from protocol import effects as fx
+from protocol import inputs as ip
+from protocol import limits
+from protocol.cluster import (
+    digest,
+)
+from protocol.wire import messages as ms
+from protocol.wire import rows
+from protocol.wire.records import ApiKey, Attempt, Preference, join_keys
+from tests.protocol.rules.moments import given
+from tests.protocol.rules.nodes.bench import (
+    ALL,
+    ID,
+    IDENTITY,
+    JOINING,
+    NAME,
+    Bench,
+    known,
+    peers,
+    record,
+    sync_ask,
+)
+
+LEAF = digest.leaf_of(ID)
+DONE = ms.SyncDone(1, 1, True, "s2")
+EMPTY = ms.SyncPage(1, 0, LEAF, "", "", ())
+
+
+def in_one_leaf(many: int) -> list[ms.Record]:
+    """Databases of other nodes, in the order in which they are listed."""
+    found = (one for n in count(10_000) if digest.leaf_of(one := f"s3-{n}-00") == LEAF)
+    return [record("234", one, name=f"n{one[3:8]}") for one in islice(found, many)]
+
+
+def key(number: int, **fields: Any) -> ApiKey:
+    return evolve(ApiKey("0000000a", bytes([number]) * 32, "myapp", "read", 0, "", "s2"), **fields)
+
+
+@pytest.fixture(autouse=True)
+def small_pages(monkeypatch: pytest.MonkeyPatch) -> None:
+    for bound in ("SYNC_PAGE", "SYNC_BATCH", "NAMES_PAGE", "KEYS_PAGE"):
+        monkeypatch.setattr(limits, bound, 2)
+
+
+@pytest.mark.parametrize(
+    ("others", "whole", "needed"),
+    [
+        ("2", True, 1),
+        ("23", True, 1),
+        ("234", True, 2),
+        ("2345", True, 2),
+        ("2", False, 1),
+        ("23", False, 2),
+        ("234", False, 2),
+        ("2345", False, 3),
+    ],
+)
+def test_P61_a_node_listens_to_a_majority_in_which_only_a_whole_store_counts_itself(
+    others: str, whole: bool, needed: int
+) -> None:
+    bench = Bench(evolve(IDENTITY, whole=whole), known("p9", joined=False), others=others)
+    bench.does(ip.WorkerJoined, 1)
+    for one in others[:needed]:
+        assert bench.state.listening
+        bench.merges(one)
+    assert bench.first(fx.Keys).complete
+    assert (bench.due("listen"), bench.due("listened")) == (None, 0)
+    beat = bench.waits(0).first(ms.Heartbeat)
+    assert (beat.whole, beat.listening) == (True, False)
+
+
+@pytest.mark.parametrize(
+    ("row", "life", "listens"),
+    [
+        (known("p3"), 1, False),
+        (rows.Known("p3", True), 1, False),
+        (rows.Known("p3", True), 2, True),
+        (rows.Known("p3", True, life=2), 1, True),
+        (known("p3", store="earlier"), 1, True),
+    ],
+)
+def test_P61_only_a_peer_that_joins_with_its_first_store_is_left_out(
+    row: rows.Known, life: int, listens: bool
+) -> None:
+    bench = Bench(JOINING, row, others="23").merges("2")
+    bench.gets(ms.SyncDone(bench.first(ms.SyncAsk).number, 0, False, "s3", life), "p3")
+    assert bench.state.listening == listens
+    assert not bench.told(ms.SyncAsk)
+
+
+def test_P61_a_peer_that_has_joined_since_counts_again() -> None:
+    bench = Bench(JOINING, others="234").merges("2", whole=False)
+    assert not bench.merges("2").told(ms.SyncAsk), "the others are being asked already"
+    assert not bench.merges("3").state.listening
+
+
+def test_P61_the_nodes_that_an_answer_names_count_before_the_answer() -> None:
+    named = tuple(ms.Counted(name, "", 0, True) for name in peers("34"))
+    assert Bench(others="2").merges("2", known=named).state.listening
+
+
+def test_P61_P64_the_directory_of_a_lost_store_or_a_retired_node_counts_no_more() -> None:
+    assert Bench().merges("2").hears("2", life=2, whole=False).merges("3").state.listening
+    assert Bench().merges("2").does(ip.Retire, -1, "p2").merges("3").state.listening
+
+
+def test_P61_a_directory_counts_on_when_its_store_is_first_heard_or_comes_further() -> None:
+    bench = Bench(JOINING, rows.Known("p3", True)).merges("2")
+    bench.gets(ms.SyncDone(bench.first(ms.SyncAsk).number, 0, True, "s3"), "p3")
+    assert not bench.hears("23", promised=4).merges("4").state.listening
+
+
+def test_F33_listening_ends_as_soon_as_enough_nodes_are_retired() -> None:
+    assert not Bench(others="234").merges("2").hears("2", retired=("p4",)).state.listening
+    assert not Bench(others="234").merges("2").does(ip.Retire, -1, "p4").state.listening
+
+
+def test_F33_who_listens_asks_again_and_again_and_says_once_who_is_missing() -> None:
+    bench = Bench().merges("2").hears("3")
+    for logged in (True, False):
+        bench.waits(limits.SYNC_PATIENCE)
+        assert bench.told(ms.SyncAsk) == bench.told(ms.Heartbeat) == ["p3"]
+        assert any("p4, p5 cannot" in one.because for one in bench.effects.decisions) == logged
+
+
+def test_F25_P61_an_equal_directory_is_asked_for_only_once_and_only_while_listening() -> None:
+    bench = Bench()
+    root = bench.beat().root
+    assert bench.hears("2", root=root).told(ms.SyncAsk)
+    assert not bench.merges("2").hears("2", root=root).told(ms.SyncAsk)
+    assert not bench.merges("3").hears("4", root=root).told(ms.SyncAsk)
+
+
+def test_F25_F22_an_exchange_without_an_answer_gives_way_to_a_new_one() -> None:
+    bench = Bench().merges("34")
+    old = bench.hears("2").first(ms.SyncAsk).number
+    assert not bench.waits(limits.SYNC_PATIENCE - 1).hears("2").told(ms.SyncAsk)
+    assert bench.waits(2).hears("2").told(ms.SyncAsk)
+    assert "p2" not in bench.gets(ms.SyncDone(old, 0, True)).state.synced
+
+
+def test_P61_an_exchange_ends_with_its_last_part_in_any_order_and_repetition() -> None:
+    parts = (EMPTY, ms.SyncKeys(1, 1, ()), ms.SyncNames(1, 2, ()), evolve(DONE, pages=3))
+    for order in permutations(parts):
+        bench = Bench(others="2").hears("2")
+        assert [bench.gets(one).take().state.listening for one in order] == [True] * 3 + [False]
+
+
+def test_P61_an_exchange_waits_for_every_batch_of_every_page() -> None:
+    bench, wants = Bench(others="2").hears("2").gets(evolve(DONE, pages=2)), []
+    entries = tuple(ms.Entry(f"s3-{n}-00", b"") for n in range(1, 5))
+    for page, some in enumerate((entries[:3], entries[3:])):
+        wants += bench.gets(evolve(EMPTY, page=page, entries=some)).sent(ms.SyncWant)
+        assert not bench.take().deeds
+    assert [one for want in wants for one in want.want] == [*dict(entries)]
+    for want in wants:
+        assert bench.state.listening
+        bench.gets(ms.SyncRecords(1, want.batch, (), (), ())).take()
+    assert not bench.state.listening
+
+
+@pytest.mark.parametrize("many", [4, 5])
+def test_F25_P61_the_pages_of_an_answer_are_numbered_and_leave_nothing_out(many: int) -> None:
+    held, keys = in_one_leaf(many), [*map(key, range(many))]
+    names = [rows.NamePromise(f"myapp_n{n}", Attempt(1, "p2")) for n in range(many)]
+    bench = Bench(*held, *keys, *names).gets(sync_ask(whole=False))
+    *parts, done = bench.sent(object)
+    assert [part.page for part in parts] == [*range(done.pages)]
+    assert [one for part in bench.sent(ms.SyncKeys) for one in part.keys] == keys
+    assert [one for part in bench.sent(ms.SyncNames) for one in part.promises] == names
+    pages = bench.sent(ms.SyncPage)
+    assert [one for page in pages for one, _ in page.entries] == [one.incarnation for one in held]
+    ends = [page.entries[-1].incarnation for page in pages[:-1]]
+    assert [page.after for page in pages] == ["", *ends]
+    assert [page.upto for page in pages] == [*ends, ""]
+    assert not bench.gets(sync_ask()).sent(ms.SyncNames)
+
+
+@pytest.mark.parametrize("whole", [True, False])
+def test_P61_who_answers_counts_the_asker_and_names_nodes_only_from_a_whole_store(
+    whole: bool,
+) -> None:
+    nodes = known("p2", joined=False), known("p3", joined=False, life=4)
+    bench = Bench(evolve(IDENTITY, whole=whole, life=2), *nodes, others="4")
+    named = ("p2", "s2", 1, True), ("p3", "s3", 4, False), ("p4", "s4", 1, True)
+    done = bench.gets(sync_ask(whole=False)).first(ms.SyncDone)
+    assert done == ms.SyncDone(8, 0, whole, "s1", 2, named if whole else ())
+
+
+def test_P61_P62_no_directory_is_listed_for_a_store_that_is_behind_or_not_known() -> None:
+    assert Bench().gets(sync_ask(promised=2)).deeds == {"Echo"}
+    assert not Bench(others="", known=ALL).gets(sync_ask()).deeds
+
+
+def test_P20_a_page_is_compared_within_its_range() -> None:
+    held = in_one_leaf(7)
+    after, new, gone, same, changed, upto, _ = (one.incarnation for one in held)
+    bench = Bench(held[0], *held[2:]).gets(ms.Dropped(gone)).hears("2")
+    short = digest.short(bench.state, same)
+    entries = tuple(ms.Entry(one, short) for one in (new, gone, same, changed))
+    assert bench.gets(ms.SyncPage(1, 0, LEAF, after, upto, entries)).sent(ms.SyncWant) == [
+        ms.SyncWant(1, 1, (new,), (), (gone,)),
+        ms.SyncWant(1, 2, (changed,), (upto,), ()),
+    ]
+    last = bench.gets(evolve(EMPTY, page=1, after=upto)).first(ms.SyncWant)
+    assert last.have == (held[-1].incarnation,)
+
+
+@pytest.mark.parametrize("kind", [ms.SyncWant, ms.SyncRecords])
+def test_F26_a_drop_is_learned_on_both_sides_of_an_exchange_and_passed_on(kind: type) -> None:
+    bench = Bench(record("234")).gets(kind(0, 0, (), (), (ID,))).restarted()
+    answer = bench.gets(ms.SyncWant(3, 4, (ID, "s9-1-00"), (), ())).first(ms.SyncRecords)
+    assert answer == ms.SyncRecords(3, 4, (), (), (ID,))
+
+
+def test_F25_a_peer_gets_back_what_it_wants_or_knows_less_of() -> None:
+    mine = record("234", preference=Preference(1))
+    bench, back = Bench(mine), [ms.SyncRecords(0, 0, (mine,), (), ())]
+    assert bench.gets(ms.SyncRecords(1, 1, (), (ID, "s9-1-00"), ())).sent(object) == back
+    assert bench.gets(ms.SyncRecords(1, 1, (record("234"),), (), ())).sent(object) == back
+    assert not bench.gets(*back).deeds
+
+
+def test_P10_P11_the_highest_attempt_and_the_last_birth_of_a_name_are_joined() -> None:
+    high = rows.NamePromise(NAME, Attempt(9, "p2"), record().birth, Attempt(2, "p2"))
+    carried = record("234", "s3-1-00", attempt=Attempt(1, "p3")).birth
+    last = rows.NamePromise(NAME, Attempt(4, "p3"), carried, Attempt(3, "p3"))
+    for mine, theirs in permutations((high, last)):
+        bench = Bench(mine).hears("2").gets(ms.SyncNames(1, 0, (theirs,))).restarted()
+        assert bench.state.names[NAME] == evolve(last, attempt=high.attempt)
+
+
+def test_P21_the_root_shows_each_change_and_is_the_same_after_a_restart() -> None:
+    bench = Bench()
+    for news in (
+        ms.RecordNews(record("234")),
+        ms.RecordNews(record("234", preference=Preference(1))),
+        ms.KeyNews(key(1)),
+        ms.KeyNews(key(1, revoked=True, store="s0")),
+        ms.Dropped(ID),
+    ):
+        assert bench.beat().root != bench.gets(news).beat().root == bench.restarted().beat().root
+
+
+def test_R24_R36_a_key_is_created_as_it_was_ordered() -> None:
+    facts = "0000000a", bytes(32), "myapp", "write", 99, "shop"
+    made = Bench(others="2").does(ip.CreateKey, -1, *facts, "us*").first(ms.KeyNews).key
+    assert made == ApiKey(*facts, "s1", databases="us*")
+
+
+def test_F87_every_key_with_that_id_is_revoked_and_no_other() -> None:
+    bench = Bench(key(1, revoked=True), key(2), key(3), key(4, id="0000000b"))
+    bench.does(ip.RevokeKey, -1, "0000000a")
+    assert [one.revoked for one in bench.state.keys.values()] == [True, True, True, False]
+
+
+def test_P23_workers_get_all_keys_that_have_changed_and_never_an_undone_revocation() -> None:
+    bench = Bench(key(1), key(2, revoked=True)).does(ip.WorkerJoined, 1)
+    bench.gets(ms.SyncKeys(9, 0, (key(1), key(2, store="s3"), key(3))))
+    assert bench.first(fx.Keys) == fx.Keys(None, (key(2, store="s3", revoked=True), key(3)), False)
+
+
+@pytest.mark.parametrize("others", ["", "2"])
+def test_P23_P61_a_new_worker_has_all_keys_with_the_last_part_unless_the_node_listens(
+    others: str,
+) -> None:
+    bench = Bench(key(1), key(2, revoked=True), key(3), others=others).does(ip.WorkerJoined, 1)
+    parts = [one for one in bench.effects.actions if isinstance(one, fx.Keys)]
+    assert [(len(one.keys), one.complete) for one in parts] == [
+        (2, False),
+        (1, False),
+        (0, not others),
+    ]
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [
+        {"id": "0000000ab"},
+        {"sha256": bytes(33)},
+        {"expires": -1},
+        {"name": "a\n"},
+        {"app": ""},
+        {"databases": "../*"},
+        {"id": key(1).id},
+    ],
+)
+def test_R36_a_key_with_a_wrong_value_or_the_id_of_a_revoked_one_is_refused(
+    fields: dict[str, Any],
+) -> None:
+    bench = Bench(key(1, revoked=True))
+    bench.given = ip.CreateKey(bench.now, -1, "0000000b", bytes(32), "myapp", "read")
+    assert bench.take(given(**fields)).first(fx.Answer).problem == "key-refused"
+
+
+def test_F25_of_two_full_trees_only_the_leaf_that_differs_is_listed() -> None:
+    bench = Bench(record("234"), *map(key, range(limits.BUCKETS)))
+    ask, revoked = bench.hears("2").first(ms.SyncAsk), key(7, revoked=True)
+    bench.gets(ms.KeyNews(revoked)).gets(sync_ask(leaves=ask.leaves, keys=ask.keys))
+    assert bench.sent(object)[:-1] == [ms.SyncKeys(8, 0, (revoked,))]
+
+
+def test_F25_F33_a_whole_store_that_differs_is_asked_again_even_while_it_listens() -> None:
+    bench = Bench().listened()
+    assert not bench.hears("2", whole=False).told(ms.SyncAsk)
+    assert bench.hears("2", listening=True).told(ms.SyncAsk)
+
+
+def test_P61_a_store_that_is_not_whole_says_so_when_it_asks() -> None:
+    assert not Bench(JOINING).hears("2").first(ms.SyncAsk).whole
+
+
+def test_F26_what_was_dropped_is_listed_no_more() -> None:
+    gone, kept = in_one_leaf(2)
+    page = Bench(gone, kept).gets(ms.Dropped(gone.incarnation)).gets(sync_ask()).first(ms.SyncPage)
+    assert [*dict(page.entries)] == [kept.incarnation]
+
+
+@pytest.mark.parametrize(
+    "fact", [{"databases": "a*"}, {"scope": "admin"}, {"expires": 9}, {"app": "b"}, {"name": "b"}]
+)
+def test_P23_two_births_of_one_key_are_joined_alike_on_both_sides(fact: dict[str, Any]) -> None:
+    assert join_keys(key(1), key(1, **fact)) == join_keys(key(1, **fact), key(1))

@@ -1,0 +1,223 @@
+"""How a store that went back is noticed, and what its node may do until it knows enough (P62)."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+from attrs import evolve
+
+from protocol import effects as fx
+from protocol import inputs as ip
+from protocol import limits, rounds
+from protocol.cluster import (
+    rollback,
+)
+from protocol.limits import SECOND
+from protocol.wire import messages as ms
+from protocol.wire import rows
+from protocol.wire.records import Attempt, Preference, Stamp, Version
+from tests.protocol.rules.circumstances import (
+    silent,
+)
+from tests.protocol.rules.moments import (
+    database,
+)
+from tests.protocol.rules.nodes.bench import (
+    ALL,
+    EPOCH,
+    ID,
+    IDENTITY,
+    Bench,
+    known,
+    members,
+    peers,
+    promise_ask,
+    record,
+    replica,
+)
+
+ECHO = ms.Echo("later", 3, "", 0)
+FORGOTTEN = rows.Forgotten(ID)
+
+
+def recalled(epoch: int) -> ms.Recalled:
+    return ms.Recalled((ms.HighestPromise("s9-1-00", 99), ms.HighestPromise(ID, epoch)))
+
+
+@pytest.mark.parametrize(
+    ("fields", "behind"),
+    [
+        ({"promised": 4}, False),
+        ({"promised": 2}, True),
+        ({"store": "clone"}, True),
+        ({"life": 1, "promised": 9}, True),
+        ({"life": 3, "store": "new", "promised": 0}, False),
+        ({"process": "next", "promised": 9}, True),
+        ({"process": "next", "promised": 9, "trail": (rows.Stay("first", 2),)}, True),
+        ({"process": "next", "trail": (rows.Stay("first", 3), rows.Stay("second", 3))}, False),
+    ],
+)
+def test_P62_a_peer_is_told_that_its_store_was_further_or_else_it_is_remembered(
+    fields: dict[str, Any], behind: bool
+) -> None:
+    before = known("p2", life=2)
+    bench = Bench(before).hears("2", **{"life": 2, **fields})
+    assert bench.sent(ms.Echo) == [ms.Echo("s2", 2, "first", 3)] * behind
+    newest = evolve(before, **{name: fields[name] for name in fields.keys() - {"trail"}})
+    assert bench.state.nodes["p2"] == (before if behind else newest)
+
+
+@pytest.mark.parametrize("store", ["", "s2"])
+def test_P62_a_store_that_only_others_have_named_is_not_behind(store: str) -> None:
+    assert not Bench(rows.Known("p2", True, store, 1)).hears("2").sent(ms.Echo)
+
+
+@pytest.mark.parametrize(
+    ("message", "more"),
+    [
+        (promise_ask(10), 1),
+        (promise_ask(9), 0),
+        (ms.Withdraw(ID, 9), 1),
+        (ms.CreateRequest(Attempt(1, "p2"), "myapp", "other", 3), 1),
+    ],
+)
+def test_P62_a_store_counts_each_step_on_which_others_rely(message: Any, more: int) -> None:
+    bench = Bench(*replica(), rows.EpochPromise(ID, 9, "p2")).listened()
+    assert bench.gets(message).beat().promised == IDENTITY.promised + more
+
+
+def test_P62_F32_each_new_life_is_above_the_echo_and_has_a_store_id_of_its_own() -> None:
+    bench, stores = Bench().listened().does(ip.WorkerJoined, 1), {"s1"}
+    for life in (3, 4):
+        assert not bench.gets(evolve(ECHO, life=life)).first(fx.Keys).complete
+        assert bench.told(ms.SyncAsk) == [*ALL[1:]]
+        assert not bench.take().deeds
+        beat = bench.beat()
+        assert (beat.life, beat.whole, beat.listening, beat.trail) == (life + 1, False, True, ())
+        stores.add(beat.store)
+    assert len(stores) == 3
+
+
+def test_P62_no_answer_to_an_earlier_life_counts() -> None:
+    bench = Bench(*replica(), FORGOTTEN).hears("2").merges("3", whole=False).gets(recalled(9))
+    assert bench.having(silent("p2")).gets(ECHO).told(ms.Recall) == ["p2", "p3"]
+    assert not bench.gets(ms.SyncDone(1, 0, True)).state.synced
+    assert bench.merges("45").state.listening
+
+
+@pytest.mark.parametrize(("epoch", "writer", "life"), [(8, "s1", 3), (7, "s1", 2), (8, "s2", 2)])
+def test_P5_P62_only_an_own_record_above_the_promise_shows_a_rollback(
+    epoch: int, writer: str, life: int
+) -> None:
+    bench = Bench(evolve(IDENTITY, life=2), *replica(), rows.EpochPromise(ID, 7, "p1"))
+    assert (
+        bench.gets(ms.RecordNews(record(version=Version(0, epoch, 0, writer)))).state.life == life
+    )
+
+
+@pytest.mark.parametrize(
+    "message",
+    [
+        promise_ask(9),
+        ms.Withdraw(ID, 9),
+        ms.StoreOutcome(rows.Outcome(ID, 9, True)),
+        ms.StoreMembers(record(version=Version(0, 9, 0, "s2"), stamp=Stamp(0, 9, 0))),
+    ],
+)
+def test_P6_P62_who_has_forgotten_its_promises_agrees_to_nothing_of_that_database(
+    message: Any,
+) -> None:
+    other = *replica("123", "s3-1-00", name="other"), rows.Forgotten("s3-1-00")
+    assert Bench(*replica(), *other).listened().gets(message).deeds
+    assert Bench(*replica(), FORGOTTEN).listened().gets(message).effects == fx.NOTHING
+
+
+def test_P54_who_has_lost_both_promises_and_copy_says_that_it_is_absent() -> None:
+    bench = Bench(*replica(), FORGOTTEN, rows.Joining(ID, 4)).listened()
+    assert bench.gets(promise_ask(9)).first(ms.Standing).state == "absent"
+
+
+@pytest.mark.parametrize(
+    ("digits", "reports", "again"),
+    [
+        ("12", "", False),
+        ("123", "2", False),
+        ("123+4", "23", True),
+        ("123+4", "24", False),
+        ("1234", "23", True),
+        ("1234+5", "25", False),
+        ("12345", "234", False),
+        ("23+1", "2", False),
+    ],
+)
+def test_P62_F170_all_others_with_a_say_report_or_half_of_an_even_number(
+    digits: str, reports: str, again: bool
+) -> None:
+    bench = Bench(*replica(digits), FORGOTTEN).listened()
+    for name in peers(reports):
+        bench.gets(recalled(7), name)
+    assert ("PromiseAnswer" in bench.gets(promise_ask(9)).deeds) == again
+
+
+@pytest.mark.parametrize(
+    ("digits", "epochs", "spent"), [("1", (), EPOCH), ("123", (3, 4), EPOCH), ("123", (9, 7), 9)]
+)
+def test_P3_P62_all_that_was_reported_or_recorded_is_spent_when_listening_ends(
+    digits: str, epochs: tuple[int, ...], spent: int
+) -> None:
+    stored = replica(digits, preference=Preference(replicas=len(digits)))
+    bench = Bench(*stored, rows.EpochPromise(ID, 2, ""), FORGOTTEN)
+    for name, epoch in zip(ALL[1:], epochs, strict=False):
+        bench.gets(recalled(epoch), name)
+    assert bench.listened().hosted.promise == rows.EpochPromise(ID, spent, "")
+
+
+def test_P62_all_lost_promises_are_asked_for_again_and_again(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(limits, "RECALL_BATCH", 2)
+    ids = tuple(f"s2-{n}-00" for n in "123")
+    stored = [row for one in ids for row in replica("12", one, name=f"n{one[3]}")]
+    bench = Bench(*stored, rows.Forgotten("s9-1-00"))
+    assert len(bench.gets(ms.Recall(("s9-1-00", *ids))).first(ms.Recalled).promises) == len(ids)
+    asked = [ms.Recall(ids[:2]), ms.Recall(ids[2:])]
+    assert bench.gets(ECHO).restarted().sent(ms.Recall) == asked
+    assert bench.waits(limits.SYNC_PATIENCE).sent(ms.Recall) == asked
+    assert (*bench.state.forgotten,) == ids
+
+
+def test_P62_a_member_with_an_empty_store_asks_at_once_and_promises_when_it_has_rejoined() -> None:
+    bench = Bench().listened().gets(ms.RecordNews(record(phase="active")))
+    assert bench.waits(0).told(ms.Recall) == ["p2", "p3"]
+    rollback.rejoined(bench.turn, bench.hosted)
+    assert rollback.may_promise(bench.turn, ID)
+
+
+def test_P62_F111_F157_nothing_that_a_node_coordinates_outlives_its_store() -> None:
+    under_way = {
+        "round": rounds.PromiseRound(6, "wake"),
+        "sleep": rounds.SleepRound(6),
+        "moving": rounds.MembersRound(record()),
+        "drop": rounds.DropRound(6),
+        "deciding": rounds.OutcomeRound(rows.Outcome(ID, 6, True), ""),
+        "rebuilding": rounds.RebuildRound(*members("2"), ""),
+        "replacement": rounds.ReplacementRound(),
+        "idle": {"p2"},
+    }
+    bench = Bench(*replica()).listened().does(ip.Ask, 1, "myapp", "new")
+    timers = {"stops": ID} | dict.fromkeys(("offers", "creation", "retry"), "myapp_new")
+    for kind, key in timers.items():
+        bench.turn.after(kind, key, SECOND)
+    bench.having(database(**under_way)).gets(ECHO)
+    assert not [name for name in under_way if getattr(bench.hosted, name)]
+    assert not [kind for kind in timers if bench.due(kind)]
+
+
+def test_P62_each_database_is_reported_and_regained_by_itself() -> None:
+    other = *replica("12", "s3-1-00", name="other"), rows.Forgotten("s3-1-00")
+    bench = Bench(*replica("13+2"), *other).gets(ms.Recall(("s3-1-00", ID)))
+    assert bench.first(ms.Recalled).promises == ((ID, EPOCH),)
+    bench = Bench(*replica("12"), FORGOTTEN, *other).listened()
+    reports = tuple(ms.HighestPromise(one, 9) for one in bench.state.hosted)
+    assert not bench.gets(ms.Recalled(reports)).state.forgotten

@@ -1,0 +1,173 @@
+"""What a record says, how two of them are joined, and which one a name stands for (P15–P22)."""
+
+from __future__ import annotations
+
+from itertools import permutations
+from typing import Any
+
+import pytest
+from attrs import evolve
+
+from protocol import placement
+from protocol.clocks import Context
+from protocol.cluster import (
+    directory,
+)
+from protocol.ids import Dot
+from protocol.wire import messages as ms
+from protocol.wire import records, rows
+from protocol.wire.records import Attempt, Member, Preference, Seal, Stamp, Version
+from tests.protocol.rules.nodes.bench import (
+    EPOCH,
+    ID,
+    NAME,
+    Bench,
+    members,
+    peers,
+    record,
+    replica,
+)
+
+OLDER = record("234", "s3-1-00", attempt=Attempt(1, "p3"), version=Version(0, 9, 0, "s3"))
+"""Another database of the same name."""
+
+
+def test_P6_R44_a_newcomer_has_no_say_and_no_voter() -> None:
+    one = record("123+45", replication_factor=5)
+    assert records.enough(peers("12"), one)
+    assert not records.enough(peers("1459"), one)
+    assert records.voters(ID, members("21+3")) == (f"p1.{ID}.0", f"p2.{ID}.0")
+    assert one.wanted == len(one.birth.members)
+
+
+def test_F159_databases_are_alike_only_if_they_lack_the_same() -> None:
+    kinds = record(), record("12+3"), record("124"), record(preference=Preference(replicas=4))
+    assert len({one.membership for one in kinds}) == len(kinds)
+
+
+def test_P42_an_address_of_IPv6_has_brackets() -> None:
+    assert Member("p1", "::1", 7001).address == "[::1]:7001"
+
+
+@pytest.mark.parametrize("stamp", [Stamp(0, 3, 2), Stamp(0, 4, 0), Stamp(1, 2, 0), Stamp(1, 3, 0)])
+def test_P22_a_list_is_stamped_with_its_generation_its_epoch_and_its_number_there(
+    stamp: Stamp,
+) -> None:
+    assert record(version=Version(*stamp[:2], 7, "s1")).of(members("12")).stamp == stamp
+
+
+def test_P34_a_seal_ends_with_its_sleep() -> None:
+    sealed = record(seal=Seal(EPOCH, 9), preference=Preference(1))
+    later = Version(0, 9, 0, "s1")
+    assert sealed.at(later, "hibernating") == evolve(sealed, version=later, seal=None)
+    assert records.quarantined(sealed).seal is None
+
+
+@pytest.mark.parametrize(
+    "newer",
+    [
+        {"preference": Preference(2, "s3")},
+        {"preference": Preference(3, "s1")},
+        {"stamp": Stamp(0, 3, 2), "members": members("12")},
+        {"stamp": Stamp(1, 1, 0), "members": members("1")},
+        {"phase": "quarantined"},
+    ],
+)
+@pytest.mark.parametrize(
+    "version", [record().version, Version(0, EPOCH, 0, "s3"), Version(0, EPOCH, 1, "s1")]
+)
+def test_F20_each_part_of_a_record_is_joined_by_its_own_order(
+    newer: dict[str, Any], version: Version
+) -> None:
+    old = record(preference=Preference(2, "s2", 9, 9))
+    for pair in permutations((evolve(old, **newer), evolve(old, version=version))):
+        assert records.join(*pair) == evolve(old, version=version, **newer)
+
+
+def test_P15_a_later_generation_ends_a_quarantine() -> None:
+    recovered = record(version=Version(1, 1, 0, "s1"))
+    for pair in permutations((recovered, record(phase="quarantined"))):
+        assert records.join(*pair) == recovered
+
+
+def test_P15_of_several_databases_of_a_name_all_but_the_latest_birth_are_quarantined() -> None:
+    for order in permutations((OLDER, record("234"), record("234", "s0-1-00"))):
+        bench = Bench().gets(ms.SyncRecords(0, 0, order, (), ()))
+        assert bench.node.incarnation("myapp", "users") == ID
+        assert bench.gets(ms.Dropped(ID)).node.incarnation("myapp", "users") is None
+        assert len(bench.state.living(NAME)) == 2
+
+
+def test_P15_a_quarantine_holds_in_the_step_that_finds_the_conflict() -> None:
+    bench = Bench(*replica("123", "s0-1-00")).gets(ms.RecordNews(record("234")))
+    assert bench.hosted.state == "quarantined"
+    assert directory.merge(bench.turn, OLDER).phase == "quarantined"
+
+
+def test_P15_a_birth_quarantines_another_database_only_when_it_is_acknowledged() -> None:
+    first = records.newborn(evolve(record().birth, members=members("234")))
+    bench = Bench(OLDER).gets(ms.RecordNews(first))
+    assert "conflict" not in bench.deeds
+    assert bench.node.incarnation("myapp", "users") == ID
+    assert "conflict" in bench.gets(ms.RecordNews(records.acknowledged(first))).deeds
+
+
+def test_R35_an_application_sees_its_own_acknowledged_databases_once() -> None:
+    hidden = (
+        record("2", "s4-1-00", name="a", app="other"),
+        record("2", "s5-1-00", name="b", phase="creating"),
+    )
+    assert Bench(record("234"), OLDER, *hidden).node.databases("myapp") == ("users",)
+
+
+def test_P20_F32_a_number_says_dropped_only_when_nothing_lives_on_it() -> None:
+    bench = Bench().gets(ms.RecordNews(record("234"))).restarted()
+    bench.gets(ms.RecordNews(record("234", "s2-1-01", name="clone"))).gets(ms.Dropped(ID))
+    assert not directory.dropped(bench.state, "s2-1-02")
+    assert directory.dropped(bench.gets(ms.Dropped("s2-1-01")).state, ID)
+
+
+def test_P20_F26_a_drop_outlives_the_process_whether_the_record_came_before_it_or_not() -> None:
+    news = ms.RecordNews(record("234"))
+    for bench in (Bench(), Bench().gets(news)):
+        assert bench.gets(ms.Dropped(ID)).restarted().gets(news).deeds == {"Dropped"}
+
+
+def test_P20_exactly_the_births_that_were_seen_are_stored_in_whatever_order() -> None:
+    for seen in permutations(range(1, 7), 4):
+        context, restored = Context(), Context()
+        *_, row = (context.add(Dot("s", n)) for n in seen)
+        restored.load(row)
+        assert {n for n in range(1, 8) if Dot("s", n) in restored} == {*seen}
+
+
+def test_P10_P11_a_drop_frees_a_name_of_its_own_birth_only_and_keeps_the_promise() -> None:
+    held = rows.NamePromise(NAME, Attempt(9, "p3"), record().birth, Attempt(3, "p3"))
+    bench = Bench(held, OLDER, record("234"))
+    assert bench.gets(ms.Dropped(OLDER.incarnation)).state.names[NAME] == held
+    assert bench.gets(ms.Dropped(ID)).state.names[NAME] == rows.NamePromise(NAME, held.attempt)
+
+
+@pytest.mark.parametrize(
+    ("rooms", "wanted", "chosen"),
+    [
+        ("1232", 3, "324"),
+        ("0001", 3, "41"),
+        ("0011", 4, "341"),
+        ("00001", 5, "512"),
+        ("01", 2, "2"),
+        ("0111", 3, "234"),
+    ],
+)
+def test_P42_F5_the_roomiest_are_chosen_once_and_those_short_of_ports_stay_a_minority(
+    rooms: str, wanted: int, chosen: str
+) -> None:
+    refusal = ms.CreateAnswer(Attempt(1, "p1"), "myapp", "users", wanted, "denied")
+    pairs = zip(members("12345"), rooms, strict=False)
+    answers = [refusal, *(evolve(refusal, offer=one, room=int(room)) for one, room in pairs)]
+    assert placement.choose(answers[::-1] * 2, wanted) == members(chosen)
+    assert sum(map(placement.short_of_ports, answers)) == rooms.count("0")
+
+
+def test_P54_a_member_that_joins_again_is_another_voter() -> None:
+    assert Member("p1", "hp1", 7001, 4).node_id(ID) != Member("p1", "hp1", 7001).node_id(ID)

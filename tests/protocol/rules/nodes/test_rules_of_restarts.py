@@ -1,0 +1,180 @@
+"""What a node makes of the rows and the data that an earlier process has left (F24, F80)."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+from attrs import evolve
+
+from protocol import effects as fx
+from protocol import inputs as ip
+from protocol import limits
+from protocol.cluster import (
+    directory,
+)
+from protocol.node import Node
+from protocol.wire import messages as ms
+from protocol.wire import rows
+from protocol.wire.records import Attempt, Preference
+from tests.protocol.rules.circumstances import (
+    HOUR,
+)
+from tests.protocol.rules.nodes.bench import (
+    CONFIG,
+    EPOCH,
+    ID,
+    IDENTITY,
+    JOINING,
+    NAME,
+    Bench,
+    record,
+    replica,
+)
+
+FOUND = ((NAME, ID),)
+MARKS = rows.Moved(ID, 7002), rows.Joining(ID, 4), rows.Outcome(ID, 2, True), rows.Withdrawal(ID, 3)
+
+
+def test_F24_P62_a_store_goes_on_as_it_was_and_remembers_its_last_processes() -> None:
+    trail = tuple(rows.Stay(str(n), n) for n in range(limits.TRAIL))
+    before = evolve(JOINING, life=3, draining=True, trail=trail)
+    bench = Bench(before)
+    after = bench.state.identity
+    assert after == evolve(before, process=after.process, trail=(*trail[1:], ("before", 7)))
+    assert bench.restarted().first(ms.Heartbeat).process != after.process
+
+
+@pytest.mark.parametrize("whole", [True, False])
+def test_P60_P61_the_order_to_found_changes_nothing_in_a_store_that_exists(whole: bool) -> None:
+    bench = Bench(evolve(IDENTITY, whole=whole))
+    beat = Node(CONFIG).step(evolve(bench.given, found=True)).broadcasts[0]
+    assert (beat.store, beat.whole, beat.listening) == ("s1", whole, True)
+
+
+def test_F32_the_store_of_another_peer_is_neither_whole_nor_the_own() -> None:
+    beat = Bench(evolve(IDENTITY, peer="p2")).beat()
+    assert beat.store != IDENTITY.store
+    assert not beat.whole
+
+
+def test_F24_every_row_of_a_replica_is_taken_up() -> None:
+    hosted = Bench(*replica(), *MARKS).hosted
+    assert (hosted.moved_from, hosted.joining, hosted.withdrawn) == (7002, 4, 3)
+    assert hosted.outcome in MARKS
+
+
+@pytest.mark.parametrize(
+    "stored", [replica()[1:], replica("234"), replica()[::2]], ids=["dropped", "left", "no promise"]
+)
+def test_F24_F80_the_data_and_the_rows_of_what_is_no_replica_go(stored: tuple[Any, ...]) -> None:
+    bench = Bench(*stored, *MARKS, *replica("123", "s3-1-00", name="other"))
+    assert bench.first(fx.Trash) == fx.Trash(NAME, ID)
+    assert {key for key in bench.disk if ID in key} <= {f"record/{ID}"}
+    assert [*bench.state.hosted] == ["s3-1-00"]
+
+
+@pytest.mark.parametrize(
+    ("stored", "lost"),
+    [(replica(), ""), (replica("23+1"), "missing"), ((*replica(), rows.Joining(ID, 4)), "missing")],
+)
+def test_P54_a_copy_that_was_not_complete_is_still_missing(
+    stored: tuple[Any, ...], lost: str
+) -> None:
+    bench = Bench(*stored)
+    assert bench.hosted.lost == lost
+    assert bool(bench.state.lacking) == bool(lost)
+
+
+@pytest.mark.parametrize("raft", [0, 7009])
+def test_F84_P42_the_ports_of_the_last_starts_are_held_before_anything_starts(raft: int) -> None:
+    other = *replica("123", "s3-1-00", name="b"), rows.Instance("s3-1-00", "myapp_b", 0, raft)
+    *held, asked = Bench(*replica(phase="creating"), *other).effects.actions
+    assert held == [fx.HoldPort(1, 7001), fx.HoldPort(2, raft)][: 2 if raft else 1]
+    assert (asked.ticket, asked.http, asked.raft) == (1, 5001, 7001)
+
+
+@pytest.mark.parametrize(
+    ("digits", "timeout", "preferred", "doubt"),
+    [
+        ("12", HOUR, -1, limits.DOUBT),
+        ("12", 0, HOUR, limits.DOUBT),
+        ("1+2", HOUR, -1, 0),
+        ("12", HOUR, 0, None),
+        ("12", 0, -1, None),
+    ],
+)
+def test_F130_what_was_awake_rests_unless_it_never_sleeps(
+    digits: str, timeout: int, preferred: int, doubt: int | None
+) -> None:
+    stored = replica(digits, phase="active", preference=Preference(1, "s2", preferred))
+    bench = Bench(*stored, rows.EpochPromise(ID, 9, ""), hibernation_timeout=timeout)
+    assert (bench.due("doubt"), bench.state.load()) == (doubt, doubt is None)
+    assert bench.hosted.stopping == (0 if doubt is None else EPOCH)
+
+
+@pytest.mark.parametrize(
+    ("phase", "state"),
+    [("active", "withdrawn"), ("hibernating", "withdrawn"), ("quarantined", "quarantined")],
+)
+def test_R8_what_was_withdrawn_starts_nothing_and_is_looked_after(phase: str, state: str) -> None:
+    bench = Bench(*replica(phase=phase), rows.Withdrawal(ID, 6))
+    assert (bench.hosted.state, bench.state.load()) == (state, 0)
+    assert bench.listened().waits(limits.PROMISE_WINDOW).told(ms.PromiseAsk)
+
+
+def test_P15_a_quarantine_is_still_explained() -> None:
+    assert "quarantined" in Bench(*replica(phase="quarantined")).hosted.error
+
+
+@pytest.mark.parametrize(
+    ("digits", "minter", "promised", "others", "dropped"),
+    [
+        ("1", "p1", 2, "", True),
+        ("12", "p1", 2, "", False),
+        ("1", "p2", 2, "", False),
+        ("1", "p1", 3, "", False),
+        ("1", "p1", 0, "", False),
+        ("1", "p1", 2, "2", False),
+    ],
+)
+def test_P12_P13_a_birth_is_dropped_only_if_nobody_can_believe_it_finished(
+    digits: str, minter: str, promised: int, others: str, dropped: bool
+) -> None:
+    attempt = Attempt(2, minter)
+    stored = replica(digits, phase="creating", attempt=attempt, founder="p1")
+    name = rows.NamePromise(NAME, Attempt(promised, minter), stored[0].birth, attempt)
+    bench = Bench(*stored, *[name] * bool(promised), others=others)
+    assert directory.dropped(bench.state, ID) == dropped
+    if not dropped:
+        assert (bench.hosted.complete, bench.hosted.joined) == (True, True)
+        assert (bench.hosted.attempt, bench.due("takeover")) == (attempt, limits.TAKEOVER)
+
+
+@pytest.mark.parametrize(
+    ("digits", "heard", "goes"),
+    [("234", "23", True), ("234", "25", False), ("23+4", "24", False), ("23+1", "23", False)],
+)
+def test_F80_the_copy_of_no_member_goes_while_most_members_are_heard(
+    digits: str, heard: str, goes: bool
+) -> None:
+    bench = Bench(record(digits)).does(ip.DataFound, FOUND).listened().waits(HOUR).hears(heard)
+    assert ("Trash" in bench.does(ip.DataFound, FOUND).deeds) == goes
+    assert (ID in bench.state.leftovers) != goes
+
+
+def test_F80_data_goes_only_after_it_was_found_at_every_look_of_its_grace() -> None:
+    bench = Bench(rows.Seen("s2", 1), others="").does(ip.DataFound, FOUND).does(ip.DataFound, ())
+    for pause in (HOUR, limits.LEFTOVER_GRACE - 1):
+        assert "Trash" not in bench.does(ip.DataFound, FOUND, after=pause).deeds
+    bench.does(ip.DataFound, ((NAME, "s9-1-00"), *FOUND), after=1)
+    assert bench.effects.actions == (fx.Trash(NAME, ID),)
+
+
+def test_F80_all_that_are_heard_are_asked_about_all_unknown_data() -> None:
+    unknown = [f"s9-{n}-00" for n in range(1, limits.SYNC_BATCH + 2)]
+    places = tuple((NAME, one) for one in (ID, "s3-1-00", "lost+found", *unknown))
+    bench = Bench(record("234"), rows.Seen("s3", 1)).merges("23").does(ip.DataFound, places)
+    assert [one for ask in bench.sent(ms.SyncWant) for one in ask.want] == unknown * 2
+    bench.gets(ms.SyncRecords(0, 0, (), (), (unknown[0],))).does(ip.DataFound, places, after=HOUR)
+    assert {one.incarnation for one in bench.effects.actions} == {"s3-1-00", unknown[0]}
