@@ -193,7 +193,12 @@ def retire(turn: Turn, *peers: Peer, because: str) -> None:
         count(turn)
         turn.act(Believe(None, believed(turn)))
         turn.after("heartbeat", "", 0)  # the others wait for this news, and so do databases
-    if turn.me in new:
+        halt_if_retired(turn)
+
+
+def halt_if_retired(turn: Turn) -> None:
+    """Also at each later start: a supervisor starts a node again that has ended."""
+    if turn.me in turn.state.retired:
         turn.act(
             Halt(
                 "an operator retired this node: its peer id is never heard again in "

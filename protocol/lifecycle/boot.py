@@ -77,6 +77,7 @@ def on_boot(turn: Turn, boot: Boot) -> None:
     suspicion.beat(turn)
     if state.listening:
         turn.after("listen", "", limits.SYNC_PATIENCE)
+    membership.halt_if_retired(turn)
 
 
 def _know_itself(turn: Turn, found: list[Identity], founds: bool) -> None:

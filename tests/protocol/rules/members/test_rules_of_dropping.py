@@ -14,15 +14,18 @@ from tests.protocol.rules.circumstances import (
     REPLACES,
     SEEKS_EPOCH,
     UNKNOWN,
+    member,
     passes,
     recorded,
     silent,
 )
 from tests.protocol.rules.moments import (
     Moment,
+    ago,
     both,
     but,
     database,
+    each,
     given,
     node,
     plus,
@@ -108,3 +111,29 @@ def test_F165_a_record_of_a_later_epoch_ends_a_drop() -> None:
     spared = stopped.when(asleep, database(failures=2)).hosted
     assert (spared.state, spared.failures) == ("hibernating", 0)
     assert "WakeIntent" in stopped.when(asleep, database(waiters=[7])).deeds
+
+
+def test_F264_a_drop_begins_only_while_its_operator_waits() -> None:
+    confirms = Moment(stories.dropped, "p4", "DropAsk", ms.DropCheck)
+    confirms.unless(node(dropping={}), node(dropping=each(deadline=ago(1 - limits.DROP_FRESH))))
+    begins = Moment(stories.dropped, "p1", "PromiseAsk", ms.DropAsk)
+    begins.unless(said(until=ago(0)), said(until=ago(-1 - limits.DROP_FRESH)))
+    assert begins.when(said(until=ago(-5))).due("promise") == 5
+
+
+def test_F263_the_trash_knows_whether_a_copy_took_part_in_the_drop() -> None:
+    buries = Moment(stories.dropped, "p2", "Trash")
+    assert buries.when().first(fx.Trash).withdrawn
+    assert not buries.when(database(withdrawn=0)).first(fx.Trash).withdrawn
+
+
+def test_R8_joined_members_are_asked_until_the_deadline_and_then_all_operators_are_told() -> None:
+    asks = Moment(stories.dropped, "p4", "DropAsk")
+    assert asks.when(member("p1", raft=0)).told(ms.DropAsk) == ["p2"]
+    trial = asks.when()
+    assert trial.due("drop") == limits.DROP_REPEAT
+    trial.take(given(request=plus(1), now=plus(limits.DROP_DEADLINE - 1)))
+    assert "Answer" not in trial.deeds
+    trial.take(given(now=plus(1)), passes("drop"))
+    answers = [one.problem for one in trial.effects.actions if isinstance(one, fx.Answer)]
+    assert answers == ["members-unheard"] * 2

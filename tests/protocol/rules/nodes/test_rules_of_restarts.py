@@ -178,3 +178,7 @@ def test_F80_all_that_are_heard_are_asked_about_all_unknown_data() -> None:
     assert [one for ask in bench.sent(ms.SyncWant) for one in ask.want] == unknown * 2
     bench.gets(ms.SyncRecords(0, 0, (), (), (unknown[0],))).does(ip.DataFound, places, after=HOUR)
     assert {one.incarnation for one in bench.effects.actions} == {"s3-1-00", unknown[0]}
+
+
+def test_P64_a_retired_node_ends_at_each_start() -> None:
+    assert "Halt" in Bench().hears("2", retired=("p1",)).restarted().deeds
