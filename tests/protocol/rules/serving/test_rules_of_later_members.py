@@ -1,0 +1,74 @@
+"""Sleeps and wakes go by the members of today, and a newcomer has no say in them (P6, R44)."""
+
+from __future__ import annotations
+
+from protocol import effects as fx
+from protocol import inputs as ip
+from protocol.wire import messages as ms
+from tests.protocol.rules import stories
+from tests.protocol.rules.circumstances import (
+    OUTBID,
+    member,
+    passes,
+    silent,
+)
+from tests.protocol.rules.moments import (
+    both,
+    given,
+)
+from tests.protocol.rules.serving.situations import (
+    NEWCOMER,
+    SLEEP,
+    active,
+    asks,
+    asleep,
+    gets,
+    ports,
+    reads,
+    reserving,
+    says,
+    starting,
+    step,
+    stopped,
+)
+
+
+def test_R44_a_member_that_came_after_the_birth_is_told_what_the_others_are() -> None:
+    later = member("p3", peer="p4")
+    for trial, kind in (
+        (active(gets(ip.PutToSleep, -9), later), ms.SleepWish),
+        (active(says("p1", ms.SleepCommit, SLEEP, 6), later), ms.WakeIntent),
+        (stopped(passes("doubt"), later), ms.StandingAsk),
+        (starting(passes("quorum"), later), ms.StandingAsk),
+        (asleep(reads(current=True), later), ms.CurrentAsk),
+    ):
+        assert trial.told(kind) == ["p1", "p4"]
+    assert reserving(ports(), later).first(fx.Start).sources == ("p1", "p4")
+    hops = active(asks(elsewhere=True), later).first(fx.Route).hops
+    assert {hop.peer for hop in hops} == {"p1", "p4"}
+
+
+def test_P31_a_newcomer_is_asked_about_a_sleep_and_told_how_it_ends() -> None:
+    commits = step(stories.falls_asleep, "p1", "SleepCommit")
+    proposes = step(stories.falls_asleep, "p1", "SleepProposal")
+    assert "p4" in proposes.when(NEWCOMER).told(ms.SleepProposal)
+    assert "p4" in commits.when(NEWCOMER).told(ms.SleepCommit)
+    assert "p4" in commits.when(NEWCOMER, OUTBID).told(ms.SleepAbort)
+    step(stories.falls_asleep, "p1", "Probe", ms.SleepVote).unless(NEWCOMER)
+    step(stories.falls_asleep, "p1", "sleep sealed").unless(NEWCOMER)
+
+
+def test_P6_a_newcomer_makes_no_majority() -> None:
+    newcomer = both(NEWCOMER, given(sender="p4"))
+    step(stories.moved, "p3", "Start").unless(newcomer)
+    step(stories.read_asleep, "p1", "SealedCopy").unless(newcomer)
+    vote = step(stories.falls_asleep, "p1", on=ms.SleepVote)
+    assert not vote.when(newcomer, silent("p2"), silent("p3")).deeds
+    report = step(stories.falls_asleep, "p1", on=ms.SleepReport)
+    assert "sleep incomplete" in report.when(newcomer).take(passes("stops")).deeds
+
+
+def test_P42_a_member_that_has_moved_starts_at_its_new_address() -> None:
+    trial = asleep(asks(), member("p2", raft=7999))
+    assert trial.first(fx.ReservePorts).raft == 7999
+    assert trial.take(ports(7999)).first(fx.Start).raft == 7999

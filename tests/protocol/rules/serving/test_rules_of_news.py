@@ -1,0 +1,234 @@
+"""What a member does with a record that another node sends (P4, P6, P33, P53)."""
+
+from __future__ import annotations
+
+from protocol import effects as fx
+from protocol import limits
+from protocol.leaving import STAYING
+from protocol.wire import messages as ms
+from protocol.wire.records import Stamp
+from protocol.wire.rows import Outcome
+from tests.protocol.rules import stories
+from tests.protocol.rules.circumstances import (
+    FULL,
+    LISTENS,
+    comes,
+    exits,
+    member,
+    passes,
+    recorded,
+    wanted,
+    without,
+)
+from tests.protocol.rules.moments import (
+    Trial,
+    both,
+    but,
+    database,
+    node,
+    said,
+)
+from tests.protocol.rules.serving.situations import (
+    AWAITED,
+    AWAKE_BY_RECORD,
+    CLIENT,
+    NO_COPY,
+    ONLY_VOTER,
+    PORT,
+    SLEEP,
+    active,
+    after,
+    asks,
+    asleep,
+    news,
+    outside,
+    promised,
+    ready,
+    record_of,
+    rows,
+    sample,
+    says,
+    spent,
+    starting,
+    step,
+    stopped,
+    unborn,
+    woken,
+)
+
+
+def without_me(_trial: Trial, old: tuple[ms.Member, ...]) -> tuple[ms.Member, ...]:
+    return tuple(one for one in old if one.peer != "p2")
+
+
+NEWER = Stamp(0, 9, 0)
+BORN = news("active", 2)
+
+
+def test_P4_only_a_sender_that_is_behind_is_answered() -> None:
+    same = news("active", 1)
+    earlier = said(record=but(version=lambda _, old: old._replace(sequence=0)))
+    assert active(same, earlier).told(ms.Standing) == ["p1"]
+    assert not active(same).deeds
+    assert not active(news("active", 9)).deeds
+
+
+def test_P20_whoever_speaks_of_a_dropped_database_is_told_so() -> None:
+    old = record_of(asleep())
+    for message in (ms.RecordNews(old), ms.WakeIntent(old.incarnation, SLEEP)):
+        assert asleep(says("p1", ms.Dropped)).take(comes("p3", message)).told(ms.Dropped) == ["p3"]
+    assert not outside(says("p3", ms.WakeIntent, SLEEP)).deeds
+
+
+def test_P2_the_highest_promise_that_a_member_has_reported_is_outbid() -> None:
+    trial = woken()
+    for sender, state, epoch in (("p1", "absent", 9), ("p3", "active", 5), ("p4", "active", 20)):
+        trial.take(says(sender, ms.Standing, epoch, state))
+    assert trial.take(passes("activate")).first(ms.PromiseAsk).epoch == 10
+
+
+def test_P53_a_member_leaves_only_for_a_newer_list_and_sends_its_clients_on() -> None:
+    replaced = news("active", 9, members=without_me, stamp=NEWER)
+    trial = starting(replaced, AWAITED)
+    assert trial.first(fx.Route).request == CLIENT
+    assert {"Terminate", "Forget"} <= trial.deeds
+    assert not {"Trash", "ReleasePorts"} & trial.deeds
+    assert "Trash" in trial.take(exits("stopped")).deeds
+    assert not starting(replaced, recorded(stamp=Stamp(0, 10, 0))).deeds
+
+
+def test_P15_clients_that_wait_learn_of_a_quarantine_at_once() -> None:
+    for trial in (starting(asks()), outside(asks())):
+        assert trial.take(news("quarantined", SLEEP)).first(fx.Answer).problem == "instance-failed"
+    assert "ReleasePorts" in active(news("quarantined", 1)).take(exits("stopped")).deeds
+
+
+def test_P33_a_member_wakes_for_a_record_from_after_its_sleep() -> None:
+    assert not stopped(news("active", SLEEP)).deeds
+    for trial in (stopped(news("active", 9)), asleep(news("active", 9), database(leaving=STAYING))):
+        assert (trial.hosted.state, spent(trial)) == ("waking", SLEEP + 1)
+
+
+def test_P33_a_start_is_given_up_for_a_later_sleep_unless_a_client_waits() -> None:
+    later, same = news("hibernating", 9), news("hibernating", SLEEP)
+    assert "Terminate" in starting(later).deeds
+    assert "Terminate" in starting(same, NO_COPY).deeds
+    assert not starting(same).deeds
+    assert not starting(later, AWAITED).deeds
+    assert starting(exits()).take(later).due("backoff") is None
+
+
+def test_P6_members_are_stored_unless_their_epoch_or_their_list_is_overtaken() -> None:
+    store = news("active", 9, ms.StoreMembers, stamp=NEWER)
+    for promise in (promised(8, "p3"), promised(9, "p1")):
+        trial = active(store, promise)
+        assert trial.first(ms.MembersStored).stored
+        assert (rows(trial)["record"].stamp, "promise" in rows(trial)) == (NEWER, False)
+    for why in (promised(9), promised(9, "p3"), promised(10, "p1"), recorded(stamp=Stamp(0, 9, 1))):
+        answer = active(store, why).first(ms.MembersStored)
+        assert not answer.stored
+        assert answer.standing.record.stamp != NEWER
+    assert "MembersStored" not in active(store, LISTENS).deeds
+    assert outside(store).deeds == {"Standing"}
+
+
+def test_P42_P62_only_a_forgotten_move_of_one_of_several_voters_is_remembered() -> None:
+    moved = both(news("active", 9, stamp=NEWER), member("p2", raft=7999))
+    assert rows(active(moved))["moved"].raft == 7999
+    for why in (
+        member("p2", raft=PORT),
+        member("p2", raft=0),
+        member("p2", join=3),
+        without("p2"),
+        database(moved_from=7998),
+    ):
+        assert "moved" not in rows(active(moved, why))
+    assert "moved" not in rows(active(ONLY_VOTER, moved))
+
+
+def test_P13_a_member_that_cannot_serve_at_the_end_of_its_birth_goes_on_like_one_that_wakes() -> (
+    None
+):
+    assert unborn(BORN).due("quorum") == limits.QUORUM_PATIENCE
+    assert unborn(ready()).take(BORN).first(fx.Probe).strong
+    complete = after(stories.born, "p2", "Report")
+    assert complete(BORN).hosted.open
+    assert "Door" not in complete(news("hibernating", SLEEP)).deeds
+
+
+def test_P54_a_replica_is_lost_only_if_nothing_ever_ran_and_nobody_can_rebuild_it() -> None:
+    nothing = database(process="none", run=0, joined=False)
+    trial = unborn(without("p3"), BORN, nothing, AWAITED)
+    assert (trial.first(fx.Answer).problem, trial.state.hosted) == ("not-a-member", {})
+    assert unborn(BORN, nothing).hosted.state == "waking"
+    for sign in (database(process="reserving"), database(run=1), database(joined=True)):
+        assert unborn(without("p3"), BORN, nothing, sign).hosted.state == "waking"
+
+
+def test_R44_a_missing_copy_is_looked_for_as_soon_as_member_and_record_are_awake() -> None:
+    lacks = both(wanted(4), database(leader=True))
+    assert not woken(lacks, news("active", 4)).first(fx.Probe).strong
+    assert "Probe" in starting(ready(leader=True), lacks, AWAKE_BY_RECORD).deeds
+    assert not active(lacks, news("active", 4)).deeds
+
+
+def test_P33_a_start_is_given_up_for_the_sleep_whose_epoch_it_has_promised() -> None:
+    assert "Terminate" in starting(news("hibernating", 9), promised(9, "p1")).deeds
+    assert not starting(news("active", 9)).deeds
+
+
+def test_P33_F129_a_member_follows_one_that_runs_even_without_room_but_not_before_clients() -> None:
+    for state in ("waking", "active", "idle"):
+        trial = asleep(says("p1", ms.Standing, SLEEP + 1, state), FULL)
+        assert (trial.hosted.state, trial.hosted.asked_for) == ("waking", False)
+
+
+def test_P4_a_standing_is_told_to_whoever_asks_and_its_record_is_learnt() -> None:
+    told = asleep(says("p5", ms.StandingAsk)).first(ms.Standing)
+    for situation in (stopped, after(stories.falls_asleep, "p4")):
+        assert rows(situation(comes("p5", told)))["record"] == told.record
+
+
+def test_P12_only_the_record_of_a_finished_birth_ends_it_and_its_outcome() -> None:
+    stored = database(outcome=Outcome(unborn().hosted.incarnation, 2, True))
+    trial = unborn(news("creating", 1), stored)
+    assert (trial.hosted.state, rows(trial)) == ("creating", {})
+    assert rows(trial.take(BORN))["outcome"] is None
+    assert unborn(asks()).take(BORN).take(ready()).first(fx.Answer) == fx.Answer(CLIENT)
+    paused = unborn(exits(), database(complete=True))
+    assert paused.due("backoff")
+    assert paused.take(BORN).due("backoff") is None
+
+
+def test_F28_a_record_starts_a_member_as_the_lost_confirm_would_have() -> None:
+    step(stories.born, "p2", "Start").even_if(comes("p3", ms.RecordNews(record_of(unborn()))))
+
+
+def test_P52_only_the_joiners_own_promise_shows_that_it_has_obeyed_the_order() -> None:
+    trial = step(stories.rebuilt, "p1", "JoinOrder").when(database(reported_epoch=99))
+    epoch = trial.first(ms.JoinOrder).record.version.epoch
+    assert trial.take(says("p3", ms.Standing, epoch - 1, "active")).due("rebuild")
+    assert trial.take(said(promised=epoch)).due("rebuild") is None
+
+
+def test_F28_P61_a_node_takes_up_a_membership_as_soon_as_it_does_not_listen() -> None:
+    named = both(member("p3", peer="p4"), news("active", 9))
+    assert outside(named).hosted.state == "waking"
+    trial = outside(named, LISTENS)
+    assert not trial.state.hosted
+    assert trial.take(passes("listened"), node(listening=False)).hosted.state == "waking"
+
+
+def test_P62_a_record_that_this_store_has_written_and_forgotten_makes_it_listen() -> None:
+    own = but(version=lambda trial, old: old._replace(writer=trial.state.store))
+    assert active(news("active", 9), said(record=own)).due("listen")
+
+
+def test_R8_a_record_of_a_later_epoch_calls_a_drop_off() -> None:
+    trial = asleep(says("p1", ms.Withdraw, 5), promised(5, "p1"))
+    assert rows(trial.take(news("hibernating", 9)))["withdrawn"] is None
+
+
+def test_P52_any_look_of_the_leader_finds_a_voter_that_no_record_names() -> None:
+    seen = sample(leader=True, voters=(*active().hosted.voters, "stray"))
+    assert active(seen).first(ms.PromiseAsk).purpose == "replace"

@@ -1,0 +1,261 @@
+"""Which start goes first, and which database gives up its place or its port (F49, F129, P42)."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from protocol import effects as fx
+from protocol import inputs as ip
+from protocol import limits
+from protocol.lifecycle import shortage
+from protocol.limits import SECOND
+from protocol.wire import messages as ms
+from protocol.wire.records import Attempt, Preference
+from tests.protocol.rules import stories
+from tests.protocol.rules.circumstances import (
+    DRAINS,
+    FULL,
+    HOUR,
+    comes,
+    instead,
+    member,
+    passes,
+    recorded,
+)
+from tests.protocol.rules.moments import (
+    Change,
+    Trial,
+    ago,
+    both,
+    but,
+    database,
+    given,
+    node,
+    plus,
+    said,
+)
+from tests.protocol.rules.serving.situations import (
+    SLEEP,
+    actions,
+    active,
+    after,
+    asks,
+    asleep,
+    gets,
+    no_ports,
+    ports,
+    record_of,
+    rows,
+    says,
+    settings,
+    starting,
+    stopping,
+)
+
+
+def four_databases() -> stories.Taped:
+    """``users`` and ``more0`` sleep. Nobody has used ``more1`` and ``more2`` for some seconds."""
+    world = stories.Taped(HOUR, more=3)
+    for one in tuple(world.state("p1").records.values()):
+        if one.birth.name in ("users", "more0"):
+            world.command("p1", ip.PutToSleep, incarnation=one.incarnation)
+    world.begun = world.after(4).now
+    return world.after(1)
+
+
+crowd = after(four_databases, "p3")
+"""p3 is the member that may give up its Raft ports."""
+NO_PLACE = settings(max_databases=2)
+CALLED = says("p1", ms.WakeIntent, SLEEP)
+
+
+def named(trial: Trial, name: str) -> Any:
+    return trial.state.hosted[trial.node.incarnation("myapp", name) or ""]
+
+
+def other(name: str, **fields: Any) -> Change:
+    return lambda trial: trial.state.host(but(**fields)(trial, named(trial, name)))
+
+
+def chosen(trial: Trial, event: str) -> list[str]:
+    decisions = trial.effects.decisions
+    return [one.database.removeprefix("myapp_") for one in decisions if one.event == event]
+
+
+def second_start(trial: Trial) -> Trial:
+    """A client of p1 wakes ``more0`` too."""
+    second = named(trial, "more0")
+    asked = trial.take(CALLED, said(incarnation=second.incarnation)).first(fx.ReservePorts)
+    return trial.take(gets(ip.PortsReserved, asked.ticket, asked.http, asked.raft, asked.asked))
+
+
+@pytest.mark.parametrize(
+    ("fields", "leaves"),
+    [
+        ({}, True),
+        ({"state": "idle"}, True),
+        ({"wished": ago(SECOND)}, True),
+        ({"wished": ago(-SECOND)}, True),
+        ({"state": "hibernating", "process": "stopping"}, True),
+        ({"state": "hibernating", "process": "stopping", "wanted": True}, False),
+        ({"state": "waking"}, False),
+        ({"process": "stopping"}, False),
+        ({"in_flight": {1: 0, 2: 1}, "wished": ago(SECOND)}, False),
+        ({"last_used": ago(limits.LEAST_AWAKE // 2)}, False),
+        ({"record": but(preference=Preference(1, "", 0))}, False),
+    ],
+)
+def test_F49_a_full_node_wakes_one_database_for_each_that_can_leave(
+    fields: dict[str, Any], leaves: bool
+) -> None:
+    trial = crowd(asks(), NO_PLACE, other("more1", in_flight={1: 1}), other("more2", **fields))
+    assert ("WakeIntent" in trial.deeds) == leaves
+    assert trial.take(asks(8, "more0")).first(fx.Answer).problem == "max-databases"
+
+
+def test_F49_a_start_that_waits_for_a_place_counts_against_the_next() -> None:
+    trial = crowd(asks(), NO_PLACE, other("more1", in_flight={1: 1})).take(ports())
+    assert trial.take(asks(8, "more0")).first(fx.Answer).problem == "max-databases"
+
+
+def test_F49_R68_a_database_wakes_if_it_still_has_its_place_or_its_node_only_drains() -> None:
+    assert "WakeIntent" in stopping(asks(), FULL).deeds
+    assert "WakeIntent" in asleep(asks(), DRAINS).deeds
+
+
+@pytest.mark.parametrize(("oldest", "younger"), [("more1", "more2"), ("more2", "more1")])
+def test_F49_room_is_asked_of_the_longest_idle_and_then_of_another(
+    oldest: str, younger: str
+) -> None:
+    trial = crowd(CALLED).take(ports(), NO_PLACE, other(oldest, last_used=ago(60 * SECOND)))
+    assert chosen(trial, "room wanted") == [oldest]
+    assert trial.told(ms.SleepWish) == ["p1", "p2"]
+    assert trial.first(ms.SleepWish).idle == limits.LEAST_AWAKE
+    assert not trial.take(passes("room")).deeds
+    assert not trial.take(given(now=plus(1)), other(oldest, wished=ago(1))).deeds
+    assert trial.due("room") == limits.ROOM_LOOK - 1
+    assert chosen(trial.take(passes("room")), "room wanted") == [younger]
+
+
+def test_F49_no_more_room_is_made_than_clients_need() -> None:
+    assert not crowd(CALLED).take(ports(), NO_PLACE, database(asked_for=False)).deeds
+    stops = other("more0", process="stopping")
+    assert not crowd(CALLED).take(ports(), NO_PLACE, stops, database(asked_for=False)).deeds
+    for places, needed in ((2, 2), (3, 1)):
+        trial = second_start(crowd(CALLED, settings(starts=0)).take(ports()))
+        trial.take(passes("room"), settings(starts=4, max_databases=places))
+        assert len(chosen(trial, "room wanted")) == needed == 2 - len(actions(trial, fx.Start))
+
+
+@pytest.mark.parametrize(
+    ("asked", "order"), [(True, ["users", "more0"]), (False, ["more0", "users"])]
+)
+def test_F129_starts_take_turns_and_those_of_clients_go_first(
+    asked: bool, order: list[str]
+) -> None:
+    trial = second_start(crowd(CALLED, settings(starts=0)).take(ports(), database(asked_for=asked)))
+    for timer, name in zip(("room", "start"), order, strict=True):
+        trial.take(passes(timer), settings(starts=1))
+        assert [one.internal for one in actions(trial, fx.Start)] == [f"myapp_{name}"]
+        assert trial.due("start") == limits.START_SHARE
+
+
+def test_F129_a_start_that_has_had_its_time_frees_only_its_own_turn() -> None:
+    trial = second_start(crowd(CALLED).take(ports()))
+    assert len(trial.take(passes("start")).state.starting) == 1
+
+
+def test_F129_only_starts_that_clients_wait_for_fill_the_queue() -> None:
+    queue = [
+        other(f"more{n}", state="waking", process="reserving", asked_for=True) for n in range(3)
+    ]
+    crowded = both(asks(), *queue, settings(starts=1), node(starting={"another"}))
+    assert crowd(crowded).first(fx.Answer).problem == "busy"
+    held = other("more0", process="starting", held=starting().first(fx.Start))
+    assert crowd(crowded, held).first(fx.Answer).problem == "busy"
+    for relief in (
+        node(starting=set()),
+        other("more0", asked_for=False),
+        other("more0", lost="missing"),
+        other("more0", process="starting"),
+    ):
+        assert "WakeIntent" in crowd(crowded, relief).deeds
+
+
+def test_R4_an_operator_lets_the_named_database_sleep_or_all_that_are_awake() -> None:
+    for node_of_operator, messages in ((crowd, 2), (after(four_databases, "p4"), 3)):
+        one = named(crowd(), "more1").incarnation
+        for incarnation, count in (("", 2), (one, 1), ("dropped", 0)):
+            trial = node_of_operator(gets(ip.PutToSleep, -9, incarnation))
+            assert len(trial.told(ms.SleepWish)) == count * messages
+            assert trial.first(fx.Answer).problem is None
+    assert crowd(gets(ip.PutToSleep, -9)).first(ms.SleepWish).idle == 0
+
+
+def test_R9_F20_a_preference_is_told_to_all_above_the_one_before() -> None:
+    order = instead(ip.SetPreference, request=-9, sleep_after=HOUR, replicas=5)
+    trial = active(order, recorded(preference=Preference(4)))
+    assert trial.first(ms.RecordNews).record.preference == (5, trial.state.store, HOUR, 5)
+    assert trial.first(fx.Answer).problem is None
+    for flaw in (given(replicas=6), given(incarnation="dropped")):
+        refused = active(order, flaw)
+        assert refused.deeds == {"Answer"}
+        assert refused.first(fx.Answer).problem
+
+
+def test_P42_a_wake_takes_the_raft_port_only_of_a_database_that_surely_sleeps() -> None:
+    trial = crowd(CALLED).take(no_ports(raft=True))
+    assert trial.first(fx.ReleasePorts) == fx.ReleasePorts(named(trial, "more0").ticket)
+    assert (rows(trial)["instance"].internal, rows(trial)["instance"].raft) == ("myapp_more0", 0)
+    assert trial.deeds == {"port given up", "ReleasePorts", "ReservePorts"}
+    for why in (
+        given(raft=False),
+        other("more0", raft=0),
+        other("more0", wanted=True),
+        other("more0", state="waking"),
+        other("more0", process="stopping"),
+        other("more0", record=but(phase="active")),
+    ):
+        assert "port given up" not in crowd(CALLED).take(no_ports(raft=True), why).deeds
+
+
+def test_P42_the_port_is_taken_from_the_database_that_stopped_first() -> None:
+    sleeps = other("more2", state="hibernating", process="none", record=but(phase="hibernating"))
+    for since, first in ((HOUR, "more2"), (0, "more0")):
+        trial = crowd(CALLED).take(no_ports(raft=True), sleeps, other("more2", slept_at=ago(since)))
+        assert chosen(trial, "port given up") == [first]
+
+
+def test_P42_a_newcomer_does_not_count_for_the_minority_that_may_give_up_ports() -> None:
+    two_voters = record_of(asleep(gets(ip.Tick), member("p1", raft=0)))
+    assert not any(shortage.may_give_up(two_voters, one) for one in two_voters.peers)
+
+
+REQUEST = comes("p1", ms.CreateRequest(Attempt(1, "p1"), "myapp", "new", 3))
+
+
+def test_P42_a_node_offers_no_room_while_a_sleeper_lacks_its_port() -> None:
+    for name, room in (("more0", False), ("more1", True)):
+        trial = crowd(REQUEST, other(name, raft=0))
+        trial.take(gets(ip.PortsReserved, trial.first(fx.ReservePorts).ticket, 5999, 7999))
+        assert bool(trial.first(ms.CreateAnswer).room) == room
+
+
+def test_P42_an_offer_takes_a_raft_port_only_where_one_may_be_given_up() -> None:
+    for situation, raft, deed in (
+        (crowd, True, "ReservePorts"),
+        (crowd, False, "CreateAnswer"),
+        (asleep, True, "CreateAnswer"),
+    ):
+        trial = situation(REQUEST)
+        trial.take(gets(ip.PortsRefused, trial.first(fx.ReservePorts).ticket, "full", raft))
+        assert deed in trial.deeds
+
+
+def test_F6_R68_an_offer_needs_a_place_and_takes_it() -> None:
+    for why in (DRAINS, FULL):
+        assert asleep(REQUEST, why).first(ms.CreateAnswer).offer is None
+    trial = asleep(REQUEST, settings(max_databases=1)).take(asks())
+    assert trial.first(fx.Answer).problem == "max-databases"

@@ -1,0 +1,223 @@
+"""From the commit of a sleep to its record, and members that have missed either (P32–P34)."""
+
+from __future__ import annotations
+
+import pytest
+
+from protocol import effects as fx
+from protocol import inputs as ip
+from protocol import limits
+from protocol.wire import messages as ms
+from tests.protocol.rules import stories
+from tests.protocol.rules.circumstances import (
+    HOUR,
+    OUTBID,
+    exits,
+    passes,
+    recorded,
+    without,
+)
+from tests.protocol.rules.moments import (
+    Change,
+    Trial,
+    both,
+    but,
+    database,
+    given,
+    node,
+    plus,
+    said,
+)
+from tests.protocol.rules.serving.situations import (
+    ALONE,
+    ONLY_VOTER,
+    SLEEP,
+    Situation,
+    acks,
+    active,
+    after,
+    asks,
+    asleep,
+    following,
+    idle,
+    news,
+    outcome,
+    outside,
+    promised,
+    sample,
+    says,
+    settings,
+    snapshotting,
+    spent,
+    starting,
+    step,
+    stopped,
+    stopping,
+    uses,
+    voted,
+)
+
+own_report = after(stories.falls_asleep, "p1", on=ip.InstanceExited)
+COMMIT = says("p1", ms.SleepCommit, SLEEP, 6)
+SLEEPS_TOO = says("p3", ms.Standing, SLEEP, "hibernating", SLEEP)
+RESTING = database(resting=True)
+
+
+def test_P33_the_coordinator_waits_for_the_slowest_stop_and_the_members_for_it() -> None:
+    trial = step(stories.falls_asleep, "p1", "SleepCommit").when(settings(stop_timeout=HOUR))
+    assert HOUR + limits.SNAPSHOT_WINDOW < (trial.due("stops") or 0) < (trial.due("doubt") or 0)
+    assert trial.due("votes") is trial.due("drain") is None
+    assert trial.take(outcome(ip.Snapshotted, ok=True)).first(fx.Terminate).kill_after == HOUR
+
+
+def test_P34_a_stop_is_clean_only_after_a_good_snapshot_of_its_own() -> None:
+    failed = snapshotting(outcome(ip.Snapshotted, ok=False, applied=6))
+    for trial in (failed, voted(COMMIT, said(index=-1), database(folded=6))):
+        assert "Terminate" in trial.deeds
+        assert not trial.take(exits("stopped"), given(wal_empty=True)).first(ms.SleepReport).clean
+    assert not snapshotting(outcome(ip.Snapshotted, ok=True), given(run=plus(-1))).deeds
+
+
+def test_R42_a_stop_frees_the_http_port_and_is_reported_once_for_its_own_sleep() -> None:
+    trial = stopping(exits("stopped"), OUTBID)
+    assert trial.first(fx.ReleasePorts) == fx.ReleasePorts(trial.hosted.ticket, raft=False)
+    assert trial.first(ms.SleepReport).epoch == SLEEP
+    assert "Forget" in trial.deeds
+    assert not trial.take().deeds
+
+
+def test_P33_a_sleep_is_recorded_when_all_voters_have_stopped_or_at_last_a_majority() -> None:
+    second = says("p2", ms.SleepReport, SLEEP, True, 6)
+    two_voted = database(sleep=but(votes={"p1": True, "p2": False}))
+    assert not own_report(second).deeds
+    for trial in (
+        own_report(second, two_voted),
+        own_report(second, given(sender="p4")).take(second).take(passes("stops")),
+    ):
+        written = trial.first(ms.RecordNews).record
+        assert (written.phase, written.version.epoch, written.seal) == ("hibernating", SLEEP, None)
+        assert trial.hosted.sleep is trial.due("stops") is None
+    trial = own_report(passes("stops"))
+    assert (trial.first(ms.WakeIntent).epoch, trial.hosted.state) == (SLEEP, "waking")
+
+
+def test_P34_copies_that_were_not_compared_in_time_are_never_sealed() -> None:
+    trial = step(stories.falls_asleep, "p1", "SleepCommit").when(passes("votes"))
+    trial.take(exits("stopped"), given(wal_empty=True), database(folded=6))
+    for one in ("p2", "p3"):
+        trial.take(says(one, ms.SleepReport, SLEEP, True, 6))
+    assert trial.first(ms.RecordNews).record.seal is None
+
+
+def test_P40_each_call_names_the_sleep_that_it_ends_whatever_is_promised() -> None:
+    for trial in (
+        stopped(asks(), OUTBID),
+        active(COMMIT, OUTBID),
+        active(news("hibernating", SLEEP), OUTBID),
+        starting(SLEEPS_TOO, said(promised=9)),
+        snapshotting(asks()).take(SLEEPS_TOO),
+        outside(asks()),
+    ):
+        assert trial.first(ms.WakeIntent).epoch == SLEEP
+
+
+def test_P32_F12_a_cancelled_stop_serves_only_after_another_strong_read() -> None:
+    trial = snapshotting(asks(), without("p3"))
+    assert (spent(trial), trial.due("wake")) == (SLEEP + 1, limits.WAKE_DEADLINE)
+    assert not trial.take(outcome(ip.Snapshotted, ok=True)).deeds
+    for ok in (False, True):
+        assert trial.due("reprobe") == limits.REPROBE
+        assert trial.take(passes("reprobe")).first(fx.Probe).strong
+        assert ("Answer" in trial.take(sample(ok=ok)).deeds) == ok
+    assert snapshotting(asks(), ALONE).first(fx.Probe).strong
+    assert snapshotting(asks()).take(exits()).due("reprobe") is None
+
+
+def test_F132_a_wake_after_sigterm_hurries_the_exit_and_is_used_up_by_one_start() -> None:
+    trial = stopping(asks())
+    assert (trial.first(fx.Terminate).kill_after, spent(trial)) == (limits.HURRY, SLEEP + 1)
+    assert not trial.take(asks(8)).deeds
+    assert "ReservePorts" in trial.take(exits("stopped")).deeds
+    assert (trial.hosted.wanted, spent(trial), trial.due("doubt")) == (False, None, None)
+
+
+def test_P33_a_member_without_a_record_of_its_sleep_starts_when_another_has_none_either() -> None:
+    trial = stopped(SLEEPS_TOO)
+    for _ in range(2):
+        assert trial.take(passes("doubt")).told(ms.StandingAsk) == ["p1", "p3"]
+        assert trial.due("doubt") == limits.DOUBT + limits.ACTIVATE_PATIENCE
+    assert "ReservePorts" in trial.take(SLEEPS_TOO).take(passes("doubt")).deeds
+    assert "ReservePorts" in stopped(passes("doubt"), ONLY_VOTER).deeds
+    assert own_report(passes("doubt"), database(doubt="shared")).deeds == {"StandingAsk"}
+    assert not asleep(passes("doubt")).deeds
+
+
+def test_P33_neither_the_record_nor_the_doubt_of_an_earlier_sleep_counts() -> None:
+    assert stopped(passes("doubt"), recorded(phase="hibernating")).deeds == {"StandingAsk"}
+    assert stopped(news("active", SLEEP)).take(passes("doubt")).deeds == {"StandingAsk"}
+    assert voted(COMMIT, database(doubt="shared")).take(passes("doubt")).deeds == {"StandingAsk"}
+
+
+def test_P33_a_member_that_still_runs_ends_a_sleep_only_once_it_is_doubted() -> None:
+    runs = says("p3", ms.Standing, SLEEP, "idle")
+    assert not stopped(runs).deeds
+    for doubt in ("asked", "shared"):
+        assert "ReservePorts" in stopped(runs, database(doubt=doubt)).deeds
+        assert not own_report(runs, database(doubt=doubt)).deeds
+    assert "ReservePorts" in asleep(runs, said(promised=SLEEP + 1), OUTBID).deeds
+
+
+def test_F130_after_a_restart_a_sleep_is_recorded_only_if_no_member_runs() -> None:
+    def answered(state: str, *changes: Change) -> Trial:
+        trial = stopped(passes("doubt"), RESTING, database(doubt="shared"))
+        ask = trial.first(ms.PromiseAsk)
+        stands = ms.Standing(ask.incarnation, ask.epoch, state)
+        return trial.take(says("p3", ms.PromiseAnswer, ask.epoch, True, stands), *changes)
+
+    trial = answered("hibernating")
+    written = trial.first(ms.RecordNews).record
+    assert (written.phase, written.seal) == ("hibernating", None)
+    assert (trial.hosted.resting, trial.due("doubt")) == (False, None)
+    assert trial.take(asks()).first(ms.WakeIntent).epoch == written.version.epoch
+    assert "RecordNews" not in answered("hibernating", database(state="waking")).deeds
+    for state in ("active", "idle", "waking"):
+        assert "RecordNews" not in answered(state, database(wanted=True)).deeds
+
+
+def test_F130_a_member_rests_and_asks_the_others_until_it_starts() -> None:
+    assert stopped(passes("listened"), RESTING).told(ms.StandingAsk) == ["p1", "p3"]
+    assert not stopped(passes("listened")).deeds
+    assert stopped(news("hibernating", SLEEP), RESTING).hosted.resting
+    assert not stopped(asks(), RESTING).hosted.resting
+
+
+@pytest.mark.parametrize("situation", [active, idle, voted])
+def test_P33_P38_a_member_follows_a_sleep_behind_a_drained_door_without_a_snapshot(
+    situation: Situation,
+) -> None:
+    trial = situation(news("hibernating", 5), database(compared=True))
+    assert (trial.due("idle"), trial.due("drain")) == (None, limits.DRAIN_WINDOW)
+    assert not trial.take().deeds
+    assert not trial.take(acks(in_flight=1)).deeds
+    assert "Terminate" in trial.take(news("hibernating", 8)).take(acks()).deeds
+    assert (trial.hosted.stopping, trial.due("drain")) == (8, None)
+    assert "Terminate" in situation(news("hibernating", 5), node(workers=set())).deeds
+
+
+@pytest.mark.parametrize(
+    "cause", [asks(), uses(), passes("drain"), both(acks(), promised(SLEEP + 1, "p3"))]
+)
+def test_P33_a_member_that_cannot_follow_serves_on_and_calls_the_others(cause: Change) -> None:
+    trial = following(cause)
+    assert trial.first(fx.Door).open
+    assert trial.told(ms.WakeIntent) == ["p1", "p3"]
+    assert (spent(trial), trial.due("drain"), trial.hosted.following) == (SLEEP + 1, None, 0)
+    assert trial.due("idle")
+    assert trial.due("activate")
+
+
+def test_P33_nobody_is_called_twice_or_when_the_sleep_is_over() -> None:
+    trial = idle(news("hibernating", SLEEP), OUTBID)
+    assert trial.due("activate")
+    assert not trial.take().deeds
+    assert following(news("active", 4)).deeds == {"Door", "does not follow"}
