@@ -6,6 +6,7 @@ from __future__ import annotations
 import json
 import socket
 import stat
+import sys
 from pathlib import Path
 
 import pytest
@@ -179,6 +180,9 @@ async def test_P64_F33_a_node_that_is_gone_for_good_is_retired_and_ends_should_i
         await second.until(
             lambda line: line.get("text", "").startswith("torpor: an operator retired this node")
         )
+        again = [sys.executable, "-m", "runtime.node", "--config", second.config]
+        ended = await trio.run_process(again, capture_stderr=True, check=False)
+        assert (ended.returncode, b"retired this node" in ended.stderr) == (1, True)
 
 
 async def until_advised(w: World, text: str) -> None:

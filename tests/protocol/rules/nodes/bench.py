@@ -25,6 +25,7 @@ ALL = ("p1", "p2", "p3", "p4", "p5")
 CONFIG = Config("p1", "hp1")
 IDENTITY = rows.Identity("p1", "s1", 4, 1, "before", 7, (), whole=True, draining=False)
 JOINING = evolve(IDENTITY, whole=False)
+BOOTED = 2 * HOUR
 KEYS = {
     rows.Identity: "identity",
     rows.Known: "known/{0.peer}",
@@ -90,7 +91,7 @@ class Bench(Trial):
 
     def restarted(self) -> Self:
         self.starts += 1
-        boot = ip.Boot(2 * HOUR, bytes([self.starts]) * 32, tuple(self.disk.items()))
+        boot = ip.Boot(BOOTED, bytes([self.starts]) * 32, tuple(self.disk.items()))
         super().__init__(recording.checkpoint(Node(self.config)), boot)
         return self.take()
 

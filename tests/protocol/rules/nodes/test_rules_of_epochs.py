@@ -31,6 +31,7 @@ from tests.protocol.rules.moments import (
 )
 from tests.protocol.rules.nodes.bench import (
     ALL,
+    BOOTED,
     EPOCH,
     ID,
     Bench,
@@ -41,6 +42,7 @@ from tests.protocol.rules.nodes.bench import (
 )
 
 NEXT = EPOCH + 1
+DROP = ms.DropAsk(ID, BOOTED + limits.DROP_FRESH)
 ANSWERS = {
     "y": (True, ms.Standing(ID, NEXT, "hibernating", NEXT)),
     "n": (False, ms.Standing(ID, NEXT, "active", ready=True)),
@@ -166,7 +168,7 @@ def test_P5_what_an_epoch_was_asked_for_ends_if_it_is_lost_meanwhile(promise: An
 
 
 def test_F22_a_round_goes_on_beside_further_wishes_and_answers_for_other_epochs() -> None:
-    bench = Bench(*replica()).listened().gets(ms.DropAsk(ID))
+    bench = Bench(*replica()).listened().gets(DROP)
     assert bench.first(ms.PromiseAsk) == ms.PromiseAsk(ID, NEXT, "drop", record().stamp)
     assert not bench.take().deeds
     for epoch in (NEXT - 1, NEXT + 1, NEXT):
@@ -179,9 +181,10 @@ def test_F179_patience_doubles_while_members_that_are_heard_answer_late(
 ) -> None:
     bench = Bench(*replica()).listened().having(*map(silent, peers(unheard)))
     for window in windows:
-        assert bench.gets(ms.DropAsk(ID)).due("promise") == window * limits.PROMISE_WINDOW
+        coordination.seek_epoch(bench.turn, bench.hosted, "wake")
+        assert bench.due("promise") == window * limits.PROMISE_WINDOW
         assert not bench.take(passes("promise")).hosted.promise.holder
-    epoch = bench.gets(ms.DropAsk(ID)).first(ms.PromiseAsk).epoch
+    epoch = bench.gets(DROP).first(ms.PromiseAsk).epoch
     bench.gets(ms.PromiseAnswer(ID, epoch, *ANSWERS["y"]))
     assert coordination.patience(bench.hosted) == limits.PROMISE_WINDOW
 
@@ -309,7 +312,7 @@ def test_P4_F28_a_record_is_learned_from_every_message_that_has_one_however_late
 
 def test_P2_F112_every_member_is_asked_also_one_that_was_silent_or_absent() -> None:
     bench = Bench(*replica()).listened().having(silent("p2"), database(absent={"p3"}))
-    assert bench.gets(ms.DropAsk(ID), "p4").told(ms.PromiseAsk) == ["p2", "p3"]
+    assert bench.gets(DROP, "p4").told(ms.PromiseAsk) == ["p2", "p3"]
 
 
 def test_P2_a_member_that_is_to_leave_still_counts_for_the_majority_of_promises() -> None:

@@ -61,7 +61,7 @@ def four_databases() -> stories.Taped:
     for one in tuple(world.state("p1").records.values()):
         if one.birth.name in ("users", "more0"):
             world.command("p1", ip.PutToSleep, incarnation=one.incarnation)
-    world.begun = world.after(4).now
+    world.begun = world.after(1).now
     return world.after(1)
 
 

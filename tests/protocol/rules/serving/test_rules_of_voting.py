@@ -204,7 +204,7 @@ def test_P38_without_a_majority_all_apply_their_logs_once_and_then_sleep_unseale
 ) -> None:
     assert len(compared(digests).first(ms.SleepAbort).odd) == len(digests)
     trial = compared(digests, database(replayed=True))
-    assert (trial.first(ms.SleepCommit).index, trial.hosted.conflict) == (-1, True)
+    assert (trial.first(ms.SleepCommit).index, trial.hosted.conflict) == (-1, "found")
     assert "Snapshot" not in trial.deeds
 
 
