@@ -315,6 +315,7 @@ def stop(turn: Turn, hosted: Hosted) -> None:
         turn.state.turn_to(hosted, process="none")
     elif hosted.process in ("starting", "ready", "snapshotting"):
         turn.state.turn_to(hosted, process="stopping")
+        turn.cancel("reprobe", hosted.incarnation)
         turn.act(Terminate(hosted.incarnation, hosted.run, turn.state.config.stop_timeout))
     elif hosted.process == "reserving":
         turn.state.turn_to(hosted, process="none")

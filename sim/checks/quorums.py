@@ -83,9 +83,11 @@ class Quorums:
         """(incarnation, epoch) → the members that have withdrawn the database for a drop."""
         self._written: set[tuple[str, Any]] = set()
         self._records: dict[str, Record] = {}
-        """One record of each birth. All records of a birth have the same members."""
+        """The first record of each birth."""
         self._newest: dict[str, Record] = {}
         """The record of each database with the newest list of members."""
+        self._stored: dict[tuple[str, str], Record] = {}
+        """(peer, incarnation) → the record that this node has stored last."""
         self._joined: dict[tuple[str, str, int], int] = {}
         """(incarnation, peer, join stamp) → the epoch since which this member has a say."""
         self._born: set[str] = set()
@@ -136,6 +138,7 @@ class Quorums:
         self._withdrawn[row.incarnation, row.epoch].add(peer)
 
     def record(self, peer: str, row: Record) -> None:
+        self._stored[peer, row.incarnation] = row
         first = self._records.setdefault(row.incarnation, row)
         if row.stamp >= self._newest.get(row.incarnation, first).stamp:
             self._newest[row.incarnation] = row
@@ -401,11 +404,8 @@ class Quorums:
                 f"{promised} is promised",
             )
         if start.mode == "restart" and start.join and start.votes:
-            record, given = (
-                self._records[start.incarnation],
-                self._addresses[start.incarnation, peer, start.raft],
-            )
-            if not _decide(given, record):
+            given = self._addresses[start.incarnation, peer, start.raft]
+            if not _decide(given, self._stored[peer, start.incarnation]):
                 what = (
                     f"{start.internal} on Raft port {start.raft}, which only "
                     f"{sorted(given)} have stored"

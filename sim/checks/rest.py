@@ -68,7 +68,7 @@ def _moving(states: list[State]) -> bool:
     """Whether a node that is taken out of service still has a database that could move (R68)."""
     staying = sum(not state.draining for state in states)
     return any(
-        2 < len(hosted.record.joined) <= staying
+        min(len(hosted.record.joined), hosted.record.wanted) <= staying
         for state in states
         if state.draining
         for hosted in state.hosted.values()
