@@ -180,8 +180,8 @@ class Trash:
 
     internal: str
     incarnation: str
-    withdrawn: bool = False
-    """This member took part in the drop. Any other copy may lack the last writes (F263)."""
+    newest: bool = False
+    """It was dropped, and this copy is known to have the last writes (F263)."""
 
 
 @frozen

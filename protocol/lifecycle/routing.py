@@ -139,7 +139,8 @@ def on_record(turn: Turn, record: Record) -> list[int]:
     if seeking is None:
         return []
     hosted = turn.state.hosted.get(record.incarnation)
-    if record.phase == "hibernating" and (hosted is None or hosted.lost):
+    # To ask again would send another intent, whose answers would bring this record again (F273).
+    if record.phase == "hibernating" and (hosted is None or hosted.lost or hosted.discard):
         if record.version.epoch > seeking.epoch:
             # It woke and sleeps again: the intent must name the new sleep (P40).
             _seek_on(turn, record, seeking)

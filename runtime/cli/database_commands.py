@@ -180,12 +180,12 @@ def undrop(
         file = Path(beside) / "database.sqlite"
         _salvage(copy, file)
         _import(where, file, replace=replace)
-    click.echo(f"{database}: back again")
+    click.echo(f"{database}: back again ({_described(copy)})")
 
 
 def _chosen(copies: list[Instance], number: int | None) -> Instance:
     """An old copy, or that of another database of this name, never comes back unasked (F263)."""
-    if number is None and len(copies) == 1 and copies[0].withdrawn.exists():
+    if number is None and len(copies) == 1 and copies[0].newest.exists():
         return copies[0]
     if number is not None and number <= len(copies):
         return copies[number - 1]
@@ -195,9 +195,9 @@ def _chosen(copies: list[Instance], number: int | None) -> Instance:
 
 def _described(copy: Instance) -> str:
     since = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(copy.path.stat().st_ctime))
-    if copy.withdrawn.exists():
+    if copy.newest.exists():
         return f"dropped at {since}"
-    return f"set aside at {since}; it may lack writes, since this node took no part in a drop"
+    return f"set aside at {since}; it may lack writes: the node that led the database has all"
 
 
 @click.command("recover")

@@ -89,7 +89,7 @@ def assemble(
         storage,
         large,
     )
-    exports = Exports(config, doors, queries, upstream, forwarding, copies)
+    exports = Exports(config, doors, queues, queries, upstream, forwarding, copies)
     vetters = VettingPool(log, config.waiting)
     allowances = Allowances(config.requests_per_second, config.concurrent_requests, time.monotonic)
     sql = Endpoints(config, queues, queries, vetters, exports)

@@ -47,9 +47,9 @@ class Instance:
         return self.path / "marker"
 
     @property
-    def withdrawn(self) -> Path:
-        """A copy in the trash has this empty file if its node took part in the drop."""
-        return self.path / "withdrawn"
+    def newest(self) -> Path:
+        """A copy in the trash has this empty file if it had the last writes at the drop."""
+        return self.path / "newest"
 
     @property
     def run(self) -> Path:

@@ -331,6 +331,7 @@ class Executor:
                 )
             except (contents.Unreadable, OSError) as error:
                 detail = str(error)
+                log.warning("copy not compared", database=action.internal, because=detail)
             after = await self._supervisor.probe(action.incarnation, timeout=PROBE_TIMEOUT)
             if digest and (not after.ok or after.applied_index != before.applied_index):
                 digest, detail = b"", "something was written meanwhile"
@@ -344,9 +345,9 @@ class Executor:
         self._resting.forget(action.incarnation)
         try:
             place = self._directories.instance(action.internal, action.incarnation)
-            if action.withdrawn:
+            if action.newest:
                 with suppress(OSError):  # a full disk needs the move most of all
-                    place.withdrawn.touch()
+                    place.newest.touch()
             self._directories.to_trash(place)
         except OSError as error:
             # The data stays where it is. Nothing is lost, and no later database uses this

@@ -38,6 +38,10 @@ class Unreadable(Exception):
     """The files are not those of a database at rest. The text is one line."""
 
 
+class _Damaged(Exception):
+    """The copy itself is broken."""
+
+
 @frozen
 class _Database:
     """A database file and its write-ahead log."""
@@ -76,8 +80,8 @@ class _Database:
         while trunk:
             page, trunks = self.one(trunk), trunks + 1
             trunk, leaves = struct.unpack_from(">II", page)
-            if leaves > self.page // 4 - 2 or trunks > self.count:  # too many, or a circle
-                raise Unreadable("its list of free pages is damaged")
+            if leaves > self.page // 4 - 2 or max(trunk, trunks) > self.count:  # or a circle
+                raise _Damaged
             found.update(struct.unpack_from(f">{leaves}I", page, 8))
         return found
 
@@ -89,7 +93,10 @@ def digest(place: Instance, scratch: Path, *, thorough: bool) -> bytes:
     log_file = place.log if place.log.exists() else Path(os.devnull)
     with place.database.open("rb") as file, log_file.open("rb") as log:
         database = _open(place, file, log)
-        return _of_rows(database, scratch) if thorough else _of_bytes(database)
+        try:
+            return _of_rows(database, scratch) if thorough else _of_bytes(database)
+        except _Damaged:
+            return os.urandom(32)  # like no other copy, so that the others outvote it (F272)
 
 
 def _open(place: Instance, file: BinaryIO, log: BinaryIO) -> _Database:
@@ -161,6 +168,8 @@ def _of_rows(database: _Database, scratch: Path) -> bytes:
             while more := file.read(_RUN):
                 found.update(more)
             return found.digest()
+    except (apsw.CorruptError, apsw.NotADBError):
+        raise _Damaged from None
     except apsw.Error as error:
         raise Unreadable(f"SQLite cannot read its copy: {error}") from error
     finally:

@@ -12,6 +12,8 @@ from tests.cluster.cluster_world import cluster, until_leader
 
 pytestmark = pytest.mark.real
 
+EXPORT = "/v1/database/export?database=users"
+
 
 async def test_F261_an_export_through_a_follower_fails_if_the_leader_dies(tmp_path: Path) -> None:
     database = {"replication_factor": 3}
@@ -24,9 +26,14 @@ async def test_F261_an_export_through_a_follower_fails_if_the_leader_dies(tmp_pa
         leader = await until_leader(nodes)
         follower = next(node for node in nodes if node is not leader)
         (rqlited,) = leader.rqliteds()
+        async with follower.client() as client:
+            async with client.stream("GET", EXPORT):
+                pass  # whoever gives a download up leaves nothing behind for the next writes
+            for _ in range(10):
+                await follower.execute("users", "INSERT INTO t VALUES (1)")
         async with (
             follower.client() as client,
-            client.stream("GET", "/v1/database/export?database=users") as answer,
+            client.stream("GET", EXPORT) as answer,
         ):
             assert answer.status_code == 200
             rqlited.kill()

@@ -116,35 +116,50 @@ async def test_F86_a_key_is_for_one_request(served: World) -> None:
         assert await rows(client) == [{"n": 1}]
 
 
-async def test_F86_what_failed_leaves_no_key_behind(served: World) -> None:
+async def test_F86_F271_what_has_failed_never_happens_later(served: World) -> None:
     """Each of these fails in its own way in rqlited, which does not roll all of them back by
     itself."""
     async with served.client() as client:
         await keyed(client, "", "exec", sql="INSERT INTO t(u) VALUES (1)")
-        for sql in (
+        failing = (
             "INSERT INTO t(u) VALUES (1)",
             "INSERT INTO t(u) VALUES (1) RETURNING id",
             "INSERT INTO t(u) VALUES (2), (1) RETURNING id",
             "INSERT INTO nope VALUES (1)",
             "INSERT INTO nope VALUES (1) RETURNING id",
             "INSERT INTO t(u) VALUES (?) RETURNING id",
-        ):
-            for _ in range(2):
-                assert kind_of(await keyed(client, "key", "exec", sql=sql)) == "sql-error"
-        for queries in (
-            ["INSERT INTO t(u) VALUES (3)", "INSERT INTO t(u) VALUES (1)"],
-            ["DELETE FROM t", "DELETE FROM nope"],
-        ):
-            assert (
-                kind_of(await keyed(client, "key", "transaction", queries=queries)) == "sql-error"
-            )
-        assert await rows(client) == [{"n": 1}]
-        assert (await keyed(client, "key", "exec", sql="INSERT INTO t(u) VALUES (2)")).json()[
-            "rows_affected"
-        ] == 1
+        )
+        requests = [("exec", {"sql": sql}) for sql in failing] + [
+            ("transaction", {"queries": ["INSERT INTO t(u) VALUES (3)", failing[0]]}),
+            ("transaction", {"queries": ["DELETE FROM t", "DELETE FROM nope"]}),
+        ]
+
+        async def failures() -> list[str]:
+            answers = [
+                await keyed(client, str(n), to, **body) for n, (to, body) in enumerate(requests)
+            ]
+            assert {kind_of(one) for one in answers} == {"sql-error"}
+            assert not any(one.json().get("may_have_committed") for one in answers)
+            assert await rows(client) == [{"n": 1}]
+            return [one.json()["detail"] for one in answers]
+
+        first = await failures()
+        await keyed(
+            client, "", "transaction", queries=["UPDATE t SET u = 9", "CREATE TABLE nope (a)"]
+        )
+        assert await failures() == first
 
 
-async def test_F86_a_RETURNING_that_changes_nothing_needs_no_key_unless_there_are_triggers(
+async def test_F271_a_RETURNING_that_has_changed_nothing_never_does(served: World) -> None:
+    async with served.client() as client:
+        for _ in range(2):
+            answer = await keyed(client, "key", "exec", sql="DELETE FROM t RETURNING id")
+            assert answer.json()["rows_affected"] == 0
+            await keyed(client, "", "exec", sql="INSERT INTO t(v) VALUES (1)")
+        assert await rows(client) == [{"n": 2}]
+
+
+async def test_F86_a_RETURNING_that_changes_nothing_is_refused_if_there_are_triggers(
     served: World,
 ) -> None:
     async with served.client() as client:
@@ -156,15 +171,15 @@ async def test_F86_a_RETURNING_that_changes_nothing_needs_no_key_unless_there_ar
             "CREATE TRIGGER g INSTEAD OF INSERT ON w BEGIN INSERT INTO t(v) VALUES (NEW.v); END"
         )
         assert (await keyed(client, "", "exec", sql=trigger)).status_code == 200
-        refused = await keyed(client, "key", "exec", sql="INSERT INTO w VALUES (1) RETURNING v")
+        refused = await keyed(client, "second", "exec", sql="INSERT INTO w VALUES (1) RETURNING v")
         assert kind_of(refused) == "sql-refused", (
             "SQLite does not count what a trigger does in the place of a view"
         )
         assert await rows(client) == [{"n": 0}]
         assert (
-            await keyed(client, "key", "exec", sql="INSERT INTO w VALUES (1)")
+            await keyed(client, "third", "exec", sql="INSERT INTO w VALUES (1)")
         ).status_code == 200
-        assert (await keyed(client, "key", "exec", sql="INSERT INTO w VALUES (1)")).json()[
+        assert (await keyed(client, "third", "exec", sql="INSERT INTO w VALUES (1)")).json()[
             "repeated"
         ] is True
         assert await rows(client) == [{"n": 1}]
@@ -213,7 +228,7 @@ async def test_R34_F86_tables_are_made_and_dropped_once(served: World) -> None:
             }
             again = await keyed(client, endpoint, endpoint, **members)
             assert again.json() == {"rows_affected": 0, "repeated": True}
-            assert kind_of(await keyed(client, "another", endpoint, **members)) == "sql-error"
+            assert kind_of(await keyed(client, f"{endpoint}2", endpoint, **members)) == "sql-error"
 
 
 async def test_F86_many_repeats_at_once_have_one_effect(served: World) -> None:

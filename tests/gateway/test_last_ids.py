@@ -231,9 +231,10 @@ async def test_F244_a_returning_that_rolls_back_gets_its_own_error(served: World
     timed = "CREATE TRIGGER x BEFORE INSERT ON t BEGIN UPDATE t SET n = unixepoch(); END"
     async with served.client() as client:
         for key, sql in (("1", insert("b")), ("2", timed), ("3", insert("c"))):
-            client.headers["Idempotency-Key"] = key
+            client.headers["Idempotency-Key"] = f"fails-{key}"
             failed = await post(client, "exec", sql=insert("a"))
             assert failed.json()["detail"] == "UNIQUE constraint failed: t.v"
+            client.headers["Idempotency-Key"] = key
             assert (await post(client, "exec", sql=sql)).is_success
         del client.headers["Idempotency-Key"]
         assert (await post(client, "query", sql="SELECT v FROM t")).json()["count"] == 3

@@ -13,6 +13,7 @@ pytestmark = pytest.mark.real
 TABLE, INSERT = "CREATE TABLE t (v)", "INSERT INTO t VALUES ('now')"
 DIFFER = (
     "SELECT json(v) FROM (SELECT v FROM t ORDER BY random() LIMIT 1)",
+    "SELECT random() AS r FROM t ORDER BY r",
     "SELECT total_changes()",
     "SELECT * FROM pragma_table_list",
 )
@@ -24,10 +25,10 @@ async def test_F260_such_a_read_is_the_same_on_every_copy(tmp_path: Path) -> Non
             assert (await post(client, "transaction", queries=[read])).is_success
             refused = await post(client, "transaction", queries=[INSERT, read])
             assert kind_of(refused) == "sql-refused"
-        read = "SELECT random(), 1 AS window, date(v) FROM t UNION ALL SELECT 1, 2, 3"
+        read = "SELECT julianday(), 1 AS window, date(v) FROM t UNION ALL SELECT 1, 2, 3"
         done = await post(client, "transaction", queries=[INSERT, INSERT, read])
         one, other, _ = done.json()["results"][2]["items"]
-        assert one == other == {"random()": one["random()"], "window": 1, "date(v)": None}
+        assert one == other == {"julianday()": one["julianday()"], "window": 1, "date(v)": None}
 
 
 async def test_F262_a_repetition_is_known_after_the_schema_has_changed(tmp_path: Path) -> None:

@@ -293,9 +293,9 @@ def test_an_export_tries_the_next_way_where_a_member_cannot_give_it(
     ways: list[int] = []
 
     class Queries:
-        async def way(self, _call: object, _name: str, refused: int) -> tuple[()]:
+        async def way(self, _call: object, _name: str, refused: int) -> tuple[str]:
             ways.append(refused)
-            return ()
+            return ("a hop",)
 
     async def elsewhere(_self: Exports, _hops: object, _call: object, sink: Any) -> None:
         if len(ways) == 1:
@@ -309,8 +309,10 @@ def test_an_export_tries_the_next_way_where_a_member_cannot_give_it(
         async def sink(piece: bytes) -> None:
             got.append(piece)
 
-        nothing: Any = SimpleNamespace(hops=None, result_bytes=1)
-        exports = Exports(nothing, nothing, cast("Any", Queries()), nothing, nothing, AWAKE)
+        nothing: Any = SimpleNamespace(hops=SimpleNamespace(best_first=list), result_bytes=1)
+        exports = Exports(
+            nothing, nothing, nothing, cast("Any", Queries()), nothing, nothing, AWAKE
+        )
         await exports.run(an_export(), sink)
         return got
 
@@ -326,10 +328,14 @@ def test_F147_an_export_waits_until_the_leader_has_every_row() -> None:
         async def way(self, *_given: object) -> Passage:
             return Passage("one-users", "http://127.0.0.1:1")
 
-        async def prove_leader(self, *_given: object) -> None:
+        async def leads(self, *_given: object) -> bool:
             done.append("proved")
             if len(done) == 1:
                 raise Refusal("unavailable", "it is no leader yet")
+            return True
+
+        async def others(self, *_given: object) -> tuple[()]:
+            return ()
 
     class Upstream:
         def stream(self, *_given: object) -> None:
@@ -338,9 +344,15 @@ def test_F147_an_export_waits_until_the_leader_has_every_row() -> None:
 
     async def scenario() -> None:
         doors: Any = SimpleNamespace(leave=lambda _passage: None)
-        nothing: Any = SimpleNamespace(hops=None, result_bytes=1)
+        nothing: Any = SimpleNamespace(hops=SimpleNamespace(best_first=list), result_bytes=1)
         exports = Exports(
-            nothing, doors, cast("Any", Queries()), cast("Any", Upstream()), nothing, AWAKE
+            nothing,
+            doors,
+            cast("Any", Queries()),
+            cast("Any", Queries()),
+            cast("Any", Upstream()),
+            nothing,
+            AWAKE,
         )
         with pytest.raises(Refusal, match="enough"):
             await exports.run(an_export(), cast("Any", None))

@@ -97,8 +97,7 @@ def test_P34_what_is_no_database_at_rest_is_unreadable(tmp_path: Path) -> None:
     connection.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchall()
     whole = place.database.read_bytes()
     place.database.write_bytes(whole[:5000])
-    with pytest.raises(contents.Unreadable):
-        contents.digest(place, tmp_path, thorough=True)
+    assert len({contents.digest(place, tmp_path, thorough=True) for _ in range(2)}) == 2  # F272
     place.database.write_bytes(whole[:10])
     with pytest.raises(contents.Unreadable):
         contents.digest(place, tmp_path, thorough=False)
@@ -106,7 +105,7 @@ def test_P34_what_is_no_database_at_rest_is_unreadable(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("leaves", [0, 1023])
-def test_P34_a_damaged_list_of_free_pages_is_unreadable(tmp_path: Path, leaves: int) -> None:
+def test_F272_a_damaged_list_of_free_pages_is_like_no_other(tmp_path: Path, leaves: int) -> None:
     """Its first page says that it follows itself, or has more entries than fit."""
     connection, place = copy(tmp_path, "one")
     connection.execute("INSERT INTO t (v) SELECT hex(zeroblob(3000)) FROM n")
@@ -118,8 +117,7 @@ def test_P34_a_damaged_list_of_free_pages_is_unreadable(tmp_path: Path, leaves: 
     at = (trunk - 1) * 4096
     whole[at : at + 8] = trunk.to_bytes(4, "big") + leaves.to_bytes(4, "big")
     place.database.write_bytes(whole)
-    with pytest.raises(contents.Unreadable):
-        contents.digest(place, tmp_path, thorough=False)
+    assert len({contents.digest(place, tmp_path, thorough=False) for _ in range(2)}) == 2
     connection.close()
 
 

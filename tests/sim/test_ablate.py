@@ -10,8 +10,10 @@ from contextlib import nullcontext
 import pytest
 
 from sim.__main__ import main
+from sim.families import durability
 from sim.safeguards.table import SAFEGUARDS, Safeguard, Twin
 from sim.scenario import loader
+from sim.scenario.play import play
 from sim.search import ablate, catch
 from sim.search.workers import Verdict
 
@@ -92,3 +94,11 @@ def test_a_scenario_that_fails_anyhow_and_a_switch_that_fails_prove_nothing() ->
 def test_nothing_chosen_makes_no_sense(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["ablate", "--only", "no such law"]) == 2
     assert "no safeguard has 'no such law' in its name" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("off", ["a snapshot that failed is", "a copy that differs is sealed"])
+def test_F100_F103_generated_scenarios_find_how_writes_were_lost(off: str) -> None:
+    (safeguard,) = (one for one in SAFEGUARDS if one.off.startswith(off))
+    with safeguard.switch():
+        seed = next(seed for seed in range(500) if not play(durability.scenario(seed)).held)
+    assert play(durability.scenario(seed)).held

@@ -31,7 +31,7 @@ from runtime.gateway.routing.queries import ForwardedAnswer, Queries
 from runtime.gateway.routing.queues import Queues
 from runtime.gateway.sql import transactions
 from runtime.gateway.sql.arguments import Arguments, Bound, bind
-from runtime.gateway.sql.idempotency import Key, Stored, digest_of
+from runtime.gateway.sql.idempotency import FINAL, Fence, Key, Stored, digest_of
 from runtime.gateway.sql.rules import Forbidden
 from runtime.gateway.sql.schema import SchemaQuestion, drop_table
 from runtime.gateway.sql.settling import SETTLED, settled_now
@@ -48,6 +48,7 @@ meanwhile."""
 _NAMES: Final = 3
 """The names of columns may take so many times the bytes of the largest answer of rqlited."""
 _CREATE_TABLE: Final = re.compile(r"CREATE\s+(VIRTUAL\s+)?TABLE\b", re.IGNORECASE)
+_Results = list[dict[str, Any]] | Undone | ForwardedAnswer
 
 
 @frozen
@@ -155,31 +156,54 @@ class Endpoints:
                 call.idempotency_key, digest, int(time.time()), round(self.config.idempotency_ttl_s)
             )
             atomic = evolve(atomic, key=key)
-        reads = any(isinstance(verdict, Read) for verdict in atomic.verdicts)
+        results = await self._once(call, name, atomic)
+        if isinstance(results, ForwardedAnswer):
+            return results.body
+        if isinstance(results, Undone):
+            return await self._repeated(call, name, atomic, whole)
+        return transactions.done(results) if whole else orjson.dumps(results[0])
+
+    async def _once(self, call: Call, name: str, atomic: Atomic) -> _Results:
+        """With a key, no outcome is told before no other try can change it (F262, F271)."""
+        key = atomic.key
+        if key is None:
+            return await self._carry_out(call, name, atomic)
+        try:
+            results = await self._carry_out(call, name, atomic)
+        except Refusal as refusal:
+            if refusal.type == "quota-reached" and await self._happened(call, name, atomic):
+                return Undone.REPEATED
+            if refusal.type in FINAL and (
+                other := await self._fence(call, name, Fence(key, refusal))
+            ):
+                return other
+            raise
+        if isinstance(results, list) and atomic.lost_its_key(results):
+            return await self._fence(call, name, Fence(key, None)) or results
+        return results
+
+    async def _fence(self, call: Call, name: str, fence: Fence) -> Undone | ForwardedAnswer | None:
+        """None: the outcome of this try stands."""
+        stored = await self.queries.write(call, name, fence)
+        if stored is True:
+            call.doubt.there = False
+            return None
+        return stored or Undone.REPEATED
+
+    async def _carry_out(self, call: Call, name: str, atomic: Atomic) -> _Results:
         for _ in range(_SCHEMAS):
-            try:
-                if reads:
-                    schema = await self.queries.read(call, name, Preflight(atomic.statements))
-                    if isinstance(schema, ForwardedAnswer):
-                        return schema.body
-                    atomic = evolve(atomic, schema=schema)
-                results = await self.queries.write(call, name, atomic)
-            except Refusal as refusal:
-                unsent = refusal.type == "quota-reached" or (reads and refusal.type == "sql-error")
-                if not unsent or not await self._happened(call, name, atomic):
-                    raise
-                results = Undone.REPEATED
-            if isinstance(results, ForwardedAnswer):
-                return results.body
-            if isinstance(results, list):
-                return transactions.done(results) if whole else orjson.dumps(results[0])
-            if results is Undone.REPEATED:
-                return await self._repeated(call, name, atomic, whole)
+            if any(isinstance(verdict, Read) for verdict in atomic.verdicts):
+                schema = await self.queries.read(call, name, Preflight(atomic.statements))
+                if isinstance(schema, ForwardedAnswer):
+                    return schema
+                atomic = evolve(atomic, schema=schema)
+            if (results := await self.queries.write(call, name, atomic)) is not Undone.MOVED:
+                return results
         raise Refusal("unavailable", "the database's schema changes all the time")
 
     async def _happened(self, call: Call, name: str, atomic: Atomic) -> bool:
         """Whether this request repeats one that was carried out while there was still room
-        (F152), or before the schema changed (F262)."""
+        (F152)."""
         if atomic.key is None:
             return False
         try:
@@ -195,7 +219,7 @@ class Endpoints:
         try:
             results = await self.queries.read(call, name, Stored(atomic.key, atomic.verdicts))
         except Refusal as refusal:
-            call.doubt.there = refusal.type != "idempotency-key-reused"
+            call.doubt.there = refusal.type not in ("idempotency-key-reused", *FINAL)
             raise
         if isinstance(results, ForwardedAnswer):
             return results.body
@@ -268,6 +292,8 @@ class Endpoints:
         if isinstance(verdict, Read) and verdict.again.differs:
             raise Refusal("sql-refused", verdict.again.differs)
         open_ = verdict.open if isinstance(verdict, Write) else verdict.again.open
+        if isinstance(verdict, Read) and any(gap.kind.startswith("random") for gap in open_.gaps):
+            raise Refusal("sql-refused", "a read among writes cannot use random values")
         if open_ != SETTLED:
             values = args.values() if isinstance(args, dict) else args or ()
             try:

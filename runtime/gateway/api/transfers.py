@@ -6,6 +6,8 @@ These rules hold:
   is read or it is given up (P30). It is streamed as fast as its client reads, and ends by
   ``transfer_timeout`` (R37). A database that sleeps is read from its sealed copy, if that has the
   newest rows (P35).
+- Only the node of the Raft leader asks its rqlited for the file. A follower would cut it off after
+  30 s, and take the rest of one that was given up for the answer to a later write (F261).
 - An import is one transaction of ordinary statements that only add, and fails when there is a table
   already. rqlited may carry it out long after the client or this worker is gone. Even then nothing
   is lost that others have written meanwhile (F122).
@@ -32,6 +34,7 @@ from runtime.gateway.routing.doors import Doors, Passage
 from runtime.gateway.routing.forwarding import Forwarding, refusal_of
 from runtime.gateway.routing.hops import Hops
 from runtime.gateway.routing.queries import ForwardedAnswer, Queries
+from runtime.gateway.routing.queues import Queues
 from runtime.gateway.routing.sealed import Copies
 from runtime.gateway.sql.answers import failure, result_of, results_of, statement_error
 from runtime.gateway.sql.present import MARKED
@@ -46,9 +49,9 @@ from runtime.machine.quota import ANYTHING
 
 SQLITE: Final = "application/vnd.sqlite3"
 OCTETS: Final = "application/octet-stream"
-_BACKUP: Final = "/db/backup?vacuum&timeout=24h"
+_BACKUP: Final = "/db/backup?vacuum"
 """A copy made by SQLite. Without ``vacuum``, rqlited would first take a snapshot, at a moment that
-nobody has chosen (P36). Without ``timeout``, a follower would end the file after 30 s (F261)."""
+nobody has chosen (P36)."""
 IMPORT: Final = f"{EXECUTE}&transaction&noparse&timeout="
 """rqlited need not look into these statements: none answers with rows. The time is for a follower,
 which would otherwise wait 30 s for its leader."""
@@ -59,7 +62,7 @@ _EXISTS: Final = ("already exists", "there is already ")
 """Errors of definitions whose name is taken. A database without tables may still have a view."""
 _CHUNK: Final = 1 << 18
 _TRIES: Final = 5
-_TRIED_ELSEWHERE: Final = ("unavailable", "not-a-member", "stopping")
+_TRIED_ELSEWHERE: Final = ("unavailable", "not-a-member", "not-leading", "stopping")
 """Refusals after which another member may still give the file."""
 
 Sink = Callable[[bytes], Awaitable[None]]
@@ -72,6 +75,7 @@ class Exports:
         self,
         config: WorkerConfig,
         doors: Doors,
+        queues: Queues,
         queries: Queries,
         upstream: Upstream,
         forwarding: Forwarding,
@@ -79,6 +83,7 @@ class Exports:
     ) -> None:
         self._copies = copies
         self._doors = doors
+        self._queues = queues
         self._queries = queries
         self._upstream = upstream
         self._forwarding = forwarding
@@ -96,13 +101,20 @@ class Exports:
                     return
                 for tried in range(_TRIES):
                     way = await self._queries.way(call, name, tried)
-                    if await self._by(way, call, _Once(sink)):
-                        return
+                    if isinstance(way, Passage):
+                        if await self._by(way, call, _Once(sink)):
+                            return
+                        if call.caller.forwarded:
+                            raise Refusal("not-leading", "this node does not lead the database")
+                        way = await self._queues.others(call.app, name, call.deadline)
+                    for hop in self._hops.best_first(way):
+                        if await self._by(hop, call, _Once(sink)):
+                            return
         except TimeoutError:
             raise Refusal("query-timeout", call.too_late) from None
         raise Refusal("unavailable", "no replica could be read")
 
-    async def _by(self, way: Passage | tuple[Hop, ...], call: Call, sink: _Once) -> bool:
+    async def _by(self, way: Passage | Hop, call: Call, sink: _Once) -> bool:
         """Try one way. False means that nothing was sent, and that it may be tried again."""
         try:
             if isinstance(way, Passage):
@@ -121,7 +133,8 @@ class Exports:
 
     async def _local(self, passage: Passage, call: Call, sink: _Once) -> None:
         try:
-            await self._queries.prove_leader(call, passage)  # it may just have started (F147)
+            if not await self._queries.leads(call, passage):  # then it has every row (F147)
+                raise NotSent("another member leads")
             async with self._upstream.stream(passage.url, _BACKUP, None) as incoming:
                 if await incoming.begun != 200:
                     raise failure(
@@ -157,8 +170,7 @@ class Exports:
             raise Refusal("unavailable", "its files are not known here")
         return Path(door.file)
 
-    async def _elsewhere(self, hops: tuple[Hop, ...], call: Call, sink: _Once) -> None:
-        hop = self._hops.best_first(hops)[0]
+    async def _elsewhere(self, hop: Hop, call: Call, sink: _Once) -> None:
         headers = call.hop_headers(call.deadline - asyncio.get_running_loop().time())
         self._forwarding.in_flight += 1
         try:
@@ -187,8 +199,8 @@ class Exports:
 
 
 async def _exactly(missing: int, chunks: AsyncIterable[bytes]) -> AsyncIterator[bytes]:
-    """Raises :class:`Broken` unless so many bytes come. When its leader dies, a follower writes the
-    error into the backup, and ends it as if it were whole (F261)."""
+    """Raises :class:`Broken` unless so many bytes come. When a backup fails, rqlited may write the
+    error into it, and end it as if it were whole (F261)."""
     async for chunk in chunks:
         missing -= len(chunk)
         yield chunk

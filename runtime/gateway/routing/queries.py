@@ -275,14 +275,9 @@ class Queries:
                 return response
             self._leaders.doubt(url)
 
-    async def prove_leader(self, call: Call, passage: Passage) -> None:
-        """Make sure that the present leader has everything that was acknowledged. Raises
-        :class:`Refusal`, and what :meth:`Upstream.post` raises."""
-        results_of(await self._ask(call, passage, *BARRIER), write=False)
-
     async def leads(self, call: Call, passage: Passage) -> bool:
         """Whether the local rqlited leads its group. Then its file has everything that was
-        acknowledged. Raises what :meth:`prove_leader` raises."""
+        acknowledged. Raises :class:`Refusal`, and what :meth:`Upstream.post` raises."""
         target = query_target(call.deadline - self._clock(), "weak")
         response = await self._ask_leader(call, passage, target, _ANY_READ)
         results_of(response, write=False)

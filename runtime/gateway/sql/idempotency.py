@@ -3,8 +3,8 @@
 These rules hold:
 
 - The key is a row in the database itself, inserted in the same transaction as the statements. So
-  the key exists exactly when they have happened (F86), on every replica, and after every restart,
-  sleep and export.
+  the key exists if they have happened (F86), on every replica, and after every restart, sleep and
+  export. If they have failed, it is stored afterwards, with that failure (F271).
 - When the same key comes with another request, it is refused. It never gets the answer to the first
   request.
 - Keys are kept for at least ``ttl_s``. Then they are deleted, at most :data:`SWEPT` with each write
@@ -26,11 +26,12 @@ import orjson
 from attrs import frozen
 
 from runtime.gateway.problems import Refusal
-from runtime.gateway.sql.answers import result_of
+from runtime.gateway.sql.answers import result_of, results_of, statement_error
 from runtime.gateway.sql.arguments import Bound
-from runtime.gateway.sql.statements import body_of, query_target
+from runtime.gateway.sql.statements import EXECUTE, body_of, query_target
 from runtime.gateway.sql.vetting import Read, Write
 from runtime.gateway.upstream.connection import Response
+from runtime.machine.quota import KEYED
 
 TABLE: Final = "_torpor_idempotency"
 CREATE: Final = (
@@ -65,6 +66,12 @@ the count, because it makes a full-text table write rows of its own."""
 TRIGGERS: Final = "SELECT count(*) FROM sqlite_schema WHERE type = 'trigger'"
 """With triggers, a statement that changed no row may still have had an effect."""
 _STORED: Final = f"SELECT digest, counts FROM {TABLE} WHERE key = ?"
+_END: Final = f"UPDATE {TABLE} SET counts = ? WHERE key = ?"
+_FAILED: Final = "!"
+"""In place of counts, this begins the type and the detail of a failure."""
+_DETAIL: Final = 300
+FINAL: Final = ("sql-error", "sql-refused")
+"""Failures that use up a key. After any other one the request may be tried again."""
 
 SWEPT: Final = 16
 TAKEN: Final = f"UNIQUE constraint failed: {TABLE}.key"
@@ -109,6 +116,33 @@ class Key:
 
 
 @frozen
+class Fence:
+    """Stores the key of a request that was rolled back together with it. Otherwise an earlier
+    try, which still waits in a member that stands still, could take effect later (F271). The answer
+    is False if another try has stored the key first."""
+
+    key: Key
+    failure: Refusal | None
+    """None: it was a RETURNING that changed no row."""
+    growth: int = KEYED
+
+    @property
+    def body(self) -> bytes:
+        failure = self.failure
+        outcome = f"{_FAILED}{failure.type} {failure.detail[:_DETAIL]}" if failure else "0 0;"
+        return body_of(*self.key.before(), Bound(_END, [outcome, self.key.key]))
+
+    def target(self, _seconds_left: float) -> str:
+        return f"{EXECUTE}&transaction"
+
+    def answer(self, response: Response) -> bool:
+        error = results_of(response, write=True)[-1].get("error")
+        if error not in (None, TAKEN):
+            raise statement_error(str(error), write=True)
+        return error is None
+
+
+@frozen
 class Stored:
     """Asks what is stored for a key. The answer is the counts of each statement, in their order."""
 
@@ -132,6 +166,8 @@ class Stored:
         digest, counts = rows[0]
         if digest != self.key.digest:
             raise Refusal("idempotency-key-reused", "this key was given for another request")
+        if counts.startswith(_FAILED):
+            raise Refusal(*counts.removeprefix(_FAILED).split(" ", 1))
         kept = iter(counts.split(";"))
         return [_counts(verdict, kept) for verdict in self.verdicts]
 

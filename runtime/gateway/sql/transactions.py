@@ -151,6 +151,11 @@ class Atomic:
         writes = (one.growth for one in self.verdicts if isinstance(one, Write))
         return max(*writes, KEYED if self.key else NOTHING)
 
+    def lost_its_key(self, results: Sequence[dict[str, Any]]) -> bool:
+        """Whether it was rolled back though it has succeeded: a RETURNING has changed no row."""
+        first = self.verdicts[0]
+        return isinstance(first, Write) and first.returning and not results[0]["rows_affected"]
+
     def _parts(self) -> list[_Part]:
         # Check the key before the schema: a repeated request must be recognized even if the schema
         # has changed since.

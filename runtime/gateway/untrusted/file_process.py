@@ -43,9 +43,14 @@ _ODD: Final = """SELECT quote(name) FROM sqlite_schema
     WHERE typeof(name) != 'text' OR typeof(sql) NOT IN ('text', 'null')
     OR coalesce(type, '') NOT IN ('table', 'index', 'view', 'trigger')"""
 """SQLite accepts such entries, though it never writes them. They would be left out (F245)."""
-_HARMLESS: Final = ("NUMERIC value in ", "malformed inverted index ", "unable to validate the inv")
-"""SQLite says this of healthy files too: after ``ADD COLUMN … TEXT DEFAULT true``, and of a
-full-text index that its user has not kept up with its content."""
+_HARMLESS: Final = (
+    "NUMERIC value in ",
+    "NULL value in ",
+    "malformed inverted index ",
+    "unable to validate the inv",
+)
+"""SQLite says this of healthy files too: after ADD COLUMN with some defaults, and of a
+full-text index that its user has not kept up with its content. A true NULL fails at its INSERT."""
 _MEMORY: Final = 1 << 30
 """Bytes that the process may take, besides those for the file and for its statements."""
 _SECONDS: Final = 5

@@ -13,6 +13,7 @@ These rules hold:
 from __future__ import annotations
 
 import codecs
+import sys
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
@@ -194,7 +195,8 @@ def _in_utf8(encoding: str, raw: bytes) -> str:
 def _real(value: float) -> str:
     if value in (float("inf"), float("-inf")):
         return "9e999" if value > 0 else "-9e999"
-    text = f"{value:.18g}"
+    # With 18 digits, SQLite would take the largest number for infinity.
+    text = repr(value) if abs(value) == sys.float_info.max else f"{value:.18g}"
     return text if "." in text or "e" in text else f"{text}.0"
 
 

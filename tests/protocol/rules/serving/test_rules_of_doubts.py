@@ -1,4 +1,4 @@
-"""A sleep that leaves a doubt about the copies, and a wake that meets its own record."""
+"""A sleep that leaves a doubt about the copies, and wakes that meet the record of their sleep."""
 
 from __future__ import annotations
 
@@ -6,8 +6,10 @@ import pytest
 
 from protocol import effects as fx
 from protocol import views
+from protocol.wire import messages as ms
 from tests.protocol.lives import port_of
 from tests.protocol.rules import stories
+from tests.protocol.rules.circumstances import comes, without
 from tests.protocol.rules.moments import Moment, database, said
 
 
@@ -34,3 +36,10 @@ def test_F270_an_only_member_that_has_to_move_wakes_for_another_node() -> None:
     world.taken.add(("p1", port_of(world, "p1")))
     request = world.ask("p4")
     assert isinstance(world.after(2).answers.get(request), fx.Route)
+
+
+def test_F273_a_node_that_gives_its_copy_up_sends_one_intent_for_its_clients() -> None:
+    asks = Moment(stories.woken, "p1", "WakeIntent")
+    trial = asks.when(without("p1"), database(discard=True, state="dropped", process="stopping"))
+    assert "WakeIntent" in trial.deeds
+    assert "WakeIntent" not in trial.take(comes("p2", ms.RecordNews(trial.hosted.record))).deeds

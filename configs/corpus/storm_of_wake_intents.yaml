@@ -1,0 +1,30 @@
+title: "A node that gives its copy up floods nobody with wake intents (F273)"
+story: "Each answer to its intent had the record, each record made it ask again for its client, and so\nthe messages multiplied without end.\n"
+seed: 86000041
+lasts: 71s
+nodes: {count: 5, replication_factor: 3, health_interval: 3s, drift: 200, hibernation_timeout: 1s, stop_timeout: 1s, replace_after: 2s}
+workload:
+  - {database: shop/users, at: 11s, node: n1, queries: 100, writes: 0.3}
+  - {database: shop/orders, at: 11997ms, node: n2, until: 18947ms, every: 50ms, writes: 0.3, strong: true}
+  - {database: shop/users, at: 14463ms, node: n3, until: 71s, every: 4s, writes: 1.0}
+  - {database: shop/users, at: 11s, node: n4, until: 71s, every: 4s, writes: 0.7}
+  - {database: shop/orders, at: 11s, node: n4, until: 71s, every: 7s, queries: 20, writes: 0.0, strong: true}
+  - {database: shop/orders, at: 36735ms, node: n5, until: 71s, every: 4s, writes: 0.7, strong: true}
+  - {database: shop/users, at: 39210ms, node: n4, until: 71s, every: 50ms, writes: 0.0, cold: true}
+  - {database: shop/users, at: {event: ReadSealed}, node: n2, writes: 0.0, max_stale: 1s}
+faults:
+  - {pause: worker, at: 37948ms, node: n3, for: 2s, back: 5s, factor: 5}
+  - {crash: machine, at: 30013ms, node: all, for: 300ms, back: 5s, factor: 5}
+  - {pause: worker, at: 31782ms, node: n2, database: shop/users, for: 25s, factor: 50}
+  - {crash: machine, at: 50691ms, node: all, for: 8s, back: 5s, factor: 50}
+  - {kill: worker, at: {event: InstanceExited, nth: 5, after: 5ms}, node: n3, database: shop/users, for: 25s, factor: 5}
+  - {kill: worker, at: 64116ms, node: n2, database: shop/users, for: 300ms, back: 0, factor: 5}
+  - {partition: both, at: {event: PortsReserved, after: 1ms}, node: n2, for: 2s, factor: 50, side: [n2]}
+  - {kill: worker, at: {event: Answer, nth: 6}, node: n3, database: shop/users, for: 2s, factor: 5}
+  - {pause: worker, at: {event: woken, nth: 5, after: 1ms}, node: n3, for: 2s, back: 20s, factor: 50}
+  - {partition: both, at: {event: InstanceReady, nth: 5, after: 5ms}, node: n3, for: 45s, factor: 5, side: [n3, n2]}
+  - {crash: machine, at: 14595ms, node: all, for: 300ms, back: 0, factor: 5}
+  - {crash: machine, at: 52022ms, node: all, for: 25s, back: 5s, factor: 5}
+  - {pause: worker, at: {event: ReservePorts, nth: 6}, node: n2, database: shop/orders, for: 2s, back: 5s, factor: 5}
+  - {pause: worker, at: 60808ms, node: n1, database: shop/users, for: 300ms, factor: 50}
+  - {kill: worker, at: 54760ms, node: n2, database: shop/orders, for: 300ms, factor: 5}
