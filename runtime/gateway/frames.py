@@ -289,6 +289,8 @@ class DropDatabase:
     request: Request
     app: str
     name: str
+    sent_at: float
+    """By the machine's monotonic clock."""
 
 
 @frozen

@@ -9,6 +9,7 @@ import contextlib
 import json
 import os
 import socket
+import time
 from collections.abc import Generator
 from pathlib import Path
 from typing import Any, Final
@@ -16,6 +17,8 @@ from typing import Any, Final
 SOCKET: Final = "control.sock"
 PATIENCE: Final = 30.0
 """Seconds for a request to arrive and to be answered."""
+FRESH_S: Final = 4.0
+"""An order to drop a database is carried out only if the node reads it within this time."""
 
 
 class Refused(Exception):
@@ -34,7 +37,9 @@ def ask(data_dir: Path, do: str, **arguments: str | None) -> Any:
         with socket.socket(socket.AF_UNIX) as connection, short(data_dir) as directory:
             connection.settimeout(PATIENCE)
             connection.connect(f"{directory}/{SOCKET}")
-            connection.sendall(json.dumps({"do": do, **arguments}).encode() + b"\n")
+            connection.sendall(
+                json.dumps({"do": do, "sent_at": time.monotonic(), **arguments}).encode() + b"\n"
+            )
             while more := connection.recv(1 << 20):
                 said += more
     except PermissionError:
@@ -63,3 +68,10 @@ def short(directory: Path) -> Generator[str]:
         yield f"/proc/self/fd/{fd}"
     finally:
         os.close(fd)
+
+
+def outdated(sent_at: float) -> str:
+    """Why a drop is not begun that was ordered at this time of the machine's monotonic clock; empty
+    if it is. The node may have stood still, and whoever asked has given up by now (F264)."""
+    late = time.monotonic() - sent_at > FRESH_S
+    return "it is not dropped: the order has reached this node too late" if late else ""

@@ -44,7 +44,7 @@ from protocol.wire.records import SCOPES, Scope
 from runtime.gateway.node_side.workers import NotRestarted
 from runtime.monitoring import plain
 from runtime.monitoring.monitor import Monitor
-from runtime.node.ask import PATIENCE, SOCKET, Refused, short
+from runtime.node.ask import PATIENCE, SOCKET, Refused, outdated, short
 from runtime.node.console import ConsoleHost
 from runtime.node_names import with_names
 
@@ -268,6 +268,9 @@ class Control:
 
     async def _drop(self, request: Mapping[str, Any]) -> Any:
         """Data that belongs to no database can be dropped too, by its incarnation (F80)."""
+        sent_at = request.get("sent_at")
+        if isinstance(sent_at, float) and (because := outdated(sent_at)):
+            raise Refused(because)
         named = str(request.get("incarnation"))
         chosen = named if named in self._engine.state.leftovers else self._chosen(request)
         return await self._done(lambda number: DropDatabase(0, number, chosen))

@@ -25,6 +25,7 @@ from runtime.gateway import frames
 from runtime.gateway.node_side.workers import GatewayHost
 from runtime.machine.directories import Directories
 from runtime.machine.ports import Ports, PortsExhausted
+from runtime.node.ask import outdated
 from runtime.node.resting import Resting
 from runtime.rqlited import contents
 from runtime.rqlited.supervisor import Ready, StartSpec, Supervisor
@@ -167,8 +168,10 @@ class Executor:
             case frames.ListNames(_, request, app):
                 names = frames.Names(request, tuple(self._names(app)))
                 self._gateway.tell(frames.worker_of(request), names)
-            case frames.DropDatabase(worker, request, app, name):
-                if (incarnation := self._incarnation(app, name)) is None:
+            case frames.DropDatabase(worker, request, app, name, sent_at):
+                if because := outdated(sent_at):
+                    self._gateway.tell(worker, frames.Answer(request, "busy", because))
+                elif (incarnation := self._incarnation(app, name)) is None:
                     nothing = f"there is no database {name}"
                     self._gateway.tell(worker, frames.Answer(request, "no-such-database", nothing))
                 else:

@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+import os
+import signal
 import sqlite3
 from pathlib import Path
 
 import pytest
+import trio
 
+from runtime.node import ask
 from tests.cli.command import torpor
-from tests.node.node_world import APP, world
+from tests.node.node_world import APP, event, until_asleep, world
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 
@@ -61,3 +65,25 @@ async def test_R8_R36_a_client_drops_a_database_of_its_application(tmp_path: Pat
             again = await client.post("/v1/database/drop", json=asked)
             assert again.json()["type"] == "urn:torpor:problem:no-such-database"
         assert (await w.post("query", "orders", "SELECT 1")).status_code == 404
+
+
+async def test_F264_a_node_that_has_stood_still_begins_no_old_drop(tmp_path: Path) -> None:
+    async with world(tmp_path, hibernation_timeout="1h") as w, w.client() as client:
+        await w.execute("orders", "CREATE TABLE t (n INTEGER)")
+
+        def by_command() -> None:
+            with pytest.raises((ask.Refused, ask.Unreachable)):
+                ask.ask(w.data, "drop", app=APP, name="orders")
+
+        async with trio.open_nursery() as nursery:
+            os.kill(w.node.pid, signal.SIGSTOP)
+            try:
+                nursery.start_soon(trio.to_thread.run_sync, by_command)
+                answer = await client.post("/v1/database/drop", json={"database": "orders"})
+                await trio.sleep(ask.FRESH_S)
+            finally:
+                os.kill(w.node.pid, signal.SIGCONT)
+        assert answer.json()["may_have_committed"]
+        await torpor(w, "sleep", f"{APP}/orders")
+        await until_asleep([w], "orders")
+        assert not w.count(event("database dropped"))

@@ -12,6 +12,7 @@ never gets gateways, so it is not forwarded twice (F93).
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Callable
 from itertools import product
 from typing import Any, Final
@@ -161,8 +162,12 @@ class Queues:
 
     async def drop(self, app: str, name: str, deadline: float) -> None:
         """Have a database dropped. Raises :class:`Refusal`."""
-        request = self._next()
-        await self._answer(DropDatabase(self._config.worker, request, app, name), deadline)
+        order = DropDatabase(self._config.worker, self._next(), app, name, time.monotonic())
+        try:
+            await self._answer(order, deadline)
+        except Refusal as refusal:
+            unknown = refusal.type in ("stopping", "query-timeout", "members-unheard")
+            raise Refusal(refusal.type, refusal.detail, may_have_committed=unknown) from None
 
     async def others(self, app: str, name: str, deadline: float) -> tuple[Hop, ...]:
         """Ask the node for the gateways of other members that serve this database. Raises

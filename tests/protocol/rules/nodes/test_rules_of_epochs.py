@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Any, get_args
 
 import pytest
 from attrs import evolve
@@ -322,3 +322,9 @@ def test_P2_a_member_that_is_to_leave_still_counts_for_the_majority_of_promises(
 def test_F165_the_promise_of_a_member_that_has_left_since_spares_no_database() -> None:
     asked = rounds.PromiseRound(NEXT, "wake", granted={"p1", "p4"})
     assert not coordination.spared(Bench(*replica()).hosted, asked)
+
+
+@pytest.mark.parametrize("purpose", get_args(ms.Purpose))
+def test_P1_old_members_get_no_epoch_for_any_purpose(purpose: ms.Purpose) -> None:
+    asked = ms.PromiseAsk(ID, NEXT, purpose, Stamp(0, 3, 0))
+    assert not Bench(*replica()).listened().gets(asked).first(ms.PromiseAnswer).granted

@@ -331,3 +331,9 @@ def test_F26_what_was_dropped_is_listed_no_more() -> None:
 )
 def test_P23_two_births_of_one_key_are_joined_alike_on_both_sides(fact: dict[str, Any]) -> None:
     assert join_keys(key(1), key(1, **fact)) == join_keys(key(1, **fact), key(1))
+
+
+def test_P61_keys_of_another_exchange_are_no_page_of_this_one() -> None:
+    bench = Bench(others="2").hears("2").gets(evolve(DONE, pages=1))
+    assert bench.gets(ms.SyncKeys(9, 0, ())).state.listening
+    assert not bench.gets(ms.SyncKeys(1, 0, ())).state.listening
