@@ -70,7 +70,7 @@ ANY_FRAME = st.one_of(
     st.builds(frames.Alive, NUMBERS),
     st.builds(frames.Ask, NUMBERS, REQUESTS, TEXTS, TEXTS, st.booleans()),
     st.builds(frames.ListNames, NUMBERS, REQUESTS, TEXTS),
-    st.builds(frames.DropDatabase, NUMBERS, REQUESTS, TEXTS, TEXTS),
+    st.builds(frames.DropDatabase, NUMBERS, REQUESTS, TEXTS, TEXTS, st.floats(0, 1e9)),
     st.builds(frames.DoorAck, NUMBERS, TEXTS, NUMBERS, NUMBERS),
     st.builds(frames.Used, NUMBERS, TEXTS, NUMBERS, NUMBERS),
 )

@@ -15,6 +15,7 @@ import httpx
 import pytest
 import trio
 
+from runtime.gateway.api import transfers
 from runtime.gateway.api.transfers import Exports
 from runtime.gateway.calls import Call, Caller
 from runtime.gateway.frames import Ask, Believe, DoorAck
@@ -359,3 +360,15 @@ def test_F147_an_export_waits_until_the_leader_has_every_row() -> None:
 
     asyncio.run(scenario())
     assert done == ["proved", "proved", "read"]
+
+
+def test_F261_a_backup_that_ends_too_early_is_no_success() -> None:
+    async def pieces() -> AsyncIterator[bytes]:
+        yield b"unexpected EOF"
+
+    async def received(size: int) -> list[bytes]:
+        return [piece async for piece in transfers._exactly(size, pieces())]
+
+    assert asyncio.run(received(14)) == [b"unexpected EOF"]
+    with pytest.raises(Broken):
+        asyncio.run(received(4096))

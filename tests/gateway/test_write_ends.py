@@ -68,7 +68,7 @@ async def _ends(at: int, how: str, sql: str, connections: int, others: int) -> b
 
 @pytest.mark.parametrize("how", ["cancelled", "late"])
 @pytest.mark.parametrize(
-    "sql", [MINE, "CREATE TABLE mine (n)"], ids=["together with others", "alone"]
+    "sql", [MINE, "ALTER TABLE mine ADD n"], ids=["together with others", "alone"]
 )
 @pytest.mark.parametrize(("connections", "others"), [(8, 0), (8, 2), (1, 1), (1, 2), (2, 3)])
 def test_F107_P30_a_write_may_end_at_any_turn(

@@ -83,6 +83,6 @@ async def test_F186_who_fills_and_drops_databases_again_and_again_does_not_fill_
                 await trio.sleep(LOOK)
         assert len(directories.in_trash(f"{ELSE}_theirs")) == 1
         file = tmp_path / "mine.sqlite"
-        assert (await torpor(w, "undrop", f"{APP}/mine", "--file", str(file)))[0] == 0
+        assert (await torpor(w, "undrop", f"{APP}/mine", "--copy=1", "--file", str(file)))[0] == 0
         with closing(sqlite3.connect(file)) as copy:
             assert copy.execute("SELECT count(*) FROM t").fetchall() == [(15,)], "the last one"
