@@ -148,6 +148,7 @@ async def main(seconds: float, seed: int) -> int:
                 process = await nursery.start(attacker)
                 await reader.read(2)
                 attacked = await reader.read(seconds)
+                assert process.poll() is None, "the attacker has ended early: nothing was measured"
                 process.kill()
     ratio = attacked[1] / quiet[1]
     print(f"quiet: median {quiet[0]:.1f} ms, 99 % within {quiet[1]:.1f} ms")
