@@ -15,8 +15,12 @@ def plain(file: bytes) -> bytes:
     return file[:18] + b"\x01\x01" + file[20:]
 
 
-def size(header: bytes) -> int:
-    """The bytes of the whole file: the size of a page, of which 1 means 65536, times their
-    number."""
+def page_size(header: bytes) -> int:
+    """In bytes. Two bytes cannot say 65536, so 1 stands for it."""
     page = int.from_bytes(header[16:18])
-    return (65536 if page == 1 else page) * int.from_bytes(header[28:32])
+    return page if page > 1 else 65536
+
+
+def size(header: bytes) -> int:
+    """The bytes of the whole file."""
+    return page_size(header) * int.from_bytes(header[28:32])

@@ -23,7 +23,7 @@ from runtime.gateway.sql.settling import settled_now
 from runtime.gateway.sql.vetting import Write
 from runtime.gateway.untrusted import limits
 from runtime.gateway.untrusted.database import Database, connected
-from runtime.gateway.untrusted.file_header import MAGIC, plain
+from runtime.gateway.untrusted.file_header import MAGIC, page_size, plain
 from runtime.gateway.untrusted.file_staging import STAGED, plan
 from runtime.gateway.untrusted.file_statements import Definition, statements
 from runtime.gateway.untrusted.framing import READY, receive, send
@@ -87,8 +87,7 @@ def check_whole(head: bytes, size: int) -> None:
     """Check a file by its first bytes and its size. Raises :class:`Refusal`."""
     if not head.startswith(MAGIC) or size < 512:
         raise Refusal("invalid-file", "it is not an SQLite database")
-    page = int.from_bytes(head[16:18], "big") or 1
-    if size % (65536 if page == 1 else page):
+    if size % page_size(head):
         raise Refusal("invalid-file", "it is cut short: its last page is not whole")
 
 
