@@ -182,6 +182,16 @@ LATE: Final = 500 * MILLISECOND
 """A node that acts on a deadline so much later has too little of the processor."""
 LATE_FOR: Final = 10 * SECOND
 """How long it counts as overloaded after that."""
+LAG: Final = 25 * MILLISECOND
+"""A node that acts on its deadlines so much later on average is strained (F274)."""
+LAG_OF: Final = 16
+"""That average is over about so many deadlines."""
+LAG_COUNTED: Final = 150 * MILLISECOND
+"""No more of one delay counts for it, so one pause of the machine is no strain."""
+LIGHT: Final = 3
+"""So many awake databases for each start that may be under way are never the cause of strain."""
+CREATION_WAIT: Final = 6 * SECOND
+"""A creation that has waited for so long is not begun: it would end after its clients have left."""
 RESTART_BACKOFF: Final = 200 * MILLISECOND
 RESTART_BACKOFF_MAX: Final = 10 * SECOND
 YOUNG: Final = 5 * SECOND

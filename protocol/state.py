@@ -394,6 +394,8 @@ class State:
     """The databases whose start waits (``Hosted.held``)."""
     late_at: int = 0
     """When this node was last late with its own work, or 0 (F178)."""
+    lag: int = 0
+    """How late it has been recently, on average (F274)."""
     starting: set[str] = Factory(set[str])
     """The databases whose start keeps others waiting."""
     awake: set[str] = field(init=False, eq=False, repr=False, factory=set[str])

@@ -17,6 +17,8 @@ class Pending:
     begun: int = -1
     """When this node asked for the creation. -1: it waits for its turn (F129)."""
     waiters: list[int] = Factory(list[int])
+    came: int = 0
+    """When it began to wait for its turn. 0: its node still listens."""
 
     @property
     def waits(self) -> bool:

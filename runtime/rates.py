@@ -39,10 +39,10 @@ class Rates(Generic[Who]):
         """Seconds until there is one."""
         return max(0.0, (1.0 - self._at(who, now).tokens) / self._rate)
 
-    def owed(self, who: Who, now: float) -> float:
-        """Take one token, on credit if need be; gives the seconds to wait until it is earned."""
+    def owed(self, who: Who, now: float, tokens: float = 1.0) -> float:
+        """Take tokens, on credit if need be; gives the seconds to wait until they are earned."""
         bucket = self._at(who, now)
-        bucket.tokens -= 1.0
+        bucket.tokens -= tokens
         return max(0.0, -bucket.tokens / self._rate)
 
     def _at(self, who: Who, now: float) -> _Bucket:

@@ -4,16 +4,19 @@
 
 First only the good application reads, at a steady pace through all three gateways. Then the other
 one, a process of its own, sends reads without end, statements that are hard to check, huge answers
-and files, random hostile SQL, and connections that say nothing. No read of the good application may
-fail, and all but one in a hundred have to be answered within three times their quiet time. This
-prints both, and exits with 1 if it does not hold.
+and files, random hostile SQL, floods of small reads, and connections that say nothing. No read of
+the good application may fail, and all but one in a hundred have to be answered within three times
+their quiet time. This prints both, and exits with 1 if it does not hold.
 """
 
 from __future__ import annotations
 
 import argparse
+import json
 import os
 import random
+import signal
+import ssl
 import statistics
 import sys
 import tempfile
@@ -28,6 +31,7 @@ import httpx
 import trio
 
 from runtime.gateway.callers.key_ring import new_key
+from runtime.machine import priority
 from runtime.spawned_cluster import spawned_cluster
 from tests.gateway.hostile_sql import Stranger
 
@@ -40,7 +44,12 @@ ENDLESS: Final = (
 WIDE: Final = "SELECT " + "+".join("abs(1)" for _ in range(900))
 LONG: Final = "SELECT '" + "x" * 250_000 + "'"
 HUGE: Final = "SELECT hex(randomblob(4000000)) AS a"
+ELSEWHERE: Final = 10
+"""Steps by which the attacker is behind. A real one has processors of its own."""
 MUTE: Final = 200
+FLOOD: Final = 32
+_TLS: Final = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+"""Unused. Without it each client would load certificates, and stop all others meanwhile."""
 
 
 class Reader:
@@ -62,7 +71,9 @@ class Reader:
         return statistics.median(took) * 1e3, took[int(0.99 * (len(took) - 1))] * 1e3
 
     async def _one(self, gateway: str, until: float) -> None:
-        async with httpx.AsyncClient(base_url=gateway, headers=self.headers, timeout=40) as http:
+        async with httpx.AsyncClient(
+            base_url=gateway, headers=self.headers, timeout=40, verify=_TLS
+        ) as http:
             while time.perf_counter() < until:
                 began = time.perf_counter()
                 asked = {"database": "good", "sql": "SELECT count(*) AS n FROM t"}
@@ -74,12 +85,15 @@ class Reader:
 
 
 async def attack(gateways: list[str], key: str, seed: int) -> None:
-    """Everything at once, until cancelled."""
+    """Everything at once, until SIGTERM."""
     chance = random.Random(seed)
     grown = Stranger(chance).statements(1_000_000)
+    answered = Counter[str]()
+    junk = b"SQLite format 3\0" + chance.randbytes(4 << 20)
 
     async def post(http: httpx.AsyncClient, what: str, sql: str) -> None:
-        await http.post(f"/v1/database/{what}", json={"database": "bad", "sql": sql})
+        # Not httpx's own JSON, which cannot write half a surrogate pair.
+        await http.post(f"/v1/database/{what}", content=json.dumps({"database": "bad", "sql": sql}))
 
     async def endless(http: httpx.AsyncClient) -> None:
         await post(http, "query", ENDLESS)
@@ -94,7 +108,6 @@ async def attack(gateways: list[str], key: str, seed: int) -> None:
         await post(http, chance.choice(("query", "exec")), next(grown))
 
     async def file(http: httpx.AsyncClient) -> None:
-        junk = b"SQLite format 3\0" + random.Random(seed).randbytes(4 << 20)
         await http.post("/v1/database/import?database=worse", content=junk)
 
     async def mute(gateway: str) -> None:
@@ -103,20 +116,41 @@ async def attack(gateways: list[str], key: str, seed: int) -> None:
         await trio.sleep_forever()
         del streams
 
+    async def flood(gateway: str) -> None:
+        """Small reads without a pause. With httpx they would cost the attacker more than us."""
+        host, port = gateway.removeprefix("http://").split(":")
+        body = json.dumps({"database": "flooded", "sql": "SELECT 1"})
+        head = f"Authorization: Bearer {key}\r\nContent-Length: {len(body)}"
+        request = f"POST /v1/database/query HTTP/1.1\r\n{head}\r\n\r\n{body}".encode()
+        async with await trio.open_tcp_stream(host, int(port)) as stream:
+            while True:
+                await stream.send_all(request)
+                await stream.receive_some()
+                answered["small"] += 1
+
     async def again(what: Callable[[httpx.AsyncClient], Awaitable[None]], gateway: str) -> None:
         headers = {"Authorization": f"Bearer {key}"}
-        async with httpx.AsyncClient(base_url=gateway, headers=headers, timeout=60) as http:
+        async with httpx.AsyncClient(
+            base_url=gateway, headers=headers, timeout=60, verify=_TLS
+        ) as http:
             while True:
                 try:
                     await what(http)
+                    answered[what.__name__] += 1
                 except httpx.HTTPError:
                     await trio.sleep(0.05)
 
     async with trio.open_nursery() as nursery:
         for gateway in gateways:
             nursery.start_soon(mute, gateway)
+            for _ in range(FLOOD):
+                nursery.start_soon(flood, gateway)
             for what in (endless, endless, hard, huge, strange, strange, file):
                 nursery.start_soon(again, what, gateway)
+        with trio.open_signal_receiver(signal.SIGTERM) as signals:
+            await anext(signals)
+        nursery.cancel_scope.cancel()
+    print(f"answers to the attacker: {dict(answered.most_common())}")
 
 
 async def main(seconds: float, seed: int) -> int:
@@ -129,7 +163,7 @@ async def main(seconds: float, seed: int) -> int:
         ) as nodes:
             gateways = [node.gateway for node in nodes]
             async with httpx.AsyncClient(base_url=gateways[0], timeout=40) as http:
-                for key, name in ((good, "good"), (bad, "bad")):
+                for key, name in ((good, "good"), (bad, "bad"), (bad, "flooded")):
                     asked = {"database": name, "sql": "CREATE TABLE t (a, b)"}
                     headers = {"Authorization": f"Bearer {key}"}
                     reply = await http.post("/v1/database/exec", json=asked, headers=headers)
@@ -143,13 +177,15 @@ async def main(seconds: float, seed: int) -> int:
                 [*command, "--seed", str(seed)],
                 env=os.environ | {"KEY": bad},
                 check=False,
+                start_new_session=True,
             )
             async with trio.open_nursery() as nursery:
                 process = await nursery.start(attacker)
-                await reader.read(2)
+                priority.step_back(process.pid, ELSEWHERE)
+                await reader.read(5)
                 attacked = await reader.read(seconds)
                 assert process.poll() is None, "the attacker has ended early: nothing was measured"
-                process.kill()
+                process.terminate()
     ratio = attacked[1] / quiet[1]
     print(f"quiet: median {quiet[0]:.1f} ms, 99 % within {quiet[1]:.1f} ms")
     print(f"attacked: median {attacked[0]:.1f} ms, 99 % within {attacked[1]:.1f} ms: {ratio:.1f} ×")
@@ -165,4 +201,5 @@ if __name__ == "__main__":
     chosen = parser.parse_args()
     if chosen.attack:
         trio.run(attack, chosen.attack, os.environ["KEY"], chosen.seed)
-    sys.exit(trio.run(main, chosen.seconds, chosen.seed))
+    else:
+        sys.exit(trio.run(main, chosen.seconds, chosen.seed))

@@ -16,6 +16,7 @@ import os
 import random
 import shutil
 import signal
+import ssl
 import statistics
 import sys
 import tempfile
@@ -101,11 +102,10 @@ class Storm:
             self.machines.append(
                 Machine(number, place, f"http://{gateway}", config, self.journal, small=False)
             )
-        limits = httpx.Limits(max_connections=CLIENTS + 8, max_keepalive_connections=CLIENTS)
         headers = {"Authorization": f"Bearer {key}"}
         try:
             async with (
-                httpx.AsyncClient(headers=headers, timeout=3 * TIMEOUT, limits=limits) as http,
+                httpx.AsyncClient(headers=headers, timeout=3 * TIMEOUT) as http,
                 trio.open_nursery() as nursery,
             ):
                 await switch_on(nursery, self.machines)
@@ -139,7 +139,7 @@ class Storm:
                 for _ in range(CLIENTS):
                     nursery.start_soon(self._client, http)
         slowest, who = self.slowest
-        if slowest > TIMEOUT + SLACK and not self.chosen.kill:
+        if slowest > TIMEOUT + SLACK:
             self.wrong.append(f"{who} took {slowest:.1f} s")
         if self.mute:
             self.wrong.append(f"{self.mute} refusals did not say when to come again")
@@ -164,10 +164,14 @@ class Storm:
                 f"median {middle:5.2f} s, 99 % {late:5.2f} s; {self.answers['200']} good so far"
             )
 
-    async def _client(self, http: httpx.AsyncClient) -> None:
-        while True:
-            name = f"d{self.chance.randrange(self.chosen.databases)}"
-            await self._touch(http, name)
+    async def _client(self, like: httpx.AsyncClient) -> None:
+        """With a pool of its own: httpx looks at all connections of one for each request."""
+        unused = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        async with httpx.AsyncClient(
+            headers=like.headers, timeout=like.timeout, verify=unused
+        ) as http:
+            while True:
+                await self._touch(http, f"d{self.chance.randrange(self.chosen.databases)}")
 
     async def _touch(self, http: httpx.AsyncClient, name: str) -> float:
         """Write one row, which makes the database or wakes it."""
@@ -197,7 +201,9 @@ class Storm:
             self.journal.write(
                 database=name, refused=reply.status_code, after=round(took, 2), because=document
             )
-            self.mute += reply.status_code in PASSING and "Retry-After" not in reply.headers
+            # A write in doubt was not refused, and must not be repeated blindly.
+            passes = reply.status_code in PASSING and kind != "may-have-committed"
+            self.mute += passes and "Retry-After" not in reply.headers
         self.slowest = max(self.slowest, (took, f"{name}: {reply.status_code}, which"))
         return took
 
@@ -237,7 +243,7 @@ class Storm:
                 f"{len(waits)} databases answered: median {statistics.median(waits):.2f} s, "
                 f"longest {max(waits):.2f} s"
             )
-            if statistics.median(waits) > ANSWERS_WITHIN:
+            if max(waits) > ANSWERS_WITHIN:
                 self.wrong.append("a query is not answered within a second")
 
 

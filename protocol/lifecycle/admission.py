@@ -3,18 +3,21 @@
 A start needs the processor for a moment. If hundreds came at once, all of them would be late, and
 the messages between the nodes too: nothing could fall asleep any more, so the load would never end.
 So only ``starts`` are under way at one time, and the others wait in their order. Those that a
-client asked for go first (F129).
+client asked for go first (F129), and of these the ones whose application has the fewest (F277).
 
 A node never runs more than ``max_databases`` rqlited. If it needs room for one more, it asks the
 members of the database that was idle for longest to let it sleep now (F49). They decide it as they
 decide every sleep, so a database that is in use anywhere stays awake.
 
 Each awake database takes some of the processor, even if nobody uses it. So where this node is late
-with its own work, databases may sleep after a quarter of their time (F178).
+with its own work, databases may sleep after a quarter of their time (F178). While it is late all
+the time, it makes room for each start as a full node does (F274).
 """
 
 from __future__ import annotations
 
+from collections import Counter
+from collections.abc import Sequence
 from typing import Final
 
 from attrs import evolve
@@ -35,8 +38,29 @@ def note_lateness(state: State, now: int) -> None:
     """Remember when this node was last late: a deadline had passed long before it could act on it.
     Then the machine has more to do than it can."""
     deadline = state.timers.deadline
-    if deadline is not None and now >= deadline + limits.LATE:
+    if deadline is None or now < deadline:
+        return
+    state.lag += (min(now - deadline, limits.LAG_COUNTED) - state.lag) // limits.LAG_OF
+    if now >= deadline + limits.LATE:
         state.late_at = now
+
+
+def strained(state: State) -> bool:
+    """Whether so many databases run that this node is late all the time."""
+    return state.lag >= limits.LAG and running(state) > state.config.starts * limits.LIGHT
+
+
+def leisure(turn: Turn) -> bool:
+    """Whether a start for which nobody waits would delay no start for which somebody does."""
+    state = turn.state
+    under_way = len(state.starting) + sum(map(_waits, _awake(turn)))
+    return 2 * under_way < state.config.starts and not strained(state)
+
+
+def full(waiting: Sequence[str], app: str, most: int) -> bool:
+    """Whether a queue has no place for this application. ``waiting``: whose each entry is.
+    As many places again are kept for applications that have none (F277)."""
+    return len(waiting) >= most * (1 if app in waiting or not app else 2)
 
 
 def patience(turn: Turn, hosted: Hosted) -> int:
@@ -46,14 +70,14 @@ def patience(turn: Turn, hosted: Hosted) -> int:
     return doors.glance(timeout) if late else timeout
 
 
-def refusal(turn: Turn) -> tuple[Shortage, str] | None:
-    """Why nothing more can be woken or created here now, or None."""
+def refusal(turn: Turn, app: str = "") -> tuple[Shortage, str] | None:
+    """Why nothing more can be woken or created here now, or None. ``app``: whose client asks."""
     state = turn.state
     limit = state.config.max_databases
-    waiting = sum(one.asked_for and _waits(one) for one in _awake(turn))
+    waiting = [one.record.birth.app for one in _awake(turn) if one.asked_for and _waits(one)]
     free = state.config.starts - len(state.starting)
-    if waiting - free >= state.config.starts * limits.STARTS_WAITING:
-        return "busy", f"{waiting} {CROWDED}"
+    if full(waiting, app, free + state.config.starts * limits.STARTS_WAITING):
+        return "busy", f"{len(waiting)} {CROWDED}"
     over = state.load() - limit
     if over >= 0 and over >= len(_leaving(turn)) + len(_idle(turn)):
         return "max-databases", f"max_databases ({limit}) reached: all are in use or being created"
@@ -66,17 +90,19 @@ def _waits(hosted: Hosted) -> bool:
     return (hosted.process == "reserving" and not hosted.needs_copy) or hosted.held is not None
 
 
-def refusal_of_more(turn: Turn) -> tuple[Shortage, str] | None:
+def refusal_of_more(turn: Turn, app: str = "") -> tuple[Shortage, str] | None:
     """Why this node does not become a member of one more database, or None."""
     if turn.state.draining:
         return "max-databases", "an operator takes this node out of service"
-    return refusal(turn)
+    return refusal(turn, app)
 
 
 def admit(turn: Turn) -> None:
     """Begin the starts whose turn has come. This follows every step, as long as one waits. To look
     for room takes longer, so it is done only from time to time."""
     look = not turn.state.timers.is_set("room", "")
+    if look and strained(turn.state):
+        _make_room(turn, 2 * turn.state.config.starts)
     _begin(turn, look)
     if turn.state.held and look:
         turn.after("room", "", limits.ROOM_LOOK)
@@ -87,7 +113,11 @@ def _begin(turn: Turn, look: bool) -> None:
     if len(state.starting) >= state.config.starts:
         return
     waiting = [state.hosted[incarnation] for incarnation in state.held]
-    ready = sorted([one for one in waiting if sealed.revoked(one)], key=_turn_of)
+    of_app = Counter(one.record.birth.app for one in waiting)
+    ready = sorted(
+        [one for one in waiting if sealed.revoked(one)],
+        key=lambda one: (not one.asked_for, of_app[one.record.birth.app], one.run),
+    )
     for place, hosted in enumerate(ready):
         if len(state.starting) >= state.config.starts:
             return
@@ -104,10 +134,6 @@ def _begin(turn: Turn, look: bool) -> None:
 def running(state: State) -> int:
     """How many databases have a process, or ports for one, and do not wait for their start."""
     return len(state.awake) - len(state.held)
-
-
-def _turn_of(hosted: Hosted) -> tuple[bool, int]:
-    return not hosted.asked_for, hosted.run
 
 
 def on_started(turn: Turn, incarnation: str) -> None:

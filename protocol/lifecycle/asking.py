@@ -7,15 +7,20 @@ attempt has superseded it, the node learns that number, so that its next attempt
 
 from __future__ import annotations
 
+from collections import Counter
+from typing import Final
+
 from protocol import limits
 from protocol.cluster import coordination
 from protocol.effects import Problem
 from protocol.ids import DatabaseName, Peer
-from protocol.lifecycle import forsaken
+from protocol.lifecycle import admission, forsaken
 from protocol.turn import Turn
 from protocol.waits import Pending
 from protocol.wire.messages import CreateRequest, CreateSuperseded
 from protocol.wire.records import Attempt, Record
+
+_BEHIND: Final = "has waited too long for the creation of other databases"
 
 
 def ask(turn: Turn, app: str, name: str, request: int) -> None:
@@ -23,9 +28,12 @@ def ask(turn: Turn, app: str, name: str, request: int) -> None:
     internal = DatabaseName.internal_of(app, name)
     pending = turn.state.pending.get(internal)
     if pending is None:
-        queue = sum(one.waits for one in turn.state.pending.values())
-        if queue >= _at_once(turn) * limits.CREATIONS_WAITING and not turn.state.listening:
-            turn.answer(request, "busy", f"{queue} new databases wait for their creation already")
+        queue = [one.app for one in turn.state.pending.values() if one.waits]
+        most = _at_once(turn) * limits.CREATIONS_WAITING
+        if admission.full(queue, app, most) and not turn.state.listening:
+            turn.answer(
+                request, "busy", f"{len(queue)} new databases wait for their creation already"
+            )
             return
         pending = turn.state.pending[internal] = Pending(app, name, Attempt(0, ""))
         turn.after("request", internal, limits.REQUEST_DEADLINE)
@@ -37,23 +45,37 @@ def _at_once(turn: Turn) -> int:
     """How many creations this node may ask for at one time. Each one starts rqlited on several
     nodes. Too many at once would all take too long, and would then be tried again, for ever
     (F129)."""
-    return max(1, turn.state.config.starts // 2)
+    return 1 if admission.strained(turn.state) else max(1, turn.state.config.starts // 2)
 
 
 def begin_next(turn: Turn, _key: str = "") -> None:
     """Ask for the next creations, as many as there may be. One that takes long does not keep the
-    others waiting. A node that listens creates nothing (P61), and may yet learn that the name
-    exists."""
+    others waiting, unless the load is why (F274). A node that listens creates nothing (P61), and
+    may yet learn that the name exists."""
     if turn.state.listening:
         return
+    _turn_away(turn)
     pending = turn.state.pending.values()
-    begun = sum(not one.waits and turn.now < one.begun + limits.START_SHARE for one in pending)
-    waiting = [one for one in pending if one.waits]
+    share = limits.CREATION_WAIT if admission.strained(turn.state) else limits.START_SHARE
+    begun = sum(not one.waits and turn.now < one.begun + share for one in pending)
+    of_app = Counter(one.app for one in pending)
+    waiting = sorted((one for one in pending if one.waits), key=lambda one: of_app[one.app])
     for one in waiting[: max(0, _at_once(turn) - begun)]:
         one.begun = turn.now
         _begin(turn, one)
     if any(one.waits for one in waiting):
         turn.after("next", "", limits.ROOM_LOOK)
+
+
+def _turn_away(turn: Turn) -> None:
+    """Tell those who have waited behind other creations for too long to come again (F274)."""
+    pending = turn.state.pending
+    for internal, one in list(pending.items()):
+        one.came = one.came or turn.now
+        if one.waits and turn.now >= one.came + limits.CREATION_WAIT:
+            turn.cancel("request", internal)
+            for request in pending.pop(internal).waiters:
+                turn.answer(request, "busy", f"{internal} {_BEHIND}")
 
 
 def wait(turn: Turn, record: Record, request: int) -> None:
@@ -125,7 +147,9 @@ def _attempt(turn: Turn, pending: Pending) -> None:
     later = [peer for peer in ranked if peer > pending.attempt.coordinator]
     n = max(pending.attempt.n, held.attempt.n if held else 0) + 1
     pending.attempt = Attempt(n, (later or ranked)[0])
-    turn.after("attempt", internal, limits.COORDINATOR_PATIENCE)
+    # Under strain the coordinator is more likely slow than gone, and another would undo its work.
+    slow = admission.strained(turn.state)
+    turn.after("attempt", internal, limits.CREATION_WAIT if slow else limits.COORDINATOR_PATIENCE)
     turn.broadcast(_request(turn, pending))
 
 
@@ -150,7 +174,7 @@ def on_request_deadline(turn: Turn, internal: str) -> None:
         detail = f"{detail}; this node still waits for the directories of a majority"
     elif pending.waits:
         problem = "busy"
-        detail = f"{internal} has waited 10 s for the creation of other databases"
+        detail = f"{internal} {_BEHIND}"
     for request in pending.waiters:
         turn.answer(request, problem, detail)
 

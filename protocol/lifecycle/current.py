@@ -19,7 +19,7 @@ from protocol import endings, limits
 from protocol.cluster import rollback
 from protocol.ids import Peer
 from protocol.inputs import ReadSealed, Visited
-from protocol.lifecycle import sealed, wake
+from protocol.lifecycle import admission, sealed, wake
 from protocol.rounds import CurrentRound
 from protocol.state import Hosted
 from protocol.turn import Turn
@@ -107,5 +107,8 @@ def on_visited(turn: Turn, visited: Visited) -> None:
 
 
 def on_behind(turn: Turn, hosted: Hosted) -> None:
+    """Nobody waits for this wake. So it is left out where it would be in somebody's way (F275)."""
+    if not admission.leisure(turn):
+        return
     turn.decide("woken behind a read", hosted, "its clients have come back", "R39")
     wake.want(turn, hosted)

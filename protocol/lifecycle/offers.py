@@ -85,7 +85,7 @@ def on_request(turn: Turn, sender: Peer, message: CreateRequest) -> None:
     if held is None or held.attempt != message.attempt:
         state.names[internal] = NamePromise(internal, message.attempt, birth, stored)
         turn.write(f"name/{internal}", state.names[internal])
-    if refusal := admission.refusal_of_more(turn):
+    if refusal := admission.refusal_of_more(turn, message.app):
         shortage, detail = refusal
         turn.send(to, evolve(answer, shortage=shortage, refusal=detail))
         return

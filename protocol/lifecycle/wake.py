@@ -39,7 +39,7 @@ def want(turn: Turn, hosted: Hosted) -> None:
 
 def _refused(turn: Turn, hosted: Hosted) -> bool:
     """Whether this node cannot start the database now. Then its clients are told so."""
-    refusal = admission.refusal(turn) if hosted.process == "none" else None
+    refusal = admission.refusal(turn, hosted.record.birth.app) if hosted.process == "none" else None
     if refusal is None:
         return False
     complain(hosted, *refusal)

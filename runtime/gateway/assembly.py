@@ -15,6 +15,7 @@ from runtime.gateway.api.tally import Tally
 from runtime.gateway.api.transfers import Exports
 from runtime.gateway.callers.allowances import Allowances
 from runtime.gateway.callers.authentication import Callers
+from runtime.gateway.callers.shares import Shares
 from runtime.gateway.calls import Call
 from runtime.gateway.edge.members import MemberPort
 from runtime.gateway.frames import FromWorker, ToHost
@@ -32,6 +33,7 @@ from runtime.gateway.routing.queries import Queries
 from runtime.gateway.routing.queues import Queues
 from runtime.gateway.routing.sealed import Copies
 from runtime.gateway.routing.storage import Storage
+from runtime.gateway.untrusted.files import FileChecks
 from runtime.gateway.untrusted.large_answers import LargeAnswers
 from runtime.gateway.untrusted.sealed_readers import SealedReaders
 from runtime.gateway.untrusted.vetting_pool import VettingPool
@@ -48,6 +50,7 @@ class Parts:
     copies: Copies
     readers: SealedReaders
     large: LargeAnswers
+    checks: FileChecks
     upstream: Upstream
     leaders: Leaders
     liveness: Liveness
@@ -76,7 +79,8 @@ def assemble(
     forwarding = Forwarding(config, hops)
     callers = Callers(config, time.time)
     leaders = Leaders()
-    large = LargeAnswers(log, config.result_bytes)
+    shares = Shares(config.of_one_application)
+    large = LargeAnswers(log, config.result_bytes, shares)
     queries = Queries(
         config,
         doors,
@@ -92,7 +96,8 @@ def assemble(
     exports = Exports(config, doors, queues, queries, upstream, forwarding, copies)
     vetters = VettingPool(log, config.waiting)
     allowances = Allowances(config.requests_per_second, config.concurrent_requests, time.monotonic)
-    sql = Endpoints(config, queues, queries, vetters, exports)
+    checks = FileChecks(shares)
+    sql = Endpoints(config, queues, queries, vetters, exports, checks, shares)
     ones = OpenOnes(config, doors, queries, PrivateStates(log, config.result_bytes))
     leading = Leading(doors, queues, queries, forwarding)
 
@@ -110,6 +115,7 @@ def assemble(
         copies,
         readers,
         large,
+        checks,
         upstream,
         leaders,
         Liveness(doors, queues, upstream, leaders),

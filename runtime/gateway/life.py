@@ -162,6 +162,7 @@ class Worker:
                 helper.cancel()
             await parts.readers.end()
             await parts.large.end()
+            await parts.checks.end()
             await parts.transactions.end()
 
     def _listen(

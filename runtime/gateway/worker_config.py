@@ -110,3 +110,9 @@ class WorkerConfig:
     drain_s: float = 2.0
     """How long requests in flight may still take after SIGTERM."""
     log_level: str = "info"
+
+    @property
+    def of_one_application(self) -> int:
+        """How many requests it may have under way. A quarter of the room is kept for others."""
+        room = min(self.in_flight, self.client_connections)
+        return room - room // 4

@@ -8,22 +8,64 @@ fall asleep, and the overload would last (F175). So the databases step back behi
 from __future__ import annotations
 
 import os
+import sys
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
+from functools import cache
 from pathlib import Path
 from typing import Final
 
 RQLITED: Final = 5
 """Steps on the system's scale of nice values. A process that is five steps behind another one gets
 a third of its time where both want it all."""
+GREEDY: Final = 15
+"""For the databases of an application that computes all the time."""
+PAUSE_S: Final = 0.11
+"""Linux lets ordinary users change the value of a session only ten times a second."""
 _LAST: Final = 19
 
 
 def step_back(pid: int, steps: int) -> None:
     """Put a process, which leads a session of its own, so many steps behind this one. Does nothing
     if it has ended already."""
-    nice = min(_LAST, os.getpriority(os.PRIO_PROCESS, 0) + steps)
+    _set_threads(pid, _nice(steps))
+    _set_session(pid, _nice(steps))
+
+
+def move(pid: int, steps: int) -> bool:
+    """The same, but only as far as the system allows the way back to :data:`RQLITED`. False: it has
+    to be tried again."""
+    if _may_return():
+        _set_threads(pid, _nice(steps))
+    return _set_session(pid, _nice(steps))
+
+
+@cache
+def _may_return() -> bool:
+    """Whether a thread may come forward again. This depends on limits and capabilities, so a thread
+    that is not needed for anything else tries it. Only Linux has a value for each thread."""
+
+    def there_and_back() -> None:
+        for nice in (_LAST, _nice(RQLITED)):
+            os.setpriority(os.PRIO_PROCESS, 0, nice)
+
+    with ThreadPoolExecutor(1) as thread:
+        return sys.platform == "linux" and thread.submit(there_and_back).exception() is None
+
+
+def _nice(steps: int) -> int:
+    return min(_LAST, os.getpriority(os.PRIO_PROCESS, 0) + steps)
+
+
+def _set_threads(pid: int, nice: int) -> None:
     with suppress(OSError):
         os.setpriority(os.PRIO_PGRP, pid, nice)  # of a process alone, it would be its first thread
-    # Where Linux shares the processor between sessions first, only their own value counts.
-    with suppress(OSError):
+
+
+def _set_session(pid: int, nice: int) -> bool:
+    """Where Linux shares the processor between sessions first, only their own value counts."""
+    try:
         Path(f"/proc/{pid}/autogroup").write_text(str(nice))
+    except OSError as error:
+        return not isinstance(error, BlockingIOError)
+    return True

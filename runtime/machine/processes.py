@@ -16,6 +16,7 @@ import resource
 import signal
 import stat
 import sys
+import time
 from collections.abc import Iterable
 from functools import cache
 from pathlib import Path
@@ -68,6 +69,17 @@ def resident(pid: int) -> int:
             return 0
     used = resources(pid)
     return used.rss if used is not None else 0
+
+
+def computed(pid: int) -> float:
+    """Seconds of processor time that a process has used; 0 if it is gone."""
+    if _LINUX:
+        try:
+            return time.clock_gettime(~pid << 3 | 2)  # the id that clock_getcpuclockid(3) gives
+        except OSError:
+            return 0.0
+    used = resources(pid)
+    return used.cpu if used is not None else 0.0
 
 
 def unlinked(pid: int) -> int:

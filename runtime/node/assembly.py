@@ -54,6 +54,7 @@ from runtime.rqlited.supervisor import Supervisor
 from runtime.rqlited.tls import KeyService
 from runtime.rqlited.watches.bounds import BoundsWatch
 from runtime.rqlited.watches.deleted import DeletedWatch
+from runtime.rqlited.watches.greed import GreedWatch
 from runtime.rqlited.watches.logs import LogWatch
 from runtime.rqlited.watches.runaway import RunawayWatch
 from runtime.rqlited.watches.sizes import SizeWatch
@@ -106,6 +107,7 @@ class Watches:
     deleted: DeletedWatch
     runaway: RunawayWatch
     sizes: SizeWatch
+    greed: GreedWatch
 
     async def run(self) -> None:
         """Until cancelled."""
@@ -118,6 +120,7 @@ class Watches:
                 self.deleted,
                 self.runaway,
                 self.sizes,
+                self.greed,
             ):
                 nursery.start_soon(watch.run)
 
@@ -275,6 +278,7 @@ async def assemble(means: Prerequisites, instances: trio.Nursery) -> Parts:
         longest_s=_longest(settings.gateway),
         stderr=logs.descriptor(),
     )
+    hosted = engine.state.hosted
     watches = Watches(
         StuckWatch(supervisor),
         StandstillWatch(supervisor),
@@ -292,11 +296,12 @@ async def assemble(means: Prerequisites, instances: trio.Nursery) -> Parts:
         SizeWatch(
             supervisor,
             means.directories,
-            engine.state.hosted,
+            hosted,
             Quota(settings.database.max_size),
             Quota(settings.database.max_size_per_app),
             gateway.limit,
         ),
+        GreedWatch(supervisor, lambda key: hosted[key].record.birth.app if key in hosted else ""),
     )
 
     def about() -> Mapping[str, Any]:

@@ -23,7 +23,9 @@ Fetch = Callable[[str, str], Awaitable[bytes]]
 """(peer, incarnation) → the identity. Raises :class:`KeyRefused`."""
 
 _ASK_FOR: Final = 1.0
-"""Seconds that one member has to answer before the next one is asked."""
+"""Seconds that one member has to answer before the next one is asked too."""
+_WAIT_FOR: Final = 5.0
+"""Seconds for which its answer is still taken. Between busy nodes it needs some (F279)."""
 _FIRST_PAUSE: Final = 0.01
 """Seconds before the members are asked again. A joining member often learns of a birth before its
 founder does."""
@@ -76,7 +78,7 @@ def asking(
 
     async def fetch(peer: str, incarnation: str) -> bytes:
         try:
-            answer = await request(peer, PROTOCOL, incarnation.encode(), _ASK_FOR)
+            answer = await request(peer, PROTOCOL, incarnation.encode(), _WAIT_FOR)
         except failures as error:
             raise KeyRefused(str(error)[:_SAID] or type(error).__name__) from None
         if answer[:1] != b"+":
@@ -91,22 +93,31 @@ async def obtain(fetch: Fetch, sources: Sequence[str], incarnation: str, within:
     They are asked in this order, again and again for ``within`` seconds. Raises
     :class:`KeyMissing`."""
     reasons = dict.fromkeys(sources, "no answer yet")
-    pause = _FIRST_PAUSE
-    with trio.move_on_after(within):
-        while sources:
-            for peer in sources:
-                with trio.move_on_after(_ASK_FOR) as patience:
-                    try:
-                        identity = await fetch(peer, incarnation)
-                        check(identity, incarnation)
-                    except (KeyRefused, IdentityUnfit) as refused:
-                        reasons[peer] = str(refused)
-                    else:
-                        return identity
-                if patience.cancelled_caught:
-                    reasons[peer] = f"no answer within {_ASK_FOR:g} s"
+    found: list[bytes] = []
+
+    async def ask(peer: str, refused: trio.Event) -> None:
+        pause = _FIRST_PAUSE
+        while True:
+            try:
+                identity = await fetch(peer, incarnation)
+                check(identity, incarnation)
+            except (KeyRefused, IdentityUnfit) as error:
+                reasons[peer] = str(error)
+                refused.set()
+            else:
+                found.append(identity)
+                patience.cancel()
             await trio.sleep(pause)
             pause = min(2 * pause, _LAST_PAUSE)
+
+    with trio.move_on_after(within) as patience:
+        async with trio.open_nursery() as nursery:
+            for peer in sources:
+                nursery.start_soon(ask, peer, refused := trio.Event())
+                with trio.move_on_after(_ASK_FOR):
+                    await refused.wait()
+    if found:
+        return found[0]
     detail = (
         "; ".join(f"{peer}: {why}" for peer, why in reasons.items()) or "no other member is known"
     )

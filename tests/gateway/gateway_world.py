@@ -348,6 +348,6 @@ def _described() -> dict[tuple[str, str], tuple[str, ...]]:
     endpoint can."""
     nothing: Any = SimpleNamespace(run=None)
     config = WorkerConfig({})
-    table = endpoints_of(Endpoints(config, nothing, nothing, nothing, nothing))
+    table = endpoints_of(Endpoints(config, nothing, nothing, nothing, nothing, nothing, nothing))
     table += Interactive(config, nothing, nothing, nothing, nothing).table()
     return {(m, public_path(e.path)): (*e.problems, *KEYED) for e in table for m in e.methods}

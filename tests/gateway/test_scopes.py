@@ -35,7 +35,9 @@ NEEDS = {
 def test_R36_each_endpoint_needs_its_scope_and_each_scope_implies_the_smaller_ones() -> None:
     nothing: Any = None
     exports: Any = type("Exports", (), {"run": None})
-    table = endpoints_of(Endpoints(WorkerConfig({}), nothing, nothing, nothing, exports))
+    table = endpoints_of(
+        Endpoints(WorkerConfig({}), nothing, nothing, nothing, exports, nothing, nothing)
+    )
     assert {each.path: each.scope for each in table} == NEEDS
     assert [[have for have in SCOPES if Caller("app", have).may(need)] for need in SCOPES] == [
         ["read", "write", "admin"],

@@ -11,6 +11,7 @@ from typing import Any
 
 import orjson
 
+from runtime.gateway.callers.shares import Shares
 from runtime.gateway.calls import Call, Caller
 from runtime.gateway.frames import Answer, Ask, Door
 from runtime.gateway.log import Log
@@ -122,7 +123,7 @@ class Worker:
             self._copies,
             Leaders(),
             self.storage,
-            LargeAnswers(log, config.result_bytes),
+            LargeAnswers(log, config.result_bytes, Shares(config.of_one_application)),
         )
 
     def _hear(self, frame: object) -> None:

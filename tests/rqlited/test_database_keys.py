@@ -72,7 +72,8 @@ async def test_F7_members_are_asked_in_order_and_again_until_one_has_it(
         "other": [OSError("unreachable")],
     }
     assert await obtain(asking(answers(table, asked)), ("founder", "other"), INCARNATION, 5) == MINE
-    assert asked == ["founder", "other", "founder", "other", "founder"]
+    assert asked[:2] == ["founder", "other"]
+    assert asked.count("founder") == 3
     assert trio.current_time() < 0.1
 
 
@@ -107,8 +108,19 @@ async def test_F7_a_member_that_never_answers_does_not_keep_the_others_from_bein
         return MINE
 
     assert await obtain(fetch, ("deaf", "well"), INCARNATION, 5) == MINE
-    with pytest.raises(KeyMissing, match="deaf: no answer within 1 s"):
+    with pytest.raises(KeyMissing, match="deaf: no answer yet"):
         await obtain(fetch, ("deaf",), INCARNATION, 3)
+
+
+async def test_F279_the_answer_of_a_busy_member_counts_although_the_next_one_was_asked(
+    autojump_clock: trio.testing.MockClock,
+) -> None:
+    async def request(_peer: str, _kind: str, _question: bytes, within: float) -> bytes:
+        with trio.fail_after(within):
+            await trio.sleep(3)
+        return b"+" + MINE
+
+    assert await obtain(asking(request), ("a", "b"), INCARNATION, 5) == MINE
 
 
 async def test_R61_without_anybody_to_ask_it_says_so(

@@ -52,6 +52,7 @@ from runtime.gateway.api.table import endpoints_of
 from runtime.gateway.api.tally import Tally
 from runtime.gateway.callers.allowances import Allowances
 from runtime.gateway.callers.authentication import Callers, check_application
+from runtime.gateway.callers.shares import STRANGERS
 from runtime.gateway.calls import (
     APPLICATION,
     MEMBERS,
@@ -71,7 +72,7 @@ from runtime.gateway.routing.queries import Queries
 from runtime.gateway.worker_config import WorkerConfig
 
 _PROBLEM: Final = "application/problem+json"
-_NOBODY: Final = Caller("")
+_NOBODY: Final = Caller(STRANGERS)
 _REQUEST_ID: Final = re.compile(rb"[0-9a-f]{16}")
 
 Application = Callable[[Scope, Receive, Send], Awaitable[None]]
@@ -98,6 +99,7 @@ class Gateway:
     ) -> None:
         self._callers = callers
         self._allowances = allowances
+        self._shares = sql.shares
         self._doors = doors
         self._log = log
         self._tally = tally
@@ -105,7 +107,7 @@ class Gateway:
         endpoints = (
             *endpoints_of(sql),
             *interactive.table(),
-            ImportSteps(config, queries).endpoint(),
+            ImportSteps(config, queries, sql.checks).endpoint(),
         )
         rqlite = RqliteInterface(config, queries, sql, self._ready)
         bounds = Bounds(config.query_timeout_s, config.body_bytes)
@@ -172,12 +174,20 @@ class Gateway:
         try:
             scope["app"], scope[REQUEST], scope[CLOCK] = self, request_id, self._clock
             scope[GIVEN] = by_name(scope["headers"])
-            if not path.isprintable():  # a route would also match with a line's end behind it
-                raise Refusal("not-found", "there is nothing at this path")
-            caller, application = await whose(scope)
+            try:
+                if not path.isprintable():  # a route would also match with a line's end behind it
+                    raise Refusal("not-found", "there is nothing at this path")
+                caller, application = await whose(scope)
+            finally:
+                if (turn := self._shares.turn(caller.app)) is not None:
+                    await turn
             scope[CALLER] = caller
-            with self._allowances.of(caller):
-                await application(scope, receive, tracked_send)
+            self._shares.enter(caller.app)
+            try:
+                with self._allowances.of(caller):
+                    await application(scope, receive, tracked_send)
+            finally:
+                self._shares.leave(caller.app)
         except Refusal as refused:
             refusal = refused
         except HTTPException as error:  # from Starlette: the path exists, but not with this method

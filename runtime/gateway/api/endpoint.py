@@ -21,6 +21,7 @@ from attrs import frozen
 from starlette.datastructures import QueryParams
 
 from runtime.gateway.api.bodies import Named, decode
+from runtime.gateway.callers.shares import Places
 from runtime.gateway.calls import IDEMPOTENCY_KEY, JSON, ByName, Call, Caller
 from runtime.gateway.problems import Refusal
 
@@ -86,7 +87,7 @@ class Bounds:
 
     timeout_s: float
     body_bytes: int
-    turns: asyncio.Semaphore | None = None
+    turns: Places | None = None
     """How many of its requests may run at the same time. Each takes its turn before its body is
     read."""
 
@@ -126,12 +127,14 @@ class Endpoint:
         return self._in_turn(self.bounds.turns, caller, scope, receive, send)
 
     async def _in_turn(
-        self, turns: asyncio.Semaphore, caller: Caller, scope: Scope, receive: Receive, send: Send
+        self, turns: Places, caller: Caller, scope: Scope, receive: Receive, send: Send
     ) -> None:
-        if turns.locked():
+        if not turns.take(caller.app):
             raise Refusal("busy", f"no more than so many {self.path}s at one time")
-        async with turns:
+        try:
             await self._answer(caller, scope, receive, send)
+        finally:
+            turns.give_back(caller.app)
 
     async def _answer(self, caller: Caller, scope: Scope, receive: Receive, send: Send) -> None:
         call = scope[CALL] = await self._call(caller, scope, receive)

@@ -24,6 +24,7 @@ from attrs import evolve, frozen
 from runtime import durations
 from runtime.gateway.api import bodies
 from runtime.gateway.api.transfers import Exports
+from runtime.gateway.callers.shares import Shares
 from runtime.gateway.calls import Call
 from runtime.gateway.names import checked
 from runtime.gateway.problems import Refusal
@@ -39,7 +40,8 @@ from runtime.gateway.sql.statements import Change, Question, ReadOne, WriteOne
 from runtime.gateway.sql.transactions import Atomic, Preflight, ReadAll, Undone
 from runtime.gateway.sql.values import ITEMS, Form
 from runtime.gateway.sql.vetting import Read, Refused, Verdict, Write
-from runtime.gateway.untrusted.vetting_pool import VettingPool
+from runtime.gateway.untrusted.files import FileChecks
+from runtime.gateway.untrusted.vetting_pool import REMEMBERED, VettingPool
 from runtime.gateway.worker_config import WorkerConfig
 
 _SCHEMAS: Final = 5
@@ -60,6 +62,8 @@ class Endpoints:
     queries: Queries
     vetters: VettingPool
     exports: Exports
+    checks: FileChecks
+    shares: Shares
 
     async def sql(self, call: Call) -> bytes:
         body = bodies.decode(call.body, bodies.Sql)
@@ -323,8 +327,9 @@ class Endpoints:
     async def _new_verdict(self, call: Call, sql: str) -> Verdict:
         if len(sql.encode(errors="replace")) > self.config.sql_bytes:
             raise Refusal("sql-too-long", f"more than {self.config.sql_bytes} bytes")
+        work = "long statement" if len(sql) > REMEMBERED else "new statement"
         try:
-            async with asyncio.timeout_at(call.deadline):
+            async with self.shares.heavy(call, work), asyncio.timeout_at(call.deadline):
                 return await self.vetters.vet(call.app, sql, self.config.depth)
         except TimeoutError:
             raise Refusal("query-timeout", call.too_late) from None

@@ -27,6 +27,7 @@ from runtime.gateway.api.bodies import ImportStep, Success, decode
 from runtime.gateway.api.endpoint import Bounds, Endpoint
 from runtime.gateway.api.table import DATABASE
 from runtime.gateway.api.transfers import IMPORT, refused
+from runtime.gateway.callers.shares import Places
 from runtime.gateway.calls import Call
 from runtime.gateway.names import checked
 from runtime.gateway.problems import Refusal
@@ -37,9 +38,9 @@ from runtime.gateway.sql.idempotency import TAKEN, Key, Stored
 from runtime.gateway.sql.pieces import FAILED, FAILS, quoted
 from runtime.gateway.sql.rules import OURS
 from runtime.gateway.sql.statements import body_of, query_target
-from runtime.gateway.untrusted import files
 from runtime.gateway.untrusted.file_staging import STAGED, Plan, staged
 from runtime.gateway.untrusted.file_statements import ONLY_IF_EMPTY
+from runtime.gateway.untrusted.files import FileChecks
 from runtime.gateway.upstream.connection import Response
 from runtime.gateway.worker_config import WorkerConfig
 from runtime.machine.quota import ANYTHING, NOTHING
@@ -125,9 +126,10 @@ class ImportSteps:
 
     config: WorkerConfig
     queries: Queries
+    checks: FileChecks
 
     def endpoint(self) -> Endpoint:
-        turns = asyncio.Semaphore(self.config.transfers)
+        turns = Places(self.config.transfers)
         own = ("not-empty", "invalid-file", "file-too-large", "import-over", "value-not-exact")
         return Endpoint(
             "import-step",
@@ -157,8 +159,7 @@ class ImportSteps:
             return await self._write(call, name, _rows(step))
         plan = None
         if step.do != "abandon":
-            left = call.deadline - asyncio.get_running_loop().time()
-            plan = await files.plan_of(step.outline, step.id, self._most, left)
+            plan = await self.checks.plan_of(call, step.outline, step.id, self._most)
         contents = await self.queries.read(call, name, _Contents())
         if isinstance(contents, ForwardedAnswer):
             return contents.body

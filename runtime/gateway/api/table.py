@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import asyncio
 from typing import Final
 
 from runtime.gateway.api import bodies
 from runtime.gateway.api.endpoint import Bounds, Endpoint, File
 from runtime.gateway.api.endpoints import Endpoints
 from runtime.gateway.api.transfers import Imports
+from runtime.gateway.callers.shares import Places
 from runtime.gateway.problems import NODE
 
 DATABASE: Final = (
@@ -35,10 +35,8 @@ def endpoints_of(sql: Endpoints) -> tuple[Endpoint, ...]:
     config = sql.config
     json = Bounds(config.query_timeout_s, config.body_bytes)
     several = Bounds(config.transaction_timeout_s, config.body_bytes)
-    out = Bounds(config.transfer_timeout_s, config.body_bytes, asyncio.Semaphore(config.transfers))
-    into = Bounds(
-        config.transfer_timeout_s, config.import_bytes, asyncio.Semaphore(config.transfers)
-    )
+    out = Bounds(config.transfer_timeout_s, config.body_bytes, Places(config.transfers))
+    into = Bounds(config.transfer_timeout_s, config.import_bytes, Places(config.transfers))
     write = (*DATABASE, *SQL, "may-have-committed")
     key = "idempotency-key-reused"
     definition = (*DATABASE, *SQL, "wrong-endpoint", "may-have-committed", key)
@@ -168,7 +166,7 @@ def endpoints_of(sql: Endpoints) -> tuple[Endpoint, ...]:
             "import",
             ("POST",),
             "admin",
-            Imports(sql.queries, config.import_bytes).run,
+            Imports(sql.queries, sql.checks, config.import_bytes).run,
             into,
             None,
             bodies.Success,

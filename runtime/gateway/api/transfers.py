@@ -42,6 +42,7 @@ from runtime.gateway.sql.schema import SchemaQuestion
 from runtime.gateway.sql.statements import EXECUTE, query_target
 from runtime.gateway.untrusted import files
 from runtime.gateway.untrusted.file_header import HEADER, MAGIC, plain, size
+from runtime.gateway.untrusted.files import FileChecks
 from runtime.gateway.upstream.client import Upstream
 from runtime.gateway.upstream.connection import Attempt, Broken, Incoming, NotSent, Response
 from runtime.gateway.worker_config import WorkerConfig
@@ -261,13 +262,13 @@ class Imports:
     """The imports of one worker."""
 
     queries: Queries
+    checks: FileChecks
     file_bytes: int
     """The largest file."""
 
     async def run(self, call: Call) -> bytes:
         name = checked(call, call.database)
-        left = call.deadline - asyncio.get_running_loop().time()
-        body = await files.body_of(call.body, _TEXT * self.file_bytes, left)
+        body = await self.checks.body_of(call, _TEXT * self.file_bytes)
         before = await self.queries.read(call, name, SchemaQuestion())
         if isinstance(before, ForwardedAnswer):
             return before.body

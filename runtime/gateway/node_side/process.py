@@ -31,6 +31,8 @@ REVOKE_S: Final = 1.0
 database waits for it."""
 KILL_MARGIN_S: Final = 1.0
 """How long a worker has to end after its own drain."""
+_TURNS: Final = 6
+"""Turns of the loop that a frame and its answer need."""
 
 log = structlog.stdlib.get_logger("gateway")
 
@@ -76,10 +78,13 @@ class WorkerProcess:
             del self.closing[ack.incarnation]
 
     async def write(self) -> None:
-        """Write the queued frames to the channel."""
+        """Write the queued frames to the channel, all that wait at once. A turn of a busy node's
+        loop takes a tenth of a second, so one by one they would be seconds late (F279)."""
         try:
-            async for data in self.pending:
-                await self.stream.send_all(data)
+            async for first in self.pending:
+                more = self.pending.statistics().current_buffer_used
+                rest = [self.pending.receive_nowait() for _ in range(more)]
+                await self.stream.send_all(b"".join([first, *rest]))
         except (trio.BrokenResourceError, trio.ClosedResourceError):
             self.process.kill()
 
@@ -109,10 +114,14 @@ class WorkerProcess:
         while True:
             self.send(lease)
             await trio.sleep(min(LEASE_PERIOD_S, lease_s / 4))
-            silent = trio.current_time() - self.heard
+            now = trio.current_time()
+            # If this node is the one that is late, the worker's answer may only wait to be read.
+            for _ in range(_TURNS):
+                await trio.lowlevel.checkpoint()
+            silent = now - self.heard
             if silent > (SILENCE_S if self.joined else STARTUP_S):
                 self.kill(f"silent for {silent:.1f} s")
-            if any(trio.current_time() - since > REVOKE_S for _, since in self.closing.values()):
+            if any(now - since > REVOKE_S for _, since in self.closing.values()):
                 self.kill("a start waits for its readers")
 
     async def kill_when_late(self, asked: trio.Event, drain_s: float) -> None:

@@ -145,6 +145,10 @@ class Doors:
         self.in_flight += 1
         return Passage(passage.incarnation, passage.url)
 
+    def is_alone(self, passage: Passage) -> bool:
+        """Whether no other query of its database is in flight."""
+        return self._counts[passage.incarnation].in_flight == 1
+
     def at(self, url: str) -> Door | None:
         """The door to the rqlited at this address."""
         return next((door for door in self._routes.values() if door.url == url), None)

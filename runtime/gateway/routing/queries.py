@@ -32,6 +32,7 @@ from runtime.gateway.problems import Refusal
 from runtime.gateway.routing.doors import Doors, Passage
 from runtime.gateway.routing.forwarding import Forwarding, NotEntered
 from runtime.gateway.routing.group_commit import GroupCommit
+from runtime.gateway.routing.group_reads import SMALL, GroupReads
 from runtime.gateway.routing.hops import Routes
 from runtime.gateway.routing.leaders import ANY, Leaders, failed
 from runtime.gateway.routing.queues import Queues
@@ -149,6 +150,7 @@ class Queries:
         self._queues = queues
         self._upstream = upstream
         self._commits = GroupCommit(upstream, config.result_bytes)
+        self._groups = GroupReads(upstream, doors, leaders, config.result_bytes)
         self._moments = Moments()
         self._routes = routes
         self._forwarding = forwarding
@@ -158,16 +160,13 @@ class Queries:
 
     async def read(self, call: Call, name: str, question: Question[T]) -> T | ForwardedAnswer:
         """Ask a question that changes nothing, and return its answer. Raises :class:`Refusal`."""
-        body = question.body
         tries = _Tries()
         while True:
             passage = await self._enter(call, name, tries)
             if isinstance(passage, ForwardedAnswer):
                 return passage
             try:
-                target = question.target(call.deadline - self._clock())
-                ask = self._ask if NEAREST in target else self._ask_leader
-                return await self._answer(call, question, await ask(call, passage, target, body))
+                return await self._answer(call, passage, question)
             except NotSent:
                 tries.refused += 1
             except Broken as error:
@@ -192,12 +191,21 @@ class Queries:
             finally:
                 self._doors.leave(passage)
 
-    async def _answer(self, call: Call, question: Question[T], response: Response) -> T:
-        """The answer in rqlited's response. If it is large, others are served meanwhile."""
-        if len(response.body) < LARGE or not isinstance(question, ReadOne):
+    async def _answer(self, call: Call, passage: Passage, question: Question[T]) -> T:
+        """One try of a read. If its answer is large, others are served while it is written."""
+        one = question if isinstance(question, ReadOne) else None
+        group = self._groups.join(passage, one) if one and len(call.body) <= SMALL else None
+        if group is not None and (response := await group) is not None:
             return question.answer(response)
-        left = max(_GRACE_S, call.deadline - self._clock())
-        return cast("T", await self._large.answer(call.app, question, response, left))
+        began = self._clock()
+        target = question.target(call.deadline - began)
+        ask = self._ask if NEAREST in target else self._ask_leader
+        response = await ask(call, passage, target, question.body)
+        if one is not None:
+            self._groups.note(passage.url, one, self._clock() - began, response)
+            if len(response.body) >= LARGE:
+                return cast("T", await self._large.answer(call, one, response))
+        return question.answer(response)
 
     async def _ask(self, call: Call, passage: Passage, target: str, body: bytes) -> Response:
         try:

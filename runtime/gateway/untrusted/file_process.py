@@ -21,12 +21,12 @@ from runtime.gateway.sql import idempotency, vetting
 from runtime.gateway.sql.rules import OURS
 from runtime.gateway.sql.settling import settled_now
 from runtime.gateway.sql.vetting import Write
-from runtime.gateway.untrusted import limits
+from runtime.gateway.untrusted import forking, limits
 from runtime.gateway.untrusted.database import Database, connected
 from runtime.gateway.untrusted.file_header import MAGIC, page_size, plain
 from runtime.gateway.untrusted.file_staging import STAGED, plan
 from runtime.gateway.untrusted.file_statements import Definition, statements
-from runtime.gateway.untrusted.framing import READY, receive, send
+from runtime.gateway.untrusted.framing import receive, send
 
 REFUSED: Final = b"-"
 """The first byte of an answer that gives the type and the detail of a refusal, with a space between
@@ -143,19 +143,17 @@ def _answer(file: bytes, most: int, import_id: str) -> bytes | bytearray:
         return REFUSED + f"{refusal.type} {refusal.detail}".encode(errors="replace")
 
 
-def main(most: int, import_id: str) -> int:
-    """The process. ``most``: the largest body for rqlited, in bytes; no file is larger. With an
-    ``import_id`` the file is an outline, and the answer is the plan of this import."""
-    channel = socket.socket(fileno=sys.stdin.fileno())
-    vetting.vet("SELECT 1")  # loads the parser: later nothing can be loaded any more
-    limits.confine(_MEMORY + 3 * most)
-    send(channel, READY)
+def _serve(channel: socket.socket) -> None:
+    """One file. Before it the worker names the largest body for rqlited, in bytes; no file is
+    larger. If it also names an import, the file is an outline, and the answer is its plan."""
+    most, _, import_id = (receive(channel) or b"0").decode().partition(" ")
+    limits.confine(_MEMORY + 3 * int(most))
     file = receive(channel)
     if file is not None:
         limits.allow_seconds(_SECONDS + len(file) // _BYTES_A_SECOND)
-        send(channel, _answer(file, most, import_id))
-    return 0
+        send(channel, _answer(file, int(most), import_id))
 
 
 if __name__ == "__main__":
-    sys.exit(main(int(sys.argv[1]), sys.argv[2]))
+    vetting.vet("SELECT 1")  # loads the parser: later nothing can be loaded any more
+    sys.exit(forking.main(_serve))

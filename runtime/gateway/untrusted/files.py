@@ -10,7 +10,10 @@ from pathlib import Path
 from typing import BinaryIO, Final
 
 import msgspec
+from attrs import define, field
 
+from runtime.gateway.callers.shares import Shares
+from runtime.gateway.calls import Call
 from runtime.gateway.frames import SealedCopy
 from runtime.gateway.problems import Refusal
 from runtime.gateway.untrusted import export_process, file_process
@@ -18,6 +21,7 @@ from runtime.gateway.untrusted.child import Child, Ended
 from runtime.gateway.untrusted.file_process import REFUSED
 from runtime.gateway.untrusted.file_staging import Plan
 from runtime.gateway.untrusted.framing import READY
+from runtime.gateway.untrusted.processes import Processes
 from runtime.gateway.untrusted.sealed_file import Copy, Stamp, Unreadable, check
 from runtime.machine.directories import TEMPORARY
 
@@ -25,37 +29,48 @@ _DETAIL: Final = 65536
 """Bytes for the reason of a refusal."""
 
 
-async def body_of(file: bytes, most: int, within: float) -> bytes:
-    """The body with which rqlited makes the same database, of at most ``most`` bytes. The file has
-    no more either. Raises :class:`Refusal`."""
-    return await _asked(file, "", most, within)
+@define(eq=False)
+class FileChecks:
+    """Checks the files of imports for one worker, each in a new process."""
 
+    shares: Shares
+    _processes: Processes = field(
+        factory=lambda: Processes(file_process.__name__, (), 0), init=False
+    )
 
-async def plan_of(outline: bytes, import_id: str, most: int, within: float) -> Plan:
-    """How an import in steps begins and ends. Raises :class:`Refusal`."""
-    return msgspec.json.decode(await _asked(outline, import_id, most, within), type=Plan)
+    async def body_of(self, call: Call, most: int) -> bytes:
+        """The body with which rqlited makes the same database, of at most ``most`` bytes. The file
+        has no more either. Raises :class:`Refusal`."""
+        return await self._asked(call, call.body, "", most)
 
+    async def plan_of(self, call: Call, outline: bytes, import_id: str, most: int) -> Plan:
+        """How an import in steps begins and ends. Raises :class:`Refusal`."""
+        return msgspec.json.decode(await self._asked(call, outline, import_id, most), type=Plan)
 
-async def _asked(file: bytes, import_id: str, most: int, within: float) -> bytes:
-    try:
-        child = await Child.start(file_process.__name__, str(most), import_id, waits=True)
-    except OSError as error:
-        raise Refusal("busy", f"the file cannot be checked now: {error.strerror}") from None
-    try:
-        answer = await child.channel.ask(file, most=most + _DETAIL, within=within)
-    except Ended:
-        if await child.broke():
-            raise Refusal(
-                "invalid-file",
-                "it cannot be checked within the limits of processor time and memory",
-            ) from None
-        raise Refusal("busy", "the file could not be checked in time") from None
-    finally:
-        await child.end()
-    if answer[:1] == REFUSED:
-        kind, _, detail = answer[1:].decode(errors="replace").partition(" ")
-        raise Refusal(kind, detail)
-    return answer
+    async def _asked(self, call: Call, file: bytes, import_id: str, most: int) -> bytes:
+        question = f"{most} {import_id}".encode()
+        try:
+            async with (
+                self.shares.heavy(call, "file"),
+                asyncio.timeout_at(call.deadline),
+                self._processes.one(call.app) as one,
+            ):
+                answer = await one.channel.ask(question, file, most=most + _DETAIL, within=None)
+        except TimeoutError:
+            raise Refusal("busy", "the file could not be checked in time") from None
+        except OSError as error:
+            raise Refusal("busy", f"the file cannot be checked now: {error.strerror}") from None
+        except Ended:
+            detail = "it cannot be checked within the limits of processor time and memory"
+            raise Refusal("invalid-file", detail) from None
+        if answer[:1] == REFUSED:
+            kind, _, detail = answer[1:].decode(errors="replace").partition(" ")
+            raise Refusal(kind, detail)
+        return answer
+
+    async def end(self) -> None:
+        """The worker ends: end all processes."""
+        await self._processes.end()
 
 
 async def exported(copy: SealedCopy) -> BinaryIO | None:

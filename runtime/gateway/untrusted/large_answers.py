@@ -7,10 +7,13 @@ answers are written at once.
 
 from __future__ import annotations
 
+import asyncio
 from typing import Final
 
 from attrs import define, field
 
+from runtime.gateway.callers.shares import Shares
+from runtime.gateway.calls import Call
 from runtime.gateway.log import Log
 from runtime.gateway.problems import Refusal
 from runtime.gateway.sql.statements import ReadOne
@@ -24,6 +27,8 @@ from runtime.gateway.upstream.connection import Response
 LARGE: Final = 256 << 10
 """Bytes of rqlited's answer, which take a worker one or two milliseconds."""
 PROCESSES: Final = 2
+_LEAST_S: Final = 1.0
+"""An answer that rqlited gave just in time still gets this long."""
 _GROWS: Final = 4
 """An answer for a client may have so many times the bytes of rqlited's, and the names of its
 columns besides."""
@@ -35,6 +40,7 @@ class LargeAnswers:
 
     log: Log
     result_bytes: int
+    shares: Shares
     _turns: Turns = field(factory=lambda: Turns(PROCESSES), init=False)
     _processes: Processes = field(init=False)
 
@@ -42,9 +48,13 @@ class LargeAnswers:
         arguments = (str(self.result_bytes),)
         self._processes = Processes(answer_process.__name__, arguments, PROCESSES)
 
-    async def answer(self, app: str, read: ReadOne, response: Response, within: float) -> bytes:
-        """What the client of this application gets, within so many seconds. Raises
-        :class:`Refusal`."""
+    async def answer(self, call: Call, read: ReadOne, response: Response) -> bytes:
+        """What the client gets. Raises :class:`Refusal`."""
+        async with self.shares.heavy(call, "large answer"):
+            left = call.deadline - asyncio.get_running_loop().time()
+            return await self._written(call.app, read, response, max(_LEAST_S, left))
+
+    async def _written(self, app: str, read: ReadOne, response: Response, within: float) -> bytes:
         question = answer_process.question(read.rows, read.form)
         most = _GROWS * self.result_bytes + read.form.names
         async with self._turns.turn(app, within) as given:
