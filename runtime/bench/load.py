@@ -17,6 +17,7 @@ on standard output one JSON object:
 from __future__ import annotations
 
 import asyncio
+import itertools
 import sys
 import time
 from typing import Any, Final
@@ -28,6 +29,8 @@ from attrs import frozen
 from runtime.gateway.upstream.client import Upstream
 from runtime.gateway.upstream.connection import Attempt, Broken, NotSent
 
+FRESH: Final = "<fresh>"
+_NUMBERS: Final = itertools.count(2)
 _MOST_BYTES: Final = 1 << 20
 _PATIENCE_S: Final = 60.0
 
@@ -38,7 +41,8 @@ class _Wrong(Exception):
 
 @frozen
 class Side:
-    """Where to send what; ``expect``: what the answer must hold."""
+    """Where to send what; ``expect``: what the answer must hold. :data:`FRESH` in the body
+    becomes another number each time."""
 
     url: str
     target: str
@@ -48,10 +52,9 @@ class Side:
 
     async def ask(self, by: Upstream) -> float:
         """Milliseconds until it was answered."""
+        body = self.body.replace(FRESH, str(next(_NUMBERS))).encode()
         began = time.perf_counter()
-        response = await by.post(
-            self.url, self.target, self.body.encode(), _MOST_BYTES, Attempt(), self.headers
-        )
+        response = await by.post(self.url, self.target, body, _MOST_BYTES, Attempt(), self.headers)
         took = (time.perf_counter() - began) * 1e3
         if response.status != 200 or self.expect.encode() not in response.body:
             excerpt = response.body[:300].decode(errors="replace")

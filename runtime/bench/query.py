@@ -18,12 +18,12 @@ from pathlib import Path
 from typing import Any, Final
 
 import trio
-from attrs import asdict
+from attrs import asdict, evolve
 from rich.console import Console
 
 from runtime.bench.cluster import APP, CREATE, Measured, measured
 from runtime.bench.figures import BenchFailed, Figure, Objective
-from runtime.bench.load import Side
+from runtime.bench.load import FRESH, Side
 from runtime.machine.directories import Directories
 from runtime.rqlited import credentials
 
@@ -38,14 +38,15 @@ HIBERNATION: Final = "4s"
 """Longer than the pause between any two measurements."""
 ASLEEP_WITHIN: Final = 60.0
 OBJECTIVES: Final = {
-    "read": Objective(most=2.5, of="ratio"),
-    "write": Objective(most=1.6, of="ratio"),
+    "read": Objective(most=2.3, of="ratio"),
+    "write": Objective(most=1.4, of="ratio"),
     "hop": Objective(most=3, of="ratio"),
-    "reads": Objective(least=2_000),
+    "reads": Objective(least=4_000),
+    "first_sight": Objective(most=1),
     "writes": Objective(least=0.8, of="ratio"),
     "wakes": Objective(most=1, binding=True),
 }
-"""What is accepted (R63); the goals are 2.0 for a read and 3,000 reads/s."""
+"""What is accepted (R63)."""
 _ROOT: Final = Path(__file__).resolve().parents[2]
 _SELECT: Final = "SELECT value FROM floor WHERE id = ?"
 _INSERT: Final = "INSERT INTO floor (value) VALUES (?)"
@@ -64,6 +65,7 @@ async def query(directory: Path, reads: int, seconds: int, console: Console) -> 
         with console.status(f"{reads} reads and {reads // 2} writes, one at a time"):
             read = await _load(do="turns", sides=asks, count=reads, warm=WARM)
             write = await _load(do="turns", sides=tells, count=reads // 2, warm=WARM)
+            first_sight = await _first_sight(asks["member"], reads // 2)
         with console.status(f"{CONNECTIONS} connections"):
             loaded = {"seconds": seconds, "connections": CONNECTIONS}
             read_rate = await _load(do="rate", sides=_pair(asks), **loaded)
@@ -83,10 +85,20 @@ async def query(directory: Path, reads: int, seconds: int, console: Console) -> 
         _beside(
             "write_with_a_hop", write["other"], write["member"], "the same through a member", None
         ),
+        first_sight,
         _rate("reads", read_rate, OBJECTIVES["reads"]),
         _rate("writes", write_rate, OBJECTIVES["writes"]),
         *flood,
     ]
+
+
+async def _first_sight(known: Side, count: int) -> Figure:
+    """How much longer a read takes whose text the gateway has never seen."""
+    new = evolve(known, body=known.body.replace(_SELECT, f"{_SELECT} LIMIT {FRESH}"))
+    took = await _load(do="turns", sides={"known": known, "new": new}, count=count, warm=WARM)
+    more = statistics.median(took["new"]) - statistics.median(took["known"])
+    note = "more than a statement that was seen before"
+    return Figure("first_sight", more, "ms", objective=OBJECTIVES["first_sight"], note=note)
 
 
 def _pair(sides: Mapping[str, Side]) -> dict[str, Side]:

@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+import pytest
+
+from protocol import effects as fx
 from protocol import inputs as ip
+from protocol import limits
 from protocol.config import Config
 from protocol.limits import LATE, MILLISECOND, SECOND
 from protocol.wire.messages import SleepVote
@@ -58,3 +62,82 @@ def test_F179_nodes_agree_although_messages_take_longer_than_they_first_wait() -
     world.delays = lambda: (1200 * MILLISECOND,)
     world.run(3 * TIMEOUT)
     all_asleep(world)
+
+
+def with_databases(count: int, starts: int) -> Solo:
+    solo = Solo(
+        Config(
+            "p1",
+            replication_factor=1,
+            starts=starts,
+            hibernation_timeout=600 * SECOND,
+            wake_behind=SECOND,
+        )
+    )
+    for number in range(count):
+        solo.ask(f"d{number}")
+    solo.wait(2 * SECOND)
+    return solo
+
+
+def lag(solo: Solo, deadlines: int) -> None:
+    for _ in range(deadlines):
+        assert solo.node.deadline is not None
+        solo.now = solo.node.deadline + LATE // 2
+        solo.step(ip.Tick)
+
+
+def asleep(solo: Solo) -> list[str]:
+    return [view.name for view in solo.node.view() if view.state == "hibernating"]
+
+
+@pytest.mark.parametrize(
+    ("awake", "late", "then", "sleepers"),
+    [(6, 8, 0, ["d0", "d1"]), (6, 1, 0, []), (limits.LIGHT, 8, 0, []), (6, 4, 200, [])],
+    ids=["strained", "one pause", "few databases", "recovered"],
+)
+def test_F274_a_strained_node_makes_room_for_each_start(
+    awake: int, late: int, then: int, sleepers: list[str]
+) -> None:
+    solo = with_databases(awake, starts=1)
+    lag(solo, late)
+    solo.wait(then * SECOND)
+    assert solo.answers[solo.ask("new")].problem is None
+    solo.wait(2 * SECOND)
+    assert asleep(solo) == sleepers
+
+
+def test_F274_under_strain_creations_take_turns_and_none_begins_too_late() -> None:
+    solo = with_databases(30, starts=4)
+    lag(solo, 30)
+    solo.hold, solo.log = {fx.Start}, []
+    asked = [solo.ask(name) for name in "abcdefgh"]
+    solo.wait(limits.START_SHARE + SECOND // 2)
+    assert len(solo.actions(fx.Start)) == 1
+    solo.wait(limits.CREATION_WAIT - limits.START_SHARE)
+    assert solo.answers[asked[-1]].problem == "busy"
+
+
+def test_F275_wakes_behind_reads_leave_room_for_one_that_a_client_waits_for() -> None:
+    solo = with_databases(10, starts=4)
+    solo.wait(700 * SECOND)
+    solo.hold, solo.log = {fx.Start}, []
+    for view in solo.node.view()[:9]:
+        solo.step(ip.Visited, incarnation=view.incarnation)
+    solo.wait(solo.config.wake_behind + MILLISECOND)
+    solo.ask("d9")
+    assert [one.internal[-2:] for one in solo.actions(fx.Start)] == ["d0", "d1", "d9"]
+
+
+@pytest.mark.parametrize("exist", [True, False], ids=["wakes", "creations"])
+def test_F277_another_application_passes_a_full_queue(exist: bool) -> None:
+    solo = with_databases(12 * exist, starts=1)
+    if exist:
+        solo.ask("users", "other")
+    solo.wait(700 * SECOND)
+    solo.hold = {fx.Start}
+    asked = [solo.ask(f"d{number}") for number in range(12)]
+    assert solo.answers[asked[-1]].problem == "busy"
+    assert solo.ask("users", "other") not in solo.answers
+    solo.carry_out(solo.release(fx.Start))
+    assert solo.release(fx.Start).internal == "other_users"

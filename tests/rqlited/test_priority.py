@@ -6,8 +6,10 @@ import os
 from pathlib import Path
 
 import pytest
+import trio
 
 from runtime.machine import priority
+from runtime.rqlited.watches import greed
 from tests.rqlited.rqlited_world import Run, world
 
 pytestmark = pytest.mark.real
@@ -15,7 +17,7 @@ pytestmark = pytest.mark.real
 
 def steps(run: Run) -> set[int]:
     """How many steps each thread of its process is behind this one. Bounded by the system."""
-    (pid,) = run.supervisor.pids().values()
+    pid = run.supervisor.pids()[run.spec.incarnation]
     own = os.getpriority(os.PRIO_PROCESS, 0)
     threads = [int(place.name) for place in Path(f"/proc/{pid}/task").iterdir()]
     return {os.getpriority(os.PRIO_PROCESS, thread) - own for thread in threads}
@@ -28,3 +30,39 @@ def bounded(wanted: int) -> set[int]:
 async def test_F175_all_threads_of_an_rqlited_are_behind_its_node(tmp_path: Path) -> None:
     async with world(tmp_path) as w:
         assert steps(await w.start("found")) == bounded(priority.RQLITED)
+
+
+def behind(run: Run) -> bool:
+    """By its threads, or by its session where threads could not come back."""
+    session = Path(f"/proc/{run.supervisor.pids()[run.spec.incarnation]}/autogroup")
+    own = os.getpriority(os.PRIO_PROCESS, 0)
+    by_session = {int(session.read_text().split()[-1]) - own} if session.exists() else None
+    return bounded(priority.GREEDY) in (steps(run), by_session)
+
+
+async def test_F278_who_computes_steps_behind_another_application_and_comes_back(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def compute() -> None:
+        count = "WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c LIMIT 1e6)"
+        async with busy.client() as client:
+            await client.query(f"{count} SELECT max(x) FROM c", 60)
+        await watch.look()
+
+    monkeypatch.setattr(greed, "GREEDY", greed.MODEST)  # a busy machine gives it no more
+    async with world(tmp_path) as w:
+        watch = greed.GreedWatch(w.supervisor, lambda incarnation: incarnation)
+        busy = await w.start("found")
+        await watch.look()
+        await compute()
+        assert not behind(busy), "it is alone"
+        http, raft = w.ports.reserve(2)
+        other = await w.start(name="b_b", incarnation="s2-1-ffff", http_port=http, raft_port=raft)
+        with trio.fail_after(60):
+            while not behind(busy):
+                await compute()
+            assert not behind(other)
+            while behind(busy):
+                await trio.sleep(0.2)
+                await watch.look()
+        assert steps(busy) == bounded(priority.RQLITED)

@@ -88,9 +88,10 @@ async def test_F51_F93_R63_queries_beside_the_raw_rqlited_and_a_flood_that_wakes
     code, report = await bench(tmp_path, "query", "--reads", "100", "--seconds", "1")
     assert code == 0, report
     figures = report["figures"]
-    assert figures["read"]["accepted"] == "≤ 2.5"
+    assert figures["read"]["accepted"] == "≤ 2.3"
     assert figures["read_with_a_hop"]["beside"] == figures["read"]["value"]
-    assert figures["reads"]["accepted"] == "≥ 2000"
+    assert figures["reads"]["accepted"] == "≥ 4000"
+    assert figures["first_sight"]["accepted"] == "≤ 1"
     assert figures["writes"]["ratio"] > 0
     assert figures["wakes_by_a_flood"]["value"] == 1
 

@@ -99,6 +99,11 @@ def _checked(body: bytes, check: Callable[[], None]) -> bytes:
     return body
 
 
+def _single(question: Question[object]) -> ReadOne | None:
+    """The question, if it is one statement of a client that reads."""
+    return question if isinstance(question, ReadOne) else None
+
+
 def _joining(question: Question[object]) -> WriteOne | None:
     """The question, if it is a write that may go to rqlited together with others."""
     return question if isinstance(question, WriteOne) and question.joins else None
@@ -193,7 +198,7 @@ class Queries:
 
     async def _answer(self, call: Call, passage: Passage, question: Question[T]) -> T:
         """One try of a read. If its answer is large, others are served while it is written."""
-        one = question if isinstance(question, ReadOne) else None
+        one = _single(question)
         group = self._groups.join(passage, one) if one and len(call.body) <= SMALL else None
         if group is not None and (response := await group) is not None:
             return question.answer(response)

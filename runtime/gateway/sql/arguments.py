@@ -9,15 +9,27 @@ These rules hold:
 
 from __future__ import annotations
 
+import re
 from typing import Annotated, Any, Final
 
 from msgspec import Meta, Struct
 
 from runtime.gateway.problems import Refusal
-from runtime.gateway.sql import vetting
 
 _DIGITS: Final = 9
 """SQLite refuses numbers of parameters that are longer, and Python does not read very long ones."""
+_LETTER: Final = rb"[\w$\x80-\xff]"
+_TO_A_PARAMETER: Final = re.compile(
+    rb"""(?: '[^']*+'? | "[^"]*+"? | `[^`]*+`? | \[[^\]]*+\]?   # texts and quoted names
+           | --[^\n]*+ | /\*.*?(?:\*/|\Z) | \xef\xbb\xbf       # comments, a byte order mark
+           | (?!\$)%b++ | [^?:@$\#]                            # words, signs
+         )*+
+         ( \?[0-9]*+ | [:@$\#](?:%b|::)*+(?:\([^\s)]*+\)?)? )?"""
+    % (_LETTER, _LETTER),
+    re.VERBOSE | re.DOTALL,
+)
+"""As SQLite cuts a text, and without ever going back. The parser would keep a worker busy for a
+second with one long statement (F281)."""
 
 Integer = Annotated[int, Meta(ge=-(2**63), le=2**63 - 1)]
 
@@ -70,10 +82,16 @@ def bind(sql: str, args: Arguments, most: int) -> Bound:
     )
 
 
+def parameters(sql: str) -> list[tuple[int, str]]:
+    """The parameters of a vetted statement: their positions in bytes, and their texts."""
+    found = _TO_A_PARAMETER.finditer(sql.encode())
+    return [(one.start(1), one[1].decode()) for one in found if one[1]]
+
+
 def _check_names(sql: str, args: dict[str, Argument]) -> None:
     """Make sure that each parameter has an argument. Otherwise rqlited would write NULL for
     it. Raises :class:`Refusal`."""
-    wanted = {name if name[0] == "?" else name[1:] for _, name in vetting.parameters(sql)}
+    wanted = {name if name[0] == "?" else name[1:] for _, name in parameters(sql)}
     if missing := sorted(wanted - args.keys()):
         raise Refusal("bad-request", f"no argument for {', '.join(missing)}"[:200])
 
@@ -89,7 +107,7 @@ def _unhex(sql: str, blobs: frozenset[str] | frozenset[int]) -> str:
     parts: list[bytes] = []
     numbers: dict[str, int] = {}
     last = end = 0
-    for offset, name in vetting.parameters(sql):
+    for offset, name in parameters(sql):
         if name == "?":
             number = last + 1
         elif name.startswith("?"):

@@ -64,7 +64,7 @@ def own_parser() -> Any:
     """The parser of this thread."""
     parser = getattr(_parsers, "one", None)
     if parser is None:
-        import syntaqlite  # takes 80 ms, so it is loaded when the worker already serves
+        import syntaqlite  # takes 80 ms, and a worker never needs it
 
         parser = _parsers.one = syntaqlite.Syntaqlite()
     return parser

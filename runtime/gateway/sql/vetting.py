@@ -121,19 +121,6 @@ def vet(sql: str, depth: int = DEPTH) -> Verdict:
     return _vet_cached(sql, depth) if len(sql) <= CACHED_TEXT else _vet(sql, depth)
 
 
-def load() -> None:
-    """Load this thread's parser now, so that the first statement need not wait for it."""
-    own_parser()
-
-
-def parameters(sql: str) -> list[tuple[int, str]]:
-    """The parameters of a vetted statement: their positions, in bytes from its beginning, and their
-    texts."""
-    return [
-        (t["offset"], t["text"]) for t in own_parser().tokenize(sql) if t["category"] == "parameter"
-    ]
-
-
 def _vet(sql: str, depth: int) -> Verdict:
     if "\0" in sql:
         return Refused("the statement contains a NUL character", syntax=True)

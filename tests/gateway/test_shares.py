@@ -1,0 +1,117 @@
+"""No application has a worker for itself while others ask (F276, F277)."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import cast
+
+import pytest
+import trio
+
+from runtime.gateway.callers import shares as module
+from runtime.gateway.callers.shares import AT_A_BEAT, STRANGERS, Places, Shares, Work
+from runtime.gateway.calls import Call, Caller
+from runtime.gateway.problems import Refusal
+from tests.gateway.gateway_world import gateway, kind_of
+from tests.gateway.writes_world import LONG, Clock, play
+
+
+async def leap(seconds: float) -> None:
+    cast("Clock", asyncio.get_running_loop()).now += seconds
+    for _ in range(10):
+        await asyncio.sleep(0)
+
+
+def held_up(shares: Shares, app: str) -> list[asyncio.Future[None]]:
+    """Those of a hundred requests that have to wait."""
+    return [turn for _ in range(100) if (turn := shares.turn(app)) is not None]
+
+
+async def work(
+    shares: Shares, app: str, kind: Work, takes: float = 0, within: float = LONG
+) -> None:
+    deadline = asyncio.get_running_loop().time() + within
+    async with shares.heavy(Call(Caller(app), "id", "query", b"", within, deadline), kind):
+        await leap(takes)
+
+
+@pytest.mark.parametrize("flooder", ["bad", STRANGERS])
+def test_F276_a_flood_waits_in_its_order_and_others_pass_it(flooder: str) -> None:
+    async def story() -> None:
+        shares = Shares(1)
+        shares.turn("good")
+        flood = held_up(shares, flooder)
+        assert len(flood) == 100 - AT_A_BEAT
+        assert shares.turn("good") is None
+        flood.pop(0).cancel()
+        for beat in range(1, 100 // AT_A_BEAT):
+            await leap(2 * module.BEAT_S)
+            assert [turn for turn in flood if turn.done()] == flood[: beat * AT_A_BEAT]
+
+    play(story())
+
+
+def test_F276_who_is_alone_waits_for_nothing_whatever_strangers_do() -> None:
+    async def story() -> None:
+        shares = Shares(1)
+        shares.turn("gone")
+        await leap(module.COMPANY_S + 1)
+        shares.turn(STRANGERS)
+        assert not held_up(shares, "only")
+        for _ in range(3):
+            await work(shares, "only", "file", takes=10, within=0)
+
+    play(story())
+
+
+def test_F276_heavy_work_rests_and_holds_up_only_its_own_kind() -> None:
+    async def story() -> None:
+        shares = Shares(1)
+        shares.turn("good")
+        shares.turn("bad")
+        for _ in range(2):
+            await work(shares, "bad", "file", takes=module.BURST_S)
+        hasty, patient, *others = [
+            asyncio.create_task(one)
+            for one in (
+                work(shares, "bad", "file", within=1),
+                work(shares, "bad", "file"),
+                work(shares, "bad", "new statement"),
+                work(shares, "good", "file"),
+            )
+        ]
+        await asyncio.gather(*others)
+        await leap(2)
+        with pytest.raises(Refusal, match="too many files"):
+            await hasty
+        assert not patient.done()
+        await leap(module.BURST_S / module.HEAVY)
+        await patient
+
+    play(story())
+
+
+def test_F277_places_are_kept_for_applications_that_have_none() -> None:
+    places = Places(2)
+    assert [places.take(app) for app in "aaabbcd"] == [True, True, False, True, False, True, False]
+    places.give_back("b")
+    assert places.take("b")
+
+
+async def test_F277_requests_that_never_end_leave_room_for_another_application() -> None:
+    async with gateway(client_connections=16) as world, world.client("two") as other:
+        host, port = world.host.url.removeprefix("http://").split(":")
+        head = f"Authorization: Bearer {world.keys['one']}\r\nContent-Length: 9"
+        streams = [await trio.open_tcp_stream(host, int(port)) for _ in range(12)]
+        for stream in streams:
+            await stream.send_all(f"POST /v1/database/query HTTP/1.1\r\n{head}\r\n\r\n".encode())
+        assert (await other.get("/v1/database/list")).status_code == 200
+        async with world.client("one") as same:
+            while (refused := await same.get("/v1/database/list")).status_code == 200:
+                pass
+            assert (kind_of(refused), refused.headers["Retry-After"]) == ("busy", "1")
+            assert (await other.get("/v1/database/list")).status_code == 200
+            for stream in streams:
+                await stream.aclose()
+            while (await same.get("/v1/database/list")).status_code != 200:
+                pass
