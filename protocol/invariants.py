@@ -107,7 +107,8 @@ def _of_hosted(state: State, hosted: Hosted) -> Iterator[str]:
     full = len(state.starting) >= state.config.starts
     full = full or admission.running(state) >= state.config.max_databases
     if hosted.held is not None and not hosted.readers.workers and not full:
-        yield "a start is held back that nothing stands against (P34, F129)"
+        if not admission.has_its_share(state, hosted.record.birth.app):
+            yield "a start is held back that nothing stands against (P34, F129)"
     portless = hosted.state == hosted.record.phase == "hibernating" and not hosted.raft
     if portless and not hosted.lost and not shortage.may_give_up(hosted.record, state.config.peer):
         yield "its Raft port was given up, and other members may give up theirs (P42)"

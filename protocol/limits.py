@@ -172,6 +172,8 @@ STARTS_WAITING: Final = 3
 at once, since it would wait for longer than its clients."""
 CREATIONS_WAITING: Final = 8
 """The same for new databases, for each one that is being created."""
+KEPT_PART: Final = 10
+"""One of so many places for awake databases is kept for other applications."""
 ROOM_LOOK: Final = 250 * MILLISECOND
 """The time between two looks whether there is room for the starts that wait."""
 LEAST_AWAKE: Final = 1 * SECOND

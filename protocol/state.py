@@ -7,17 +7,18 @@ not outlive its process (P32). Each class says which of its values are durable.
 
 from __future__ import annotations
 
-from collections import deque
+from collections import Counter, deque
 from typing import Literal
 
-from attrs import Factory, define, field, frozen
+from attrs import Factory, define, field
 
 from protocol import limits
 from protocol.clocks import Context
 from protocol.config import Config
-from protocol.effects import Decision, Problem, Start
+from protocol.effects import Problem, Start
 from protocol.ids import Dot, Peer
 from protocol.leaving import STAYING, Leaving
+from protocol.notes import Decided, Leftover
 from protocol.peers import Exchange, PeerView
 from protocol.readers import Readers
 from protocol.rounds import (
@@ -47,14 +48,6 @@ never started."""
 Lost = Literal["", "missing", "damaged", "foreign", "no room"]
 
 ProbeFor = Literal["idle", "vote", "seal", "reach", "voters", "serve", "rebuild", "replace"]
-
-
-@frozen
-class Decided:
-    """A decision, and when it was made (µs on the node's clock)."""
-
-    at: int
-    decision: Decision
 
 
 @define
@@ -282,15 +275,6 @@ class Hosted:
         return self.stopping or self.record.version.epoch
 
 
-@frozen
-class Leftover:
-    """Data in this node's data directory that belongs to none of its replicas. ``since``: when it
-    was noticed (µs on the node's clock)."""
-
-    internal: str
-    since: int
-
-
 @define
 class State:
     """All the state of one node."""
@@ -402,6 +386,8 @@ class State:
     """The hosted databases that count against ``max_databases`` (see :meth:`load`)."""
     lacking: set[str] = field(init=False, eq=False, repr=False, factory=set[str])
     """The hosted databases that cannot be served from here (``Hosted.lost``)."""
+    of_app: Counter[str] = field(init=False, eq=False, repr=False, factory=Counter[str])
+    """How many databases of each application are hosted."""
     alike: dict[Membership, set[str]] = field(
         init=False, eq=False, repr=False, factory=dict[Membership, set[str]]
     )
@@ -429,11 +415,13 @@ class State:
 
     def host(self, hosted: Hosted) -> None:
         """Make this node a member of the database."""
+        self.of_app[hosted.record.birth.app] += 1
         self.hosted[hosted.incarnation] = hosted
         self.alike.setdefault(hosted.record.membership, set()).add(hosted.incarnation)
         self._account(hosted)
 
     def unhost(self, incarnation: str) -> None:
+        self.of_app[self.hosted[incarnation].record.birth.app] -= 1
         self._part(self.hosted.pop(incarnation))
         self.awake.discard(incarnation)
         self.lacking.discard(incarnation)

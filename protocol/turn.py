@@ -13,7 +13,8 @@ from typing import Any
 
 from protocol.effects import NOTHING, Action, Answer, Decision, Effects, Problem, Send, Write
 from protocol.limits import DETAIL
-from protocol.state import Decided, Hosted, State
+from protocol.notes import Decided
+from protocol.state import Hosted, State
 from protocol.wire import codec
 from protocol.wire.messages import Message, RecordNews
 from protocol.wire.records import Record

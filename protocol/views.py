@@ -15,7 +15,8 @@ from protocol.cluster import coordination, digest, maintenance, membership
 from protocol.cluster.suspicion import eligible, hears, majority
 from protocol.ids import DatabaseName, InvalidName, Peer
 from protocol.lifecycle import leftovers
-from protocol.state import Decided, Hosted, State
+from protocol.notes import Decided
+from protocol.state import Hosted, State
 from protocol.turn import Turn
 from protocol.wire.records import ApiKey, Member, Record, Scope, Seal, enough
 

@@ -49,7 +49,7 @@ QUIET_WITHIN: Final = 120.0
 ANSWERS_WITHIN: Final = 1.0
 SAMPLE: Final = 40
 """So many databases are asked for their rows at the end."""
-PASSING: Final = (429, 503)
+PASSING: Final = (429, 503, 504)
 """Statuses of refusals that pass: they have to name a time."""
 TOUCH: Final = "CREATE TABLE IF NOT EXISTS touches (id INTEGER PRIMARY KEY)"
 
@@ -202,7 +202,10 @@ class Storm:
                 database=name, refused=reply.status_code, after=round(took, 2), because=document
             )
             # A write in doubt was not refused, and must not be repeated blindly.
-            passes = reply.status_code in PASSING and kind != "may-have-committed"
+            passes = reply.status_code in PASSING and kind not in (
+                "may-have-committed",
+                "query-timeout",
+            )
             self.mute += passes and "Retry-After" not in reply.headers
         self.slowest = max(self.slowest, (took, f"{name}: {reply.status_code}, which"))
         return took

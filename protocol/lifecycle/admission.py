@@ -81,7 +81,33 @@ def refusal(turn: Turn, app: str = "") -> tuple[Shortage, str] | None:
     over = state.load() - limit
     if over >= 0 and over >= len(_leaving(turn)) + len(_idle(turn)):
         return "max-databases", f"max_databases ({limit}) reached: all are in use or being created"
+    over = len(_of(app, _awake(turn))) - _share(state, app)
+    if app and over >= 0 and over >= len(_of(app, _leaving(turn) + _idle(turn))):
+        return (
+            "max-databases",
+            f"the rest of max_databases ({limit}) is kept for other applications",
+        )
     return None
+
+
+def _share(state: State, app: str) -> int:
+    """How many databases of this application may run. A tenth of the places is kept for the
+    databases that others have here (F277)."""
+    limit = state.config.max_databases
+    return limit - min(limit // limits.KEPT_PART, len(state.hosted) - state.of_app[app])
+
+
+def has_its_share(state: State, app: str) -> bool:
+    """Whether no further database of this application may start."""
+    share = _share(state, app)
+    return running(state) >= share and (
+        len(_of(app, [state.hosted[one] for one in state.awake - state.held])) >= share
+    )
+
+
+def _of(app: str, databases: list[Hosted]) -> list[Hosted]:
+    """Those of this application; without one, all."""
+    return [one for one in databases if app in ("", one.record.birth.app)]
 
 
 def _waits(hosted: Hosted) -> bool:
@@ -125,6 +151,11 @@ def _begin(turn: Turn, look: bool) -> None:
             if look:
                 _make_room(turn, sum(one.asked_for for one in ready[place:]))
             return
+        app = hosted.record.birth.app
+        if has_its_share(state, app):
+            if look:
+                _make_room(turn, sum(one.asked_for for one in _of(app, ready[place:])), app)
+            continue
         assert hosted.held is not None
         turn.act(hosted.held)
         state.start(hosted)
@@ -179,9 +210,9 @@ def _may_sleep(turn: Turn, hosted: Hosted) -> bool:
     )
 
 
-def _make_room(turn: Turn, needed: int) -> None:
+def _make_room(turn: Turn, needed: int, app: str = "") -> None:
     """Ask for the sleep of as many databases as are needed, beside those that leave already."""
-    for hosted in _idle(turn)[: max(0, needed - len(_leaving(turn)))]:
+    for hosted in _of(app, _idle(turn))[: max(0, needed - len(_of(app, _leaving(turn))))]:
         turn.decide("room wanted", hosted, "it was idle for longest here", "F49")
         hosted.wished = turn.now + limits.WISH
         for peer in hosted.record.peers:

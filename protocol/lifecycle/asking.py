@@ -28,6 +28,9 @@ def ask(turn: Turn, app: str, name: str, request: int) -> None:
     internal = DatabaseName.internal_of(app, name)
     pending = turn.state.pending.get(internal)
     if pending is None:
+        if because := _no_room(turn, app, internal):
+            turn.answer(request, "max-databases", because)
+            return
         queue = [one.app for one in turn.state.pending.values() if one.waits]
         most = _at_once(turn) * limits.CREATIONS_WAITING
         if admission.full(queue, app, most) and not turn.state.listening:
@@ -68,7 +71,7 @@ def begin_next(turn: Turn, _key: str = "") -> None:
 
 
 def _turn_away(turn: Turn) -> None:
-    """Tell those who have waited behind other creations for too long to come again (F274)."""
+    """Refuse the creations that have waited behind others for too long (F274)."""
     pending = turn.state.pending
     for internal, one in list(pending.items()):
         one.came = one.came or turn.now
@@ -76,6 +79,20 @@ def _turn_away(turn: Turn) -> None:
             turn.cancel("request", internal)
             for request in pending.pop(internal).waiters:
                 turn.answer(request, "busy", f"{internal} {_BEHIND}")
+
+
+def _no_room(turn: Turn, app: str, internal: str) -> str:
+    """Why this node cannot take part in a birth that needs every node, or empty. Then it asks
+    nobody, since each would have to keep its promise of the name for good (F128)."""
+    state = turn.state
+    if (
+        len(state.known) > state.config.replication_factor
+        or internal in state.names
+        or state.listening
+    ):
+        return ""
+    shortage, detail = admission.refusal(turn, app) or ("", "")
+    return detail if shortage == "max-databases" and not state.draining else ""
 
 
 def wait(turn: Turn, record: Record, request: int) -> None:

@@ -19,7 +19,8 @@ from protocol.cluster import coordination, directory
 from protocol.effects import Trash
 from protocol.ids import dot_of
 from protocol.inputs import DataFound
-from protocol.state import Leftover, State
+from protocol.notes import Leftover
+from protocol.state import State
 from protocol.turn import Turn
 from protocol.wire.messages import SyncWant
 from protocol.wire.records import enough

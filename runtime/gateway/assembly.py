@@ -39,6 +39,7 @@ from runtime.gateway.untrusted.sealed_readers import SealedReaders
 from runtime.gateway.untrusted.vetting_pool import VettingPool
 from runtime.gateway.upstream.client import Upstream
 from runtime.gateway.worker_config import WorkerConfig
+from runtime.machine.spare import Spare
 
 
 @frozen
@@ -79,7 +80,7 @@ def assemble(
     forwarding = Forwarding(config, hops)
     callers = Callers(config, time.time)
     leaders = Leaders()
-    shares = Shares(config.of_one_application)
+    shares = Shares(config.of_one_application, Spare(time.monotonic).short)
     large = LargeAnswers(log, config.result_bytes, shares)
     queries = Queries(
         config,

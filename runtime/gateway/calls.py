@@ -80,6 +80,13 @@ class Doubt:
     """One of its tries was carried out, or may have been."""
 
 
+@define
+class Drawn:
+    """Random bytes that the gateway has to put into the statements of one call."""
+
+    size: int = 0
+
+
 class Call(msgspec.Struct, frozen=True):
     """One request."""
 
@@ -104,6 +111,7 @@ class Call(msgspec.Struct, frozen=True):
     creates: bool | None = None
     """Whether its database is created if there is none (R23). None: only if the call writes, and
     the settings let writes create."""
+    drawn: Drawn = msgspec.field(default_factory=Drawn)
 
     def failure(self, refusal: Refusal) -> Refusal:
         """The failure that the client gets when the call ends with ``refusal``."""

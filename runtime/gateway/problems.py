@@ -97,6 +97,8 @@ RETRY_AFTER: Final = frozenset(
         "members-unheard",
         "max-databases",
         "instance-failed",
+        "wake-timeout",
+        "create-timeout",
     }
 )
 """Types whose cause usually passes within about a second."""

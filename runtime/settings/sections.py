@@ -121,7 +121,8 @@ class DatabaseSettings:
     max_databases: int = setting(
         integer(1, 10_000),
         100,
-        "How many databases may be awake on this node at the same time.",
+        "How many databases may be awake on this node at the same time. Of one application, up to "
+        "a tenth fewer, if others have databases here.",
     )
     max_size: int = setting(
         size(0, 1 << 50),

@@ -3,6 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
+import socket
+from functools import partial
+from pathlib import Path
 from typing import cast
 
 import pytest
@@ -11,8 +15,12 @@ import trio
 from runtime.gateway.callers import shares as module
 from runtime.gateway.callers.shares import AT_A_BEAT, STRANGERS, Places, Shares, Work
 from runtime.gateway.calls import Call, Caller
+from runtime.gateway.frames import Used
 from runtime.gateway.problems import Refusal
-from tests.gateway.gateway_world import gateway, kind_of
+from runtime.gateway.routing.forwarding import SHARED
+from runtime.machine.spare import Spare
+from tests.gateway.gateway_world import gateway, kind_of, post, rqliteds
+from tests.gateway.pair_world import certificate, pair
 from tests.gateway.writes_world import LONG, Clock, play
 
 
@@ -38,7 +46,7 @@ async def work(
 @pytest.mark.parametrize("flooder", ["bad", STRANGERS])
 def test_F276_a_flood_waits_in_its_order_and_others_pass_it(flooder: str) -> None:
     async def story() -> None:
-        shares = Shares(1)
+        shares = Shares(1, lambda: True)
         shares.turn("good")
         flood = held_up(shares, flooder)
         assert len(flood) == 100 - AT_A_BEAT
@@ -53,7 +61,7 @@ def test_F276_a_flood_waits_in_its_order_and_others_pass_it(flooder: str) -> Non
 
 def test_F276_who_is_alone_waits_for_nothing_whatever_strangers_do() -> None:
     async def story() -> None:
-        shares = Shares(1)
+        shares = Shares(1, lambda: True)
         shares.turn("gone")
         await leap(module.COMPANY_S + 1)
         shares.turn(STRANGERS)
@@ -66,7 +74,7 @@ def test_F276_who_is_alone_waits_for_nothing_whatever_strangers_do() -> None:
 
 def test_F276_heavy_work_rests_and_holds_up_only_its_own_kind() -> None:
     async def story() -> None:
-        shares = Shares(1)
+        shares = Shares(1, lambda: True)
         shares.turn("good")
         shares.turn("bad")
         for _ in range(2):
@@ -115,3 +123,40 @@ async def test_F277_requests_that_never_end_leave_room_for_another_application()
                 await stream.aclose()
             while (await same.get("/v1/database/list")).status_code != 200:
                 pass
+
+
+def test_F276_heavy_work_does_not_rest_on_a_machine_with_time_to_spare() -> None:
+    async def story() -> None:
+        shares = Shares(1, lambda: False)
+        for _ in range(5):
+            shares.turn("other")
+            await work(shares, "heavy", "file", takes=1, within=0)
+
+    play(story())
+
+
+def test_F276_a_machine_is_short_while_nothing_idles_and_a_moment_longer() -> None:
+    spare = Spare(itertools.count().__next__, iter([0, 1, 1, 2, 3]).__next__)
+    assert [spare.short() for _ in range(5)] == [False, False, True, True, False]
+
+
+async def test_F277_nobody_waits_for_a_hop_behind_another_application(tmp_path: Path) -> None:
+    certificates = [certificate(tmp_path, name) for name in "abc"]
+    with rqliteds(tmp_path, "two") as running, socket.create_server(("127.0.0.1", 0)) as deaf:
+        await running["two"].ready()
+        url = f"http://127.0.0.1:{deaf.getsockname()[1]}"
+        async with (
+            pair(certificates, url, connections=SHARED + 1) as both,
+            both.outside.client() as bad,
+            both.outside.client("two") as good,
+            trio.open_nursery() as nursery,
+        ):
+            member = both.member.keeper
+            member.urls["two", "users"] = running["two"].url
+            both.outside.keeper.hops["two", "users"] = [(both.member.hop,)]
+            for _ in range(3 * SHARED):
+                nursery.start_soon(partial(post, bad, "query", sql="SELECT 1"))
+            await member.until(lambda: any(one.in_flight > SHARED for one in member.of(Used)))
+            assert (await post(good, "query", sql="SELECT 1")).status_code == 200
+            assert len(nursery.child_tasks) == 3 * SHARED
+            nursery.cancel_scope.cancel()

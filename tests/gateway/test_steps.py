@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 import trio
 
+from runtime.gateway.interactive.open_ones import OPEN_OF_ONE
 from tests.gateway.gateway_world import one_database
 from tests.gateway.transactions_world import Tx, rows
 
@@ -62,3 +63,19 @@ async def test_R36_nobody_sees_the_steps_of_others(tmp_path: Path) -> None:
                 nursery.start_soon(other)
     assert "ghost" not in str(told)
     assert 500 not in told
+
+
+async def test_F277_transactions_that_begin_at_one_moment_all_count(tmp_path: Path) -> None:
+    told: list[int] = []
+
+    async def begin() -> None:
+        told.append((await Tx(client).send("SELECT 1")).status_code)
+
+    async with (
+        one_database(tmp_path, *LOG) as world,
+        world.client() as client,
+        trio.open_nursery() as nursery,
+    ):
+        for _ in range(OPEN_OF_ONE + 8):
+            nursery.start_soon(begin)
+    assert sorted(told) == [200] * OPEN_OF_ONE + [503] * 8

@@ -23,7 +23,7 @@ from runtime.gateway.sql.vetting import Read
 from runtime.gateway.untrusted import answer_process, vetting_process
 from runtime.gateway.untrusted.vetting_pool import PROCESSES, TOO_MUCH, VettingPool
 from runtime.machine import landlock
-from tests.gateway.gateway_world import kind_of, one_database, post
+from tests.gateway.gateway_world import gateway, kind_of, one_database, post
 
 ENDLESS = f"CREATE VIRTUAL TABLE t USING fts5(a({40 * chr(39) * 2} (x)))"
 """A regular expression needs more than a day for it."""
@@ -188,3 +188,29 @@ async def test_F181_a_large_answer_is_written_by_another_process_and_is_the_same
         assert (await post(client, "exec", sql=insert)).status_code == 200
         refused = await post(client, "query", sql="SELECT * FROM t")
         assert kind_of(refused) == "value-not-exact"
+
+
+@pytest.mark.parametrize(
+    ("endpoint", "asked"),
+    [
+        ("transaction", {"queries": ["SELECT a FROM t"]}),
+        ("transaction", {"queries": ["UPDATE t SET b = 1", "SELECT a FROM t"]}),
+        ("exec", {"sql": "UPDATE t SET b = 1 RETURNING a"}),
+    ],
+)
+async def test_F181_so_are_large_answers_of_transactions_and_of_writes(
+    tmp_path: Path, endpoint: str, asked: dict[str, object]
+) -> None:
+    schema = ("CREATE TABLE t (a, b)", "INSERT INTO t VALUES (hex(zeroblob(500000)), 0)")
+    async with one_database(tmp_path, *schema) as world, world.client() as client:
+        for _ in range(2):
+            answer = (await post(client, endpoint, **asked)).json()
+            assert answer.get("results", [answer])[-1]["items"] == [{"a": 1_000_000 * "0"}]
+            assert children(os.getpid(), answer_process.__name__)
+            client.headers["Idempotency-Key"] = "second"
+
+
+async def test_F281_a_small_request_does_not_become_a_huge_one_by_random_bytes() -> None:
+    insert = "INSERT INTO t VALUES " + ",".join(["(randomblob(1024))"] * 50)
+    async with gateway() as world, world.client() as client:
+        assert kind_of(await post(client, "transaction", queries=[insert] * 50)) == "sql-refused"

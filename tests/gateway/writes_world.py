@@ -123,7 +123,9 @@ class Worker:
             self._copies,
             Leaders(),
             self.storage,
-            LargeAnswers(log, config.result_bytes, Shares(config.of_one_application)),
+            LargeAnswers(
+                log, config.result_bytes, Shares(config.of_one_application, lambda: False)
+            ),
         )
 
     def _hear(self, frame: object) -> None:

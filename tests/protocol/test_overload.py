@@ -141,3 +141,17 @@ def test_F277_another_application_passes_a_full_queue(exist: bool) -> None:
     assert solo.ask("users", "other") not in solo.answers
     solo.carry_out(solo.release(fx.Start))
     assert solo.release(fx.Start).internal == "other_users"
+
+
+def test_F277_one_application_never_has_all_places_for_awake_databases() -> None:
+    solo = Solo(Config("p1", replication_factor=1, max_databases=10, hibernation_timeout=TIMEOUT))
+    solo.ask("users", "other")
+    solo.wait(2 * TIMEOUT)
+    told = [solo.answers[solo.ask(f"d{number}")].problem for number in range(10)]
+    assert told == [None] * 9 + ["max-databases"]
+    assert "myapp_d9" not in solo.node.state.names, "nothing remains of a name that was refused"
+    solo.wait(2 * SECOND)
+    assert solo.answers[solo.ask("d9")].problem is None
+    assert asleep(solo) == ["d0", "users"], "it makes room among its own"
+    assert solo.answers[solo.ask("users", "other")].problem is None
+    assert asleep(solo) == ["d0"]

@@ -49,6 +49,8 @@ _SCHEMAS: Final = 5
 meanwhile."""
 _NAMES: Final = 3
 """The names of columns may take so many times the bytes of the largest answer of rqlited."""
+_DRAWN: Final = 2 << 20
+"""A few characters ask for a kilobyte, so a small request could become a huge one (F281)."""
 _CREATE_TABLE: Final = re.compile(r"CREATE\s+(VIRTUAL\s+)?TABLE\b", re.IGNORECASE)
 _Results = list[dict[str, Any]] | Undone | ForwardedAnswer
 
@@ -143,6 +145,7 @@ class Endpoints:
             )
         statements: list[Bound] = []
         for n, (one, verdict) in enumerate(zip(given, verdicts, strict=True)):
+            await _give_way(call)
             with _numbered(n):
                 statements.append(self.bound(verdict, one.args, first=n == 0))
         atomic = Atomic(tuple(statements), tuple(verdicts), self.config.rows, self._form(body))
@@ -316,23 +319,40 @@ class Endpoints:
 
     async def vet(self, call: Call, sql: str) -> Read | Write:
         """Find out what kind of statement it is. Raises :class:`Refusal`."""
+        await _give_way(call)
         verdict = self.vetters.known(sql, self.config.depth) or await self._new_verdict(call, sql)
         if isinstance(verdict, Refused):
             kind = (
                 "sql-too-deep" if verdict.deep else "sql-error" if verdict.syntax else "sql-refused"
             )
             raise Refusal(kind, verdict.reason)
+        if isinstance(verdict, Write):
+            call.drawn.size += sum(
+                gap.size for gap in verdict.open.gaps if gap.kind == "randomblob"
+            )
+            if call.drawn.size > _DRAWN:
+                raise Refusal(
+                    "sql-refused", f"randomblob() gives one request {_DRAWN} bytes at most"
+                )
         return verdict
 
     async def _new_verdict(self, call: Call, sql: str) -> Verdict:
         if len(sql.encode(errors="replace")) > self.config.sql_bytes:
             raise Refusal("sql-too-long", f"more than {self.config.sql_bytes} bytes")
+        if (known := self.vetters.known_long(sql, self.config.depth)) is not None:
+            return known
         work = "long statement" if len(sql) > REMEMBERED else "new statement"
         try:
             async with self.shares.heavy(call, work), asyncio.timeout_at(call.deadline):
                 return await self.vetters.vet(call.app, sql, self.config.depth)
         except TimeoutError:
             raise Refusal("query-timeout", call.too_late) from None
+
+
+async def _give_way(call: Call) -> None:
+    """Others are served between the statements of a large request (F281)."""
+    if len(call.body) > REMEMBERED:
+        await asyncio.sleep(0)
 
 
 @contextmanager

@@ -42,7 +42,11 @@ from runtime.gateway.api.endpoint import (
     respond,
 )
 from runtime.gateway.api.endpoints import Endpoints, checked
-from runtime.gateway.api.rqlite_requests import (
+from runtime.gateway.calls import MEMBERS, ByName, Call, Caller
+from runtime.gateway.problems import Refusal
+from runtime.gateway.routing.queries import ForwardedAnswer, Queries
+from runtime.gateway.sql.arguments import Bound
+from runtime.gateway.sql.rqlite_requests import (
     Options,
     passed,
     refused,
@@ -50,10 +54,6 @@ from runtime.gateway.api.rqlite_requests import (
     statements_of,
     unknown,
 )
-from runtime.gateway.calls import MEMBERS, ByName, Call, Caller
-from runtime.gateway.problems import Refusal
-from runtime.gateway.routing.queries import ForwardedAnswer, Queries
-from runtime.gateway.sql.arguments import Bound
 from runtime.gateway.sql.vetting import Read, Write
 from runtime.gateway.worker_config import WorkerConfig
 

@@ -4,8 +4,8 @@ An application that is alone has the whole worker. While others ask too, these r
 
 - It begins only a few requests in each millisecond, or in each turn of the loop if that takes
   longer. The rest wait in their order, and the requests of others pass them.
-- Heavy work, such as checking a file or writing a large answer, is done one piece at a time, and
-  in the long run for a tenth of the time. Its ordinary queries do not wait for that.
+- If the machine has no processor to spare, its heavy work is done one piece at a time, and for a
+  tenth of the time: files, new statements, large answers. Its ordinary queries do not wait.
 
 Alone or not, it never has all the room for requests under way (F277).
 """
@@ -15,7 +15,7 @@ from __future__ import annotations
 import asyncio
 import math
 from collections import Counter, deque
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Callable
 from contextlib import asynccontextmanager
 from typing import Final, Literal
 
@@ -58,9 +58,11 @@ class _Heavy:
 
 
 class Shares:
-    """``most``: how many requests one application may have under way."""
+    """``most``: how many requests one application may have under way. ``short``: whether the
+    machine has too little of the processor."""
 
-    def __init__(self, most: int) -> None:
+    def __init__(self, most: int, short: Callable[[], bool]) -> None:
+        self._short = short
         self._most = most
         self._loop = asyncio.get_running_loop()
         self._under_way: dict[str, int] = {}
@@ -107,7 +109,7 @@ class Shares:
     def enter(self, app: str) -> None:
         """Count a request in, until :meth:`leave`. Raises :class:`Refusal`."""
         count = self._under_way.get(app, 0)
-        if count >= self._most:
+        if count >= self._most and app != STRANGERS:  # their connections make room anyway
             raise Refusal("busy", f"this application has {count} requests under way here")
         self._under_way[app] = count + 1
 
@@ -118,7 +120,7 @@ class Shares:
     @asynccontextmanager
     async def heavy(self, call: Call, work: Work) -> AsyncGenerator[None]:
         """Do heavy work for this call, when its turn has come. Raises :class:`Refusal`."""
-        if self._alone(call.app, self._loop.time()):
+        if self._alone(call.app, self._loop.time()) or not self._short():
             yield
             return
         key = (call.app, work)
@@ -138,7 +140,7 @@ class Shares:
         finally:
             now = self._loop.time()
             rest = self._accounts.owed(key, now, min(now - began, BURST_S))
-            self._loop.call_later(rest, self._rested, key)
+            self._loop.call_later(rest if self._short() else 0, self._rested, key)
 
     def _rested(self, key: tuple[str, Work]) -> None:
         self._heavy[key].lock.release()

@@ -6,7 +6,9 @@ It extends uvicorn's own connection. These rules hold:
   There is a time limit for the head of a request, one for its body that depends on its size, and
   one for taking the answer (F85).
 - The head of a request is limited in bytes. So is everything between two pieces of a body (chunk
-  extensions, trailers).
+  extensions, trailers). Headers and pieces are limited in number too, since each costs the worker
+  as much as some kilobytes do (F283).
+- A connection that we close ends, even if its client never takes the last bytes (F282).
 - Bytes that are not HTTP are answered with a problem document too. A client cannot take it for the
   answer to an earlier request: the answers to earlier requests go out first, and the last one says
   ``Connection: close`` (F108).
@@ -43,6 +45,12 @@ from runtime.gateway.problems import Refusal
 HEAD_BYTES: Final = 64 << 10
 AHEAD: Final = 128
 """So many requests may wait on one connection. Each takes a hundred times its size in memory."""
+HEADERS: Final = 100
+PIECES: Final = 4_096
+PIECE_BYTES: Final = 1_024
+"""A body may come in :data:`PIECES` pieces, and in one more for each so many bytes."""
+DISCARD_S: Final = 0.01
+"""The pause between two reads of a body whose request is answered already."""
 RATE: Final = 32 << 10
 """The fewest bytes a second that a client must send or take, once its patience time is over."""
 KEEP_ALIVE_S: Final = 75
@@ -90,6 +98,8 @@ class Connection(HttpToolsProtocol):
         self._since = self.loop.time()  # when the phase began
         self._unread = 0  # bytes since the request began, or since the last piece of its body
         self._received = 0  # bytes of the body
+        self._pieces = 0
+        self._closed = 0.0  # when it was first seen closing
         self._full = 0.0  # when the answer began to wait for a slow client; 0: it does not wait
         self._owed = 0  # bytes that waited then
         self._at_work: Any = None  # the exchange that is answered now, or was last
@@ -137,6 +147,10 @@ class Connection(HttpToolsProtocol):
         """End whatever takes too long. ``now``: loop time."""
         if self._full and now - self._full > self._patience + self._owed / RATE:
             self.transport.abort()
+        elif self.transport.is_closing():
+            self._closed = self._closed or now
+            if not self._full and now - self._closed > self._patience + HIGH_WATER_LIMIT / RATE:
+                self.transport.abort()
         elif self.flow.read_paused:
             self._since = now  # the client waits for us, so its time does not count
         elif self._phase == _HEAD and now - self._since > self._patience:
@@ -218,10 +232,22 @@ class Connection(HttpToolsProtocol):
                     break
                 except httptools.HttpParserUpgrade as asked:
                     data = self._head_without_upgrade() + data[asked.args[0] :]
-        except httptools.HttpParserError:
-            self.refuse(Refusal("bad-request", "this is not HTTP/1.1"))
+        except httptools.HttpParserError as error:
+            ours = error.__context__
+            self.refuse(
+                ours
+                if isinstance(ours, Refusal)
+                else Refusal("bad-request", "this is not HTTP/1.1")
+            )
         if self._unread > HEAD_BYTES and self._phase in (_HEAD, _BODY):
             self.refuse(Refusal("head-too-large", f"more than {HEAD_BYTES} bytes"))
+        elif self._phase == _BODY and not self._running and not self.transport.is_closing():
+            self.flow.pause_reading()
+            self.loop.call_later(DISCARD_S, self._discard_more)
+
+    def _discard_more(self) -> None:
+        if not self.transport.is_closing():
+            self.flow.resume_reading()
 
     def _head_without_upgrade(self) -> bytes:
         """The request's head again, without its upgrade, for a new parser."""
@@ -241,7 +267,12 @@ class Connection(HttpToolsProtocol):
         self.headers = []
         self.expect_100_continue = False
         self._phase, self._since = _HEAD, self.loop.time()
-        self._unread = self._received = 0
+        self._unread = self._received = self._pieces = 0
+
+    def on_header(self, name: bytes, value: bytes) -> None:
+        if len(self.headers) >= HEADERS:
+            raise Refusal("head-too-large", f"more than {HEADERS} headers")
+        super().on_header(name, value)
 
     def on_headers_complete(self) -> None:
         assert self.parser is not None
@@ -289,6 +320,9 @@ class Connection(HttpToolsProtocol):
     def on_body(self, body: bytes) -> None:
         self._received += len(body)
         self._unread = 0
+        self._pieces += 1
+        if self._pieces > PIECES + self._received // PIECE_BYTES:
+            raise Refusal("bad-request", "its body comes in too many small pieces")
         cycle = self.cycle
         if not cycle.response_complete:
             cycle.body += body

@@ -7,7 +7,8 @@ These rules hold:
   the socket's queue, which belongs to the node and outlives every worker.
 - The number of connections is limited. At the limit, those are closed to make room that have been
   without a complete request for longest. So nobody keeps others out with connections on which
-  nothing, or only half a request, ever comes (F149). If all are served, new ones wait in the queue.
+  nothing, or only half a request, ever comes (F149). Next are those whose clients do not take their
+  answers (F282). If all are served, new ones wait in the queue.
 - Answers that clients have not taken yet are limited in bytes. Beyond the limit, the connection
   that takes its answer for longest is closed (F148).
 - Each handshake uses the certificate that is valid at that moment.
@@ -137,10 +138,11 @@ class Listening:
         if len(self._open) + len(self._opening) < self._most:
             return True
         before = self._loop.time() - SPARED_S
-        waiting = (one for one in self._open if one.unserved and one.since <= before)
+        waiting = [one for one in self._open if one.unserved and one.since <= before]
+        waiting = waiting or [one for one in self._open if 0 < one.taking_since <= before]
         several = max(1, min(_AT_ONCE, self._most // 100))
         for connection in heapq.nsmallest(several, waiting, key=lambda one: one.since):
-            connection.transport.close()
+            connection.transport.abort()
         self._pause()  # until a connection has ended, or until the next look
         return False
 

@@ -16,7 +16,7 @@ import asyncio
 import re
 import secrets
 import time
-from collections import Counter, OrderedDict
+from collections import OrderedDict
 from typing import Final
 
 import msgspec
@@ -116,6 +116,8 @@ class OpenOnes:
     place: str = field(factory=lambda: secrets.token_hex(8), init=False)
     """Names this worker."""
     _open: dict[str, Open] = field(factory=dict[str, Open], init=False)
+    _beginning: list[str] = field(factory=list[str], init=False)
+    """The applications of those that wait for their process. They count already (F277)."""
     _keys: dict[str, Keys] = field(factory=dict[str, Keys], init=False)
     """By incarnation."""
     _read_only: OrderedDict[Token, str] = field(factory=OrderedDict[Token, str], init=False)
@@ -126,6 +128,7 @@ class OpenOnes:
         now on. Raises :class:`Refusal`."""
         keys = self._keys.setdefault(passage.incarnation, Keys())
         keys.begin()
+        self._beginning.append(call.app)
         try:
             self._check_room(call.app)
             door = self.doors.at(passage.url)
@@ -137,6 +140,8 @@ class OpenOnes:
             if isinstance(error, Over):
                 raise Refusal("unavailable", str(error)) from None
             raise
+        finally:
+            self._beginning.remove(call.app)
         id_ = f"{int(time.time()):x}-{secrets.token_hex(12)}"
         token = Token(self.config.peer, self.place, id_, name)
         tape = Tape(self.config.parameters)
@@ -153,9 +158,10 @@ class OpenOnes:
         return one
 
     def _check_room(self, app: str) -> None:
-        if len(self._open) >= OPEN:
+        apps = self._beginning + [one.app for one in self._open.values()]
+        if len(apps) > OPEN:
             raise Refusal("busy", f"{OPEN} transactions are open")
-        if Counter(one.app for one in self._open.values())[app] >= OPEN_OF_ONE:
+        if apps.count(app) > OPEN_OF_ONE:
             raise Refusal("busy", f"{OPEN_OF_ONE} transactions of this application are open")
 
     def find(self, call: Call, token: Token) -> Open:

@@ -16,6 +16,7 @@ both nodes show the same request id.
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
 from typing import Any, Final
 
 import orjson
@@ -33,6 +34,9 @@ _NOT_ENTERED: Final = ("not-a-member", "not-leading", "stopping")
 _WIDER: Final = 4
 """An answer names each column in every row, while the size limit counts what rqlited sent, which
 names each column once. So an answer may be this many times larger."""
+SHARED: Final = 8
+"""So many calls of an application use the connections of all. Further ones get their own, so that
+nobody waits behind them (F277)."""
 _GRACE_S: Final = 1.0
 """After the query's time, the member has this long to report that it ended the query."""
 
@@ -53,6 +57,7 @@ class Forwarding:
     hops: Hops
     in_flight: int = field(default=0, init=False)
     """How many calls are on their way now."""
+    _sharing: Counter[str] = field(factory=Counter[str], init=False)
 
     async def send(self, hops: tuple[Hop, ...], call: Call) -> bytes:
         """Send a call, and return the JSON body of the answer, by the call's deadline. When a
@@ -85,6 +90,8 @@ class Forwarding:
 
         target = MEMBERS + call.endpoint
         self.in_flight += 1
+        shares = self._sharing[call.app] < SHARED
+        self._sharing[call.app] += shares
         try:
             return await self.hops.post(
                 hops,
@@ -95,6 +102,7 @@ class Forwarding:
                 attempt,
                 call.content_type,
                 call.deadline + _GRACE_S,
+                "" if shares else call.app,
             )
         except Unreached as error:
             raise NotEntered(
@@ -117,6 +125,7 @@ class Forwarding:
             raise Refusal("query-timeout", call.too_late, call.writes and attempt.sent) from None
         finally:
             self.in_flight -= 1
+            self._sharing[call.app] -= shares
 
 
 def refusal_of(response: Response, hop: Hop, *, writes: bool) -> Refusal:

@@ -125,11 +125,13 @@ class Hops:
         attempt: Attempt,
         content_type: str,
         until: float,
+        lane: str = "",
     ) -> tuple[Hop, Response]:
         """POST to the first of these gateways that can be reached. ``headers`` is called for each
         try. Raises :class:`Unreached` when there is none, and :class:`Broken` or :class:`TooLarge`
         when the one that was reached fails, and TimeoutError at the loop time ``until``, or a
-        moment later. When this call is cancelled or too late, it closes the connection."""
+        moment later. When this call is cancelled or too late, it closes the connection. Each
+        ``lane`` has connections of its own."""
         causes: list[str] = []
         for hop in self.best_first(hops):
             pool = self._pool(hop)
@@ -137,7 +139,7 @@ class Hops:
                 self._watches[hop] = asyncio.create_task(self._watch(hop, pool))
             try:
                 response = await pool.post(
-                    f"https://{hop.gateway}",
+                    f"https://{hop.gateway}#{lane}",
                     target,
                     body,
                     max_bytes,
@@ -183,7 +185,7 @@ class Hops:
         are idle."""
         believed = set(fingerprints)
         for hop in [hop for hop in self._pools if hop.fingerprint not in believed]:
-            self._pools.pop(hop).retire(f"https://{hop.gateway}")
+            self._pools.pop(hop).retire_all()
             self._avoided.pop(hop, None)
 
     async def _watch(self, hop: Hop, pool: Upstream) -> None:

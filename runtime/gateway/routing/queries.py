@@ -22,7 +22,7 @@ import asyncio
 import functools
 from collections.abc import Callable
 from datetime import datetime
-from typing import Final, TypeVar, cast
+from typing import Final, TypeVar
 
 from attrs import define, frozen
 
@@ -53,7 +53,7 @@ from runtime.gateway.sql.statements import (
     nearest,
     query_target,
 )
-from runtime.gateway.untrusted.large_answers import LARGE, LargeAnswers
+from runtime.gateway.untrusted.large_answers import LargeAnswers
 from runtime.gateway.upstream.client import Upstream
 from runtime.gateway.upstream.connection import (
     Attempt,
@@ -208,9 +208,7 @@ class Queries:
         response = await ask(call, passage, target, question.body)
         if one is not None:
             self._groups.note(passage.url, one, self._clock() - began, response)
-            if len(response.body) >= LARGE:
-                return cast("T", await self._large.answer(call, one, response))
-        return question.answer(response)
+        return await self._large.answer(call, question, response)
 
     async def _ask(self, call: Call, passage: Passage, target: str, body: bytes) -> Response:
         try:
@@ -381,7 +379,7 @@ class Queries:
                     )
                     response = timed.response(response)
                 if at is not None or not self._moments.missed(passage.incarnation, response):
-                    return question.answer(response)
+                    return await self._large.answer(call, question, response)
             except TimeoutError:
                 raise Refusal(
                     "query-timeout", call.too_late, may_have_committed=attempt.sent

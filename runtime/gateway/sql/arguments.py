@@ -22,9 +22,9 @@ _LETTER: Final = rb"[\w$\x80-\xff]"
 _TO_A_PARAMETER: Final = re.compile(
     rb"""(?: '[^']*+'? | "[^"]*+"? | `[^`]*+`? | \[[^\]]*+\]?   # texts and quoted names
            | --[^\n]*+ | /\*.*?(?:\*/|\Z) | \xef\xbb\xbf       # comments, a byte order mark
-           | (?!\$)%b++ | [^?:@$\#]                            # words, signs
-         )*+
-         ( \?[0-9]*+ | [:@$\#](?:%b|::)*+(?:\([^\s)]*+\)?)? )?"""
+           | [\w\x80-\xff]%b*+ | [^?:@$\#]                     # words, signs
+         )*
+         ( \?[0-9]*+ | [:@$\#](?:%b|::)*(?:\([^\s)]*+\)?)? )?"""
     % (_LETTER, _LETTER),
     re.VERBOSE | re.DOTALL,
 )

@@ -8,7 +8,8 @@ answers are written at once.
 from __future__ import annotations
 
 import asyncio
-from typing import Final
+from collections import Counter
+from typing import Final, TypeVar, cast
 
 from attrs import define, field
 
@@ -16,22 +17,26 @@ from runtime.gateway.callers.shares import Shares
 from runtime.gateway.calls import Call
 from runtime.gateway.log import Log
 from runtime.gateway.problems import Refusal
-from runtime.gateway.sql.statements import ReadOne
+from runtime.gateway.sql.statements import Question
 from runtime.gateway.untrusted import answer_process
-from runtime.gateway.untrusted.answer_process import WRITTEN
+from runtime.gateway.untrusted.answer_process import WithRows
 from runtime.gateway.untrusted.child import Ended
 from runtime.gateway.untrusted.processes import Processes
 from runtime.gateway.untrusted.turns import Turns
 from runtime.gateway.upstream.connection import Response
+
+T = TypeVar("T")
 
 LARGE: Final = 256 << 10
 """Bytes of rqlited's answer, which take a worker one or two milliseconds."""
 PROCESSES: Final = 2
 _LEAST_S: Final = 1.0
 """An answer that rqlited gave just in time still gets this long."""
-_GROWS: Final = 4
-"""An answer for a client may have so many times the bytes of rqlited's, and the names of its
-columns besides."""
+HELD: Final = 8
+"""What waits to be written for one application may take so many times the largest answer."""
+_GROWS: Final = 7
+"""An answer for a client may have so many times the bytes of rqlited's, with the names of its
+columns."""
 
 
 @define(eq=False)
@@ -42,39 +47,50 @@ class LargeAnswers:
     result_bytes: int
     shares: Shares
     _turns: Turns = field(factory=lambda: Turns(PROCESSES), init=False)
+    _held: Counter[str] = field(factory=Counter[str], init=False)
     _processes: Processes = field(init=False)
 
     def __attrs_post_init__(self) -> None:
         arguments = (str(self.result_bytes),)
         self._processes = Processes(answer_process.__name__, arguments, PROCESSES)
 
-    async def answer(self, call: Call, read: ReadOne, response: Response) -> bytes:
-        """What the client gets. Raises :class:`Refusal`."""
-        async with self.shares.heavy(call, "large answer"):
-            left = call.deadline - asyncio.get_running_loop().time()
-            return await self._written(call.app, read, response, max(_LEAST_S, left))
+    async def answer(self, call: Call, question: Question[T], response: Response) -> T:
+        """The answer in rqlited's response, of whatever size. Raises :class:`Refusal`."""
+        size, asked = len(response.body), cast("object", question)
+        if size < LARGE or response.status != 200 or not isinstance(asked, WithRows):
+            return question.answer(response)
+        self._held[call.app] += size
+        try:
+            if self._held[call.app] > HELD * self.result_bytes:
+                raise Refusal("busy", "too many large answers of this application wait")
+            async with self.shares.heavy(call, "large answer"):
+                said = await self._written(call, asked, response)
+        except OSError as error:
+            self.log.say("large answer written by the worker", because=str(error), app=call.app)
+            return question.answer(response)
+        except Refusal as refusal:
+            if call.writes:  # it may have happened, so its client must not simply come again
+                raise Refusal("result-too-large", refusal.detail, True) from None
+            raise
+        finally:
+            self._held -= Counter({call.app: size})
+        return cast("T", answer_process.outcome(*said))
 
-    async def _written(self, app: str, read: ReadOne, response: Response, within: float) -> bytes:
-        question = answer_process.question(read.rows, read.form)
-        most = _GROWS * self.result_bytes + read.form.names
-        async with self._turns.turn(app, within) as given:
+    async def _written(
+        self, call: Call, asked: WithRows, response: Response
+    ) -> tuple[bytes, bytes]:
+        within = max(_LEAST_S, call.deadline - asyncio.get_running_loop().time())
+        question, most = answer_process.question(asked), _GROWS * self.result_bytes
+        async with self._turns.turn(call.app, within) as given:
             if not given:
                 raise Refusal("busy", "too many large answers are being written")
             try:
-                async with self._processes.one(app) as writer:
-                    first = await writer.channel.ask(
-                        question, response.body, most=most, within=within
-                    )
-                    if first == WRITTEN:
-                        return await writer.channel.answer(most, within)
-            except OSError as error:
-                self.log.say("large answer written by the worker", because=str(error), app=app)
-                return read.answer(response)
+                async with self._processes.one(call.app) as writer:
+                    kind = await writer.channel.ask(question, response.body, most=1, within=within)
+                    return kind, await writer.channel.answer(most, within)
             except Ended:
                 detail = "it cannot be written within the limits of processor time and memory"
                 raise Refusal("result-too-large", detail) from None
-        kind, _, detail = first.decode(errors="replace").partition(" ")
-        raise Refusal(kind, detail)
 
     async def end(self) -> None:
         """The worker ends: end all processes."""

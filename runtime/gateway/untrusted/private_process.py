@@ -42,6 +42,8 @@ _STEP: Final = f"{OURS}step"
 """A savepoint around one statement."""
 
 # What the worker asks.
+VALUES: Final = 500_000
+"""The most values of one result. The worker itself writes it, and serves nobody meanwhile."""
 
 
 @frozen
@@ -260,6 +262,10 @@ class _Transaction:
                 raise _TooMuch("rows", f"more than {most} rows are not returned: use LIMIT")
             if size > self._result_bytes:
                 raise _TooMuch("size", f"more than {self._result_bytes} bytes: use LIMIT")
+            if len(rows) * len(row) >= VALUES:
+                raise _TooMuch(
+                    "size", f"more than {VALUES} values in an open transaction: use LIMIT"
+                )
             rows.append(row)
         return rows
 

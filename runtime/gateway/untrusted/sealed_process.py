@@ -34,6 +34,8 @@ _RESULT: Final = b"+"
 """The first byte of an answer with a result, which follows as JSON."""
 _FAILURES: Final = {b"?": Unreadable, b"l": TooLarge, b"m": TooMany}
 """The first byte of the other answers. The reason follows as text."""
+VALUES: Final = 100_000
+"""The worker itself writes these results. One with more values is left to rqlited (F181)."""
 _PER_BYTE: Final = 8
 """How many bytes of memory a result takes for each of its own."""
 
@@ -71,6 +73,8 @@ def _answer(file: int, question: Question, result_bytes: int) -> bytes:
         result = orjson.dumps(found)
         if len(result) > result_bytes:
             raise TooLarge(f"more than {result_bytes} bytes: use LIMIT")
+        if sum(map(len, found.get("values") or ())) > VALUES:
+            raise Unreadable("it has too many values")
     except (Unreadable, TooLarge, TooMany) as error:
         (kind,) = [kind for kind, failure in _FAILURES.items() if type(error) is failure]
         return kind + str(error).encode(errors="replace")

@@ -6,7 +6,7 @@ These rules hold:
   statements do not notice. One whose process was ended from outside is tried once more.
 - Processes are shared fairly. Of the statements that wait, the one whose application has the fewest
   under way is next. An application never has all processes.
-- The verdicts of short texts are remembered, so a repeated statement costs nothing.
+- Verdicts are remembered, so a repeated statement costs nothing.
 - A client that goes away ends no process: the statement is finished, and its verdict remembered.
 """
 
@@ -38,11 +38,18 @@ ANSWER_BYTES: Final = 8 << 20
 """The longest answer. A verdict holds the statement, whose length has a limit of its own."""
 REMEMBERED: Final = 4_096
 """The most verdicts that are remembered, and the longest text, in characters, whose verdict is."""
+LONG_ONES: Final = 32
+"""Of longer texts, so many verdicts are remembered besides."""
 _AGAIN_S: Final = 1.0
 """The pause after a process that could not be started."""
 TOO_MUCH: Final = Refused("it cannot be checked within the limits of processor time and memory")
 
-_Key = tuple[str, int]
+_Key = tuple[str | bytes, int]
+
+
+def _key(text: str, depth: int) -> _Key:
+    short = len(text) <= REMEMBERED
+    return text if short else hashlib.sha256(text.encode(errors="surrogatepass")).digest(), depth
 
 
 @define(eq=False)
@@ -64,6 +71,7 @@ class VettingPool:
     log: Log
     waiting: int
     _known: dict[_Key, Verdict] = field(factory=dict[_Key, Verdict], init=False)
+    _long: dict[_Key, Verdict] = field(factory=dict[_Key, Verdict], init=False)
     _jobs: dict[_Key, _Job] = field(factory=dict[_Key, _Job], init=False)
     """All statements without a verdict yet."""
     _queue: list[_Job] = field(factory=list[_Job], init=False)
@@ -90,12 +98,15 @@ class VettingPool:
         """The verdict on a short text, if it was vetted before."""
         return self._known.get((text, depth))
 
+    def known_long(self, text: str, depth: int) -> Verdict | None:
+        """The same for a long one."""
+        return self._long.get(_key(text, depth))
+
     async def vet(self, app: str, text: str, depth: int) -> Verdict:
         """The verdict on a statement of this application. The caller limits the time. Raises
         :class:`Refusal` when too many statements wait."""
-        short = len(text) <= REMEMBERED
-        key = (text if short else hashlib.sha256(text.encode(errors="replace")).hexdigest(), depth)
-        known = self._known.get(key)
+        key = _key(text, depth)
+        known = self._known.get(key) or self._long.get(key)
         if known is not None:
             return known
         job = self._jobs.get(key)
@@ -127,10 +138,11 @@ class VettingPool:
 
     def _decided(self, job: _Job, verdict: Verdict) -> None:
         del self._jobs[job.key]
-        if job.key[0] == job.statement.text or verdict is TOO_MUCH:
-            if len(self._known) >= REMEMBERED:
-                del self._known[next(iter(self._known))]
-            self._known[job.key] = verdict
+        small = job.key[0] == job.statement.text or verdict is TOO_MUCH
+        known, most = (self._known, REMEMBERED) if small else (self._long, LONG_ONES)
+        if len(known) >= most:
+            del known[next(iter(known))]
+        known[job.key] = verdict
         if not job.verdict.cancelled():
             job.verdict.set_result(verdict)
 

@@ -116,7 +116,7 @@ class Upstream:
     ) -> Response:
         """POST a ``body`` to ``target`` of the server at ``url`` (``http://host:port``, with
         ``user:password@`` before the host if it asks for them), and return the answer. ``headers``:
-        more headers, each with its line end.
+        more headers, each with its line end. With a fragment, ``url`` gets connections of its own.
 
         Raises :class:`NotSent`, :class:`Broken` (also :class:`Forsaken` and :class:`Still`) and
         :class:`TooLarge`, and TimeoutError at the loop time ``until``, or a moment later. When
@@ -244,8 +244,14 @@ class Upstream:
         for connection in pool.idle if pool else ():
             connection.abort()
 
+    def retire_all(self) -> None:
+        for url in tuple(self._pools):
+            self.retire(url)
+
     def _pool(self, url: str) -> Pool:
-        credentials, _, address = url.partition("://")[2].rstrip("/").rpartition("@")
+        credentials, _, address = (
+            url.partition("://")[2].partition("#")[0].rstrip("/").rpartition("@")
+        )
         host, _, port = address.rpartition(":")
         headers = f"Host: {address}\r\n"
         if credentials:

@@ -7,8 +7,8 @@ import pytest
 from protocol import effects as fx
 from protocol import inputs as ip
 from protocol import limits
+from protocol.notes import Leftover
 from protocol.rounds import DropRound
-from protocol.state import Leftover
 from protocol.wire import messages as ms
 from protocol.wire.records import Seal
 from tests.protocol.rules import stories
