@@ -186,6 +186,8 @@ LATE_FOR: Final = 10 * SECOND
 """How long it counts as overloaded after that."""
 LAG: Final = 25 * MILLISECOND
 """A node that acts on its deadlines so much later on average is strained (F274)."""
+CHOKED: Final = 55 * MILLISECOND
+"""From this average on it begins nothing more, until it is no longer strained (F284)."""
 LAG_OF: Final = 16
 """That average is over about so many deadlines."""
 LAG_COUNTED: Final = 150 * MILLISECOND

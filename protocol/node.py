@@ -439,7 +439,7 @@ class Node:
         _INPUTS[type(input)](turn, input)
         if turn.inbox:
             self._settle(turn)
-        if self._state.held:
+        if self._state.held or admission.choked(self._state):
             admission.admit(turn)
             self._settle(turn)
         return turn.effects()

@@ -380,6 +380,8 @@ class State:
     """When this node was last late with its own work, or 0 (F178)."""
     lag: int = 0
     """How late it has been recently, on average (F274)."""
+    choking: bool = False
+    """That average has been very high, and not yet low again (F284)."""
     starting: set[str] = Factory(set[str])
     """The databases whose start keeps others waiting."""
     awake: set[str] = field(init=False, eq=False, repr=False, factory=set[str])

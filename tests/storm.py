@@ -12,6 +12,7 @@ wrong, and exits with 1.
 from __future__ import annotations
 
 import argparse
+import math
 import os
 import random
 import shutil
@@ -42,6 +43,8 @@ TIMEOUT: Final = 10.0
 """``gateway.query_timeout``, in seconds: what a client may have to wait."""
 SLACK: Final = 2.0
 """A busy machine may answer this much later."""
+RESTART: Final = 20.0
+"""For so long after the kill, clients may also have to wait until their node has started."""
 AHEAD: Final = 2
 """Steps of the nice value by which the clients are ahead of the nodes."""
 SLEEPS: Final = "60s"
@@ -77,6 +80,7 @@ class Storm:
         self.ids = 0
         self.slowest = (0.0, "")
         self.mute = 0
+        self.killed = -math.inf
 
     async def play(self) -> int:
         key, digest = new_key()
@@ -148,6 +152,7 @@ class Storm:
     async def _kill(self, after: float) -> None:
         await trio.sleep(after)
         self.journal.say("all nodes are killed")
+        self.killed = time.perf_counter()
         for machine in self.machines:
             for process in machine.processes():
                 process.send_signal(signal.SIGKILL)
@@ -207,7 +212,8 @@ class Storm:
                 "query-timeout",
             )
             self.mute += passes and "Retry-After" not in reply.headers
-        self.slowest = max(self.slowest, (took, f"{name}: {reply.status_code}, which"))
+        if began > self.killed + RESTART:
+            self.slowest = max(self.slowest, (took, f"{name}: {reply.status_code}, which"))
         return took
 
     async def _silence(self) -> None:

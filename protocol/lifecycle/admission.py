@@ -41,6 +41,7 @@ def note_lateness(state: State, now: int) -> None:
     if deadline is None or now < deadline:
         return
     state.lag += (min(now - deadline, limits.LAG_COUNTED) - state.lag) // limits.LAG_OF
+    state.choking = state.lag >= (limits.LAG if state.choking else limits.CHOKED)
     if now >= deadline + limits.LATE:
         state.late_at = now
 
@@ -48,6 +49,16 @@ def note_lateness(state: State, now: int) -> None:
 def strained(state: State) -> bool:
     """Whether so many databases run that this node is late all the time."""
     return state.lag >= limits.LAG and running(state) > state.config.starts * limits.LIGHT
+
+
+def choked(state: State, app: str = "") -> bool:
+    """Whether this node is so late that with more databases it could not agree on any sleep (F284).
+    This does not hold for an application if most of them are another one's."""
+    if not state.choking or not strained(state):
+        return False
+    apps = Counter(state.hosted[one].record.birth.app for one in state.awake)
+    most, count = apps.most_common(1)[0]
+    return app in ("", most) or 2 * count <= len(state.awake)
 
 
 def leisure(turn: Turn) -> bool:
@@ -73,6 +84,8 @@ def patience(turn: Turn, hosted: Hosted) -> int:
 def refusal(turn: Turn, app: str = "") -> tuple[Shortage, str] | None:
     """Why nothing more can be woken or created here now, or None. ``app``: whose client asks."""
     state = turn.state
+    if choked(state, app):
+        return "busy", f"the processor is too slow for more than {running(state)} awake databases"
     limit = state.config.max_databases
     waiting = [one.record.birth.app for one in _awake(turn) if one.asked_for and _waits(one)]
     free = state.config.starts - len(state.starting)
@@ -124,13 +137,13 @@ def refusal_of_more(turn: Turn, app: str = "") -> tuple[Shortage, str] | None:
 
 
 def admit(turn: Turn) -> None:
-    """Begin the starts whose turn has come. This follows every step, as long as one waits. To look
-    for room takes longer, so it is done only from time to time."""
+    """Begin the starts whose turn has come. This follows every step, as long as one waits or the
+    node is choked. To look for room takes longer, so it is done only from time to time."""
     look = not turn.state.timers.is_set("room", "")
     if look and strained(turn.state):
         _make_room(turn, 2 * turn.state.config.starts)
     _begin(turn, look)
-    if turn.state.held and look:
+    if look and (turn.state.held or choked(turn.state)):
         turn.after("room", "", limits.ROOM_LOOK)
 
 

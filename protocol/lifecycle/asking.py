@@ -63,7 +63,8 @@ def begin_next(turn: Turn, _key: str = "") -> None:
     begun = sum(not one.waits and turn.now < one.begun + share for one in pending)
     of_app = Counter(one.app for one in pending)
     waiting = sorted((one for one in pending if one.waits), key=lambda one: of_app[one.app])
-    for one in waiting[: max(0, _at_once(turn) - begun)]:
+    admitted = [one for one in waiting if not admission.choked(turn.state, one.app)]
+    for one in admitted[: max(0, _at_once(turn) - begun)]:
         one.begun = turn.now
         _begin(turn, one)
     if any(one.waits for one in waiting):

@@ -18,6 +18,8 @@ from typing import Final
 RQLITED: Final = 5
 """Steps on the system's scale of nice values. A process that is five steps behind another one gets
 a third of its time where both want it all."""
+CROWDED: Final = 13
+"""For all databases of a node that is choked."""
 GREEDY: Final = 15
 """For the databases of an application that computes all the time."""
 PAUSE_S: Final = 0.11

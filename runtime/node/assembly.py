@@ -22,6 +22,7 @@ from attrs import asdict, evolve, frozen
 
 from protocol.chart import TABLE, Chart
 from protocol.inputs import Boot, Input
+from protocol.lifecycle import admission
 from protocol.node import Config, Node
 from protocol.wire import codec
 from runtime import __version__, logs
@@ -301,7 +302,11 @@ async def assemble(means: Prerequisites, instances: trio.Nursery) -> Parts:
             Quota(settings.database.max_size_per_app),
             gateway.limit,
         ),
-        GreedWatch(supervisor, lambda key: hosted[key].record.birth.app if key in hosted else ""),
+        GreedWatch(
+            supervisor,
+            lambda key: hosted[key].record.birth.app if key in hosted else "",
+            lambda: admission.choked(engine.state),
+        ),
     )
 
     def about() -> Mapping[str, Any]:

@@ -93,7 +93,7 @@ def asleep(solo: Solo) -> list[str]:
 
 @pytest.mark.parametrize(
     ("awake", "late", "then", "sleepers"),
-    [(6, 8, 0, ["d0", "d1"]), (6, 1, 0, []), (limits.LIGHT, 8, 0, []), (6, 4, 200, [])],
+    [(6, 6, 0, ["d0", "d1"]), (6, 1, 0, []), (limits.LIGHT, 8, 0, []), (6, 4, 200, [])],
     ids=["strained", "one pause", "few databases", "recovered"],
 )
 def test_F274_a_strained_node_makes_room_for_each_start(
@@ -109,13 +109,25 @@ def test_F274_a_strained_node_makes_room_for_each_start(
 
 def test_F274_under_strain_creations_take_turns_and_none_begins_too_late() -> None:
     solo = with_databases(30, starts=4)
-    lag(solo, 30)
+    lag(solo, 7)
     solo.hold, solo.log = {fx.Start}, []
     asked = [solo.ask(name) for name in "abcdefgh"]
-    solo.wait(limits.START_SHARE + SECOND // 2)
+    solo.wait(limits.START_SHARE + SECOND // 4)
     assert len(solo.actions(fx.Start)) == 1
     solo.wait(limits.CREATION_WAIT - limits.START_SHARE)
     assert solo.answers[asked[-1]].problem == "busy"
+
+
+def test_F284_a_choked_node_begins_nothing_for_who_fills_it_and_lets_idle_ones_sleep() -> None:
+    solo = with_databases(40, starts=1)
+    lag(solo, 14)
+    assert "d0" in asleep(solo), "although no client has asked for room"
+    assert solo.answers[solo.ask("d0")].problem == "busy"
+    new = solo.ask("new")
+    assert new not in solo.answers
+    assert solo.answers[solo.ask("users", "other")].problem is None
+    solo.wait(300 * SECOND)
+    assert solo.answers[solo.ask("new")].problem is None
 
 
 def test_F275_wakes_behind_reads_leave_room_for_one_that_a_client_waits_for() -> None:

@@ -32,12 +32,12 @@ async def test_F175_all_threads_of_an_rqlited_are_behind_its_node(tmp_path: Path
         assert steps(await w.start("found")) == bounded(priority.RQLITED)
 
 
-def behind(run: Run) -> bool:
+def behind(run: Run, wanted: int = priority.GREEDY) -> bool:
     """By its threads, or by its session where threads could not come back."""
     session = Path(f"/proc/{run.supervisor.pids()[run.spec.incarnation]}/autogroup")
     own = os.getpriority(os.PRIO_PROCESS, 0)
     by_session = {int(session.read_text().split()[-1]) - own} if session.exists() else None
-    return bounded(priority.GREEDY) in (steps(run), by_session)
+    return bounded(wanted) in (steps(run), by_session)
 
 
 async def test_F278_who_computes_steps_behind_another_application_and_comes_back(
@@ -51,7 +51,7 @@ async def test_F278_who_computes_steps_behind_another_application_and_comes_back
 
     monkeypatch.setattr(greed, "GREEDY", greed.MODEST)  # a busy machine gives it no more
     async with world(tmp_path) as w:
-        watch = greed.GreedWatch(w.supervisor, lambda incarnation: incarnation)
+        watch = greed.GreedWatch(w.supervisor, lambda incarnation: incarnation, lambda: False)
         busy = await w.start("found")
         await watch.look()
         await compute()
@@ -66,3 +66,16 @@ async def test_F278_who_computes_steps_behind_another_application_and_comes_back
                 await trio.sleep(0.2)
                 await watch.look()
         assert steps(busy) == bounded(priority.RQLITED)
+
+
+async def test_F284_all_step_behind_a_node_that_is_choked(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(greed, "GREEDY", 0)  # one stands for fifty
+    async with world(tmp_path) as w:
+        run = await w.start("found")
+        watch = greed.GreedWatch(w.supervisor, lambda _incarnation: "only", lambda: True)
+        with trio.fail_after(60):
+            while not behind(run, priority.CROWDED):
+                await trio.sleep(0.2)
+                await watch.look()

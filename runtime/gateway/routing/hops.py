@@ -18,6 +18,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import errno
 import functools
 import socket
 import ssl
@@ -51,7 +52,7 @@ UNREACHED_S: Final = 1.3
 """A machine that does not acknowledge what it was sent for so long is gone. Without this limit each
 kept connection to it would cost one more query all of its time. The kernel looks only when it sends
 again: 0.2, 0.6, 1.4 and 3 s after the first time, or later on a slow network."""
-GREET_S: Final = 1.0
+GREET_S: Final = 0.4
 """A gateway is greeted when a query waits for its answer for longer than this."""
 SILENT_S: Final = 3.0
 """A gateway that does not answer a greeting for so long stands still. A busy one answers in time: a
@@ -63,6 +64,19 @@ ROUTES: Final = 10_000
 """Databases whose routes are remembered."""
 HELLO: Final = "/v1/member/hello"
 _HELLO_BYTES: Final = 4096
+
+
+async def _reach(host: str, port: int) -> None:
+    """Raises TimeoutError if that machine is gone. Its kernel answers however busy its gateway is,
+    and ours keeps the time however busy this worker is."""
+    with socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET) as probe:
+        probe.setblocking(False)
+        probe.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, int(UNREACHED_S * 1000))
+        try:
+            await asyncio.get_running_loop().sock_connect(probe, (host, port))
+        except OSError as error:
+            if error.errno in (errno.ETIMEDOUT, errno.EHOSTUNREACH):
+                raise TimeoutError from error
 
 
 class Routes:
@@ -196,20 +210,21 @@ class Hops:
         before = set[asyncio.Future[Response]]()
         quiet = 0
         try:
-            while quiet < 2:  # at the first look, the first query may still wait for its connection
+            while quiet * GREET_S < CONNECT_S:  # the first query may still wait for its connection
                 await asyncio.sleep(GREET_S)
                 now = pool.under_way()
                 quiet = 0 if now else quiet + 1
                 if not before.isdisjoint(now):
                     try:
                         async with asyncio.timeout(SILENT_S):
+                            await _reach(host.strip("[]"), int(port))
                             greeted = await self._dial(
                                 hop.fingerprint, host.strip("[]"), int(port), make
                             )
                         greeted.abort()
                     except TimeoutError:
                         self.avoid(hop)
-                        pool.give_up(f"it was silent for {SILENT_S:g} s")
+                        pool.give_up("it was silent")
                     except (OSError, NotSent):
                         pass  # its connections end by themselves
                 before = now
