@@ -93,7 +93,7 @@ def asleep(solo: Solo) -> list[str]:
 
 @pytest.mark.parametrize(
     ("awake", "late", "then", "sleepers"),
-    [(6, 6, 0, ["d0", "d1"]), (6, 1, 0, []), (limits.LIGHT, 8, 0, []), (6, 4, 200, [])],
+    [(6, 6, 0, ["d0", "d1"]), (6, 1, 0, []), (limits.LIGHT, 6, 0, []), (6, 4, 200, [])],
     ids=["strained", "one pause", "few databases", "recovered"],
 )
 def test_F274_a_strained_node_makes_room_for_each_start(

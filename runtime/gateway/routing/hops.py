@@ -66,7 +66,7 @@ HELLO: Final = "/v1/member/hello"
 _HELLO_BYTES: Final = 4096
 
 
-async def _reach(host: str, port: int) -> None:
+async def reach(host: str, port: int) -> None:
     """Raises TimeoutError if that machine is gone. Its kernel answers however busy its gateway is,
     and ours keeps the time however busy this worker is."""
     with socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET) as probe:
@@ -217,7 +217,7 @@ class Hops:
                 if not before.isdisjoint(now):
                     try:
                         async with asyncio.timeout(SILENT_S):
-                            await _reach(host.strip("[]"), int(port))
+                            await reach(host.strip("[]"), int(port))
                             greeted = await self._dial(
                                 hop.fingerprint, host.strip("[]"), int(port), make
                             )
