@@ -179,7 +179,8 @@ class Gateway:
                     raise Refusal("not-found", "there is nothing at this path")
                 caller, application = await whose(scope)
             finally:
-                if (turn := self._shares.turn(caller.app)) is not None:
+                greeting = caller.forwarded and path == HELLO  # it must not wait behind strangers
+                if not greeting and (turn := self._shares.turn(caller.app)) is not None:
                     await turn
             scope[CALLER] = caller
             self._shares.enter(caller.app)

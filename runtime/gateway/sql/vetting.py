@@ -220,7 +220,8 @@ def _verdict(statement: Node, sql: str, tokens: list[Node]) -> Verdict:
         return Read(sql)
     if kind in allowed.READS:
         ends = unending(statement) is None
-        return Read(sql, ends, again(statement, sql, tokens), asks_for("changes", statement))
+        counts = "changes" in sql.lower() and asks_for("changes", statement)
+        return Read(sql, ends, again(statement, sql, tokens), counts)
     if kind == "PragmaStmt":
         return Read(sql, again=again(statement, sql, tokens))
     if kind in allowed.CHANGES or kind in allowed.DEFINITIONS:
