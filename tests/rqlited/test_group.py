@@ -47,7 +47,6 @@ async def test_F16_all_three_are_voters_at_the_end_of_a_creation_and_the_founder
 async def test_F12_a_joiner_without_its_founder_is_never_ready_and_its_attempts_are_bounded(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(process_life, "JOIN_WITHIN", 0.5)
     async with group(tmp_path) as g:
         await g.create()
         await g.stop(0, 1)
@@ -67,9 +66,9 @@ async def test_P52_a_join_that_meets_a_silent_stranger_ends_in_time(
         await g.create()
         await g.stop(0, 1)
         await lose(g, 2)
-        with listener(
-            g.specs[0].raft_port
-        ):  # rqlited itself would wait for half a minute, and then try again
+        monkeypatch.setattr(process_life, "JOIN_WITHIN", 0.5)  # Not for the joins of the birth.
+        # rqlited itself would wait for half a minute, and then try again.
+        with listener(g.specs[0].raft_port):
             ended = await g.launch(2, "join", join=(g.address(0),)).until_ended()
         assert ended.cause == "crashed"
         assert ended.detail.startswith("not joined within 0.5 s: ")
