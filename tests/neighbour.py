@@ -1,6 +1,6 @@
 """One application sends the worst that it can, and the reads of another one have to go on.
 
-    python -m tests.neighbour [--seconds 20] [--seed 1]
+    python -m tests.neighbour [--seconds 60] [--seed 1]
 
 First only the good application reads, at a steady pace through all three gateways. Then the other
 one, a process of its own, sends reads without end, statements that are hard to check, huge answers
@@ -195,7 +195,7 @@ async def main(seconds: float, seed: int) -> int:
 
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(prog="python -m tests.neighbour")
-    parser.add_argument("--seconds", type=float, default=20)
+    parser.add_argument("--seconds", type=float, default=60)
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--attack", nargs="+", help=argparse.SUPPRESS)
     chosen = parser.parse_args()

@@ -25,6 +25,7 @@ from sim.families import (
     healing,
     late,
     lives,
+    members,
     operators,
     replacements,
 )
@@ -42,6 +43,7 @@ SHOWN_EVERY: Final = 2.0
 
 FAMILIES: Final[dict[str, Callable[[int], Scenario]]] = {
     "durability": durability.scenario,
+    "members": members.scenario,
     "late": late.scenario,
     "lives": lives.scenario,
     "healing": healing.scenario,

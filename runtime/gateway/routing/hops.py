@@ -204,10 +204,12 @@ class Hops:
 
     async def _watch(self, hop: Hop, pool: Upstream) -> None:
         """Give up the queries at a gateway that stands still. Ends when it has had none for a
-        while."""
+        while. All greetings use one connection: a handshake holds up both workers (F285)."""
         host, _, port = hop.gateway.rpartition(":")
+        address = host.strip("[]"), int(port)
         make = functools.partial(Connection, "the member's gateway")
         before = set[asyncio.Future[Response]]()
+        greeted: Connection | None = None
         quiet = 0
         try:
             while quiet * GREET_S < CONNECT_S:  # the first query may still wait for its connection
@@ -217,11 +219,11 @@ class Hops:
                 if not before.isdisjoint(now):
                     try:
                         async with asyncio.timeout(SILENT_S):
-                            await reach(host.strip("[]"), int(port))
-                            greeted = await self._dial(
-                                hop.fingerprint, host.strip("[]"), int(port), make
-                            )
-                        greeted.abort()
+                            await reach(*address)
+                            if greeted is not None and greeted.reusable:
+                                await _greet(greeted, *address)
+                            else:
+                                greeted = await self._dial(hop.fingerprint, *address, make)
                     except TimeoutError:
                         self.avoid(hop)
                         pool.give_up("it was silent")
@@ -230,6 +232,8 @@ class Hops:
                 before = now
         finally:
             del self._watches[hop]
+            if greeted is not None:
+                greeted.abort()
 
     def _pool(self, hop: Hop) -> Upstream:
         pool = self._pools.get(hop)
@@ -257,16 +261,22 @@ class Hops:
         transport.get_extra_info("socket").setsockopt(
             socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, int(UNREACHED_S * 1000)
         )
-        try:
-            if fingerprint_of(transport.get_extra_info("ssl_object")) != fingerprint:
-                raise NotSent("its certificate is not the one that its node has signed")
-            request = f"GET {HELLO} HTTP/1.1\r\nHost: {host}:{port}\r\n\r\n"
-            answer = await connection.send(request.encode("ascii"), _HELLO_BYTES)
-            if answer.status != 200:
-                raise NotSent(f"it answered the greeting with {answer.status}")
-        except (Broken, TooLarge) as error:
-            raise NotSent(f"it does not take our queries: {error}") from error
-        except BaseException:
+        if fingerprint_of(transport.get_extra_info("ssl_object")) != fingerprint:
             connection.abort()
-            raise
+            raise NotSent("its certificate is not the one that its node has signed")
+        await _greet(connection, host, port)
         return connection
+
+
+async def _greet(connection: Connection, host: str, port: int) -> None:
+    """Wait until the gateway has answered. Raises :class:`NotSent`, and closes the connection."""
+    request = f"GET {HELLO} HTTP/1.1\r\nHost: {host}:{port}\r\n\r\n"
+    try:
+        answer = await connection.send(request.encode("ascii"), _HELLO_BYTES)
+        if answer.status != 200:
+            raise NotSent(f"it answered the greeting with {answer.status}")
+    except (Broken, TooLarge) as error:
+        raise NotSent(f"it does not take our queries: {error}") from error
+    except BaseException:
+        connection.abort()
+        raise

@@ -137,7 +137,7 @@ def unending(statement: Node) -> str | None:
                 free = _free(node["from_clause"]) + (node["type"] == "UpdateStmt")
                 if free >= FREE_SOURCES - 1:
                     return f"a join of {free + 1} sources without a condition"
-            todo.extend(node.values())
+            todo.extend(filter(None, node.values()))
     return None
 
 
@@ -149,7 +149,7 @@ def nodes(root: Any) -> Iterator[Node]:
         if isinstance(item, dict):
             node = cast("Node", item)
             yield node
-            todo.extend(node.values())
+            todo.extend(filter(None, node.values()))
         elif isinstance(item, list):
             todo.extend(cast("list[Any]", item))
 

@@ -38,9 +38,11 @@ class Ended(Exception):
 
 
 async def spawn(theirs: socket.socket, module: str, *arguments: str) -> asyncio.subprocess.Process:
-    """Start the program of this module, with this socket, which is closed here. Raises OSError."""
+    """Start the program of this module, with this socket, which is closed here. It works for
+    one application at a time, so it gets the processor no sooner than the databases of others.
+    Raises OSError."""
     try:
-        return await asyncio.create_subprocess_exec(
+        process = await asyncio.create_subprocess_exec(
             sys.executable,
             "-m",
             module,
@@ -52,6 +54,8 @@ async def spawn(theirs: socket.socket, module: str, *arguments: str) -> asyncio.
         )
     finally:
         theirs.close()
+    priority.step_back(process.pid, priority.RQLITED)
+    return process
 
 
 def pair() -> tuple[socket.socket, socket.socket]:
@@ -114,9 +118,8 @@ class Child:
     channel: Channel
 
     @classmethod
-    async def start(cls, module: str, *arguments: str, waits: bool = False) -> Child:
-        """Start the program of this module, and wait until it is confined. ``waits``: it gets the
-        processor after the worker, since nobody needs its answers at once. Raises OSError."""
+    async def start(cls, module: str, *arguments: str) -> Child:
+        """Start the program of this module, and wait until it is confined. Raises OSError."""
         ours, theirs = pair()
         channel = await Channel.over(ours)
         try:
@@ -125,8 +128,6 @@ class Child:
             channel.close()
             raise
         child = cls(process, channel)
-        if waits:
-            priority.step_back(process.pid, priority.RQLITED)
         try:
             await child.channel.answer(len(READY), STARTS_S)
         except Ended:

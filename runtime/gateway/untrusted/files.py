@@ -114,7 +114,7 @@ async def without_marks(head: bytes, rest: AsyncIterable[bytes], live: Path) -> 
 
 async def _copied(file: Path, place: Path) -> Path:
     into = place / "export"
-    child = await Child.start(export_process.__name__, str(file), str(into), waits=True)
+    child = await Child.start(export_process.__name__, str(file), str(into))
     try:
         await child.channel.answer(len(READY), None)
     finally:

@@ -9,6 +9,7 @@ from typing import Final
 LENGTH: Final = struct.Struct(">I")
 READY: Final = b"ready"
 """The first message of a process, once it is confined."""
+_SHORT: Final = 1 << 16
 
 
 def framed(message: bytes | bytearray) -> tuple[bytes, bytes | bytearray]:
@@ -23,8 +24,9 @@ def receive(channel: socket.socket) -> bytes | None:
 
 
 def send(channel: socket.socket, message: bytes | bytearray) -> None:
-    """Send one message."""
-    for part in framed(message):
+    """Send one message. A short one goes in one piece, so that the other side wakes only once."""
+    parts = framed(message)
+    for part in (b"".join(parts),) if len(message) <= _SHORT else parts:
         channel.sendall(part)
 
 

@@ -21,7 +21,6 @@ from attrs import define, field
 from runtime.gateway.untrusted.child import STARTS_S, Channel, pair, spawn
 from runtime.gateway.untrusted.forking import NUMBER
 from runtime.gateway.untrusted.framing import READY
-from runtime.machine import priority
 
 IDLE_S: Final = 30.0
 """How long a process waits for more work."""
@@ -53,7 +52,6 @@ class _Source:
         except BaseException:
             await source.end()
             raise
-        priority.step_back(process.pid, priority.RQLITED)
         return source
 
     async def make(self, app: str) -> Confined:

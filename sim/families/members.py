@@ -1,0 +1,100 @@
+"""Short scenarios of one database whose members change, with faults at the steps of the change.
+
+A machine dies, is retired or drained, loses its disk, or the database gets another number of
+replicas. A second such event, or a drop, may come in the middle. In other families a fault meets
+these few milliseconds only by luck (P50–P54).
+"""
+
+from __future__ import annotations
+
+from random import Random
+from typing import Final
+
+from attrs import evolve
+
+from protocol.limits import SECOND
+from sim.families import births
+from sim.families.durability import ASKED, BORN, DATABASE
+from sim.families.generate import MS
+from sim.scenario.scenario import Fault, Machines, Moment, Scenario, Traffic
+
+ENDS: Final = 24 * SECOND
+REPLICAS: Final = 3
+STEPS: Final = (
+    *("woken for a repair", "replacement needed", "newcomer named", "new member", "member again"),
+    *("RemoveVoters", "VotersRemoved", "member replaced", "member taken in anew", "copy begun"),
+    *("copy complete", "lead given up", "member left", "replaced here", "database dropped"),
+)
+
+
+def scenario(seed: int) -> Scenario:
+    chance = Random(f"torpor/members/{seed}")
+    names = tuple(f"n{i}" for i in range(1, chance.choice((4, 4, 4, 5)) + 1))
+    machines = Machines(
+        names=names,
+        count=len(names),
+        replication_factor=REPLICAS,
+        health_interval=2 * SECOND,
+        hibernation_timeout=chance.choice((1, 3)) * SECOND,
+        stop_timeout=SECOND,
+        replace_after=2 * SECOND,
+        late=names[-1:] if chance.random() < 0.3 else (),
+    )
+    faults = _change(chance, names, BORN + chance.randrange(4000) * MS)
+    faults += [Fault("start", "node", _some_time(chance), node) for node in machines.late]
+    for make, counts in ((births.fault, (0, 4, 12)), (births.lost_message, (0, 8, 30))):
+        faults += [
+            evolve(make(chance, names), at=_step(chance)) for _ in range(chance.choice(counts))
+        ]
+    faults += [_order(chance, names, _step(chance)) for _ in range(chance.choice((0, 0, 4)))]
+    times = [ASKED, *(chance.choice((_step, _some_time))(chance) for _ in range(6))]
+    return Scenario(
+        "the members of a database change",
+        seed=seed,
+        lasts=ENDS,
+        machines=machines,
+        workload=tuple(
+            Traffic(DATABASE, at, chance.choice(names[:-1]), queries=3, writes=0.7, strong=True)
+            for at in times
+        ),
+        faults=tuple(faults),
+    )
+
+
+def _some_time(chance: Random) -> int:
+    return chance.randrange(BORN // MS, ENDS // MS) * MS
+
+
+def _step(chance: Random) -> Moment:
+    return Moment(chance.choice(STEPS), 1, chance.choice((0, 0, 1, 2, 5, 50, 300)) * MS)
+
+
+def _change(chance: Random, names: tuple[str, ...], at: int) -> list[Fault]:
+    """Why the members change. A machine that comes back does so around its replacement."""
+    struck, other = chance.sample(names[:-1], 2)
+    dies = Fault("crash", "machine", at, struck, back=None)
+    back = chance.randrange(5000, 11_000) * MS
+    return chance.choice(
+        (
+            [dies],
+            [evolve(dies, back=back)],
+            [dies, Fault("retire", "node", at + chance.randrange(3000) * MS, other, source=struck)],
+            [Fault("partition", chance.choice(("both", "out")), at, struck, lasts=back)],
+            [Fault("wipe", "disk", at, struck, back=chance.choice((0, back)))],
+            [Fault("drain", "node", at, other, source=struck)],
+            [_order(chance, names, at)],
+        )
+    )
+
+
+def _order(chance: Random, names: tuple[str, ...], at: int | Moment) -> Fault:
+    """What an operator may want. Fewer replicas could not bear the machine that is lost."""
+    node, named = chance.choice(names), chance.choice(names)
+    replicas = chance.randint(REPLICAS, len(names))
+    return chance.choice(
+        (
+            Fault(chance.choice(("drain", "drain", "keep")), "node", at, node, source=named),
+            Fault("resize", "database", at, node, DATABASE, replicas=replicas),
+            Fault("drop", "database", at, node, DATABASE),
+        )
+    )
