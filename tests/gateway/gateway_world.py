@@ -305,9 +305,19 @@ async def gateway(
         world = World(host, keeper, host.url, given, internal, certificate)
         await keeper.until(lambda: len(keeper.of(WorkerJoined)) == workers)
         with trio.fail_after(within):
+            if config.keys() & {"query_timeout_s", "transaction_timeout_s"}:
+                await _checks_statements(world)
             yield world
         nursery.cancel_scope.cancel()
     assert not alone or not _workers()
+
+
+async def _checks_statements(world: World) -> None:
+    """Wait for the process that checks statements. On a busy machine its start takes longer than a
+    short timeout, and a test of that timeout would never reach rqlited."""
+    async with world.client() as client:
+        while (await post(client, "query", sql="no SQL")).status_code == 504:
+            pass
 
 
 async def post(client: httpx.AsyncClient, endpoint: str, **members: Any) -> httpx.Response:

@@ -61,7 +61,6 @@ async def test_F12_a_joiner_without_its_founder_is_never_ready_and_its_attempts_
 async def test_P52_a_join_that_meets_a_silent_stranger_ends_in_time(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(process_life, "JOIN_WITHIN", 0.5)
     async with group(tmp_path) as g:
         await g.create()
         await g.stop(0, 1)
