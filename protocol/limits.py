@@ -52,6 +52,8 @@ ROOMLESS: Final = 60 * SECOND
 """When no node had room for a replacement, the next look for one comes so much later."""
 REPAIR_LOOK: Final = 1 * SECOND
 """The time between two looks for databases to repair, while there are some."""
+REPAIR_PACE: Final = 200 * MILLISECOND
+"""The time between two wakes for a repair, on one node."""
 REPAIR_REPEAT: Final = 10 * SECOND
 """A database that was woken for a repair is not woken again before that. The time doubles with each
 wake that brought no copy."""

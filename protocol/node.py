@@ -361,6 +361,10 @@ def _on_beat(turn: Turn, _key: str) -> None:
     replacement.look(turn)
 
 
+def _on_sleeper(turn: Turn, _key: str) -> None:
+    replacement.wake_next(turn)
+
+
 _TIMERS: Final[dict[str, Callable[[Turn, str], None]]] = {
     "heartbeat": _on_beat,
     "listen": directory_sync.on_listening,
@@ -401,6 +405,7 @@ _TIMERS: Final[dict[str, Callable[[Turn, str], None]]] = {
     "start": admission.on_started,
     "room": admission.on_look,
     "repairs": lambda turn, _key: replacement.look(turn),
+    "sleeper": _on_sleeper,
 }
 """Every timer that the engine may set, and the function that runs when it expires."""
 

@@ -129,6 +129,7 @@ def on_probed(turn: Turn, probed: Probed) -> None:
     hosted = _current(turn, probed)
     if hosted is None or hosted.process != "ready" or hosted.probe[0] != probed.token:
         return
+    elected = probed.ok and probed.leader and not hosted.leader
     if probed.ok:
         hosted.voters, hosted.leader = probed.voters, probed.leader
     match hosted.probe[1]:
@@ -155,6 +156,8 @@ def on_probed(turn: Turn, probed: Probed) -> None:
                 hosted.counter = probed.counter
                 wake.on_ready(turn, hosted)
     replacement.tidy(turn, hosted)
+    if elected:
+        replacement.on_awake(turn, hosted)
 
 
 def on_snapshotted(turn: Turn, taken: Snapshotted) -> None:

@@ -33,7 +33,6 @@ are repaired at the same time."""
 from __future__ import annotations
 
 from collections.abc import Iterator
-from itertools import islice
 
 from attrs import evolve
 
@@ -64,22 +63,31 @@ def look(turn: Turn) -> None:
     databases that had a member on a machine that is gone. Those that are in use come first, then
     those with the fewest members left. So many that sleep do not keep one in use waiting."""
     vacancy.note_silence(turn)
-    if turn.state.listening or not suspicion.eligible(turn, turn.me):
+    if not suspicion.eligible(turn, turn.me):
         return
     _let_sleep(turn)
     _find_leaders(turn)
     awake = [hosted for hosted in _awake(turn) if _needs(turn, hosted)]
     awake.sort(key=lambda one: len(coordination.heard(turn, one.record.peers)))
-    free = _free(turn)
-    for hosted in awake[: max(1, free)]:
+    for hosted in awake[: max(1, _free(turn))]:
         process.probe(turn, hosted, "replace")
-    room = max(0, free - len(awake))
-    asleep = list(islice(_asleep(turn), max(1, room)))
-    for hosted in asleep[:room]:
-        _wake(turn, hosted)
+    asleep = wake_next(turn)
     _wake_unknown(turn)
     if awake or asleep or turn.state.repairs:
         turn.after("repairs", "", limits.REPAIR_LOOK)
+
+
+def wake_next(turn: Turn) -> bool:
+    """Wake one more database for its repair, if there is room. They come one by one, at a steady
+    pace: several that start at the same moment would delay a client's wake. Returns whether one
+    was waiting."""
+    hosted = next(_asleep(turn), None) if suspicion.eligible(turn, turn.me) else None
+    if hosted is None:
+        return False
+    if _free(turn) > sum(_needs(turn, one) for one in _awake(turn)):
+        _wake(turn, hosted)
+    turn.after("sleeper", "", limits.REPAIR_PACE)
+    return True
 
 
 def _awake(turn: Turn) -> list[Hosted]:
@@ -115,19 +123,27 @@ def _due(turn: Turn, hosted: Hosted) -> bool:
 
 
 def on_awake(turn: Turn, hosted: Hosted) -> None:
-    """A database may be awake for less time than passes between two heartbeats. So this look does
-    not wait for the next one."""
+    """The database is awake now, or this node has just learnt that it leads it. It may be awake for
+    less time than passes between two heartbeats. So this look does not wait for the next one."""
     if hosted.state == "hibernating" or hosted.record.phase != "active" or turn.state.listening:
         return
-    if _needs(turn, hosted) and suspicion.eligible(turn, turn.me) and _free(turn):
+    has_place = hosted.incarnation in turn.state.repairs or _free(turn)
+    if has_place and _needs(turn, hosted) and suspicion.eligible(turn, turn.me):
         process.probe(turn, hosted, "replace")
 
 
 def _free(turn: Turn) -> int:
     """How many more databases this node may repair now."""
     state = turn.state
-    under_way = sum(state.hosted[one].replacement is not None for one in state.awake)
-    return max(0, state.config.starts - under_way - len(state.repairs))
+    under_way = {one for one in state.awake if state.hosted[one].replacement is not None}
+    under_way.update([one for one in state.repairs if not _repaired(turn, one)])
+    return max(0, state.config.starts - len(under_way))
+
+
+def _repaired(turn: Turn, incarnation: str) -> bool:
+    """Whether this database has its members again, and only has to fall asleep."""
+    hosted = turn.state.hosted.get(incarnation)
+    return hosted is not None and not hosted.needs_copy and vacancy.settled(turn, hosted.record)
 
 
 def _find_leaders(turn: Turn) -> None:
@@ -277,8 +293,11 @@ def _curable(turn: Turn, record: Record) -> bool:
 
 def _wake(turn: Turn, hosted: Hosted) -> None:
     """The members can only be changed while the database runs. Clients go first: nothing is woken
-    for a repair while starts wait here, or on a full node."""
+    for a repair while starts wait here, or on a full node. A node that is busy repairs only one
+    database at a time, but that one it does: it may be busy for ever."""
     if turn.state.held or admission.refusal(turn) is not None:
+        return
+    if not admission.leisure(turn) and _free(turn) < turn.state.config.starts:
         return
     turn.state.repairs.add(hosted.incarnation)
     hosted.repair.wake = _later(turn, hosted.repair.wake, limits.REPAIR_REPEAT)

@@ -1,8 +1,8 @@
 """``python -m runtime.bench heal``: how long databases have fewer copies than they should, after a
 machine is gone for good. Four nodes, three replicas of each database.
 
-A node is killed and retired at once, so nobody waits first (``database.replace_after``). Then three
-things are measured. A database that is awake gets its third copy, beside a member that joins an
+A node is killed. Once the others have missed it, it is retired, and counts as dead. From then on
+three things are measured. A database that is awake gets its third copy, beside a member that joins an
 rqlite cluster that was started by hand. Many databases that sleep get theirs. Meanwhile a client
 wakes one of them again and again, beside the same before the machine was gone."""
 
@@ -133,6 +133,7 @@ async def _lose(ours: Measured, number: int, busy: str) -> tuple[float, float, l
         node.process.kill()
         for process in its:
             process.kill()
+        await _until_missed(ours)
         began = time.perf_counter()
         await ask(ours.nodes[0], "retire", peer=peer)
         await _until_whole(ours, peer, busy)
@@ -144,6 +145,16 @@ async def _lose(ours: Measured, number: int, busy: str) -> tuple[float, float, l
             await trio.sleep(_LOOK)
         nursery.cancel_scope.cancel()
     return one, many, wakes
+
+
+async def _until_missed(ours: Measured) -> None:
+    async def missed() -> bool:
+        heard = [
+            sum(peer["eligible"] for peer in one["peers"]) for one in await ours.asked("status")
+        ]
+        return max(heard) == len(ours.nodes)
+
+    await eventually(missed, HEALED_WITHIN, "the dead node is still heard", 0.5)
 
 
 async def _until_whole(ours: Measured, lost: str, database: str) -> None:

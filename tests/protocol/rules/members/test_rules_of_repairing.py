@@ -19,6 +19,7 @@ from tests.protocol.rules.circumstances import (
     comes,
     heard,
     member,
+    passes,
     recorded,
     silent,
     voteless,
@@ -42,7 +43,17 @@ def another(*members: str, **fields: Any) -> Change:
 
 
 def woken(trial: Trial) -> list[str]:
-    return [one.database for one in trial.effects.decisions if one.event == "woken for a repair"]
+    """In this step, and in those that follow at the pace of repairs."""
+    names: list[str] = []
+    while now := [one for one in trial.effects.decisions if one.event == "woken for a repair"]:
+        (one,) = now
+        names.append(one.database)
+        assert trial.due("sleeper") == limits.REPAIR_PACE
+        for hosted in trial.state.hosted.values():
+            if hosted.process == "reserving":
+                hosted.process = "starting"  # it has had its share of the processor
+        trial.take(passes("sleeper"))
+    return names
 
 
 def test_R44_databases_with_the_fewest_members_left_go_first() -> None:
@@ -67,6 +78,19 @@ def test_F129_nothing_is_woken_for_a_repair_while_a_start_waits() -> None:
         trial.state.hold(other, fx.Start(other.internal, other.incarnation, 1, "restart", "", 1, 2))
 
     assert not woken(looked(4, waits))
+
+
+def test_F286_a_busy_node_repairs_one_sleeping_database_at_a_time() -> None:
+    busy = node(starting={"a client's", "another client's"})
+    assert len(woken(looked(4, another(), another()))) == 3
+    assert len(woken(looked(4, another(), another(), busy))) == 1
+
+
+def test_F286_a_database_that_has_its_members_again_keeps_no_other_one_waiting() -> None:
+    def repaired(trial: Trial) -> None:
+        trial.state.repairs.add(twin(trial, "p1", "p2", "p4", **AWAKE).incarnation)
+
+    assert woken(looked(1, repaired)) == ["myapp_users"]
 
 
 def test_P40_a_wake_for_a_repair_names_the_epoch_of_the_sleep() -> None:
