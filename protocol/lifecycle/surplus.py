@@ -53,15 +53,17 @@ def _without(record: Record, leaving: Peer) -> tuple[Member, ...]:
 
 def of(turn: Turn, hosted: Hosted) -> Peer:
     """Who should leave now, as the Raft leader's node sees it. Nobody does before all others have
-    their copies."""
+    their copies. The one that leaves is not waited for: an earlier try may have taken its vote
+    already, and then it serves nobody until a list leaves it out (F292)."""
     lost = vacancy.lost(turn, hosted)
-    return "" if _copying(hosted, lost) else leaver(turn, hosted.record, lost)
+    leaving = leaver(turn, hosted.record, lost)
+    return "" if _copying(hosted, (*lost, leaving)) else leaving
 
 
-def _copying(hosted: Hosted, lost: tuple[Peer, ...]) -> bool:
-    """Whether a member has no vote yet, or has not reported that its copy is complete."""
+def _copying(hosted: Hosted, leaving: tuple[Peer, ...]) -> bool:
+    """Whether another member has no vote yet, or has not reported that its copy is complete."""
     incarnation, voters = hosted.incarnation, hosted.voters
-    staying = [one for one in hosted.record.joined if one.peer not in lost]
+    staying = [one for one in hosted.record.joined if one.peer not in leaving]
     return any(
         one.node_id(incarnation) not in voters or one.peer in hosted.absent for one in staying
     )

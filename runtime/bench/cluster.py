@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequence
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from typing import Any, Final
 
@@ -82,6 +82,15 @@ class Measured:
             within,
             "a database is not asleep",
         )
+
+    async def put_to_sleep(self, database: str, within: float, *, sealed: bool = False) -> None:
+        """As an operator does it. Returns once every node knows that the database sleeps."""
+        await self.phase(database, "active", within)
+        for _ in range(TRIES):
+            await ask(self.nodes[0], "sleep", app=APP, name=database)
+            with suppress(BenchFailed):
+                return await self.phase(database, "hibernating", within / TRIES, sealed=sealed)
+        raise BenchFailed(f"{database} does not sleep after {within:g} s")
 
     async def phase(
         self, database: str, phase: str, within: float, *, sealed: bool = False

@@ -2,8 +2,8 @@
 machine is gone for good. Four nodes, three replicas of each database.
 
 A node is killed. Once the others have missed it, it is retired, and counts as dead. From then on
-three things are measured. A database that is awake gets its third copy, beside a member that joins an
-rqlite cluster that was started by hand. Many databases that sleep get theirs. Meanwhile a client
+three things are measured. A database that is awake gets its third copy, beside a member that joins
+an rqlite cluster that was started by hand. Many databases that sleep get theirs. Meanwhile a client
 wakes one of them again and again, beside the same before the machine was gone."""
 
 from __future__ import annotations
@@ -33,6 +33,7 @@ HIBERNATION: Final = "8s"
 WAKES: Final = 9
 """Wakes before the machine is gone."""
 HEALED_WITHIN: Final = 900.0
+ASLEEP_WITHIN: Final = 60.0
 _LOOK: Final = 0.02
 AT_ONCE: Final = 2
 
@@ -98,8 +99,7 @@ async def _create(ours: Measured, databases: int, console: Console) -> None:
 async def _wake(ours: Measured) -> float:
     """Milliseconds until a database that sleeps has answered. It is put to sleep again."""
     took = await ours.timed(0, "query", "d0", "SELECT 1")
-    await ask(ours.nodes[0], "sleep", app=APP, name="d0")
-    await ours.phase("d0", "hibernating", HEALED_WITHIN)
+    await ours.put_to_sleep("d0", ASLEEP_WITHIN)
     return took
 
 

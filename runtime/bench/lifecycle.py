@@ -33,8 +33,8 @@ from runtime.rqlited.preparation import Timers
 from runtime.settings.load import load
 from runtime.spawned import port_blocks
 
-HIBERNATION: Final = "300ms"
-"""Short, so that each turn's database is asleep when the next turn is measured."""
+HIBERNATION: Final = "0"
+"""Databases sleep only when they are told to, so never in the middle of what is measured."""
 ASLEEP_WITHIN: Final = 30.0
 OBJECTIVES: Final = {
     1: {"create": 1.5, "wake": 1.5, "read asleep": 0.05},
@@ -99,9 +99,11 @@ async def _turn(
 
     async def own() -> tuple[float, float, float]:
         create = await ours.timed(0, "exec", f"turn-{turn}", CREATE)
-        await ours.phase(f"turn-{turn}", "hibernating", ASLEEP_WITHIN, sealed=True)
+        await ours.put_to_sleep(f"turn-{turn}", ASLEEP_WITHIN, sealed=True)
         asleep = await ours.timed(0, "query", f"turn-{turn}", "SELECT 1", wake=False)
-        return create, asleep, await ours.timed(0, "query", f"turn-{turn}", "SELECT 1")
+        wake = await ours.timed(0, "query", f"turn-{turn}", "SELECT 1")
+        await ours.put_to_sleep(f"turn-{turn}", ASLEEP_WITHIN)
+        return create, asleep, wake
 
     async def raw() -> tuple[float, float]:
         floor, create = await floor_create(

@@ -3,16 +3,13 @@ operation's messages are all those from its first one until every node knows its
 heartbeats, which are said whether anything happens or not, and what they lead to (the comparison of
 directories) are counted apart.
 
-A database is kept awake by queries while the messages of its creation or wake are counted, so that
-none of the sleep that would follow is among them. Broadcasts are what a protocol for many nodes has
-to save: they have a bound; direct messages grow with the members alone.
+Broadcasts are what a protocol for many nodes has to save: they have a bound; direct messages grow
+with the members alone.
 """
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import AsyncGenerator
-from contextlib import asynccontextmanager
 from typing import Final
 
 import trio
@@ -26,7 +23,6 @@ DATABASES: Final = 3
 SETTLED_WITHIN: Final = 60.0
 ASLEEP: Final = 5.0
 """Seconds that an idle, sleeping database is watched."""
-_AGAIN: Final = 0.05
 
 _ASIDE: Final = ("Heartbeat", "Echo", "Sync")
 
@@ -40,18 +36,16 @@ async def counted(ours: Measured) -> list[Figure]:
         database = f"counted-{number}"
         at = await _sent(ours)
         await ours.timed(0, "exec", database, CREATE)
-        async with _kept_awake(ours, database):
-            await ours.phase(database, "active", SETTLED_WITHIN)
-            at = await _note(ours, at, found["create"])
-        await ours.phase(database, "hibernating", SETTLED_WITHIN)
+        await ours.phase(database, "active", SETTLED_WITHIN)
+        at = await _note(ours, at, found["create"])
+        await ours.put_to_sleep(database, SETTLED_WITHIN)
         at = await _note(ours, at, found["hibernation"])
         await trio.sleep(ASLEEP / DATABASES)
         at = await _note(ours, at, found["asleep"])
         await ours.timed(number % len(ours.nodes), "query", database, "SELECT 1")
-        async with _kept_awake(ours, database):
-            await ours.phase(database, "active", SETTLED_WITHIN)
-            await _note(ours, at, found["wake"])
-        await ours.phase(database, "hibernating", SETTLED_WITHIN)
+        await ours.phase(database, "active", SETTLED_WITHIN)
+        await _note(ours, at, found["wake"])
+        await ours.put_to_sleep(database, SETTLED_WITHIN)
     return [_figure(name, found[name]) for name in BOUNDS]
 
 
@@ -89,18 +83,3 @@ async def _note(ours: Measured, before: Sent, into: list[Sent]) -> Sent:
     now = await _sent(ours)
     into.append({way: now[way] - before[way] for way in now})
     return now
-
-
-@asynccontextmanager
-async def _kept_awake(ours: Measured, database: str) -> AsyncGenerator[None]:
-    """By queries through one gateway, far more often than it falls asleep."""
-
-    async def ask_again() -> None:
-        while True:
-            await trio.sleep(_AGAIN)
-            await ours.send(0, "query", database, "SELECT 1")
-
-    async with trio.open_nursery() as nursery:
-        nursery.start_soon(ask_again)
-        yield
-        nursery.cancel_scope.cancel()

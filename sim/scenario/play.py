@@ -283,8 +283,11 @@ def _prove_alive(world: World, checks: Checks, scenario: Scenario) -> None:
             world.schedule.now + rounds * (2 * timeout + DRAIN_WINDOW + SNAPSHOT_WINDOW),
             rest.asleep,
         )
-        _run(world, world.schedule.now + STAYS)
-        if rest.repairing(world):
+        over = world.schedule.now + STAYS
+        _run(world, over, rest.repairing)
+        repaired = rest.repairing(world)
+        _run(world, over)
+        if repaired:
             _run(world, world.schedule.now + RECOVERY, rest.asleep)
         for (node, database), client in world.clients.items():
             machines = world.clusters[world.machines[node].settings.config.cluster]

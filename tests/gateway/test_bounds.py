@@ -14,8 +14,11 @@ from typing import Any
 
 import pytest
 
+from runtime.gateway.api.endpoint import CALLER
+from runtime.gateway.calls import Caller
 from runtime.gateway.edge import connection as connection_module
 from runtime.gateway.edge import listening as listening_module
+from runtime.gateway.edge.intake import SLICE
 from tests.gateway.edge_world import answer, rest, serve
 
 GET = b"GET / HTTP/1.1\r\nHost: x\r\n\r\n"
@@ -198,20 +201,20 @@ def test_F148_answers_that_nobody_takes_do_not_fill_the_memory(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     size = 16 << 20
-    monkeypatch.setattr(listening_module, "UNTAKEN_BYTES", 2 * size)
+    monkeypatch.setattr(listening_module, "UNTAKEN_BYTES", 3 * size)
 
-    async def much(_scope: Any, _receive: Any, send: Any) -> None:
+    async def much(scope: Any, _receive: Any, send: Any) -> None:
+        scope[CALLER] = Caller(scope["path"])
         headers = [(b"content-length", str(size).encode())]
         await send({"type": "http.response.start", "status": 200, "headers": headers})
         await send({"type": "http.response.body", "body": bytes(size)})
 
     with serve(much) as served, ExitStack() as stack:
-        clients = [stack.enter_context(served.client()) for _ in range(4)]
-        for client in clients:
-            client.sendall(GET)
+        other, *clients = [stack.enter_context(served.client()) for _ in range(6)]
+        for client in (other, *clients):
+            client.sendall(b"GET /other HTTP/1.1\r\n\r\n" if client is other else GET)
             assert client.recv(1) == b"H"
-        while len(served.server._listening[0]._open) == len(clients):
-            time.sleep(0.01)
+        assert len(answer(other)) >= size, "it is of another application (F277)"
         assert len(rest(clients[0])) < size, "it waits for longest"
         assert len(answer(clients[-1])) >= size
 
@@ -425,8 +428,16 @@ def test_F108_there_are_no_tunnels() -> None:
 
 
 def test_F250_of_requests_that_are_sent_ahead_only_a_few_are_kept() -> None:
-    with serve(ok) as served, served.client() as client:
+    waiting: list[int] = []
+
+    async def counting(scope: Any, receive: Any, send: Any) -> None:
+        (connection,) = served.server.server_state.connections
+        waiting.append(len(connection.pipeline))
+        await ok(scope, receive, send)
+
+    with serve(counting) as served, served.client() as client:
         client.sendall(500 * GET + MALFORMED)
         answers = rest(client).split(b"HTTP/1.1 ")[1:]
-    assert [one[:3] for one in answers] == [b"200"] * (1 + connection_module.AHEAD)
+    assert [one[:3] for one in answers[:500]] == [b"200"] * 500
+    assert 0 < max(waiting) <= SLICE // len(GET) + 1
     assert b"connection: close" in answers[-1]

@@ -19,6 +19,7 @@ from uvicorn.server import ServerState
 
 from runtime.gateway.edge.connection import Connection
 from runtime.gateway.edge.exchange import HEADERS
+from runtime.gateway.edge.intake import Turns
 from runtime.gateway.frames import Keys
 from runtime.gateway.log import Log
 from runtime.settings.load import SettingsError, load
@@ -109,6 +110,9 @@ def test_what_an_answer_says_itself_stays() -> None:
 
 class Nobody:
     """Counts no connection."""
+
+    def __init__(self) -> None:
+        self.turns = Turns()
 
     def began(self, connection: Connection) -> None: ...
 

@@ -19,6 +19,7 @@ from uvicorn.config import Config
 from uvicorn.server import ServerState
 
 from runtime.gateway import tls
+from runtime.gateway.edge.intake import Turns
 from runtime.gateway.edge.members import MemberConnection, MemberPort
 from runtime.gateway.frames import Ask, Believe, Used, WorkerLeft
 from runtime.gateway.node_side.certificates import Certificate
@@ -171,6 +172,9 @@ async def test_F93_bytes_that_came_with_a_stranger_s_handshake_are_not_read() ->
         served.append(scope["path"])
 
     class Uncounted:
+        def __init__(self) -> None:
+            self.turns = Turns()
+
         def began(self, connection: Any) -> None:
             pass
 

@@ -17,7 +17,7 @@ import trio
 from attrs import evolve
 
 from runtime.gateway.frames import Ask, ReadSealed, SealedAck, SealedCopy, WorkerLeft
-from runtime.gateway.routing.sealed import OLDEST_S
+from runtime.gateway.routing.sealed import OLDEST_S, READERS
 from runtime.gateway.untrusted import sealed_process
 from tests.gateway.gateway_world import ENDLESS, World, gateway, kind_of, post
 from tests.gateway.sealed_world import ASLEEP, sealed_copy
@@ -206,3 +206,25 @@ async def test_P34_a_worker_that_does_not_let_go_is_ended(asleep: World, copy: S
         asleep.host.tell(1, closed(copy))
         left = await asleep.keeper.until(lambda: asleep.keeper.of(WorkerLeft))
     assert left == [WorkerLeft(1)]
+
+
+async def test_F277_one_application_does_not_take_all_readers(
+    asleep: World, copy: SealedCopy
+) -> None:
+    asleep.keeper.copies["two", "users"] = evolve(copy, app="two", incarnation="two-users")
+    refused = trio.Event()
+
+    async def endless(client: httpx.AsyncClient) -> None:
+        if kind_of(await post(client, "query", sql=ENDLESS, max_stale="1h")) == "busy":
+            refused.set()
+
+    async with (
+        asleep.client(limits=httpx.Limits(max_connections=None)) as bad,
+        asleep.client("two") as good,
+        trio.open_nursery() as nursery,
+    ):
+        for _ in range(READERS + 1):
+            nursery.start_soon(endless, bad)
+        await refused.wait()
+        assert (await post(good, "query", sql="SELECT 1", max_stale="1h")).status_code == 200
+        nursery.cancel_scope.cancel()

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import itertools
 import socket
+import time
 from functools import partial
 from pathlib import Path
 from typing import cast
@@ -99,6 +100,27 @@ def test_F276_heavy_work_rests_and_holds_up_only_its_own_kind() -> None:
     play(story())
 
 
+def test_F281_large_requests_that_come_together_take_one_turn_of_the_loop_each() -> None:
+    order: list[str] = []
+
+    async def story() -> None:
+        shares = Shares(1, lambda: False)
+
+        async def step(app: str, size: int) -> None:
+            await shares.give_way(Call(Caller(app), "id", "query", bytes(size), LONG, LONG))
+            order.append(app)
+            time.sleep(2 * module.STEPS_S * (size > module.SMALL))  # noqa: ASYNC251
+
+        flood = [asyncio.create_task(step("bad", module.SMALL + 1)) for _ in range(10)]
+        await asyncio.gather(step("bad", 1), step("good", module.SMALL + 1))
+        assert order[:3] == ["bad", "bad", "good"]
+        flood.pop(5).cancel()
+        await asyncio.gather(*flood)
+
+    asyncio.run(story())
+    assert order.count("bad") == 10
+
+
 def test_F277_places_are_kept_for_applications_that_have_none() -> None:
     places = Places(2)
     assert [places.take(app) for app in "aaabbcd"] == [True, True, False, True, False, True, False]
@@ -160,3 +182,24 @@ async def test_F277_nobody_waits_for_a_hop_behind_another_application(tmp_path: 
             assert (await post(good, "query", sql="SELECT 1")).status_code == 200
             assert len(nursery.child_tasks) == 3 * SHARED
             nursery.cancel_scope.cancel()
+
+
+async def test_F289_writes_that_nobody_waits_for_leave_room_for_another_application(
+    tmp_path: Path,
+) -> None:
+    with rqliteds(tmp_path, "two") as running, socket.create_server(("127.0.0.1", 0)) as deaf:
+        await running["two"].ready()
+        urls = {
+            ("one", "users"): f"http://127.0.0.1:{deaf.getsockname()[1]}",
+            ("two", "users"): running["two"].url,
+        }
+        async with (
+            gateway(urls, in_flight=4, query_timeout_s=1.0) as world,
+            world.client() as bad,
+            world.client("two") as good,
+        ):
+            while kind_of(await post(bad, "exec", sql="CREATE TABLE t (a)")) != "busy":
+                pass
+            while (answer := await post(good, "query", sql="SELECT 1")).status_code == 504:
+                pass
+            assert answer.status_code == 200

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import socket
+import threading
 import time
 
 import pytest
@@ -69,3 +71,41 @@ def test_F283_a_request_has_only_so_many_parts(sent: bytes, told: bytes) -> None
         with contextlib.suppress(ConnectionError):
             client.sendall(b"POST /0 HTTP/1.1\r\nConnection: close\r\n" + sent)
         assert told in rest(client)
+
+
+def test_F287_an_ordinary_request_passes_a_crowd_of_costly_ones() -> None:
+    """All bytes are there before the server looks at any, and the ordinary request is the last."""
+    one = b"POST /0 HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n" + b"1\r\na\r\n" * 4000
+    parsed: list[int] = []
+
+    async def noting(scope: Scope, receive: Receive, send: Send) -> None:
+        if scope["path"] == "/1":
+            crowd = served.server.server_state.connections
+            parsed.append(sum(connection._received for connection in crowd))
+        await app(scope, receive, send)
+
+    with serve(noting) as served, contextlib.ExitStack() as stack:
+        *crowd, ordinary = [stack.enter_context(served.client()) for _ in range(200)]
+        for client in (*crowd, ordinary):
+            client.sendall(b"GET /0 HTTP/1.1\r\n\r\n")
+            answer(client)
+        sent = threading.Event()
+        served.call(sent.wait)
+        for client in crowd:
+            client.sendall(one + b"0\r\n\r\n")
+        ordinary.sendall(b"GET /1 HTTP/1.1\r\n\r\n")
+        sent.set()
+        for client in (ordinary, *crowd):
+            assert answer(client).startswith(b"HTTP/1.1 200")
+    assert parsed[0] < len(crowd) * 4000 / 4
+
+
+def test_F290_who_always_has_a_request_under_way_makes_room() -> None:
+    async def slow(scope: Scope, receive: Receive, send: Send) -> None:
+        await asyncio.sleep(0.1)
+        await app(scope, receive, send)
+
+    with serve(slow, most=1) as served, served.client() as first, served.client() as second:
+        first.sendall(1000 * b"GET /0 HTTP/1.1\r\n\r\n")
+        second.sendall(b"GET /0 HTTP/1.1\r\n\r\n")
+        assert answer(second).startswith(b"HTTP/1.1 200")

@@ -19,14 +19,16 @@ import pytest
 import trio
 
 from runtime.gateway.log import Log
-from runtime.gateway.sql.vetting import Read
+from runtime.gateway.sql.vetting import Read, Refused
 from runtime.gateway.untrusted import answer_process, vetting_process
 from runtime.gateway.untrusted.vetting_pool import PROCESSES, TOO_MUCH, VettingPool
 from runtime.machine import landlock
 from tests.gateway.gateway_world import gateway, kind_of, one_database, post
 
-ENDLESS = f"CREATE VIRTUAL TABLE t USING fts5(a({40 * chr(39) * 2} (x)))"
-"""A regular expression needs more than a day for it."""
+QUOTES = f"CREATE VIRTUAL TABLE t USING fts5(a({40 * chr(39) * 2} (x)))"
+"""A regular expression once needed more than a day for it."""
+ENDLESS = f"SELECT {1_000_000 * 'a,'}a"
+"""It needs more time and memory than one statement gets."""
 DEEP = f"SELECT * FROM ({','.join(20_000 * ['a'])})"
 """It overflows the stack of the parser."""
 SLOW_FILE = (
@@ -62,15 +64,14 @@ def children(pid: int, program: str = vetting_process.__name__) -> list[psutil.P
     return [one for one in psutil.Process(pid).children(recursive=True) if program in one.cmdline()]
 
 
-@pytest.mark.parametrize("statement", [ENDLESS, DEEP], ids=["endless", "deep"])
 async def test_F121_a_statement_that_breaks_its_reader_is_refused_and_others_are_served(
-    tmp_path: Path, statement: str
+    tmp_path: Path,
 ) -> None:
     async with one_database(tmp_path, "CREATE TABLE t (a)") as world, world.client("one") as client:
         refused: list[str] = []
 
         async def attack() -> None:
-            refused.append(kind_of(await post(client, "query", sql=statement)))
+            refused.append(kind_of(await post(client, "query", sql=DEEP)))
 
         async with trio.open_nursery() as nursery:
             nursery.start_soon(attack)
@@ -82,7 +83,7 @@ async def test_F121_a_statement_that_breaks_its_reader_is_refused_and_others_are
         assert refused == ["sql-refused"]
         assert served > 0
         begun = time.monotonic()
-        assert kind_of(await post(client, "query", sql=statement)) == "sql-refused"
+        assert kind_of(await post(client, "query", sql=DEEP)) == "sql-refused"
         assert time.monotonic() - begun < 2, "its verdict is remembered"
 
 
@@ -139,6 +140,30 @@ def test_F121_an_app_whose_statements_take_long_never_has_all_processes() -> Non
                 assert await vetters.vet("good", f"SELECT {n}", 1000) == Read(f"SELECT {n}", True)
             assert not all(one.done() for one in slow)
             assert {await one for one in slow} == {TOO_MUCH}
+
+    asyncio.run(story())
+
+
+def test_F291_a_run_of_quotes_is_refused_like_any_other_mistake() -> None:
+    async def story() -> None:
+        async with pool() as vetters:
+            verdict = await vetters.vet("one", QUOTES, 1000)
+            assert isinstance(verdict, Refused)
+            assert verdict != TOO_MUCH
+
+    asyncio.run(story())
+
+
+def test_F291_statements_for_which_nobody_waits_are_not_begun() -> None:
+    async def story() -> None:
+        async with pool() as vetters:
+            left = [asyncio.create_task(vetters.vet("one", f"SELECT {n}", 1000)) for n in range(50)]
+            stays = asyncio.create_task(vetters.vet("one", "SELECT 49", 1000))
+            await asyncio.sleep(0)
+            for one in left:
+                one.cancel()
+            assert await stays == Read("SELECT 49", True)
+            assert not any(vetters.known(f"SELECT {n}", 1000) for n in range(49))
 
     asyncio.run(story())
 
@@ -214,3 +239,18 @@ async def test_F281_a_small_request_does_not_become_a_huge_one_by_random_bytes()
     insert = "INSERT INTO t VALUES " + ",".join(["(randomblob(1024))"] * 50)
     async with gateway() as world, world.client() as client:
         assert kind_of(await post(client, "transaction", queries=[insert] * 50)) == "sql-refused"
+
+
+async def test_F288_an_answer_that_is_large_only_by_its_names_is_written_elsewhere(
+    tmp_path: Path,
+) -> None:
+    rows = "WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c LIMIT 9999) SELECT n"
+    async with one_database(tmp_path) as world, world.client() as client:
+        assert (await post(client, "query", sql=f"{rows} FROM c")).json()["count"] == 9999
+        assert children(os.getpid(), answer_process.__name__) == []
+        name = '],"types":[' + 200 * "x"
+        answer = await post(client, "query", sql=f"{rows} AS `{name}` FROM c")
+        assert answer.json()["items"][0] == {name: 1}
+        assert children(os.getpid(), answer_process.__name__)
+        escaped = await post(client, "query", sql=f"{rows} AS `{4000 * chr(1)}` FROM c")
+        assert "column names alone" in escaped.text[:500]

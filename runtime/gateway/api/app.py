@@ -35,6 +35,7 @@ from runtime.gateway.api.endpoint import (
     GIVEN,
     LEFT,
     REQUEST,
+    SHARES,
     Bounds,
     Endpoint,
     Receive,
@@ -173,7 +174,7 @@ class Gateway:
         refusal: Refusal | None = None
         try:
             scope["app"], scope[REQUEST], scope[CLOCK] = self, request_id, self._clock
-            scope[GIVEN] = by_name(scope["headers"])
+            scope[GIVEN], scope[SHARES] = by_name(scope["headers"]), self._shares
             try:
                 if not path.isprintable():  # a route would also match with a line's end behind it
                     raise Refusal("not-found", "there is nothing at this path")

@@ -36,10 +36,11 @@ CALL: Final = "torpor.call"
 REQUEST: Final = "torpor.request_id"
 GIVEN: Final = "torpor.headers"
 CLOCK: Final = "torpor.clock"
+SHARES: Final = "torpor.shares"
 LEFT: Final = "torpor.seconds_left"
 """Keys of what the application adds to an ASGI scope: the :class:`Caller`, the :class:`Call` as
-soon as it exists, the request's id, its headers :func:`by_name`, the event loop's clock, and for a
-forwarded request the seconds that are left."""
+soon as it exists, the request's id, its headers :func:`by_name`, the event loop's clock, the
+worker's shares, and for a forwarded request the seconds that are left."""
 
 _KEY: Final = re.compile(rb"[!-~]{1,128}")
 
@@ -138,6 +139,7 @@ class Endpoint:
 
     async def _answer(self, caller: Caller, scope: Scope, receive: Receive, send: Send) -> None:
         call = scope[CALL] = await self._call(caller, scope, receive)
+        await scope[SHARES].give_way(call)
         request_id = (b"x-request-id", call.request_id.encode())
         if self.file is File.OUT:
             await self._stream(call, receive, send, request_id)

@@ -145,7 +145,7 @@ class Endpoints:
             )
         statements: list[Bound] = []
         for n, (one, verdict) in enumerate(zip(given, verdicts, strict=True)):
-            await _give_way(call)
+            await self.shares.give_way(call)
             with _numbered(n):
                 statements.append(self.bound(verdict, one.args, first=n == 0))
         atomic = Atomic(tuple(statements), tuple(verdicts), self.config.rows, self._form(body))
@@ -319,8 +319,8 @@ class Endpoints:
 
     async def vet(self, call: Call, sql: str) -> Read | Write:
         """Find out what kind of statement it is. Raises :class:`Refusal`."""
-        await _give_way(call)
         verdict = self.vetters.known(sql, self.config.depth) or await self._new_verdict(call, sql)
+        await self.shares.give_way(call)
         if isinstance(verdict, Refused):
             kind = (
                 "sql-too-deep" if verdict.deep else "sql-error" if verdict.syntax else "sql-refused"
@@ -347,12 +347,6 @@ class Endpoints:
                 return await self.vetters.vet(call.app, sql, self.config.depth)
         except TimeoutError:
             raise Refusal("query-timeout", call.too_late) from None
-
-
-async def _give_way(call: Call) -> None:
-    """Others are served between the statements of a large request (F281)."""
-    if len(call.body) > REMEMBERED:
-        await asyncio.sleep(0)
 
 
 @contextmanager

@@ -35,6 +35,7 @@ from runtime.gateway.api.endpoint import (
     CLOCK,
     LEFT,
     REQUEST,
+    SHARES,
     Receive,
     Scope,
     Send,
@@ -200,6 +201,7 @@ class _Operation:
             scope[CLOCK]() + timeout_s,
             self.name != "query",
         )
+        await scope[SHARES].give_way(call)
         answer = await self.interface.answer(call, database, self.name, options)
         await respond(send, 200, _JSON, answer, [(b"x-request-id", call.request_id.encode())])
 

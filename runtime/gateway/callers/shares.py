@@ -7,13 +7,15 @@ An application that is alone has the whole worker. While others ask too, these r
 - If the machine has no processor to spare, its heavy work is done one piece at a time, and for a
   tenth of the time: files, new statements, large answers. Its ordinary queries do not wait.
 
-Alone or not, it never has all the room for requests under way (F277).
+Alone or not, it never has all the room for requests under way (F277). And in one turn of the loop,
+its large requests are worked on only for a moment, however many there are (F281).
 """
 
 from __future__ import annotations
 
 import asyncio
 import math
+import time
 from collections import Counter, deque
 from collections.abc import AsyncGenerator, Callable
 from contextlib import asynccontextmanager
@@ -34,6 +36,10 @@ HEAVY: Final = 0.1
 """The part of the time in which one kind of heavy work of an application may be under way."""
 BURST_S: Final = 0.5
 """So much of it can be saved up. No single piece counts for more."""
+SMALL: Final = 1_024
+"""A body of so many bytes takes less than a millisecond, whatever is in it."""
+STEPS_S: Final = 0.005
+"""After so much of a turn, no further step of an application's large requests begins in it."""
 _ACCOUNTS: Final = 10_000
 STRANGERS: Final = ""
 """In place of an application: all who have no key. They give way, and nobody gives way to them."""
@@ -46,6 +52,15 @@ class _Line:
     """The requests of one application at the present beat."""
 
     begun: int = 0
+    waiting: deque[asyncio.Future[None]] = Factory(deque[asyncio.Future[None]])
+
+
+@define
+class _Steps:
+    """The large requests of one application."""
+
+    began: float
+    """When the first of them went on in this turn."""
     waiting: deque[asyncio.Future[None]] = Factory(deque[asyncio.Future[None]])
 
 
@@ -71,6 +86,7 @@ class Shares:
         self._last_at = self._other_at = -math.inf
         """When it has asked, and when any other one has."""
         self._lines: dict[str, _Line] = {}
+        self._steps: dict[str, _Steps] = {}
         self._heavy: dict[tuple[str, Work], _Heavy] = {}
         self._accounts = Rates[tuple[str, Work]](HEAVY, BURST_S, _ACCOUNTS)
 
@@ -105,6 +121,35 @@ class Shares:
                     line.begun += 1
         if self._lines:
             self._loop.call_later(BEAT_S, self._beat)
+
+    async def give_way(self, call: Call) -> None:
+        """Comes before each step that takes as long as the request is large."""
+        if len(call.body) <= SMALL:
+            return
+        steps = self._steps.get(call.app)
+        if steps is None:
+            self._steps[call.app] = _Steps(time.monotonic())
+            self._loop.call_soon(self._stepped, call.app)
+        elif time.monotonic() > steps.began + STEPS_S:
+            steps.waiting.append(self._loop.create_future())
+            await steps.waiting[-1]
+
+    def _stepped(self, app: str) -> None:
+        """In company, the others get the loop for as long as this application has had it."""
+        took = time.monotonic() - self._steps[app].began
+        rests = took > STEPS_S and not self._alone(app, self._loop.time())
+        self._loop.call_later(min(took, BURST_S) if rests else 0, self._next_step, app)
+
+    def _next_step(self, app: str) -> None:
+        steps = self._steps[app]
+        while steps.waiting and steps.waiting[0].done():
+            steps.waiting.popleft()
+        if not steps.waiting:
+            del self._steps[app]
+            return
+        steps.began = time.monotonic()
+        steps.waiting.popleft().set_result(None)
+        self._loop.call_soon(self._stepped, app)
 
     def enter(self, app: str) -> None:
         """Count a request in, until :meth:`leave`. Raises :class:`Refusal`."""

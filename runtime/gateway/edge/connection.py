@@ -14,8 +14,8 @@ It extends uvicorn's own connection. These rules hold:
   ``Connection: close`` (F108).
 - A request that asks for another protocol (an upgrade) is answered like any other (RFC 9110, 7.8).
   llhttp would end it at its head, and take its body for the next request (F108).
-- Only a few requests wait behind the one that is answered. If a client sends more ahead, the answer
-  to the last of these says ``Connection: close``, and the others never begin (F250).
+- Only a few requests wait behind the one that is answered, since each takes a hundred times its
+  size in memory. If a client sends more ahead, they are read when their turn comes (F250).
 - A worker that is about to stop sends ``Connection: close`` with every answer. It closes a
   connection only when it knows that nothing is on its way there. A connection that has sent nothing
   yet gets an answer when it does.
@@ -38,17 +38,20 @@ from uvicorn.protocols.http.flow_control import HIGH_WATER_LIMIT
 from uvicorn.protocols.http.httptools_impl import STATUS_LINE, HttpToolsProtocol
 from uvicorn.server import ServerState
 
-from runtime.gateway.api.endpoint import Scope
+from runtime.gateway.api.endpoint import CALLER, Scope
 from runtime.gateway.edge.exchange import HARDENED, Exchange
+from runtime.gateway.edge.intake import SLICE, Intake, Turns
 from runtime.gateway.problems import Refusal
 
 HEAD_BYTES: Final = 64 << 10
-AHEAD: Final = 128
-"""So many requests may wait on one connection. Each takes a hundred times its size in memory."""
 HEADERS: Final = 100
 PIECES: Final = 4_096
 PIECE_BYTES: Final = 1_024
 """A body may come in :data:`PIECES` pieces, and in one more for each so many bytes."""
+COSTLY: Final = 64
+"""A connection is costly once it has sent so many headers or pieces in one slice. A request counts
+as :data:`_REQUEST` of them."""
+_REQUEST: Final = 8
 DISCARD_S: Final = 0.01
 """The pause between two reads of a body whose request is answered already."""
 RATE: Final = 32 << 10
@@ -57,6 +60,8 @@ KEEP_ALIVE_S: Final = 75
 """Longer than clients keep an idle connection (httpx 5 s, browsers a minute). So the client closes
 it first, and only the client knows whether it is about to send."""
 
+_MUCH: Final = 1 << 20
+"""With answers of this size, the next look at all connections would come too late (F288)."""
 _ASGI: Final[Any] = {"version": "3.0", "spec_version": "2.3"}
 
 _WAITING: Final = 0  # no byte of the next request has come
@@ -76,9 +81,13 @@ def _target(url: bytes) -> tuple[str, bytes, bytes]:
 class Keeper(Protocol):
     """Counts the connections of one listening socket."""
 
+    turns: Turns
+
     def began(self, connection: Connection) -> None: ...
 
     def ended(self, connection: Connection) -> None: ...
+
+    def bound_untaken(self) -> None: ...
 
 
 class Connection(HttpToolsProtocol):
@@ -91,6 +100,8 @@ class Connection(HttpToolsProtocol):
         self.app = app
         self.keep_alive_s = KEEP_ALIVE_S
         self.leaving = False
+        self.costly = False
+        self._parts = 0  # of this slice
         self._patience = patience
         self._keeper = keeper
         self._asked = False  # there was a request
@@ -98,6 +109,7 @@ class Connection(HttpToolsProtocol):
         self._since = self.loop.time()  # when the phase began
         self._unread = 0  # bytes since the request began, or since the last piece of its body
         self._received = 0  # bytes of the body
+        self._length = 0  # of the body, if its head says so
         self._pieces = 0
         self._closed = 0.0  # when it was first seen closing
         self._full = 0.0  # when the answer began to wait for a slow client; 0: it does not wait
@@ -110,7 +122,7 @@ class Connection(HttpToolsProtocol):
     @property
     def idle(self) -> bool:
         """As far as this side knows, nothing is on its way."""
-        return self._phase == _WAITING and not self._running and not self._full
+        return self._phase == _WAITING and self.unserved and not self._intake.unparsed
 
     @property
     def unserved(self) -> bool:
@@ -133,6 +145,12 @@ class Connection(HttpToolsProtocol):
         return self.transport.get_write_buffer_size() if self._full else 0
 
     @property
+    def application(self) -> str:
+        """Whose request is answered, or was last. Empty: no key is known."""
+        caller = self._at_work.scope.get(CALLER) if self._asked else None
+        return caller.app if caller else ""
+
+    @property
     def taking_since(self) -> float:
         """Loop time at which its client began to be slow."""
         return self._full
@@ -143,6 +161,11 @@ class Connection(HttpToolsProtocol):
         if self._running:
             self.cycle.keep_alive = False
 
+    def make_room(self) -> None:
+        """End with the answer that is being worked on. Requests behind it never begin."""
+        if self._running and not self._at_work.response_started:
+            self._at_work.keep_alive = False
+
     def look(self, now: float) -> None:
         """End whatever takes too long. ``now``: loop time."""
         if self._full and now - self._full > self._patience + self._owed / RATE:
@@ -151,7 +174,7 @@ class Connection(HttpToolsProtocol):
             self._closed = self._closed or now
             if not self._full and now - self._closed > self._patience + HIGH_WATER_LIMIT / RATE:
                 self.transport.abort()
-        elif self.flow.read_paused:
+        elif self.flow.read_paused or self._intake.unparsed:
             self._since = now  # the client waits for us, so its time does not count
         elif self._phase == _HEAD and now - self._since > self._patience:
             self.refuse(
@@ -185,7 +208,7 @@ class Connection(HttpToolsProtocol):
                 self.cycle.keep_alive = False
             # If bytes were left unread at the close, the connection would be reset before the
             # client has read its answer.
-            self.flow.resume_reading()
+            self._intake.discard()
             return
         running = self._running
         if not running or not self.cycle.response_started:
@@ -213,17 +236,27 @@ class Connection(HttpToolsProtocol):
 
     def connection_made(self, transport: asyncio.Transport) -> None:
         super().connection_made(transport)
+        self.flow = self._intake = Intake(transport, self, self._keeper.turns)
         self._since = self.loop.time()
         self._keeper.began(self)
 
     def connection_lost(self, exc: Exception | None) -> None:
         super().connection_lost(exc)
+        self._intake.discard()
         self._keeper.ended(self)
 
     def data_received(self, data: bytes) -> None:
-        if self._wrong is not None:
-            return
+        if self._wrong is None:
+            self._intake.receive(data)
+
+    def appetite(self) -> int:
+        """A body of known length costs the same in one piece as a slice does."""
+        return 0 if self.pipeline else max(SLICE, self._length - self._received)
+
+    def parse(self, data: bytes) -> None:
         self._unread += len(data)
+        self._parts = 0
+        self._pieces -= self._phase == _BODY  # this cut is not the client's
         assert self.parser is not None
         try:
             while True:
@@ -239,6 +272,7 @@ class Connection(HttpToolsProtocol):
                 if isinstance(ours, Refusal)
                 else Refusal("bad-request", "this is not HTTP/1.1")
             )
+        self.costly |= self._parts > COSTLY
         if self._unread > HEAD_BYTES and self._phase in (_HEAD, _BODY):
             self.refuse(Refusal("head-too-large", f"more than {HEAD_BYTES} bytes"))
         elif self._phase == _BODY and not self._running and not self.transport.is_closing():
@@ -261,17 +295,17 @@ class Connection(HttpToolsProtocol):
         return b"\r\n".join(lines) + b"\r\n\r\n"
 
     def on_message_begin(self) -> None:
-        if len(self.pipeline) >= AHEAD:
-            raise httptools.HttpParserError("too many requests wait")
+        self._parts += _REQUEST
         self.url = b""
         self.headers = []
         self.expect_100_continue = False
         self._phase, self._since = _HEAD, self.loop.time()
-        self._unread = self._received = self._pieces = 0
+        self._unread = self._received = self._length = self._pieces = 0
 
     def on_header(self, name: bytes, value: bytes) -> None:
         if len(self.headers) >= HEADERS:
             raise Refusal("head-too-large", f"more than {HEADERS} headers")
+        self._parts += 1
         super().on_header(name, value)
 
     def on_headers_complete(self) -> None:
@@ -307,6 +341,9 @@ class Connection(HttpToolsProtocol):
         self._asked = True
         self._phase, self._since = _BODY, self.loop.time()
         self._unread = 0
+        for name, value in self.headers:
+            if name == b"content-length":  # the parser has checked it
+                self._length = int(value.strip().lstrip(b"0") or 0)
         if behind:  # the client did not wait for the answer to its request before
             self.flow.pause_reading()
             self.pipeline.appendleft((cycle, self.app))
@@ -321,6 +358,7 @@ class Connection(HttpToolsProtocol):
         self._received += len(body)
         self._unread = 0
         self._pieces += 1
+        self._parts += 1
         if self._pieces > PIECES + self._received // PIECE_BYTES:
             raise Refusal("bad-request", "its body comes in too many small pieces")
         cycle = self.cycle
@@ -347,17 +385,19 @@ class Connection(HttpToolsProtocol):
             self._phase, self._since = _WAITING, self.loop.time()
         if self.transport.is_closing():
             return
-        if len(self.pipeline) <= 1:  # only the newest request can lack bytes
-            self.flow.resume_reading()
         if self.pipeline:
             self._start_asgi_task(*self.pipeline.pop())
         elif self._wrong is not None:
             self._write(self._wrong)
             self.transport.close()
+        if not self.pipeline:  # only the newest request can lack bytes
+            self.flow.resume_reading()
 
     def pause_writing(self) -> None:
         super().pause_writing()
         self._full, self._owed = self.loop.time(), self.transport.get_write_buffer_size()
+        if self._owed > _MUCH:
+            self._keeper.bound_untaken()
 
     def resume_writing(self) -> None:
         super().resume_writing()

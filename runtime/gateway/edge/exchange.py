@@ -73,7 +73,7 @@ class Exchange:
         self.more_body = True
         self.response_started = False
         self.response_complete = False
-        self._scope = scope
+        self.scope = scope
         self._transport = transport
         self._flow = flow
         self._on_response = on_response
@@ -91,7 +91,7 @@ class Exchange:
 
     async def _run(self, app: App, running: set[asyncio.Task[None]]) -> None:
         try:
-            await app(self._scope, self.receive, self.send)
+            await app(self.scope, self.receive, self.send)
         except Exception:  # noqa: BLE001, S110  the application logs its failures itself
             pass
         finally:
@@ -138,7 +138,7 @@ class Exchange:
         own = dict(headers)
         if b"content-length" in own:
             self._left = int(own[b"content-length"])
-        elif self._scope["method"] != "HEAD" and status not in (204, 304):
+        elif self.scope["method"] != "HEAD" and status not in (204, 304):
             self._chunked = True
             headers.append((b"transfer-encoding", b"chunked"))
         if own.get(b"connection", b"").lower() == b"close":
@@ -158,7 +158,7 @@ class Exchange:
         body: bytes = message.get("body", b"")
         more: bool = message.get("more_body", False)
         head, self._head = self._head, b""
-        if self._scope["method"] == "HEAD":
+        if self.scope["method"] == "HEAD":
             self._left = 0
             body = b""
         elif self._chunked:

@@ -8,9 +8,10 @@ These rules hold:
 - The number of connections is limited. At the limit, those are closed to make room that have been
   without a complete request for longest. So nobody keeps others out with connections on which
   nothing, or only half a request, ever comes (F149). Next are those whose clients do not take their
-  answers (F282). If all are served, new ones wait in the queue.
-- Answers that clients have not taken yet are limited in bytes. Beyond the limit, the connection
-  that takes its answer for longest is closed (F148).
+  answers (F282). If all are served, new ones wait in the queue, and the others end with their next
+  answers. So nobody keeps his place by always having a request under way (F290).
+- Answers that clients have not taken yet are limited in bytes. Beyond the limit, the oldest one of
+  the application that has the most is given up (F148, F277).
 - Each handshake uses the certificate that is valid at that moment.
 
 asyncio's own servers do not fit: they accept until they are closed, and do not report what they
@@ -22,12 +23,15 @@ from __future__ import annotations
 import asyncio
 import errno
 import heapq
+import math
 import socket
 import ssl
+from collections import Counter
 from collections.abc import Callable
 from typing import Final
 
 from runtime.gateway.edge.connection import Connection, Keeper
+from runtime.gateway.edge.intake import Turns
 from runtime.gateway.log import Log
 
 HANDSHAKE_S: Final = 5.0
@@ -42,6 +46,8 @@ UNTAKEN_BYTES: Final = 256 << 20
 """Answers that clients have not taken yet may use so much memory. A single one may be larger."""
 _AT_ONCE: Final = 16
 """The most connections that are accepted before the event loop runs anything else."""
+_ASK_ALL_S: Final = 0.5
+"""The pause after all connections were asked to make room, which takes some milliseconds."""
 _FULL: Final = frozenset({errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM})
 
 
@@ -59,6 +65,7 @@ class Listening:
         most: int,
         log: Log,
     ) -> None:
+        self.turns = Turns()
         self._listener = listener
         self._make = make
         self._context = context
@@ -68,6 +75,7 @@ class Listening:
         self._opening: set[asyncio.Task[None]] = set()
         self._open: set[Connection] = set()
         self._taking = self._leaving = False
+        self._asked_all = -math.inf
         self._tick: asyncio.TimerHandle | None = None
 
     def start(self) -> None:
@@ -137,14 +145,22 @@ class Listening:
     def _room(self) -> bool:
         if len(self._open) + len(self._opening) < self._most:
             return True
+        if self._loop.time() >= self._asked_all + _ASK_ALL_S:
+            self._make_room()
+        self._pause()  # until a connection has ended, or until the next look
+        return False
+
+    def _make_room(self) -> None:
         before = self._loop.time() - SPARED_S
         waiting = [one for one in self._open if one.unserved and one.since <= before]
         waiting = waiting or [one for one in self._open if 0 < one.taking_since <= before]
         several = max(1, min(_AT_ONCE, self._most // 100))
         for connection in heapq.nsmallest(several, waiting, key=lambda one: one.since):
             connection.transport.abort()
-        self._pause()  # until a connection has ended, or until the next look
-        return False
+        if not waiting:
+            self._asked_all = self._loop.time()
+            for connection in self._open:
+                connection.make_room()
 
     async def _serve(self, taken: socket.socket) -> None:
         context = self._context()
@@ -183,15 +199,19 @@ class Listening:
         now = self._loop.time()
         for connection in list(self._open):
             connection.look(now)
-        self._bound_untaken()
+        self.bound_untaken()
         self._resume()
         self._tick = self._loop.call_later(LOOK_S, self._look)
 
-    def _bound_untaken(self) -> None:
+    def bound_untaken(self) -> None:
+        """Close connections until the answers that wait for slow clients fit into their limit."""
         slow = sorted((one for one in self._open if one.untaken), key=lambda one: one.taking_since)
-        size = sum(one.untaken for one in slow)
-        for connection in slow[:-1]:
-            if size <= UNTAKEN_BYTES:
-                break
-            size -= connection.untaken
-            connection.transport.abort()
+        sizes = Counter[str]()
+        for one in slow:
+            sizes[one.application] += one.untaken
+        while len(slow) > 1 and sizes.total() > UNTAKEN_BYTES:
+            ((most, _),) = sizes.most_common(1)
+            oldest = next(one for one in slow if one.application == most)
+            slow.remove(oldest)
+            sizes[most] -= oldest.untaken
+            oldest.transport.abort()

@@ -145,6 +145,11 @@ class Doors:
         self.in_flight += 1
         return Passage(passage.incarnation, passage.url)
 
+    def in_flight_of(self, app: str) -> int:
+        """Queries in flight at the doors of this application."""
+        doors = self._routes.values()
+        return sum(self._counts[door.incarnation].in_flight for door in doors if door.app == app)
+
     def is_alone(self, passage: Passage) -> bool:
         """Whether no other query of its database is in flight."""
         return self._counts[passage.incarnation].in_flight == 1

@@ -201,7 +201,7 @@ class Queries:
         one = _single(question)
         group = self._groups.join(passage, one) if one and len(call.body) <= SMALL else None
         if group is not None and (response := await group) is not None:
-            return question.answer(response)
+            return await self._large.answer(call, question, response)
         began = self._clock()
         target = question.target(call.deadline - began)
         ask = self._ask if NEAREST in target else self._ask_leader
@@ -412,7 +412,7 @@ class Queries:
         database."""
         if (
             not tries.refused
-            and self._room()
+            and self._room(call.app)
             and (passage := self._doors.enter(call.app, name)) is not None
         ):
             return passage  # the door is open
@@ -439,7 +439,7 @@ class Queries:
     async def way(self, call: Call, name: str, refused: int) -> Passage | tuple[Hop, ...]:
         """Where the query can go: a passage to the local rqlited, or the gateways of the nodes that
         serve the database. ``refused``: how many tries led nowhere."""
-        if not self._room():
+        if not self._room(call.app):
             raise Refusal("busy", f"{self._in_flight} queries are in flight")
         by_write = self._config.writes_create
         wanted = call.writes and by_write if call.creates is None else call.creates
@@ -465,8 +465,11 @@ class Queries:
     def _in_flight(self) -> int:
         return self._doors.in_flight + self._forwarding.in_flight
 
-    def _room(self) -> bool:
-        return self._in_flight < self._config.in_flight
+    def _room(self, app: str) -> bool:
+        """Queries whose clients have left may stay for ever. They must not keep out an application
+        that has only a few of them (F289)."""
+        most = self._config.in_flight
+        return self._in_flight < most or self._doors.in_flight_of(app) < most // 4
 
     def _patience(self, call: Call) -> float:
         """For how many seconds a query is tried again while rqlited refuses it. This ends a moment

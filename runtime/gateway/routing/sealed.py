@@ -49,8 +49,8 @@ from runtime.gateway.worker_config import WorkerConfig
 from runtime.machine import clock as since_boot
 
 READERS: Final = 200
-"""Readers of one worker, those that wait for a process included. Beyond it, a query fails with
-`busy`."""
+"""Readers of one application in one worker, those that wait for a process included. Beyond it, a
+query fails with `busy` (F277)."""
 PATIENCE_S: Final = 0.5
 """How long a query waits for the node's answer before it goes the ordinary way."""
 NEWEST_S: Final = 1.0
@@ -77,6 +77,7 @@ class _Question:
 class _Reading:
     """One reader, and the query that waits for it."""
 
+    app: str
     incarnation: str
     result: asyncio.Task[dict[str, Any]]
     """Cancelled to end the process. Done when the process has closed the copy."""
@@ -173,19 +174,17 @@ class Copies:
         copy = await wanted(call, name)
         if copy is None or not self._fresh(copy, max_stale_s):
             return None
-        if len(self._readings) >= READERS:
+        if sum(one.app == call.app for one in self._readings) >= READERS:
             if max_stale_s is None:
                 return None  # an awake database can answer more
-            raise Refusal(
-                "busy", f"{len(self._readings)} reads of sleeping databases are under way"
-            )
+            raise Refusal("busy", f"this application has {READERS} reads of sleeping databases")
         loop = asyncio.get_running_loop()
         left = call.deadline - loop.time()
         question = Question(
             copy.path, copy.stamp, statement.sql, statement.args, rows, math.ceil(left) + 1
         )
         result = loop.create_task(self.readers.read(call.app, question))
-        reading = _Reading(copy.incarnation, result, loop.create_future())
+        reading = _Reading(call.app, copy.incarnation, result, loop.create_future())
         self._readings.add(reading)
         result.add_done_callback(functools.partial(self._finished, reading))
         try:

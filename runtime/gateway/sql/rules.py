@@ -46,7 +46,8 @@ _CONFLICTS: Final = {
 """Nodes that decide what happens to the earlier rows when one fails, and the field that says it."""
 _LIST: Final = {"type", "count", "children"}
 """The fields of a node that is only a list of other nodes."""
-_QUOTED: Final = r"""'(?:[^']|'')*'|"(?:[^"]|"")*"|`(?:[^`]|``)*`|\[[^\]]*\]"""
+_QUOTED: Final = r"""'(?:[^']|'')*+'|"(?:[^"]|"")*+"|`(?:[^`]|``)*+`|\[[^\]]*\]"""
+"""It never goes back: a run of quotes could be cut into texts in more ways than can be tried."""
 _DOUBLED: Final = re.compile(r"""(['"`])\1+""")
 _MODULE_ARGUMENT: Final = re.compile(rf"(?:{_QUOTED}|\((?:{_QUOTED}|[^()'\"`\[])*\)|[^,'\"`\[()])+")
 _COLUMN: Final = re.compile(rf"\+?(?:\w+|{_QUOTED})(?:\s+\w+)*(?:\s*\(\s*\d+(?:\s*,\s*\d+)?\s*\))?")

@@ -23,6 +23,7 @@ from base64 import b64encode
 from collections.abc import Iterable
 from typing import Any, Final
 
+import orjson
 from attrs import frozen
 
 from runtime.gateway.problems import Refusal
@@ -43,7 +44,7 @@ class Form:
     texts: bool = False
     """Integers beyond 2^53 - 1 as texts."""
     names: int = 48 << 20
-    """The most characters that the names of columns may take in all items."""
+    """The most bytes that the names of columns may take in all items."""
 
 
 ITEMS: Final = Form()
@@ -60,7 +61,7 @@ def check_names(results: Iterable[dict[str, Any]], form: Form, *, write: bool = 
     if form.rows:
         return
     size = sum(
-        len(result.get("values") or ()) * sum(map(len, result.get("columns") or ()))
+        len(result.get("values") or ()) * len(orjson.dumps(result.get("columns")))
         for result in results
     )
     if size > form.names:

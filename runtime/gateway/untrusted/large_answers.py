@@ -8,6 +8,7 @@ answers are written at once.
 from __future__ import annotations
 
 import asyncio
+import re
 from collections import Counter
 from typing import Final, TypeVar, cast
 
@@ -29,6 +30,9 @@ T = TypeVar("T")
 
 LARGE: Final = 256 << 10
 """Bytes of rqlited's answer, which take a worker one or two milliseconds."""
+NAMED: Final = 1 << 20
+"""So many bytes of column names, which items repeat in each row, take as long."""
+_COLUMNS: Final = re.compile(rb'"columns":\[(?:"(?:[^"\\]++|\\.)*+",?)*+')
 PROCESSES: Final = 2
 _LEAST_S: Final = 1.0
 """An answer that rqlited gave just in time still gets this long."""
@@ -37,6 +41,16 @@ HELD: Final = 8
 _GROWS: Final = 7
 """An answer for a client may have so many times the bytes of rqlited's, with the names of its
 columns."""
+
+
+def is_large(body: bytes) -> bool:
+    """Whether the client's answer may be large, told by rqlited's without reading it (F288)."""
+    if len(body) >= LARGE:
+        return True
+    rows = body.count(b"],[")
+    if rows * len(body) < NAMED:
+        return False
+    return any(rows * len(columns) >= NAMED for columns in _COLUMNS.findall(body))
 
 
 @define(eq=False)
@@ -57,7 +71,7 @@ class LargeAnswers:
     async def answer(self, call: Call, question: Question[T], response: Response) -> T:
         """The answer in rqlited's response, of whatever size. Raises :class:`Refusal`."""
         size, asked = len(response.body), cast("object", question)
-        if size < LARGE or response.status != 200 or not isinstance(asked, WithRows):
+        if not is_large(response.body) or response.status != 200 or not isinstance(asked, WithRows):
             return question.answer(response)
         self._held[call.app] += size
         try:

@@ -8,6 +8,7 @@ These rules hold:
   under way is next. An application never has all processes.
 - Verdicts are remembered, so a repeated statement costs nothing.
 - A client that goes away ends no process: the statement is finished, and its verdict remembered.
+  But a statement for which nobody waits any more is not begun (F291).
 """
 
 from __future__ import annotations
@@ -61,6 +62,7 @@ class _Job:
     statement: Statement
     verdict: asyncio.Future[Verdict]
     tried: bool = False
+    waiters: int = 0
 
 
 @define(eq=False)
@@ -117,7 +119,14 @@ class VettingPool:
             job = self._jobs[key] = _Job(app, key, Statement(text, depth), verdict)
             self._queue.append(job)
             self._dispatch()
-        return await asyncio.shield(job.verdict)
+        job.waiters += 1
+        try:
+            return await asyncio.shield(job.verdict)
+        finally:
+            job.waiters -= 1
+            if not job.waiters and not job.verdict.done() and job in self._queue:
+                self._queue.remove(job)
+                del self._jobs[key]
 
     # Who is next.
 
