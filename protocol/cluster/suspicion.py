@@ -148,8 +148,10 @@ def on_heartbeat(turn: Turn, sender: Peer, beat: Heartbeat) -> bool:
         twin=beat.twin,
         draining=beat.draining,
     )
-    if before is not None and turn.state.retired & (before.heard - set(beat.heard)):
-        # One node more knows that a machine is gone, which may be what a repair waits for (P50).
+    if before is not None and (
+        turn.state.retired & (before.heard - set(beat.heard)) or beat.draining > before.draining
+    ):
+        # The sender is out of service, or one node more knows that a machine is gone (P50).
         turn.after("repairs", "", 0)
     if beat.fingerprint != (before.fingerprint if before is not None else b""):
         turn.act(Believe(None, membership.believed(turn)))

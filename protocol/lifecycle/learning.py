@@ -70,7 +70,7 @@ def on_record(turn: Turn, sender: Peer, message: RecordNews) -> None:
         rebuild.follow(turn, hosted)
         if hosted.open and before is not None and before.preference != record.preference:
             doors.watch(turn, hosted)
-        if before is None or before.phase != record.phase:
+        if before is None or (before.phase, before.wanted) != (record.phase, record.wanted):
             replacement.on_awake(turn, hosted)
     elif record.phase == "creating":
         if record.member(turn.me) is not None:

@@ -85,6 +85,12 @@ class Group:
         """Its first strong read has passed: it is a voter, and has everything."""
         return evolve(self, voters=self.voters | {node}, applied=_put(self.applied, node, self.log))
 
+    def without(self, node: int, node_ids: tuple[str, ...]) -> Group | None:
+        """The group after ``node`` has removed these voters. None: it does not lead, or those that
+        are left are no quorum."""
+        left = evolve(self, voters=frozenset(v for v in self.voters if self.ids[v] not in node_ids))
+        return left if self.leads(node) and node in left.voters and left.quorum else None
+
     def write(self, node: int) -> Group:
         """Add a write that ``node``'s process acknowledges."""
         log = self.log + 1

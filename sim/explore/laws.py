@@ -38,7 +38,7 @@ class Event(NamedTuple):
     meaning only for some kinds."""
 
     what: Literal[
-        "veto", "commit", "wrote", "proposed", "chosen", "acknowledged", "sealed", "dropped"
+        "veto", "commit", "wrote", "proposed", "chosen", "acknowledged", "sealed", "dropped", "left"
     ]
     incarnation: str
     epoch: int = 0
@@ -198,6 +198,9 @@ def _written(was: Record | None, record: Record, state: State) -> list[Event]:
     if epoch == 1:
         return []
     events: list[Event] = [Event("wrote", incarnation, epoch)]
+    for member in was.joined if was else ():
+        if record.member(member.peer) is None:
+            events.append(Event("left", incarnation, epoch, name=member.peer))
     if record.phase == "active":
         events.append(Event("acknowledged", incarnation, epoch, name=record.birth.internal))
     if record.seal is not None and record.seal.epoch == epoch:

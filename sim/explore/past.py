@@ -6,6 +6,8 @@
 - P31: there is no commit after a veto.
 - P34: a seal tells the truth about all copies.
 - P35: a copy that is called current has every write that was acknowledged before the question.
+- P51: a list of members leaves out no voter.
+- F164: once a node has told that a database is dropped, nothing is written to it.
 
 These laws need earlier events that no node has to remember. So the past is a part of an explored
 world's state.
@@ -31,6 +33,8 @@ class Past(NamedTuple):
     """(name, incarnation): a majority of the known nodes had stored this birth."""
     acknowledged: frozenset[tuple[str, str]] = frozenset()
     dropped: frozenset[str] = frozenset()
+    doomed: frozenset[str] = frozenset()
+    """An operator has asked for their drop."""
     founded: frozenset[str] = frozenset()
     proposed: frozenset[tuple[str, Attempt, str]] = frozenset()
     """(name, attempt, the incarnation that nodes were asked to store for it)."""
@@ -78,15 +82,26 @@ def remembered(past: Past, node: int, peers: tuple[str, ...], event: Event, grou
         case "dropped":
             if (
                 any(one == incarnation for _, one in past.acknowledged)
-                and incarnation not in past.dropped
+                and incarnation not in past.dropped | past.doomed
             ):
                 raise Violation(
                     "P12", f"{me} drops {incarnation}, which was acknowledged, as if it never was"
                 )
             past = past._replace(dropped=past.dropped | {incarnation})
+        case "left":
+            if peers.index(event.name) in group.voters:
+                raise Violation(
+                    "P51", f"{me} writes a list without {event.name}, which still votes"
+                )
         case "sealed":
             _sealed(group, peers, event)
     return past
+
+
+def written(past: Past, peer: str, incarnation: str) -> None:
+    """The rqlited of this node acknowledges a write."""
+    if incarnation in past.dropped:
+        raise Violation("F164", f"{peer} acknowledges a write to {incarnation}, which was dropped")
 
 
 def called_current(past: Past, node: int, peers: tuple[str, ...], group: Group) -> None:

@@ -126,6 +126,10 @@ class Stage:
     def deadline(self, node: int) -> None:
         self.do(Action("deadline", node))
 
+    def pass_due(self, node: int) -> None:
+        """Let those of the node's deadlines pass that are due now."""
+        self.order(node, ip.Tick)
+
     def until(
         self, node: int, there: Callable[[Node], bool], lost: Lost | None = NOTHING_LOST
     ) -> None:
@@ -171,6 +175,17 @@ class Stage:
             teller = nodes[0] if node != nodes[0] else nodes[1]
             self.late(self.world.lives.mail.bit(teller, node, Dropped(incarnation)))
         self.settle()
+
+    def order(self, node: int, make: Callable[[int], ip.Input]) -> None:
+        """An operator gives this node a command."""
+        self.state = self.world.given(self.state, node, make, make)
+
+    def doom(self, node: int, incarnation: str) -> None:
+        """An operator of this node wants the database dropped."""
+        rest = self.world.rests[self.state.rest]
+        past = rest.past._replace(doomed=rest.past.doomed | {incarnation})
+        self.state = self.state._replace(rest=self.world.number(rest._replace(past=past)))
+        self.order(node, lambda now: ip.DropDatabase(now, 0, incarnation))
 
     def look(self, node: int) -> Node:
         """A copy of the node's engine, for inspection."""

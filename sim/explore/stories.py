@@ -7,12 +7,15 @@ switched off, the story that is named for that law finds its violation.
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import Final
 
 from attrs import frozen
 
+from protocol import inputs as ip
 from protocol.node import Node
 from protocol.wire.messages import (
+    Heartbeat,
     IdleNews,
     Message,
     PromiseAsk,
@@ -178,6 +181,49 @@ def joined_apart() -> Stage:
     return stage
 
 
+def _changing(stage: Stage) -> Stage:
+    """All have heard what an operator wants. p1 leads, and has just begun to change the members."""
+    for _ in range(3):
+        for node in filter(partial(stage.world.up, stage.state), stage.nodes):
+            stage.pass_due(node)
+        begun = stage.settle(lambda _from, _to, message: not isinstance(message, Heartbeat))
+        if any(one.replacement for one in stage.look(0).state.hosted.values()):
+            stage.late(begun)
+            stage.drop(lambda _from, _to, message: isinstance(message, Heartbeat))
+            return stage
+    raise AssertionError("p1 never begins to change the members")
+
+
+def retired() -> Stage:
+    """Of four nodes, p3 is dead, and an operator has retired it."""
+    stage = _created(4, 3)
+    stage.crash(2)
+    stage.order(0, lambda now: ip.Retire(now, 0, "p3"))
+    return _changing(stage)
+
+
+def drained() -> Stage:
+    """Of four nodes, p3 is taken out of service."""
+    stage = _created(4, 3)
+    stage.order(2, lambda now: ip.Drain(now, 0, "p3"))
+    return _changing(stage)
+
+
+def shrunk() -> Stage:
+    """An operator of p2 has just said that a database of four members shall have three."""
+    stage = _created(4, 4)
+    (incarnation,) = stage.look(0).state.records
+    stage.order(1, lambda now: ip.SetPreference(now, 0, incarnation, -1, 3))
+    return stage
+
+
+def doomed() -> Stage:
+    """An operator of p2 has just asked for the drop of a database that is awake."""
+    stage = _created(3, 3)
+    stage.doom(1, *stage.look(0).state.records)
+    return stage
+
+
 STORIES: Final = (
     Story(
         "sleep",
@@ -288,5 +334,39 @@ STORIES: Final = (
             Bounds(queries=(0,), timers=1),
         ),
         ("P11",),
+    ),
+    Story(
+        "replace",
+        "p4 takes the place of p3, which is gone",
+        retired,
+        (
+            Bounds(silent=(2,)),
+            Bounds(silent=(2,), queries=(1, 3)),
+            Bounds(silent=(2,), failures=1, timers=1),
+            Bounds(silent=(2,), again=1),
+            Bounds(silent=(2,), crashes=1, timers=1),
+        ),
+        ("P51",),
+    ),
+    Story(
+        "drain",
+        "p4 joins beside p3, which is taken out of service and then leaves",
+        drained,
+        (Bounds(), Bounds(timers=1, queries=(2,)), Bounds(timers=1, crashes=1)),
+        (),
+    ),
+    Story(
+        "shrink",
+        "one of four members leaves",
+        shrunk,
+        (Bounds(queries=(3,)), Bounds(timers=2, failures=1), Bounds(timers=1, crashes=1)),
+        (),
+    ),
+    Story(
+        "drop",
+        "a database is dropped while clients write to it",
+        doomed,
+        (Bounds(timers=1, queries=(2,)), Bounds(timers=2, crashes=1, queries=(0, 2))),
+        (),
     ),
 )

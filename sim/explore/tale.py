@@ -89,6 +89,7 @@ def happened(world: World, action: Action) -> str:
                 "snapshot": "has its snapshot",
                 "exit": "stops cleanly",
                 "missing": "has no data",
+                "removal": "answers the removal of voters",
             }
             return f"the rqlited of {peer} {done[which.what]}"
         case _:
@@ -96,5 +97,6 @@ def happened(world: World, action: Action) -> str:
                 "ready": "dies before it is ready",
                 "snapshot": "cannot take its snapshot",
                 "exit": "has to be killed",
+                "removal": "removes voters, and reports a failure",
             }
             return f"the rqlited of {peer} {failed[which.what]}"

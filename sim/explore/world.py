@@ -5,7 +5,7 @@ A state is a value. Every action makes a new state, or raises the law that it br
 **What can happen.** Any message that was sent reaches its node: at once, late, or never. So a lost
 message is one that does not arrive, and nothing has to be chosen when it is sent. It arrives once
 more as often as the bounds say. Any outcome that is due comes (a start is ready, a snapshot is
-taken, a stop is done), or fails, as often as the bounds say. Any node's next deadline passes: each
+taken, a voter is removed, a stop is done), or fails, as often as the bounds say. Any node's next deadline passes: each
 node has a clock of its own, which moves only then, so a node may be ahead or behind by any time. A
 node that runs crashes, with its rqlited, and comes back from its rows. A client queries. These
 events can follow each other in every order.
@@ -33,7 +33,7 @@ from protocol import inputs as ip
 from protocol.node import Config
 from sim.explore.group import NOTHING, Group
 from sim.explore.local import WORKER, Lives, Step
-from sim.explore.past import Past, called_current, remembered
+from sim.explore.past import Past, called_current, remembered, written
 from sim.violation import Violation
 
 APP: Final = "myapp"
@@ -75,6 +75,10 @@ class Due(NamedTuple):
     what: str
     incarnation: str
     run: int
+    joins: bool = False
+    """A start that makes it a voter."""
+    removal: tuple[int, tuple[str, ...]] = (0, ())
+    """The epoch of a removal, and its voters."""
 
 
 class Rest(NamedTuple):
@@ -173,11 +177,11 @@ class World:
     @staticmethod
     def can(rest: Rest, due: Due) -> bool:
         """Whether a due outcome can come now. A start gets ready only while a majority of the
-        voters runs."""
-        return (
-            due.what != "ready"
-            or next(g for g in rest.groups if g.incarnation == due.incarnation).quorum
-        )
+        voters runs, and only if it is one of them or joins."""
+        if due.what != "ready":
+            return True
+        group = next(one for one in rest.groups if one.incarnation == due.incarnation)
+        return group.quorum and (due.joins or due.node in group.voters)
 
     # What happens.
 
@@ -285,6 +289,9 @@ class World:
                 return self._more(state, rest, node, step)
             case fx.Snapshot(incarnation, run):
                 return state, self._owe(rest, Due(node, "snapshot", incarnation, run))
+            case fx.RemoveVoters(incarnation, run, epoch, voters):
+                due = Due(node, "removal", incarnation, run, removal=(epoch, voters))
+                return state, self._owe(rest, due)
             case fx.Contents(_, incarnation, run, thorough):
                 applied = self.group(rest, incarnation).applied[node]
                 reading = (incarnation, run, thorough, applied, b"alike")
@@ -319,7 +326,7 @@ class World:
         rest = self._grouped(
             rest, group.start(node, start.run, start.node_id, start.mode == "found")
         )
-        return self._owe(rest, Due(node, "ready", start.incarnation, start.run))
+        return self._owe(rest, Due(node, "ready", start.incarnation, start.run, bool(start.join)))
 
     def _founded(self, rest: Rest, node: int, start: fx.Start) -> Rest:
         past = rest.past
@@ -330,7 +337,7 @@ class World:
         return rest._replace(past=past._replace(founded=past.founded | {start.incarnation}))
 
     def _outcome(self, state: State, rest: Rest, due: Due, well: bool) -> State:
-        node, _what, incarnation, run = due
+        node, incarnation, run = due.node, due.incarnation, due.run
         rest = rest._replace(due=tuple(one for one in rest.due if one != due))
         group = self.group(rest, incarnation)
         given: ip.Input
@@ -347,6 +354,11 @@ class World:
             case "snapshot":
                 group = group.fold(node) if well else group
                 given = ip.Snapshotted(0, incarnation, run, well, group.applied[node])
+            case "removal":  # one that fails may have happened all the same
+                epoch, voters = due.removal
+                left = group.without(node, voters)
+                group = left or group
+                given = ip.VotersRemoved(0, incarnation, run, epoch, well and bool(left), group.log)
             case "exit" if well:
                 group = group.end(node, True)
                 empty = group.rested[node] != NOTHING
@@ -406,7 +418,8 @@ class World:
         database."""
         for incarnation in self.lives.all[state.lives[node]].open:
             group = self.group(rest, incarnation)
-            if group.quorum and group.runs[node]:
+            if group.quorum and group.runs[node] and node in group.voters:
+                written(rest.past, self.peers[node], incarnation)
                 rest = self._grouped(rest, group.write(node))
                 step = self.lives.step(
                     node,

@@ -47,6 +47,7 @@ def scenario(seed: int) -> Scenario:
             evolve(make(chance, names), at=_step(chance)) for _ in range(chance.choice(counts))
         ]
     faults += [_order(chance, names, _step(chance)) for _ in range(chance.choice((0, 0, 4)))]
+    faults += [_cut(chance, names) for _ in range(chance.choice((0, 0, 2)))]
     times = [ASKED, *(chance.choice((_step, _some_time))(chance) for _ in range(6))]
     return Scenario(
         "the members of a database change",
@@ -67,6 +68,13 @@ def _some_time(chance: Random) -> int:
 
 def _step(chance: Random) -> Moment:
     return Moment(chance.choice(STEPS), 1, chance.choice((0, 0, 1, 2, 5, 50, 300)) * MS)
+
+
+def _cut(chance: Random, names: tuple[str, ...]) -> Fault:
+    """Two machines lose each other, while all others hear both (P50)."""
+    one, other = chance.sample(names, 2)
+    at, lasts = chance.choice((_step, _some_time))(chance), chance.choice((500, 4000, 12_000)) * MS
+    return Fault("partition", chance.choice(("both", "out")), at, one, lasts=lasts, source=other)
 
 
 def _change(chance: Random, names: tuple[str, ...], at: int) -> list[Fault]:

@@ -99,6 +99,18 @@ REPLACEMENT: Final[tuple[Safeguard, ...]] = (
         ("drain_slow_copy",),
     ),
     Safeguard(
+        "P50",
+        "a machine is replaced that most hear",
+        replaced(vacancy, "_deserted", silent_here),
+        ("leader_misses_one",),
+    ),
+    Safeguard(
+        "P52",
+        "a voter that no record names stays",
+        replaced(replacement, "tidy", nothing),
+        ("joins_too_late",),
+    ),
+    Safeguard(
         "R44",
         "a member that is gone stays a member",
         replaced(vacancy, "gone", never),
@@ -241,10 +253,6 @@ REBUILDING_BENEATH: Final[tuple[Safeguard, ...]] = (
         replaced(rebuild, "enough", always),
     ),
     Safeguard("P54", "a copy serves before it has what the leader had", complete_at_once),
-    Safeguard(
-        "P50", "a machine is replaced that most hear", replaced(vacancy, "_deserted", silent_here)
-    ),
-    Safeguard("P52", "a voter that no record names stays", replaced(replacement, "tidy", nothing)),
     Safeguard(
         "P38",
         "one copy after the other is made and set aside",

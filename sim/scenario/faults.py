@@ -298,7 +298,9 @@ class Faults:
     def _links(self, machine: Machine, fault: Fault) -> tuple[list[Link], str]:
         side = fault.side or (machine.name,)
         where = {"both": "to and from", "in": "to", "out": "from"}[fault.target]
-        return links(side, self._world.machines, fault.target), f"{where} {', '.join(side)}"
+        others = (fault.source,) if fault.source else self._world.machines
+        whose = f"{where} {', '.join(side)}" + f" (only with {fault.source})" * bool(fault.source)
+        return links(side, others, fault.target), whose
 
     def partition(self, machine: Machine, fault: Fault) -> None:
         cut, whose = self._links(machine, fault)

@@ -75,8 +75,8 @@ VERBS: Final[dict[str, tuple[str, ...]]] = {
   the replicas too.
 - ``clone``: it comes back with the store that ``source`` has now.
 - ``start``: a node that is not up is started.
-- ``partition``, ``hold``: messages between ``side`` (or ``node``) and all other machines are lost,
-  or kept until the fault is over.
+- ``partition``, ``hold``: messages between ``side`` (or ``node``) and all other machines (or only
+  ``source``) are lost, or kept until the fault is over.
 - ``disturb``: messages are lost, doubled or delayed.
 - ``retire``: an operator declares on this node that ``source`` is gone for good.
 - ``drain``, ``keep``: an operator takes ``source`` out of service, or wants it to stay.

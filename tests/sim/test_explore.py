@@ -19,8 +19,9 @@ from sim.explore.world import Bounds
 BY_LAW = [(law, story) for story in STORIES for law in story.laws]
 
 
-def test_eight_laws_can_be_switched_off() -> None:
-    assert {law for law, _ in BY_LAW} == {"P10", "P11", "P20", "P31", "P32", "P34", "P35", "P61"}
+def test_nine_laws_can_be_switched_off() -> None:
+    laws = {"P10", "P11", "P20", "P31", "P32", "P34", "P35", "P51", "P61"}
+    assert {law for law, _ in BY_LAW} == laws
 
 
 @pytest.mark.parametrize("story", STORIES, ids=lambda story: story.name)
