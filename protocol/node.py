@@ -75,6 +75,7 @@ from protocol.lifecycle import (
     outcomes,
     process,
     rebuild,
+    repairs,
     replacement,
     routing,
     seal,
@@ -358,11 +359,11 @@ def _of_database(expired: Callable[[Turn, Hosted], None]) -> Callable[[Turn, str
 
 def _on_beat(turn: Turn, _key: str) -> None:
     suspicion.beat(turn)
-    replacement.look(turn)
+    repairs.look(turn)
 
 
 def _on_sleeper(turn: Turn, _key: str) -> None:
-    replacement.wake_next(turn)
+    repairs.wake_next(turn)
 
 
 _TIMERS: Final[dict[str, Callable[[Turn, str], None]]] = {
@@ -404,7 +405,7 @@ _TIMERS: Final[dict[str, Callable[[Turn, str], None]]] = {
     "reprobe": _of_database(outcomes.on_reprobe),
     "start": admission.on_started,
     "room": admission.on_look,
-    "repairs": lambda turn, _key: replacement.look(turn),
+    "repairs": lambda turn, _key: repairs.look(turn),
     "sleeper": _on_sleeper,
 }
 """Every timer that the engine may set, and the function that runs when it expires."""

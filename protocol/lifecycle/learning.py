@@ -21,6 +21,7 @@ from protocol.lifecycle import (
     process,
     quarantine,
     rebuild,
+    repairs,
     replacement,
     serving,
     sleep,
@@ -71,7 +72,7 @@ def on_record(turn: Turn, sender: Peer, message: RecordNews) -> None:
         if hosted.open and before is not None and before.preference != record.preference:
             doors.watch(turn, hosted)
         if before is None or (before.phase, before.wanted) != (record.phase, record.wanted):
-            replacement.on_awake(turn, hosted)
+            repairs.on_awake(turn, hosted)
     elif record.phase == "creating":
         if record.member(turn.me) is not None:
             offers.on_confirm(

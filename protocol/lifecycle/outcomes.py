@@ -23,6 +23,7 @@ from protocol.lifecycle import (
     offers,
     process,
     rebuild,
+    repairs,
     replacement,
     seal,
     serving,
@@ -101,7 +102,7 @@ def on_ready(turn: Turn, ready: InstanceReady) -> None:
     process.settled(turn, hosted)
     if hosted.state == "waking":
         wake.on_ready(turn, hosted)
-        replacement.on_awake(turn, hosted)
+        repairs.on_awake(turn, hosted)
     elif hosted.state == "creating":
         _look_at_voters(turn, hosted)
 
@@ -157,7 +158,7 @@ def on_probed(turn: Turn, probed: Probed) -> None:
                 wake.on_ready(turn, hosted)
     replacement.tidy(turn, hosted)
     if elected:
-        replacement.on_awake(turn, hosted)
+        repairs.on_awake(turn, hosted)
 
 
 def on_snapshotted(turn: Turn, taken: Snapshotted) -> None:

@@ -27,12 +27,9 @@ of the old list have a member in common, and one epoch never has two writers (P5
 A member that is out of service, or that is one too many, leaves after the others have their copies
 (:mod:`protocol.lifecycle.surplus`).
 
-A database that sleeps is woken for its repair, and may sleep again afterwards. Only a few databases
-are repaired at the same time."""
+When this begins, and for which database, is decided in :mod:`protocol.lifecycle.repairs`."""
 
 from __future__ import annotations
-
-from collections.abc import Iterator
 
 from attrs import evolve
 
@@ -41,7 +38,7 @@ from protocol.cluster import coordination, maintenance, promises, suspicion
 from protocol.effects import RemoveVoters
 from protocol.ids import Peer, derived
 from protocol.inputs import Probed
-from protocol.lifecycle import admission, process, rebuild, sleep, surplus, vacancy
+from protocol.lifecycle import admission, rebuild, sleep, surplus, vacancy
 from protocol.lifecycle.orders import fire
 from protocol.rounds import PromiseRound, ReplacementRound, Vain
 from protocol.state import Hosted
@@ -50,133 +47,31 @@ from protocol.wire.messages import (
     RecordNews,
     ReplacementNeeded,
     ReplacementOffer,
-    SleepWish,
-    WakeIntent,
 )
-from protocol.wire.records import Member, Membership, Record, enough
+from protocol.wire.records import Member
 
 # --- which databases need a new member ------------------------------------------------------------
 
 
-def look(turn: Turn) -> None:
-    """With each heartbeat, and more often while there is something to do, begin the repair of some
-    databases that had a member on a machine that is gone. Those that are in use come first, then
-    those with the fewest members left. So many that sleep do not keep one in use waiting."""
-    vacancy.note_silence(turn)
-    if not suspicion.eligible(turn, turn.me):
-        return
-    _let_sleep(turn)
-    _find_leaders(turn)
-    awake = [hosted for hosted in _awake(turn) if _needs(turn, hosted)]
-    awake.sort(key=lambda one: len(coordination.heard(turn, one.record.peers)))
-    for hosted in awake[: max(1, _free(turn))]:
-        process.probe(turn, hosted, "replace")
-    asleep = wake_next(turn)
-    _wake_unknown(turn)
-    if awake or asleep or turn.state.repairs:
-        turn.after("repairs", "", limits.REPAIR_LOOK)
-
-
-def wake_next(turn: Turn) -> bool:
-    """Wake one more database for its repair, if there is room. They come one by one, at a steady
-    pace: several that start at the same moment would delay a client's wake. Returns whether one
-    was waiting."""
-    hosted = next(_asleep(turn), None) if suspicion.eligible(turn, turn.me) else None
-    if hosted is None:
-        return False
-    if _free(turn) > sum(_needs(turn, one) for one in _awake(turn)):
-        _wake(turn, hosted)
-    turn.after("sleeper", "", limits.REPAIR_PACE)
-    return True
-
-
-def _awake(turn: Turn) -> list[Hosted]:
-    return [turn.state.hosted[incarnation] for incarnation in sorted(turn.state.awake)]
-
-
-def _asleep(turn: Turn) -> Iterator[Hosted]:
-    """The sleeping databases that this node should have woken for a repair, those with the fewest
-    members left first. Whether a wake could help is decided once for all databases that have the
-    same members. So the look takes no longer where thousands sleep (F159)."""
-    state = turn.state
-    short: list[tuple[int, Membership]] = []
-    for membership, alike in state.alike.items():
-        record = state.hosted[next(iter(alike))].record
-        if _curable(turn, record):
-            short.append((len(coordination.heard(turn, record.peers)), membership))
-    for _, membership in sorted(short):
-        for incarnation in sorted(state.alike[membership]):
-            hosted = state.hosted[incarnation]
-            due = not hosted.needs_copy and _due(turn, hosted)
-            if due and coordination.coordinator(turn, hosted) == turn.me:
-                yield hosted
-    for incarnation in sorted(state.lacking):
-        hosted = state.hosted[incarnation]
-        if hosted.needs_copy and _due(turn, hosted) and _uncopied(turn, hosted):
-            yield hosted
-
-
-def _due(turn: Turn, hosted: Hosted) -> bool:
-    """Whether the database sleeps, and was not woken in vain a short time ago."""
-    sleeps = hosted.state == hosted.record.phase == "hibernating" and hosted.process == "none"
-    return sleeps and not _rests(turn, hosted.repair.wake)
-
-
-def on_awake(turn: Turn, hosted: Hosted) -> None:
-    """The database is awake now, or this node has just learnt that it leads it. It may be awake for
-    less time than passes between two heartbeats. So this look does not wait for the next one."""
-    if hosted.state == "hibernating" or hosted.record.phase != "active" or turn.state.listening:
-        return
-    has_place = hosted.incarnation in turn.state.repairs or _free(turn)
-    if has_place and _needs(turn, hosted) and suspicion.eligible(turn, turn.me):
-        process.probe(turn, hosted, "replace")
-
-
-def _free(turn: Turn) -> int:
-    """How many more databases this node may repair now."""
-    state = turn.state
-    under_way = {one for one in state.awake if state.hosted[one].replacement is not None}
-    under_way.update([one for one in state.repairs if not _repaired(turn, one)])
-    return max(0, state.config.starts - len(under_way))
-
-
-def _repaired(turn: Turn, incarnation: str) -> bool:
-    """Whether this database has its members again, and only has to fall asleep."""
-    hosted = turn.state.hosted.get(incarnation)
-    return hosted is not None and not hosted.needs_copy and vacancy.settled(turn, hosted.record)
-
-
-def _find_leaders(turn: Turn) -> None:
-    """A node asks its rqlited only from time to time whether it leads the Raft group, and never
-    where databases do not sleep. So ask when the members have to change. One that is gone may have
-    been the leader, and a new one may have got its vote since."""
-    for hosted in _awake(turn):
-        known = hosted.leader and _all_vote(hosted)
-        if known or hosted.rebuilding is not None or not rebuild.steady(hosted):
-            continue
-        if not vacancy.settled(turn, hosted.record):
-            process.probe(turn, hosted, "idle")
-
-
-def _at_rest(hosted: Hosted) -> bool:
+def at_rest(hosted: Hosted) -> bool:
     """Whether this node serves the database, and changes nothing about its members."""
     under_way = hosted.replacement or hosted.rebuilding or hosted.round
     return under_way is None and rebuild.steady(hosted)
 
 
-def _heard(turn: Turn) -> tuple[Peer, ...]:
+def able(turn: Turn) -> tuple[Peer, ...]:
     """The nodes that could do something now: a node that still listens promises nothing."""
     peers = turn.state.peers
     heard = coordination.heard(turn, turn.state.known)
     return tuple(peer for peer in heard if peer == turn.me or not peers[peer].listening)
 
 
-def _rests(turn: Turn, vain: Vain) -> bool:
+def rests(turn: Turn, vain: Vain) -> bool:
     """Whether this was tried in vain a short time ago, and nothing has changed since."""
-    return turn.now < vain.until and vain.heard == _heard(turn)
+    return turn.now < vain.until and vain.heard == able(turn)
 
 
-def _needs(turn: Turn, hosted: Hosted) -> bool:
+def needs(turn: Turn, hosted: Hosted) -> bool:
     """Whether this node should do something now for a database that is awake. This is up to the
     Raft leader's node."""
     record = hosted.record
@@ -201,7 +96,7 @@ def _surplus(turn: Turn, hosted: Hosted) -> Peer:
     """Who should leave because there are more members than there should be, or nobody. If this node
     has given up the lead and leads again all the same, its next try comes later each time."""
     leaving = surplus.of(turn, hosted)
-    return "" if leaving == turn.me and _rests(turn, hosted.repair.lead) else leaving
+    return "" if leaving == turn.me and rests(turn, hosted.repair.lead) else leaving
 
 
 def _newcomers(turn: Turn, hosted: Hosted) -> tuple[list[Member], int]:
@@ -230,117 +125,13 @@ def _await_ask(turn: Turn, hosted: Hosted, newcomer: Peer) -> None:
     hosted.repair.asked_at[newcomer] = turn.now
 
 
-def _uncopied(turn: Turn, hosted: Hosted) -> bool:
-    """Whether the database fell asleep before this member had its copy.
-
-    Its copy may have taken too long, or may have been interrupted. The others do not know that it
-    is incomplete, so this member asks for the wake itself. If no copy can be made at all, its tries
-    must not keep the database awake. So between two of them it waits as long as the others wait for
-    a silent machine."""
-    return (
-        hosted.copies_set_aside < 2
-        and not turn.state.draining
-        and turn.now - hosted.woken_at >= vacancy.pause(turn)
-        and _others_can(turn, hosted.record)
-    )
-
-
-def _others_can(turn: Turn, record: Record) -> bool:
-    """Whether the other members are a quorum. Without one, a wake would end in nothing."""
-    heard = coordination.heard(turn, record.peers)
-    return enough([peer for peer in heard if peer != turn.me], record)
-
-
-def _wake_unknown(turn: Turn) -> None:
-    """This node lost its disk, or was away when it was named as a newcomer. So it is a member of
-    databases of which it has nothing. It learns its part in them when they are awake. The others do
-    not know that it has nothing, so it has them woken itself."""
-    uncopied = turn.state.uncopied
-    if turn.state.draining:
-        return
-    for incarnation in sorted(uncopied):
-        record = turn.state.records.get(incarnation)
-        if (
-            record is None
-            or record.phase != "hibernating"
-            or record.member(turn.me) is None
-            or incarnation in turn.state.hosted
-        ):
-            del uncopied[incarnation]
-        elif turn.now >= uncopied[incarnation].until and _free(turn) and _others_can(turn, record):
-            uncopied[incarnation] = _later(turn, uncopied[incarnation], vacancy.pause(turn))
-            turn.state.repairs.add(incarnation)
-            because = "this node is a member, and has nothing of it"
-            name = record.birth.internal
-            turn.decide("woken for a repair", None, because, "R44", database=name)
-            turn.broadcast(WakeIntent(incarnation, record.version.epoch))
-
-
-def _curable(turn: Turn, record: Record) -> bool:
-    """Whether a wake could bring a sleeping database nearer to the members that it should have: a
-    new one is there, another node could become one, or one could leave. And the members that are
-    left are a quorum. Otherwise it would be woken for nothing, again and again (F68)."""
-    if not enough(coordination.heard(turn, record.peers), record):
-        return False
-    ready = [peer for peer in _heard(turn) if not maintenance.drains(turn, peer)]
-    if any(not one.raft and one.peer in ready for one in record.members):
-        return True
-    gone = vacancy.gone_members(turn, record)
-    if vacancy.staying(turn, record, gone) < record.wanted:
-        return any(record.member(peer) is None for peer in ready)
-    return surplus.leaver(turn, record, gone) != ""
-
-
-def _wake(turn: Turn, hosted: Hosted) -> None:
-    """The members can only be changed while the database runs. Clients go first: nothing is woken
-    for a repair while starts wait here, or on a full node. A node that is busy repairs only one
-    database at a time, but that one it does: it may be busy for ever."""
-    if turn.state.held or admission.refusal(turn) is not None:
-        return
-    if not admission.leisure(turn) and _free(turn) < turn.state.config.starts:
-        return
-    turn.state.repairs.add(hosted.incarnation)
-    hosted.repair.wake = _later(turn, hosted.repair.wake, limits.REPAIR_REPEAT)
-    turn.decide("woken for a repair", hosted, "it has fewer copies than it should have", "R44")
-    turn.broadcast(WakeIntent(hosted.incarnation, hosted.sleep_epoch))
-
-
-def _later(turn: Turn, before: Vain, least: int) -> Vain:
+def later(turn: Turn, before: Vain, least: int) -> Vain:
     """The pause after a wake for a repair. It is twice as long as the one before it, unless other
     nodes are heard since, or nothing was wrong for long."""
-    heard = _heard(turn)
+    heard = able(turn)
     again = before.heard == heard and turn.now < before.until + limits.REPAIR_REPEAT_MAX
     pause = min(2 * before.pause, limits.REPAIR_REPEAT_MAX) if again else least
     return Vain(turn.now + pause, heard, pause)
-
-
-def _let_sleep(turn: Turn) -> None:
-    """A database that was woken for its repair, and has all its copies again, need not stay awake
-    for its whole timeout. Otherwise the next ones would wait for that long (F190). Its members may
-    not agree on the sleep at once, so they are asked until it sleeps."""
-    for incarnation in sorted(turn.state.repairs):
-        hosted = turn.state.hosted.get(incarnation)
-        if hosted is None or (hosted.state == "hibernating" and hosted.process == "none"):
-            turn.state.repairs.discard(incarnation)
-        elif hosted.state not in ("active", "idle"):
-            continue
-        elif _whole(turn, hosted):
-            for peer in hosted.record.peers:
-                turn.send(peer, SleepWish(incarnation, limits.LEAST_AWAKE))
-            if turn.now >= hosted.woken_at + limits.COPY_HOLD:
-                turn.state.repairs.discard(incarnation)
-        elif vacancy.settled(turn, hosted.record) and _at_rest(hosted):
-            process.probe(turn, hosted, "idle")  # the new member may have its vote by now
-
-
-def _whole(turn: Turn, hosted: Hosted) -> bool:
-    """Every member is a voter, and there are as many as there should be."""
-    return _all_vote(hosted) and vacancy.settled(turn, hosted.record)
-
-
-def _all_vote(hosted: Hosted) -> bool:
-    named = {member.node_id(hosted.incarnation) for member in hosted.record.members}
-    return named == {*hosted.voters}
 
 
 # --- as the Raft leader's node --------------------------------------------------------------------
@@ -349,12 +140,12 @@ def _all_vote(hosted: Hosted) -> bool:
 def on_sample(turn: Turn, hosted: Hosted, sample: Probed) -> None:
     """If this node still leads, ask all nodes for an offer, or let a member leave that is one too
     many. This sample was taken in place of one for idleness, so it serves for that too."""
-    if sample.ok and _needs(turn, hosted):
+    if sample.ok and needs(turn, hosted):
         _, missing = _newcomers(turn, hosted)
         leaving = "" if missing else _surplus(turn, hosted)
         if leaving:
             if leaving == turn.me:
-                hosted.repair.lead = _later(turn, hosted.repair.lead, limits.REPAIR_REPEAT)
+                hosted.repair.lead = later(turn, hosted.repair.lead, limits.REPAIR_REPEAT)
             surplus.begin(turn, hosted, leaving)
         else:
             _seek_offers(turn, hosted, missing)
@@ -379,7 +170,7 @@ def tidy(turn: Turn, hosted: Hosted) -> None:
     one has taken its place already. It would then count in every majority, but never answer. The
     Raft leader's node first gets an epoch for this, because the members promise one only to a node
     that knows their newest list (P52)."""
-    if not (hosted.leader and _at_rest(hosted)):
+    if not (hosted.leader and at_rest(hosted)):
         return
     if rebuild.strays_of(hosted, hosted.record.members):
         hosted.replacement = ReplacementRound(deciding=True)
@@ -400,7 +191,7 @@ def _others(turn: Turn, hosted: Hosted) -> tuple[Peer, ...]:
     """The nodes that this one hears, and that could become members."""
     members = hosted.record.peers
     return tuple(
-        peer for peer in _heard(turn) if peer not in members and not maintenance.drains(turn, peer)
+        peer for peer in able(turn) if peer not in members and not maintenance.drains(turn, peer)
     )
 
 

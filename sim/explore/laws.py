@@ -198,9 +198,8 @@ def _written(was: Record | None, record: Record, state: State) -> list[Event]:
     if epoch == 1:
         return []
     events: list[Event] = [Event("wrote", incarnation, epoch)]
-    for member in was.joined if was else ():
-        if record.member(member.peer) is None:
-            events.append(Event("left", incarnation, epoch, name=member.peer))
+    left = [one.peer for one in (was.joined if was else ()) if record.member(one.peer) is None]
+    events += [Event("left", incarnation, epoch, name=peer) for peer in left]
     if record.phase == "active":
         events.append(Event("acknowledged", incarnation, epoch, name=record.birth.internal))
     if record.seal is not None and record.seal.epoch == epoch:

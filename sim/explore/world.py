@@ -5,10 +5,10 @@ A state is a value. Every action makes a new state, or raises the law that it br
 **What can happen.** Any message that was sent reaches its node: at once, late, or never. So a lost
 message is one that does not arrive, and nothing has to be chosen when it is sent. It arrives once
 more as often as the bounds say. Any outcome that is due comes (a start is ready, a snapshot is
-taken, a voter is removed, a stop is done), or fails, as often as the bounds say. Any node's next deadline passes: each
-node has a clock of its own, which moves only then, so a node may be ahead or behind by any time. A
-node that runs crashes, with its rqlited, and comes back from its rows. A client queries. These
-events can follow each other in every order.
+taken, a voter is removed, a stop is done), or fails, as often as the bounds say. Any node's next
+deadline passes: each node has a clock of its own, which moves only then, so a node may be ahead or
+behind by any time. A node that runs crashes, with its rqlited, and comes back from its rows. A
+client queries. These events can follow each other in every order.
 
 **What cannot happen** in this model: answers of ports, doors and probes come within the step that
 asked for them, and a worker has no query in flight. A write is on all members that run. The

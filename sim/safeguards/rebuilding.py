@@ -12,7 +12,7 @@ from protocol import limits
 from protocol.cluster import coordination, maintenance, rollback, suspicion
 from protocol.ids import Peer
 from protocol.inputs import VotersRemoved
-from protocol.lifecycle import rebuild, replacement, surplus, vacancy
+from protocol.lifecycle import rebuild, repairs, replacement, surplus, vacancy
 from protocol.rounds import PromiseRound, RebuildRound
 from protocol.state import Hosted
 from protocol.turn import Turn
@@ -167,7 +167,7 @@ REPLACEMENT: Final[tuple[Safeguard, ...]] = (
     Safeguard(
         "R44",
         "nothing is woken for a repair",
-        replaced(replacement, "_wake", nothing),
+        replaced(repairs, "_wake", nothing),
         ("replace_while_asleep",),
     ),
     Safeguard(
@@ -179,13 +179,13 @@ REPLACEMENT: Final[tuple[Safeguard, ...]] = (
     Safeguard(
         "R44",
         "who lost its copy of a sleeping database waits for a client",
-        replaced(replacement, "_wake_unknown", nothing),
+        replaced(repairs, "_wake_unknown", nothing),
         ("disk_lost_while_asleep", "newcomer_cut_off"),
     ),
     Safeguard(
         "R44",
         "a repair begins with a heartbeat only",
-        replaced(replacement, "on_awake", nothing),
+        replaced(repairs, "on_awake", nothing),
         ("awake_for_seconds",),
     ),
     Safeguard(
@@ -215,7 +215,7 @@ REPLACEMENT: Final[tuple[Safeguard, ...]] = (
     Safeguard(
         "F68",
         "what has no quorum is woken for a repair",
-        replaced(replacement, "enough", always),
+        replaced(repairs, "enough", always),
         ("two_of_three_gone",),
     ),
 )
@@ -234,7 +234,7 @@ REBUILDING_BENEATH: Final[tuple[Safeguard, ...]] = (
     Safeguard(
         "F190",
         "a repaired database stays awake as if a client had woken it",
-        replaced(replacement, "_let_sleep", nothing),
+        replaced(repairs, "_let_sleep", nothing),
     ),
     Safeguard(
         "F189",

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import asyncio
 import socket
+import ssl
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -38,7 +39,9 @@ class Served:
 
 
 @contextmanager
-def serve(app: Any, *, patience: float = 20.0, most: int = 1000) -> Iterator[Served]:
+def serve(
+    app: Any, *, patience: float = 20.0, most: int = 1000, tls: ssl.SSLContext | None = None
+) -> Iterator[Served]:
     listener = socket.socket()
     listener.setblocking(False)
     listener.bind(("127.0.0.1", 0))
@@ -56,7 +59,7 @@ def serve(app: Any, *, patience: float = 20.0, most: int = 1000) -> Iterator[Ser
             def make(keeper: Any) -> Connection:
                 return Connection(config, state, app, patience, keeper)
 
-            return [Listening(listener, make, lambda: None, most, Log("error", 0))]
+            return [Listening(listener, make, lambda: tls, most, Log("error", 0))]
 
         server = Server(config, listen, serving)
         made.append(Served(listener.getsockname(), asyncio.get_running_loop(), server))

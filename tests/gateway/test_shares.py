@@ -203,3 +203,10 @@ async def test_F289_writes_that_nobody_waits_for_leave_room_for_another_applicat
             while (answer := await post(good, "query", sql="SELECT 1")).status_code == 504:
                 pass
             assert answer.status_code == 200
+
+
+async def test_F281_only_rows_and_outline_of_an_import_step_may_be_large() -> None:
+    async with gateway() as world, world.client() as client:
+        step = {"do": "rows", "id": 16 * "0", "table": "t", "values": "(1)"}
+        answer = await post(client, "import-step", **step, columns=1_000_000 * ["ab"])
+        assert kind_of(answer) == "body-too-large"

@@ -5,12 +5,14 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import socket
+import ssl
 import threading
 import time
 
 import pytest
 
 from runtime.gateway.api.endpoint import Receive, Scope, Send, body_of_request, respond
+from runtime.gateway.edge import listening
 from runtime.gateway.edge.connection import HEADERS, PIECE_BYTES, PIECES
 from tests.gateway.edge_world import Served, answer, rest, serve
 
@@ -109,3 +111,10 @@ def test_F290_who_always_has_a_request_under_way_makes_room() -> None:
         first.sendall(1000 * b"GET /0 HTTP/1.1\r\n\r\n")
         second.sendall(b"GET /0 HTTP/1.1\r\n\r\n")
         assert answer(second).startswith(b"HTTP/1.1 200")
+
+
+def test_F149_who_never_begins_his_handshake_makes_room(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(listening, "HANDSHAKE_S", 600.0)
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    with serve(app, most=1, tls=tls) as served, served.client() as silent, served.client():
+        assert rest(silent) == b""

@@ -6,7 +6,7 @@ from __future__ import annotations
 from unittest.mock import patch
 
 from protocol.invariants import violations
-from protocol.lifecycle import replacement
+from protocol.lifecycle import repairs
 from protocol.limits import SECOND
 from tests.protocol.several import Several
 from tests.protocol.solo import Solo
@@ -47,8 +47,8 @@ def looks(databases: int) -> int:
     world.run(15 * SECOND)
     assert len(world.state("p1").hosted) == databases
     assert set(world.states().values()) == {"hibernating"}
-    curable = replacement._curable
-    with patch.object(replacement, "_curable", side_effect=curable) as look:
+    curable = repairs._curable
+    with patch.object(repairs, "_curable", side_effect=curable) as look:
         world.run(10 * SECOND)
     return look.call_count
 

@@ -55,6 +55,15 @@ _LITERALS: Final = re.compile(rf"(?:{_LITERAL}(?:,|\),\(|\)\Z)){{1,4096}}")
 _ID: Final = re.compile(r"[0-9a-f]{16}")
 _DONE: Final = b'{"success":true}'
 _OVER: Final = "this import is not under way: it was abandoned, or another one has begun"
+_REST: Final = 2 << 20
+"""Millions of names would take a worker seconds, and gigabytes (F281)."""
+
+
+class _Large(msgspec.Struct):
+    """The members of a step that may be large. All others are passed over, which costs nothing."""
+
+    values: msgspec.Raw = msgspec.Raw()
+    outline: msgspec.Raw = msgspec.Raw()
 
 
 @frozen
@@ -149,6 +158,9 @@ class ImportSteps:
         return max(self.config.import_bytes, self.config.body_bytes)
 
     async def _run(self, call: Call) -> bytes:
+        large = decode(call.body, _Large)
+        if len(call.body) - len(large.values) - len(large.outline) > _REST:
+            raise Refusal("body-too-large", f"more than {_REST} bytes besides values and outline")
         step = decode(call.body, ImportStep)
         name = checked(call, step.database)
         if (step.id or step.do != "abandon") and not _ID.fullmatch(step.id):

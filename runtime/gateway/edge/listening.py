@@ -7,9 +7,9 @@ These rules hold:
   the socket's queue, which belongs to the node and outlives every worker.
 - The number of connections is limited. At the limit, those are closed to make room that have been
   without a complete request for longest. So nobody keeps others out with connections on which
-  nothing, or only half a request, ever comes (F149). Next are those whose clients do not take their
-  answers (F282). If all are served, new ones wait in the queue, and the others end with their next
-  answers. So nobody keeps his place by always having a request under way (F290).
+  nothing, or only half a handshake or request, ever comes (F149). Next are those whose clients do
+  not take their answers (F282). If all are served, new ones wait in the queue, and the others end
+  with their next answers. So nobody keeps his place by always having a request under way (F290).
 - Answers that clients have not taken yet are limited in bytes. Beyond the limit, the oldest one of
   the application that has the most is given up (F148, F277).
 - Each handshake uses the certificate that is valid at that moment.
@@ -28,6 +28,7 @@ import socket
 import ssl
 from collections import Counter
 from collections.abc import Callable
+from itertools import islice
 from typing import Final
 
 from runtime.gateway.edge.connection import Connection, Keeper
@@ -46,6 +47,9 @@ UNTAKEN_BYTES: Final = 256 << 20
 """Answers that clients have not taken yet may use so much memory. A single one may be larger."""
 _AT_ONCE: Final = 16
 """The most connections that are accepted before the event loop runs anything else."""
+_SHED: Final = 256
+"""If most connections are in their handshake, so many of the oldest are given up, however young
+they are. Otherwise new clients would wait in the queue for longer than they try."""
 _ASK_ALL_S: Final = 0.5
 """The pause after all connections were asked to make room, which takes some milliseconds."""
 _FULL: Final = frozenset({errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM})
@@ -72,7 +76,8 @@ class Listening:
         self._most = most
         self._log = log
         self._loop = asyncio.get_running_loop()
-        self._opening: set[asyncio.Task[None]] = set()
+        self._opening: dict[asyncio.Task[None], float] = {}
+        """Handshake → when it began."""
         self._open: set[Connection] = set()
         self._taking = self._leaving = False
         self._asked_all = -math.inf
@@ -139,8 +144,12 @@ class Listening:
                 self._pause()  # until the next look
                 return
             task = self._loop.create_task(self._serve(taken))
-            self._opening.add(task)
-            task.add_done_callback(self._opening.discard)
+            self._opening[task] = self._loop.time()
+            task.add_done_callback(self._opened)
+
+    def _opened(self, task: asyncio.Task[None]) -> None:
+        del self._opening[task]
+        self._resume()
 
     def _room(self) -> bool:
         if len(self._open) + len(self._opening) < self._most:
@@ -152,6 +161,13 @@ class Listening:
 
     def _make_room(self) -> None:
         before = self._loop.time() - SPARED_S
+        silent = [task for task, began in self._opening.items() if began <= before]
+        if len(self._opening) > max(_SHED, self._most // 2):
+            silent = silent or list(islice(self._opening, _SHED))
+        for task in silent:
+            task.cancel()
+        if silent:
+            return
         waiting = [one for one in self._open if one.unserved and one.since <= before]
         waiting = waiting or [one for one in self._open if 0 < one.taking_since <= before]
         several = max(1, min(_AT_ONCE, self._most // 100))
@@ -168,6 +184,7 @@ class Listening:
             if context is None:
                 await self._loop.connect_accepted_socket(self._one, taken)
             else:
+                await self._spoken(taken)
                 await self._loop.connect_accepted_socket(
                     self._one,
                     taken,
@@ -179,6 +196,21 @@ class Listening:
             OSError
         ) as error:  # TLS errors too: the other side speaks something else, or has gone
             self._log.debug("no connection made", because=str(error))
+
+    async def _spoken(self, taken: socket.socket) -> None:
+        """Wait for the first byte. Only then is a connection worth the memory and the time of TLS.
+        Raises TimeoutError."""
+        spoken = asyncio.Event()
+        try:
+            self._loop.add_reader(taken.fileno(), spoken.set)
+            try:
+                async with asyncio.timeout(HANDSHAKE_S):
+                    await spoken.wait()
+            finally:
+                self._loop.remove_reader(taken.fileno())
+        except BaseException:
+            taken.close()
+            raise
 
     def _one(self) -> Connection:
         return self._make(self)

@@ -297,7 +297,11 @@ def test_R9_P42_who_leaves_and_who_gets_its_place() -> None:
         given(voters=lambda _, old: (*old[:3], old[4])),
         both(silent("p2"), silent("p3")),
     )
-    seeks.even_if(silent("p2"), given(voters=lambda _, old: old[:4]))
+    seeks.even_if(silent("p2"))
+
+
+def test_F292_the_member_that_leaves_is_not_waited_for() -> None:
+    Moment(stories.shrunk, "p1", "PromiseAsk").even_if(given(voters=lambda _, old: old[:4]))
 
 
 def test_R68_a_leader_that_has_to_leave_gives_up_the_lead_but_not_again_at_once() -> None:
