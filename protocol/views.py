@@ -42,7 +42,8 @@ class PeerStatus:
 @frozen
 class NodeView:
     """One node. ``awake`` is the number of databases that count against ``max_databases`` (F49).
-    ``advice`` lists what is wrong, each with what to do about it (R61, F33)."""
+    ``lacking``: of so many it is a member without a complete copy. ``advice`` lists what is wrong,
+    each with what to do about it (R61, F33)."""
 
     peer: Peer
     cluster: str
@@ -51,6 +52,7 @@ class NodeView:
     root: bytes
     databases: int
     hosted: int
+    lacking: int
     awake: int
     max_databases: int
     workers: int
@@ -128,6 +130,7 @@ def node(state: State, now: int) -> NodeView:
         root=digest.root(state),
         databases=len(state.records),
         hosted=len(state.hosted),
+        lacking=_lacking(state),
         awake=state.load(),
         max_databases=state.config.max_databases,
         workers=len(state.workers),
@@ -193,9 +196,18 @@ def _advice(state: State, peers: tuple[PeerStatus, ...]) -> list[str]:
             f"max_databases ({state.config.max_databases}) reached: for each database that is "
             "created or woken here, an idle one falls asleep early"
         )
+    if lacking := _lacking(state):
+        said.append(
+            f"this node has no complete copy yet of {lacking} of its databases; other nodes count "
+            "it as if it had, so let no further machine go until this is over"
+        )
     said += troubles(state)
     said += [_parted(one) for one in state.records.values() if one.phase == "quarantined"]
     return said
+
+
+def _lacking(state: State) -> int:
+    return len(state.lacking | state.uncopied.keys())
 
 
 def troubles(state: State) -> list[str]:

@@ -155,14 +155,17 @@ def on_sample(turn: Turn, hosted: Hosted, sample: Probed) -> None:
 
 def _seek_offers(turn: Turn, hosted: Hosted, missing: int) -> None:
     hosted.replacement = ReplacementRound()
+    if not missing:
+        # Only a newcomer has to go. During a wait for offers, the database could fall asleep.
+        on_timer(turn, hosted)
+        return
     turn.after("replace", hosted.incarnation, limits.OFFER_WINDOW)
-    if missing:
-        record = hosted.record
-        because = f"it has {len(record.joined)} members and should have {record.wanted}"
-        if leaving := [one for one in record.peers if vacancy.leaves(turn, one)]:
-            because = f"{', '.join(leaving)} is gone, or out of service"
-        turn.decide("replacement needed", hosted, because, "R44")
-        turn.broadcast(ReplacementNeeded(hosted.incarnation))
+    record = hosted.record
+    because = f"it has {len(record.joined)} members and should have {record.wanted}"
+    if leaving := [one for one in record.peers if vacancy.leaves(turn, one)]:
+        because = f"{', '.join(leaving)} is gone, or out of service"
+    turn.decide("replacement needed", hosted, because, "R44")
+    turn.broadcast(ReplacementNeeded(hosted.incarnation))
 
 
 def tidy(turn: Turn, hosted: Hosted) -> None:

@@ -81,16 +81,29 @@ def settled(turn: Turn, record: Record) -> bool:
 def copy_due(turn: Turn, hosted: Hosted) -> bool:
     """Whether the database was woken a moment ago, lacks a copy, and another node could make one.
     On a busy machine the repair may take longer than the database stays awake without clients. If
-    it fell asleep, all of it would begin again (F189)."""
+    it fell asleep, all of it would begin again (F189). This also holds when the new member has its
+    place, and has not joined yet: until then, the database bears no further loss (F294)."""
     record = hosted.record
     if turn.now >= hosted.woken_at + limits.COPY_HOLD:
         return False
+    if _joining(turn, hosted):
+        return True
     if staying(turn, record, gone_members(turn, record)) >= record.wanted:
         return False
     return any(
         suspicion.hears(turn, peer) and not record.counts(peer) and not leaves(turn, peer)
         for peer in turn.state.known
     )
+
+
+def _joining(turn: Turn, hosted: Hosted) -> bool:
+    return any(suspicion.hears(turn, peer) for peer in _voteless(hosted))
+
+
+def _voteless(hosted: Hosted) -> list[Peer]:
+    """The members that have a place in the list, and no vote in the Raft group."""
+    voters, incarnation = hosted.voters, hosted.incarnation
+    return [one.peer for one in hosted.record.joined if one.node_id(incarnation) not in voters]
 
 
 def pause(turn: Turn) -> int:
@@ -112,9 +125,8 @@ def _deserted(turn: Turn, record: Record, peer: Peer) -> bool:
 def lost(turn: Turn, hosted: Hosted) -> tuple[Peer, ...]:
     """The members that leave as soon as another node can take their place. Only the Raft leader's
     node can tell, because it knows who has a vote."""
-    record, incarnation = hosted.record, hosted.incarnation
-    joined = record.joined
-    voteless = [one.peer for one in joined if one.node_id(incarnation) not in hosted.voters]
+    record = hosted.record
+    joined, voteless = record.joined, _voteless(hosted)
     if not voteless:
         hosted.repair.partial_since = 0
     elif not hosted.repair.partial_since:

@@ -38,6 +38,7 @@ for port in range(int(sys.argv[1]), int(sys.argv[2]) + 1, 2):
 sys.stdin.read()
 """
 """Takes every other port of a range, where it is free, until its input ends."""
+WHOLE_WITHIN: Final = 120.0
 
 
 class Faults:
@@ -161,8 +162,13 @@ class Faults:
                 await process.wait()
 
     async def _gone(self, machine: Machine, fault: Fault) -> None:
+        """It waits for a moment in which no repair is under way. If it stayed instead, the cluster
+        would grow with each machine that comes in its place."""
         assert machine.cable is not None
-        if not await self._whole():
+        with trio.move_on_after(WHOLE_WITHIN) as waiting:
+            while not await self._whole():  # noqa: ASYNC110 (nobody calls back)
+                await trio.sleep(1)
+        if waiting.cancelled_caught:
             self._journal.say(f"node {machine.number} stays: some database lacks a copy")
             return
         self._say(machine, fault, "is gone for good")

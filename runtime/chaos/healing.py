@@ -73,20 +73,24 @@ async def _until(holds: Callable[[], Awaitable[bool]]) -> float | None:
 
 
 async def whole(machines: Mapping[int, Machine], databases: Sequence[Database]) -> bool:
-    """Whether each database has all its members, and none is gone for good."""
-    left = {one.peer for one in machines.values() if not one.gone}
-    for machine in machines.values():
-        if machine.node is None:
-            continue
-        with suppress(Refused, Unreachable):
-            found = await ask(machine.node, "databases", app=APP)
-            members: dict[str, list[Any]] = {one["name"]: one["members"] for one in found}
-            return all(
-                len(its := members.get(one.name, [])) == REPLICAS
-                and all(member["raft"] and member["peer"] in left for member in its)
-                for one in databases
-            )
-    return False
+    """Whether each database has all its members, none is gone for good, and each has its copy.
+    Only a member itself knows that, so every node has to answer."""
+    left = [one for one in machines.values() if not one.gone]
+    nodes = [one.node for one in left if one.node is not None]
+    if len(nodes) < len(left):
+        return False
+    try:
+        found = await ask(nodes[0], "databases", app=APP)
+        lacking = [(await ask(node, "status"))["lacking"] for node in nodes]
+    except (Refused, Unreachable):
+        return False
+    peers = {one.peer for one in left}
+    members: dict[str, list[Any]] = {one["name"]: one["members"] for one in found}
+    return not any(lacking) and all(
+        len(its := members.get(one.name, [])) == REPLICAS
+        and all(member["raft"] and member["peer"] in peers for member in its)
+        for one in databases
+    )
 
 
 def awake(machines: Mapping[int, Machine]) -> set[str]:

@@ -99,6 +99,12 @@ REPLACEMENT: Final[tuple[Safeguard, ...]] = (
         ("drain_slow_copy",),
     ),
     Safeguard(
+        "F294",
+        "a database falls asleep before its new member has joined",
+        replaced(vacancy, "_joining", never),
+        ("order_to_join_is_late",),
+    ),
+    Safeguard(
         "P50",
         "a machine is replaced that most hear",
         replaced(vacancy, "_deserted", silent_here),

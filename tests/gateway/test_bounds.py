@@ -226,6 +226,7 @@ def test_F85_beyond_the_most_connections_the_idle_make_room_and_the_busy_do_not(
     began, go = threading.Event(), threading.Event()
 
     async def until_go(scope: Any, receive: Any, send: Any) -> None:
+        scope[CALLER] = Caller("one")
         if scope["path"] == "/wait":
             began.set()
             await asyncio.get_running_loop().run_in_executor(None, go.wait, 20)

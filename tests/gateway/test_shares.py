@@ -107,7 +107,7 @@ def test_F281_large_requests_that_come_together_take_one_turn_of_the_loop_each()
         shares = Shares(1, lambda: False)
 
         async def step(app: str, size: int) -> None:
-            await shares.give_way(Call(Caller(app), "id", "query", bytes(size), LONG, LONG))
+            await shares.give_way(app, bytes(size))
             order.append(app)
             time.sleep(2 * module.STEPS_S * (size > module.SMALL))  # noqa: ASYNC251
 
@@ -205,8 +205,9 @@ async def test_F289_writes_that_nobody_waits_for_leave_room_for_another_applicat
             assert answer.status_code == 200
 
 
-async def test_F281_only_rows_and_outline_of_an_import_step_may_be_large() -> None:
+async def test_F281_no_request_has_a_huge_number_of_names() -> None:
     async with gateway() as world, world.client() as client:
         step = {"do": "rows", "id": 16 * "0", "table": "t", "values": "(1)"}
         answer = await post(client, "import-step", **step, columns=1_000_000 * ["ab"])
         assert kind_of(answer) == "body-too-large"
+        assert "query parameters" in (await client.get("/healthz?" + 1000 * "a&")).text

@@ -8,19 +8,27 @@ import socket
 import ssl
 import threading
 import time
+from pathlib import Path
 
 import pytest
 
-from runtime.gateway.api.endpoint import Receive, Scope, Send, body_of_request, respond
+from runtime.gateway.api.endpoint import CALLER, Receive, Scope, Send, body_of_request, respond
+from runtime.gateway.calls import Caller
 from runtime.gateway.edge import listening
 from runtime.gateway.edge.connection import HEADERS, PIECE_BYTES, PIECES
 from tests.gateway.edge_world import Served, answer, rest, serve
+from tests.gateway.pair_world import certificate
 
 
 async def app(scope: Scope, receive: Receive, send: Send) -> None:
     """The path is the size of the answer."""
     await body_of_request(receive, 1 << 30)
     await respond(send, 200, "text/plain", bytes(int(scope["path"][1:])), [])
+
+
+async def keyed(scope: Scope, receive: Receive, send: Send) -> None:
+    scope[CALLER] = Caller("one")
+    await app(scope, receive, send)
 
 
 def never_reading(served: Served, size: int) -> socket.socket:
@@ -39,7 +47,7 @@ def never_reading(served: Served, size: int) -> socket.socket:
 @pytest.mark.parametrize("size", [50_000, 5_000_000])
 def test_F282_who_does_not_take_his_answer_makes_room(size: int) -> None:
     with (
-        serve(app, patience=600, most=1) as served,
+        serve(keyed, patience=600, most=1) as served,
         never_reading(served, size),
         served.client() as other,
     ):
@@ -102,8 +110,10 @@ def test_F287_an_ordinary_request_passes_a_crowd_of_costly_ones() -> None:
     assert parsed[0] < len(crowd) * 4000 / 4
 
 
-def test_F290_who_always_has_a_request_under_way_makes_room() -> None:
+@pytest.mark.parametrize("application", ["", "one"])
+def test_F290_who_always_has_a_request_under_way_makes_room(application: str) -> None:
     async def slow(scope: Scope, receive: Receive, send: Send) -> None:
+        scope[CALLER] = Caller(application)
         await asyncio.sleep(0.1)
         await app(scope, receive, send)
 
@@ -118,3 +128,58 @@ def test_F149_who_never_begins_his_handshake_makes_room(monkeypatch: pytest.Monk
     tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     with serve(app, most=1, tls=tls) as served, served.client() as silent, served.client():
         assert rest(silent) == b""
+
+
+def test_F290_who_has_no_key_makes_room_in_the_middle_of_a_request() -> None:
+    with serve(app, patience=600, most=1) as served, served.client() as first:
+        first.sendall(b"POST /0 HTTP/1.1\r\nContent-Length: 9\r\n\r\n{")
+        with served.client() as second:
+            second.sendall(b"GET /0 HTTP/1.1\r\n\r\n")
+            assert answer(second).startswith(b"HTTP/1.1 200")
+
+
+def test_F283_a_refused_body_in_chunks_is_discarded_in_large_steps() -> None:
+    async def refuse(_scope: Scope, _receive: Receive, send: Send) -> None:
+        await respond(send, 401, "text/plain", b"", [])
+
+    with serve(refuse) as served, served.client() as client:
+        client.sendall(b"POST / HTTP/1.1\r\n" + chunked(4 * PIECE_BYTES))
+        assert answer(client).startswith(b"HTTP/1.1 401")
+
+
+@pytest.mark.parametrize("secure", [False, True])
+def test_F293_a_slow_client_is_counted_and_gets_all_of_its_last_answer(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, secure: bool
+) -> None:
+    monkeypatch.setattr(listening, "GOODBYE_S", 0.01)
+    size = 32 << 20
+    ours, theirs = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    ours.load_cert_chain(certificate(tmp_path, "a").file)
+    theirs.check_hostname, theirs.verify_mode = False, ssl.CERT_NONE
+    with (
+        serve(app, tls=ours if secure else None) as served,
+        served.client() as plain,
+        theirs.wrap_socket(plain) if secure else plain as client,
+    ):
+        client.sendall(b"GET /%d HTTP/1.1\r\nConnection: close\r\n\r\n" % size)
+        got = len(client.recv(1))
+        (connection,) = served.server.server_state.connections
+        while connection.untaken < size / 2:
+            time.sleep(0.01)
+        while got < size:
+            more = client.recv(1 << 20)
+            assert more, "it was cut off"
+            got += len(more)
+            time.sleep(0.001)
+
+
+def test_F290_nobody_makes_room_while_nobody_waits() -> None:
+    with serve(app, most=2) as served, served.client() as first:
+        first.sendall(b"GET /0 HTTP/1.1\r\n\r\n")
+        answer(first)
+        (connection,) = served.server.server_state.connections
+        connection.born -= 2 * listening.SPARED_S
+        with served.client() as second:
+            for client in (second, first):
+                client.sendall(b"GET /0 HTTP/1.1\r\n\r\n")
+                assert answer(client).startswith(b"HTTP/1.1 200")

@@ -42,6 +42,7 @@ LEFT: Final = "torpor.seconds_left"
 soon as it exists, the request's id, its headers :func:`by_name`, the event loop's clock, the
 worker's shares, and for a forwarded request the seconds that are left."""
 
+_PARAMETERS: Final = 32
 _KEY: Final = re.compile(rb"[!-~]{1,128}")
 
 
@@ -139,7 +140,7 @@ class Endpoint:
 
     async def _answer(self, caller: Caller, scope: Scope, receive: Receive, send: Send) -> None:
         call = scope[CALL] = await self._call(caller, scope, receive)
-        await scope[SHARES].give_way(call)
+        await scope[SHARES].give_way(call.app, call.body)
         request_id = (b"x-request-id", call.request_id.encode())
         if self.file is File.OUT:
             await self._stream(call, receive, send, request_id)
@@ -235,6 +236,8 @@ def _idempotency_key(headers: ByName) -> str:
 
 def _members(query_string: bytes) -> bytes:
     """The parameters of a GET, as the JSON body that the same endpoint takes with POST."""
+    if query_string.count(b"&") >= _PARAMETERS:
+        raise Refusal("bad-request", f"more than {_PARAMETERS} query parameters")
     given = QueryParams(query_string)
     members = dict(given.multi_items())
     if len(members) < len(given.multi_items()):

@@ -145,7 +145,7 @@ class Endpoints:
             )
         statements: list[Bound] = []
         for n, (one, verdict) in enumerate(zip(given, verdicts, strict=True)):
-            await self.shares.give_way(call)
+            await self.shares.give_way(call.app, call.body)
             with _numbered(n):
                 statements.append(self.bound(verdict, one.args, first=n == 0))
         atomic = Atomic(tuple(statements), tuple(verdicts), self.config.rows, self._form(body))
@@ -320,7 +320,7 @@ class Endpoints:
     async def vet(self, call: Call, sql: str) -> Read | Write:
         """Find out what kind of statement it is. Raises :class:`Refusal`."""
         verdict = self.vetters.known(sql, self.config.depth) or await self._new_verdict(call, sql)
-        await self.shares.give_way(call)
+        await self.shares.give_way(call.app, call.body)
         if isinstance(verdict, Refused):
             kind = (
                 "sql-too-deep" if verdict.deep else "sql-error" if verdict.syntax else "sql-refused"

@@ -201,7 +201,7 @@ class _Operation:
             scope[CLOCK]() + timeout_s,
             self.name != "query",
         )
-        await scope[SHARES].give_way(call)
+        await scope[SHARES].give_way(call.app, call.body)
         answer = await self.interface.answer(call, database, self.name, options)
         await respond(send, 200, _JSON, answer, [(b"x-request-id", call.request_id.encode())])
 

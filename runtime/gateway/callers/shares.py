@@ -122,14 +122,14 @@ class Shares:
         if self._lines:
             self._loop.call_later(BEAT_S, self._beat)
 
-    async def give_way(self, call: Call) -> None:
-        """Comes before each step that takes as long as the request is large."""
-        if len(call.body) <= SMALL:
+    async def give_way(self, app: str, given: bytes) -> None:
+        """Comes before each step that takes as long as these bytes of a request are many."""
+        if len(given) <= SMALL:
             return
-        steps = self._steps.get(call.app)
+        steps = self._steps.get(app)
         if steps is None:
-            self._steps[call.app] = _Steps(time.monotonic())
-            self._loop.call_soon(self._stepped, call.app)
+            self._steps[app] = _Steps(time.monotonic())
+            self._loop.call_soon(self._stepped, app)
         elif time.monotonic() > steps.began + STEPS_S:
             steps.waiting.append(self._loop.create_future())
             await steps.waiting[-1]

@@ -27,7 +27,9 @@ connection would cost every request more than the problem that it prevents.
 from __future__ import annotations
 
 import asyncio
+import fcntl
 import secrets
+import termios
 import urllib.parse
 from functools import lru_cache
 from typing import Any, Final, Protocol
@@ -60,6 +62,8 @@ KEEP_ALIVE_S: Final = 75
 """Longer than clients keep an idle connection (httpx 5 s, browsers a minute). So the client closes
 it first, and only the client knows whether it is about to send."""
 
+_AT_ONCE: Final = 8 << 10
+"""An answer of this size reaches its client without waiting for it."""
 _MUCH: Final = 1 << 20
 """With answers of this size, the next look at all connections would come too late (F288)."""
 _ASGI: Final[Any] = {"version": "3.0", "spec_version": "2.3"}
@@ -101,6 +105,10 @@ class Connection(HttpToolsProtocol):
         self.keep_alive_s = KEEP_ALIVE_S
         self.leaving = False
         self.costly = False
+        self.born = self.loop.time()
+        self._known = False  # an earlier request had a key
+        self._sent = 0  # bytes of answers since the client last waited for one
+        self._lingers = 0.0  # until when its last answer may be on its way; 0: there is none
         self._parts = 0  # of this slice
         self._patience = patience
         self._keeper = keeper
@@ -127,7 +135,12 @@ class Connection(HttpToolsProtocol):
     @property
     def unserved(self) -> bool:
         """The gateway does nothing for this client, whose next request may be half here."""
-        return not self._running and not self._full
+        return not self._running and not self._full and not self._lingers
+
+    @property
+    def stranger(self) -> bool:
+        """No request has had a valid key, so none has any effect."""
+        return not self._known and not self.application
 
     @property
     def _running(self) -> bool:
@@ -142,18 +155,26 @@ class Connection(HttpToolsProtocol):
     @property
     def untaken(self) -> int:
         """Bytes of answers that wait for a slow client."""
-        return self.transport.get_write_buffer_size() if self._full else 0
+        if not self._full:
+            return 0
+        unsent = self._at_work.unsent if self._asked else 0
+        return self.transport.get_write_buffer_size() + unsent
 
     @property
     def application(self) -> str:
         """Whose request is answered, or was last. Empty: no key is known."""
-        caller = self._at_work.scope.get(CALLER) if self._asked else None
+        caller = self._at_work.scope.get(CALLER) if self._at_work is not None else None
         return caller.app if caller else ""
 
     @property
     def taking_since(self) -> float:
         """Loop time at which its client began to be slow."""
         return self._full
+
+    def too_slow(self, until: float) -> bool:
+        """Whether its client had to take more of its answer by this loop time than it has."""
+        taken = self._owed - self.transport.get_write_buffer_size()
+        return bool(self._full) and taken <= RATE * (until - self._full)
 
     def leave(self) -> None:
         """Make the next answer the last one."""
@@ -162,7 +183,8 @@ class Connection(HttpToolsProtocol):
             self.cycle.keep_alive = False
 
     def make_room(self) -> None:
-        """End with the answer that is being worked on. Requests behind it never begin."""
+        """End with the next answer. Requests behind it never begin."""
+        self.leaving = True
         if self._running and not self._at_work.response_started:
             self._at_work.keep_alive = False
 
@@ -174,6 +196,9 @@ class Connection(HttpToolsProtocol):
             self._closed = self._closed or now
             if not self._full and now - self._closed > self._patience + HIGH_WATER_LIMIT / RATE:
                 self.transport.abort()
+        elif self._lingers:
+            if now > self._lingers or not self._on_its_way():
+                self.transport.close()
         elif self.flow.read_paused or self._intake.unparsed:
             self._since = now  # the client waits for us, so its time does not count
         elif self._phase == _HEAD and now - self._since > self._patience:
@@ -190,6 +215,23 @@ class Connection(HttpToolsProtocol):
             self.keep_alive_s if self._asked else self._patience
         ):
             self.transport.close()
+
+    def _end(self) -> None:
+        """The last answer is complete. TLS gives up what it has not delivered a moment after its
+        close, and the system does so at once if requests are left unread. So after a large answer,
+        the close waits until the client has taken it (F293)."""
+        if self._sent > _AT_ONCE:
+            self._lingers = self.loop.time() + self._patience + self._sent / RATE
+            self._intake.discard()
+            if self.transport.can_write_eof():
+                self.transport.write_eof()
+        else:
+            self.transport.close()
+
+    def _on_its_way(self) -> bool:
+        """Whether the system has bytes for the client. If it has none, no layer above it has."""
+        fileno = self.transport.get_extra_info("socket").fileno()
+        return any(fcntl.ioctl(fileno, termios.TIOCOUTQ, bytes(4)))
 
     def refuse(self, refusal: Refusal) -> None:
         """Answer without the application, and end the connection. Complete requests that came
@@ -246,7 +288,7 @@ class Connection(HttpToolsProtocol):
         self._keeper.ended(self)
 
     def data_received(self, data: bytes) -> None:
-        if self._wrong is None:
+        if self._wrong is None and not self._lingers:
             self._intake.receive(data)
 
     def appetite(self) -> int:
@@ -275,7 +317,7 @@ class Connection(HttpToolsProtocol):
         self.costly |= self._parts > COSTLY
         if self._unread > HEAD_BYTES and self._phase in (_HEAD, _BODY):
             self.refuse(Refusal("head-too-large", f"more than {HEAD_BYTES} bytes"))
-        elif self._phase == _BODY and not self._running and not self.transport.is_closing():
+        elif self._phase == _BODY and not (self._running or self._intake.unparsed):
             self.flow.pause_reading()
             self.loop.call_later(DISCARD_S, self._discard_more)
 
@@ -351,6 +393,7 @@ class Connection(HttpToolsProtocol):
             self._start_asgi_task(cycle, self.app)
 
     def _start_asgi_task(self, cycle: Any, app: Any) -> None:
+        self._known = self._known or (self._at_work is not None and not self.stranger)
         self._at_work = cycle
         cycle.start(self.loop, app, self.tasks)
 
@@ -383,20 +426,25 @@ class Connection(HttpToolsProtocol):
     def on_response_complete(self) -> None:
         if self._phase == _ANSWERING:
             self._phase, self._since = _WAITING, self.loop.time()
-        if self.transport.is_closing():
+        self._sent += self._at_work.sent
+        if not self._at_work.keep_alive:
+            self._end()
+        if self.transport.is_closing() or self._lingers:
             return
         if self.pipeline:
             self._start_asgi_task(*self.pipeline.pop())
         elif self._wrong is not None:
             self._write(self._wrong)
             self.transport.close()
+        elif not self._intake.unparsed:
+            self._sent = 0
         if not self.pipeline:  # only the newest request can lack bytes
             self.flow.resume_reading()
 
     def pause_writing(self) -> None:
         super().pause_writing()
         self._full, self._owed = self.loop.time(), self.transport.get_write_buffer_size()
-        if self._owed > _MUCH:
+        if self.untaken > _MUCH:
             self._keeper.bound_untaken()
 
     def resume_writing(self) -> None:

@@ -32,6 +32,7 @@ HEADERS: Final = (
 )
 """Every answer has these, unless it sets them itself."""
 _NAMES: Final = frozenset(name for name, _ in HEADERS)
+_PIECE: Final = 256 << 10
 _CONTROLS: Final = bytes(range(9)) + bytes(range(10, 32)) + b"\x7f"
 """The tab is missing here, because a header's value may contain one."""
 
@@ -62,8 +63,8 @@ class Exchange:
         keep_alive: bool,
         expects_100: bool,
     ) -> None:
-        """``on_response``: is called when the answer is complete. ``expects_100``: the client sends
-        its body only when it is asked to."""
+        """``on_response``: is called when the answer is complete, and ends the connection unless
+        ``keep_alive``. ``expects_100``: the client sends its body only when it is asked to."""
         self.keep_alive = keep_alive
         self.disconnected = False
         self.message_event = asyncio.Event()
@@ -73,6 +74,8 @@ class Exchange:
         self.more_body = True
         self.response_started = False
         self.response_complete = False
+        self.sent = self.unsent = 0
+        """Bytes of the answer that the transport has got, and that wait here for their turn."""
         self.scope = scope
         self._transport = transport
         self._flow = flow
@@ -123,10 +126,23 @@ class Exchange:
             return
         if not self.response_started:
             self._begin(message)
-        elif not self.response_complete:
-            self._go_on(message)
-        else:
+        elif self.response_complete:
             raise RuntimeError(f"{message['type']} after the end of the answer")
+        elif len(message.get("body", b"")) > _PIECE and self.scope["scheme"] == "https":
+            await self._in_pieces(message)
+        else:
+            self._go_on(message)
+
+    async def _in_pieces(self, message: Message) -> None:
+        """TLS hands a whole write to the layer below it, and then reports that nothing waits. No
+        limit for slow clients would see it there (F293)."""
+        body, more = message["body"], message.get("more_body", False)
+        for at in range(0, len(body), _PIECE):
+            if self._transport.is_closing():
+                return
+            self.unsent = max(0, len(body) - at - _PIECE)
+            piece = {"body": body[at : at + _PIECE], "more_body": more or self.unsent > 0}
+            await self.send({**message, **piece})
 
     def _begin(self, message: Message) -> None:
         if message["type"] != "http.response.start":
@@ -171,10 +187,9 @@ class Exchange:
         if not more and self._left:
             raise RuntimeError("an answer is shorter than it said")
         if head or body:
+            self.sent += len(body)
             self._transport.write(head + body)
         if not more:
             self.response_complete = True
             self.message_event.set()
-            if not self.keep_alive:
-                self._transport.close()
             self._on_response()

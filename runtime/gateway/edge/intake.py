@@ -5,7 +5,7 @@ ahead. Limits for one request do not help if thousands of connections send such 
 So these rules hold:
 
 - In one turn of the loop, all connections of a listener together are parsed only for a moment.
-- A connection that has been costly comes after those that have not.
+- Connections that have shown a key come first, and those that have been costly come last.
 - While a connection has bytes that are not parsed, no more are read from it.
 """
 
@@ -30,6 +30,9 @@ class Reader(Protocol):
     @property
     def costly(self) -> bool: ...
 
+    @property
+    def stranger(self) -> bool: ...
+
     def appetite(self) -> int:
         """How many bytes it takes now, or 0."""
         ...
@@ -42,8 +45,8 @@ class Turns:
 
     def __init__(self) -> None:
         self._loop = asyncio.get_running_loop()
-        self._lines = deque[Intake](), deque[Intake]()
-        """The ordinary connections that wait, and the costly ones."""
+        self._lines = deque[Intake](), deque[Intake](), deque[Intake]()
+        """The connections that wait: those with a key, those without, and the costly ones."""
         self._until = 0.0
         """When the time of this turn is over. 0: nothing was parsed in it."""
 
@@ -55,8 +58,8 @@ class Turns:
             return True
         return time.monotonic() < self._until
 
-    def wait(self, intake: Intake, *, costly: bool) -> None:
-        self._lines[costly].append(intake)
+    def wait(self, intake: Intake, reader: Reader) -> None:
+        self._lines[2 if reader.costly else reader.stranger].append(intake)
         self.left()
 
     def _next(self) -> None:
@@ -106,7 +109,7 @@ class Intake(FlowControl):
         """Get in line if there is something to parse, and read only if there is nothing."""
         if not self._in_line and self._wanted():
             self._in_line = True
-            self._turns.wait(self, costly=self._reader.costly)
+            self._turns.wait(self, self._reader)
         reading = not (self.unparsed or self.read_paused)
         if reading != self._reading and not self._transport.is_closing():
             self._reading = reading

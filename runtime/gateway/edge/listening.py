@@ -5,11 +5,11 @@ These rules hold:
 - Every accepted connection is served. A worker stops accepting only between two connections, and it
   counts each one that it has accepted, even during the handshake, until it ends. The others stay in
   the socket's queue, which belongs to the node and outlives every worker.
-- The number of connections is limited. At the limit, those are closed to make room that have been
-  without a complete request for longest. So nobody keeps others out with connections on which
-  nothing, or only half a handshake or request, ever comes (F149). Next are those whose clients do
-  not take their answers (F282). If all are served, new ones wait in the queue, and the others end
-  with their next answers. So nobody keeps his place by always having a request under way (F290).
+- The number of connections is limited. At the limit, some are closed to make room: first those that
+  hang in their handshake or have never shown a key, then those that have been without a complete
+  request for longest (F149), then those whose clients do not take their answers (F282). If all are
+  served, new ones wait in the queue, and the others end with their next answers. So nobody keeps
+  his place by always having a request under way (F290).
 - Answers that clients have not taken yet are limited in bytes. Beyond the limit, the oldest one of
   the application that has the most is given up (F148, F277).
 - Each handshake uses the certificate that is valid at that moment.
@@ -125,8 +125,12 @@ class Listening:
             self._loop.remove_reader(self._listener.fileno())
 
     def _take(self) -> None:
+        if self._is_full():
+            if self._loop.time() >= self._asked_all + _ASK_ALL_S:
+                self._make_room()
+            self._pause()  # until a connection has ended, or until the next look
         for _ in range(_AT_ONCE):
-            if not self._room():
+            if self._is_full():  # room is made only once it is certain that somebody waits
                 return
             try:
                 taken, _address = self._listener.accept()
@@ -151,13 +155,8 @@ class Listening:
         del self._opening[task]
         self._resume()
 
-    def _room(self) -> bool:
-        if len(self._open) + len(self._opening) < self._most:
-            return True
-        if self._loop.time() >= self._asked_all + _ASK_ALL_S:
-            self._make_room()
-        self._pause()  # until a connection has ended, or until the next look
-        return False
+    def _is_full(self) -> bool:
+        return len(self._open) + len(self._opening) >= self._most
 
     def _make_room(self) -> None:
         before = self._loop.time() - SPARED_S
@@ -168,8 +167,9 @@ class Listening:
             task.cancel()
         if silent:
             return
-        waiting = [one for one in self._open if one.unserved and one.since <= before]
-        waiting = waiting or [one for one in self._open if 0 < one.taking_since <= before]
+        waiting = [one for one in self._open if one.stranger and one.born <= before]
+        waiting = waiting or [one for one in self._open if one.unserved and one.since <= before]
+        waiting = waiting or [one for one in self._open if one.too_slow(before)]
         several = max(1, min(_AT_ONCE, self._most // 100))
         for connection in heapq.nsmallest(several, waiting, key=lambda one: one.since):
             connection.transport.abort()

@@ -1,0 +1,17 @@
+title: A newcomer is not needed any more, and its database sleeps after a second (R44)
+story: |
+  Before the leader took n5 off the list, it waited for offers that it had not asked for. The database
+  always fell asleep first, and n5 woke it again and again.
+seed: 92004928
+lasts: 24s
+nodes: {count: 5, replication_factor: 3, health_interval: 2s, late: [n5], hibernation_timeout: 1s, replace_after: 2s}
+workload:
+  - {database: shop/orders, at: 4s, node: n3, queries: 3, writes: 0.7}
+  - {database: shop/orders, at: 16437ms, node: n4}
+  - {database: shop/orders, at: 16186ms, node: n2}
+  - {database: shop/orders, at: 7498ms, node: n1, queries: 3}
+faults:
+  - {crash: machine, at: 7693ms, node: n2, back: never}
+  - {start: node, at: 9566ms, node: n5}
+  - {crash: machine, at: {event: "newcomer named"}, node: n1, back: 3s}
+  - {partition: both, at: 13010ms, node: n4, source: n1}
