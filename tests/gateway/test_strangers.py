@@ -178,6 +178,8 @@ def test_F290_nobody_makes_room_while_nobody_waits() -> None:
         first.sendall(b"GET /0 HTTP/1.1\r\n\r\n")
         answer(first)
         (connection,) = served.server.server_state.connections
+        while served.server._listening[0]._opening:  # until then it is counted twice
+            time.sleep(0.01)
         connection.born -= 2 * listening.SPARED_S
         with served.client() as second:
             for client in (second, first):

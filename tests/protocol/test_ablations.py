@@ -357,6 +357,7 @@ PROOFS: Final[dict[str, Callable[[], None]]] = {
     "F165 a drop that came to nothing takes effect later": story("drop_half_way"),
     "F165 nobody looks after a drop whose coordinator is gone": story("drop_carried_on"),
     "F264 a drop begins although its operator has long given up": story("drop_comes_late"),
+    "F294 a database falls asleep before its new member has joined": story("order_to_join_is_late"),
     "F80 data goes to the trash that no node knows": (
         test_leftovers.test_F80_what_no_node_knows_stays_until_an_operator_drops_it
     ),

@@ -130,12 +130,13 @@ class Connection(HttpToolsProtocol):
     @property
     def idle(self) -> bool:
         """As far as this side knows, nothing is on its way."""
-        return self._phase == _WAITING and self.unserved and not self._intake.unparsed
+        waits = self._intake.unparsed or self._lingers
+        return self._phase == _WAITING and self.unserved and not waits
 
     @property
     def unserved(self) -> bool:
         """The gateway does nothing for this client, whose next request may be half here."""
-        return not self._running and not self._full and not self._lingers
+        return (not self._running or bool(self._lingers)) and not self._full
 
     @property
     def stranger(self) -> bool:

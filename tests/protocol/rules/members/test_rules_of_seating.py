@@ -261,8 +261,8 @@ def test_P52_all_stray_voters_are_removed_under_an_epoch_within_a_deadline() -> 
 
 def test_R44_a_newcomer_that_is_not_needed_any_more_is_struck_from_the_list() -> None:
     trial = leading(newcomer("p4")).take(LOOKS).take(sampled())
-    assert (trial.deeds, trial.due("replace")) == (set(), limits.OFFER_WINDOW)
-    trial.take(expires("replace")).take(serves("p2"))
+    assert trial.deeds == {"PromiseAsk"}, "it waits for no offers"
+    trial.take(serves("p2"))
     assert trial.first(ms.RecordNews).record.peers == ("p1", "p2", "p3")
 
 
