@@ -97,7 +97,8 @@ def copy_due(turn: Turn, hosted: Hosted) -> bool:
 
 
 def _joining(turn: Turn, hosted: Hosted) -> bool:
-    return any(suspicion.hears(turn, peer) for peer in _voteless(hosted))
+    """Whether a member without a copy has its place, and can still join."""
+    return any(peer in hosted.absent and suspicion.hears(turn, peer) for peer in _voteless(hosted))
 
 
 def _voteless(hosted: Hosted) -> list[Peer]:

@@ -294,15 +294,18 @@ async def _await_ready(run: Run, long_log: int, on_ready: Callable[[Ready], None
 async def _arrived(run: Run) -> Store | None:
     """The state of rqlited's store, once a strong read passed. A member that joins may lead its
     group before the configuration has its address. It has arrived only when the configuration has
-    it (P42)."""
+    it (P42). So may one that has gone back to a port that the configuration has no more (F295)."""
     try:
         await run.strong_read(_READ_TIMEOUT)
         store = await run.http.store(_READ_TIMEOUT)
     except RqliteError:
         return None
     known = store.addresses if run.spec.votes else store.copying
-    there = known.get(run.spec.node_id) == run.spec.raft_address
-    return store if there or not run.spec.join else None
+    address = known.get(run.spec.node_id, "")
+    if run.spec.join:
+        return store if address == run.spec.raft_address else None
+    elsewhere = run.spec.replicated and address and not address.endswith(f":{run.spec.raft_port}")
+    return None if elsewhere else store
 
 
 async def _force_files(run: Run) -> None:

@@ -260,3 +260,24 @@ async def test_F174_members_leave_until_one_is_left_and_only_while_the_others_ar
         assert [*await g.configuration(leader)] == [g.specs[leader].node_id]
         await g.insert(1)
         assert await g.rows(leader) == [1]
+
+
+async def test_F295_who_is_back_at_a_port_that_its_group_has_given_up_is_not_ready(
+    tmp_path: Path,
+) -> None:
+    """It can call the others, so it may even lead. But no later leader would find it."""
+    async with group(tmp_path) as g:
+        await g.create()
+        old = g.specs[0]
+        await g.stop(0)
+        await move(g, 0)
+        await g.runs[0].until_ready()
+        await g.stop(1)
+        await g.until_voters(0, g.voters)  # now its log is longer than the other's, so it can lead
+        await g.stop(0, 2)
+        back = g.launch(0, raft_port=old.raft_port, http_port=old.http_port)
+        other = g.launch(1, yields=True)
+        await other.until_ready()
+        await g.stop(1)
+        assert back.ready is None
+        PORTS.release(1001)

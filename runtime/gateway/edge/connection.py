@@ -221,7 +221,7 @@ class Connection(HttpToolsProtocol):
         """The last answer is complete. TLS gives up what it has not delivered a moment after its
         close, and the system does so at once if requests are left unread. So after a large answer,
         the close waits until the client has taken it (F293)."""
-        if self._sent > _AT_ONCE:
+        if self._sent > _AT_ONCE and not self.transport.is_closing():
             self._lingers = self.loop.time() + self._patience + self._sent / RATE
             self._intake.discard()
             if self.transport.can_write_eof():
