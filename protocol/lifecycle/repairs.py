@@ -13,10 +13,7 @@ from protocol.cluster import coordination, maintenance, suspicion
 from protocol.lifecycle import admission, process, rebuild, replacement, surplus, vacancy
 from protocol.state import Hosted
 from protocol.turn import Turn
-from protocol.wire.messages import (
-    SleepWish,
-    WakeIntent,
-)
+from protocol.wire.messages import SleepWish, WakeIntent
 from protocol.wire.records import Membership, Record, enough
 
 

@@ -65,8 +65,8 @@ class Turns:
     def _next(self) -> None:
         """Each line gets at least one slice, so that nobody waits for ever."""
         self._until = 0.0
-        for line in self._lines:
-            more = bool(line)
+        for line in filter(None, self._lines):
+            more = True
             while more:
                 line.popleft().in_turn()
                 more = bool(line) and self.left()
