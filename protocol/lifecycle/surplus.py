@@ -62,11 +62,8 @@ def of(turn: Turn, hosted: Hosted) -> Peer:
 
 def _copying(hosted: Hosted, leaving: tuple[Peer, ...]) -> bool:
     """Whether another member has no vote yet, or has not reported that its copy is complete."""
-    incarnation, voters = hosted.incarnation, hosted.voters
-    staying = [one for one in hosted.record.joined if one.peer not in leaving]
-    return any(
-        one.node_id(incarnation) not in voters or one.peer in hosted.absent for one in staying
-    )
+    staying = {one.peer for one in hosted.record.joined}.difference(leaving)
+    return not staying.isdisjoint([*vacancy.voteless(hosted), *hosted.absent])
 
 
 def begin(turn: Turn, hosted: Hosted, leaving: Peer) -> None:

@@ -98,10 +98,10 @@ def copy_due(turn: Turn, hosted: Hosted) -> bool:
 
 def _joining(turn: Turn, hosted: Hosted) -> bool:
     """Whether a member without a copy has its place, and can still join."""
-    return any(peer in hosted.absent and suspicion.hears(turn, peer) for peer in _voteless(hosted))
+    return any(peer in hosted.absent and suspicion.hears(turn, peer) for peer in voteless(hosted))
 
 
-def _voteless(hosted: Hosted) -> list[Peer]:
+def voteless(hosted: Hosted) -> list[Peer]:
     """The members that have a place in the list, and no vote in the Raft group."""
     voters, incarnation = hosted.voters, hosted.incarnation
     return [one.peer for one in hosted.record.joined if one.node_id(incarnation) not in voters]
@@ -127,17 +127,17 @@ def lost(turn: Turn, hosted: Hosted) -> tuple[Peer, ...]:
     """The members that leave as soon as another node can take their place. Only the Raft leader's
     node can tell, because it knows who has a vote."""
     record = hosted.record
-    joined, voteless = record.joined, _voteless(hosted)
-    if not voteless:
+    joined, waiting = record.joined, voteless(hosted)
+    if not waiting:
         hosted.repair.partial_since = 0
     elif not hosted.repair.partial_since:
         hosted.repair.partial_since = turn.now
-    waits = turn.now - hosted.repair.partial_since if voteless else 0
+    waits = turn.now - hosted.repair.partial_since if waiting else 0
     return tuple(
         one.peer
         for one in joined
         if _deserted(turn, record, one.peer)
-        or (one.peer in voteless and waits >= _patience(hosted, one.peer))
+        or (one.peer in waiting and waits >= _patience(hosted, one.peer))
     )
 
 

@@ -107,7 +107,10 @@ def _parsed(arguments: Sequence[str] | None) -> Any:
     command.add_argument(
         "--databases", type=_at_least(1), default=1_000, help="how many sleep (default: 1000)"
     )
-    command.set_defaults(run=_heal, shown=("databases",), beside="beside")
+    command.add_argument(
+        "--megabytes", type=_at_least(0), default=0, help="of the one that is awake (default: 0)"
+    )
+    command.set_defaults(run=_heal, shown=("databases", "megabytes"), beside="beside")
 
     command = commands.add_parser(
         "query", help="reads and writes beside the raw rqlited; a hop; a flood on a sleeper"
@@ -160,7 +163,7 @@ async def _thousand(directory: Path, given: Any, console: Console) -> list[Figur
 
 
 async def _heal(directory: Path, given: Any, console: Console) -> list[Figure]:
-    return await heal(directory, given.databases, console)
+    return await heal(directory, given.databases, given.megabytes, console)
 
 
 async def _query(directory: Path, given: Any, console: Console) -> list[Figure]:

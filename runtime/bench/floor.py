@@ -28,9 +28,7 @@ from runtime.rqlited.preparation import StartSpec, Timers, arguments, environmen
 
 _AGAIN: Final = 0.001
 _SAID: Final = (b"is now Leader", b"HTTP API available")
-_WRITE: Final = json.dumps(
-    ["CREATE TABLE IF NOT EXISTS floor (id INTEGER PRIMARY KEY, value TEXT)"]
-).encode()
+_TABLE: Final = "CREATE TABLE IF NOT EXISTS floor (id INTEGER PRIMARY KEY, value TEXT)"
 
 
 class FloorFailed(Exception):
@@ -67,7 +65,7 @@ async def floor_create(
     )
     start = time.perf_counter()
     await _start(floor, found=True, deadline=deadline)
-    await _until(floor, 0, b"POST /db/execute", _WRITE, b"", start + deadline)
+    await floor_write(floor, _TABLE, deadline=deadline)
     return floor, time.perf_counter() - start
 
 
@@ -78,14 +76,23 @@ async def floor_wake(floor: Floor, *, deadline: float = 30.0) -> float:
     return await _start(floor, found=False, deadline=deadline) - start
 
 
-async def floor_join(floor: Floor, ports: Ports, *, deadline: float = 30.0) -> float:
-    """One more member joins the running floor: the seconds until it gave a strong answer."""
+async def floor_write(floor: Floor, sql: str, *, deadline: float = 30.0) -> None:
+    """The statement is repeated until it is acknowledged."""
+    body = json.dumps([sql]).encode()
+    await _until(floor, 0, b"POST /db/execute", body, b"", time.perf_counter() + deadline)
+
+
+async def floor_join(floor: Floor, ports: Ports, rows: int, *, deadline: float = 120.0) -> float:
+    """One more member joins the running floor: the seconds until it gave a strong answer, and has
+    so many rows itself."""
     member = len(floor.addresses)
     floor.addresses += (ports.reserve(-1 - member),)
     start = time.perf_counter()
     process = _spawn(floor, member, found=True)
     floor.processes += (process,)
     await _member(floor, member, process, start + deadline)
+    own = b"GET /db/query?level=none&q=SELECT%20ifnull(max(id),0)%20FROM%20floor"
+    await _until(floor, member, own, b"", b'"values":[[%d]]' % rows, start + deadline)
     return time.perf_counter() - start
 
 
@@ -186,7 +193,9 @@ async def _until(
         with trio.socket.socket() as sock:
             try:
                 await sock.connect(("127.0.0.1", floor.addresses[member][0]))
-                await sock.send(request)
+                sent = 0
+                while sent < len(request):
+                    sent += await sock.send(request[sent:])
                 reply = await sock.recv(65536)
                 if (
                     reply.startswith(b"HTTP/1.1 200")

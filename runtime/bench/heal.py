@@ -8,8 +8,10 @@ wakes one of them again and again, beside the same before the machine was gone."
 
 from __future__ import annotations
 
+import random
 import statistics
 import time
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, Final
 
@@ -18,7 +20,7 @@ from rich.console import Console
 
 from runtime.bench.cluster import APP, CREATE, Measured, eventually, measured
 from runtime.bench.figures import Figure, Objective
-from runtime.bench.floor import floor_create, floor_join, floor_stop
+from runtime.bench.floor import floor_create, floor_join, floor_stop, floor_write
 from runtime.machine.ports import Ports
 from runtime.rqlited.binary import find_binary
 from runtime.rqlited.preparation import Timers
@@ -36,6 +38,7 @@ HEALED_WITHIN: Final = 900.0
 ASLEEP_WITHIN: Final = 60.0
 _LOOK: Final = 0.02
 AT_ONCE: Final = 2
+ROW_BYTES: Final = 50_000
 
 JOIN: Final = Objective(most=1.5, of="ratio")
 SLEEPING: Final = Objective(most=300)
@@ -43,8 +46,9 @@ WAKE: Final = Objective(most=2, of="ratio")
 """What is accepted, of the figures for 1,000 databases."""
 
 
-async def heal(directory: Path, databases: int, console: Console) -> list[Figure]:
-    """Raises :class:`BenchFailed`."""
+async def heal(directory: Path, databases: int, megabytes: int, console: Console) -> list[Figure]:
+    """``megabytes``: the size of the database that is awake. Raises :class:`BenchFailed`."""
+    rows = megabytes * 10**6 // ROW_BYTES
     timers = Timers(load(None).rqlite.heartbeat_timeout)
     *blocks, raw = port_blocks(NODES + 1, raft=databases + 64)
     async with measured(
@@ -55,16 +59,22 @@ async def heal(directory: Path, databases: int, console: Console) -> list[Figure
         quiet = [await _wake(ours) for _ in range(WAKES)]
         busy = "busy"
         await ours.timed(0, "exec", busy, CREATE)
+        for sql in _inserts(rows):
+            await ours.timed(0, "exec", busy, sql)
         lost = await _member_elsewhere(ours, busy)
         with console.status("a machine is gone"):
             one, many, meanwhile = await _lose(ours, lost, busy)
     floor, _ = await floor_create(
         find_binary(), directory / "raw", timers, Ports(raw.http, raw.raft), n=REPLICAS - 1
     )
-    joined = await floor_join(floor, Ports(raw.http, raw.raft))
-    await floor_stop(floor)
+    try:
+        for sql in _inserts(rows):
+            await floor_write(floor, sql)
+        joined = await floor_join(floor, Ports(raw.http, raw.raft), rows)
+    finally:
+        await floor_stop(floor)
     return [
-        Figure("third_copy_of_one_awake", one * 1e3, "ms", joined * 1e3, JOIN),
+        Figure("third_copy_of_one_awake", one * 1e3, "ms", joined * 1e3, JOIN, f"{megabytes} MB"),
         Figure(
             "copies_of_all_that_sleep",
             many,
@@ -81,6 +91,14 @@ async def heal(directory: Path, databases: int, console: Console) -> list[Figure
             f"{len(meanwhile)} wakes, {max(meanwhile):.0f} ms at most",
         ),
     ]
+
+
+def _inserts(rows: int) -> Iterator[str]:
+    """The same rows each time. Their text is random, since Raft's log is compressed."""
+    chance = random.Random(0)
+    for row in range(1, rows + 1):
+        text = chance.randbytes(ROW_BYTES // 2).hex()
+        yield f"INSERT OR IGNORE INTO floor VALUES ({row}, '{text}')"  # noqa: S608 (our own)
 
 
 async def _create(ours: Measured, databases: int, console: Console) -> None:

@@ -12,8 +12,9 @@ from runtime.node_names import with_names
 @json_too
 @asker
 def status(it: Asker) -> None:
-    """Show the state of this node: what it hosts, which nodes it hears, and what is wrong."""
-    answer = it.ask("status")
+    """Show the state of this node: what it hosts, which nodes it hears, and what is wrong
+    here or on those nodes."""
+    answer = it.ask("status") | {"problems_elsewhere": it.ask("problems elsewhere")}
     heard = sum(peer["heard"] for peer in answer["peers"])
     lines = new_table("", "")
     for name, text in (
@@ -38,7 +39,8 @@ def status(it: Asker) -> None:
     ):
         lines.add_row(name, text)
     names = {peer["peer"]: peer["name"] for peer in answer["peers"]}
-    it.show(answer, lines, *(f"! {with_names(text, names)}" for text in answer["problems"]))
+    problems = (*answer["problems"], *answer["problems_elsewhere"])
+    it.show(answer, lines, *(f"! {with_names(text, names)}" for text in problems))
 
 
 @click.command()

@@ -1,6 +1,7 @@
 """Whether each database has its copies, as this node sees it, and what the node itself uses.
 
-The metrics, the console and ``torpor databases`` all count copies here, so they agree (R62).
+The metrics, the console and ``torpor databases`` all count copies here (R62). Only a member itself
+knows that its copy is incomplete. The metrics of a node ask nobody, so they leave out its own only.
 """
 
 from __future__ import annotations
@@ -14,6 +15,8 @@ from typing import Any, Literal, get_args
 
 from attrs import Factory, define
 
+from protocol import advice
+from protocol.cluster import maintenance
 from protocol.cluster.suspicion import hears
 from protocol.state import State
 from protocol.turn import Turn
@@ -38,11 +41,27 @@ def copies(record: Record, peers: Container[str]) -> tuple[int, Health]:
     return count, "short" if count >= record.quorum else "stuck"
 
 
+def _healths(state: State, peers: set[str]) -> dict[str, Health]:
+    """By incarnation, as far as this node knows by itself."""
+    lacking, others = advice.lacking(state), peers - {state.config.peer}
+    return {
+        incarnation: copies(record, others if incarnation in lacking else peers)[1]
+        for incarnation, record in state.records.items()
+    }
+
+
+def unfinished(state: State, now: int) -> int:
+    """How many databases lack a copy, or have one on a machine that is taken out of service."""
+    turn = Turn(state, None, now)
+    staying = {peer for peer in heard(state, now) if not maintenance.drains(turn, peer)}
+    return sum(health != "whole" for health in _healths(state, staying).values())
+
+
 def of_cluster(state: State, now: int) -> dict[str, Any]:
     """What the metrics show of the engine."""
     peers = heard(state, now)
     phases = Counter(record.phase for record in state.records.values())
-    healths = Counter(copies(record, peers)[1] for record in state.records.values())
+    healths = Counter(_healths(state, peers).values())
     awake = [state.hosted[incarnation] for incarnation in state.awake]
     repaired = {one.incarnation for one in awake if one.replacement or one.joining}
     return {

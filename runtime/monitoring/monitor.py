@@ -14,12 +14,13 @@ from typing import Any, Final
 import msgspec
 import trio
 
-from protocol import views
+from protocol import advice
 from protocol.node import Node
 from protocol.wire.records import Record
 from runtime.monitoring import health, notes, plain
 from runtime.monitoring.health import Consumption
 from runtime.monitoring.others import Question
+from runtime.monitoring.pace import Pace
 from runtime.monitoring.usage import HOURS, STEP, STEPS, Usage, Use
 from runtime.node_names import NAME, Names, with_names
 from runtime.transport.network import Network
@@ -31,7 +32,8 @@ LOOK_S: Final = 1.0
 SAVE_S: Final = 60.0
 """A node that is killed loses the counts of so many seconds."""
 REPORTED: Final = 12_000
-"""So many databases fit into the answer of a node: those that were used last."""
+"""So many databases fit into the answer of a node: those whose copy is incomplete, and then
+those that were used last."""
 PROBLEMS: Final = 10
 """A node tells the others so many of its problems."""
 
@@ -39,8 +41,8 @@ PROBLEMS: Final = 10
 class Report(msgspec.Struct):
     """What one node has counted."""
 
-    databases: dict[str, tuple[int, int, int, int]]
-    """Incarnation → queries, last use, wakes, bytes."""
+    databases: dict[str, tuple[int, int, int, int, bool]]
+    """Incarnation → queries, last use, wakes, bytes, and whether its copy is incomplete."""
     recent: dict[int, int]
     awake: int
     most_awake: int
@@ -88,10 +90,12 @@ class Monitor:
         self.usage = Usage(engine, notes.read(directory / USAGE, dict[str, Use]), time.time)
         self._name = Question(network, me, "name", str, lambda _: name)
         self._report = Question(network, me, "report", Report, self._own_report)
+        self._problems = Question(network, me, "problems", list[str], self._own_problems)
         self._copy = Question(network, me, "copy", Copy, self._own_copy)
         self._reports: dict[str, Report] = {}
         """The last one of each node, so that counts do not shrink while a node is away."""
         self._awake = deque([0] * STEPS, STEPS)
+        self._pace = Pace()
 
     async def run(self) -> None:
         """Until cancelled. Then the counts are saved once more."""
@@ -114,6 +118,11 @@ class Monitor:
         while True:
             await trio.sleep(STEP)
             self._awake.append(sum(one.phase == "active" for one in self._state.records.values()))
+            self._pace.note(now := self._clock(), health.unfinished(self._state, now))
+
+    def forecast(self) -> list[str]:
+        """When the repairs that are under way will be done."""
+        return self._pace.forecast(now := self._clock(), health.unfinished(self._state, now))
 
     async def _learn_names(self) -> None:
         """Ask each process once. Names are stored, since that of a dead machine matters most."""
@@ -157,27 +166,38 @@ class Monitor:
                 peer: {"awake": one.awake, "most_awake": one.most_awake, **one.machine}
                 for peer, one in fresh.items()
             },
-            "problems_elsewhere": self._problems_elsewhere(heard, fresh),
+            "problems_elsewhere": self._elsewhere(
+                heard, {peer: one.problems for peer, one in fresh.items()}
+            ),
             "step_s": STEP,
             "requests": [sum(one.recent.get(at, 0) for one in reports.values()) for at in steps],
             "awake": list(self._awake),
         }
 
-    def _problems_elsewhere(self, heard: set[str], fresh: Mapping[str, Report]) -> list[str]:
+    async def problems_elsewhere(self) -> list[str]:
+        """What only other nodes know to be wrong, each with the peer that says so."""
+        others = self._heard() - {self._state.config.peer}
+        return self._elsewhere(others, await self._problems.ask(others))
+
+    def _elsewhere(self, heard: set[str], said: Mapping[str, list[str]]) -> list[str]:
         """A node counts as heard for some time after its last heartbeat. That it is well is known
         only if it says so now (F252)."""
         return [
             f"{peer}: {text}"
             for peer in sorted(heard - {self._state.config.peer})
-            for text in (fresh[peer].problems if peer in fresh else ["does not answer just now"])
+            for text in said.get(peer, ["does not answer just now"])
         ]
 
     def _row(self, record: Record, heard: set[str]) -> dict[str, Any]:
         """A query is counted by one node, and a wake by each member."""
-        birth, nothing = record.birth, (0, 0, 0, 0)
-        counts = [one.databases.get(birth.incarnation, nothing) for one in self._reports.values()]
-        queries, last_used, wakes, sizes = zip(nothing, *counts, strict=True)
-        copies, verdict = health.copies(record, heard)
+        birth, nothing = record.birth, (0, 0, 0, 0, False)
+        counts = {
+            peer: one.databases.get(birth.incarnation, nothing)
+            for peer, one in self._reports.items()
+        }
+        queries, last_used, wakes, sizes, _ = zip(nothing, *counts.values(), strict=True)
+        lacking = {peer for peer, (*_, incomplete) in counts.items() if incomplete}
+        copies, verdict = health.copies(record, heard - lacking)
         return {
             "database": f"{birth.app}/{birth.name}",
             "incarnation": birth.incarnation,
@@ -206,19 +226,24 @@ class Monitor:
         }
 
     def _own_report(self, _subject: str) -> Report:
-        uses = dict.fromkeys(self.sizes, Use()) | self.usage.databases
-        last = sorted(uses.items(), key=lambda item: -item[1].last_used)[:REPORTED]
+        lacking = advice.lacking(self._state)
+        uses = dict.fromkeys([*self.sizes, *lacking], Use()) | self.usage.databases
+        last = sorted(uses.items(), key=lambda item: (item[0] not in lacking, -item[1].last_used))
         return Report(
             {
-                key: (use.queries, use.last_used, use.wakes, self.sizes.get(key, 0))
-                for key, use in last
+                key: (use.queries, use.last_used, use.wakes, self.sizes.get(key, 0), key in lacking)
+                for key, use in last[:REPORTED]
             },
             dict(self.usage.recent),
             self._state.load(),
             self._state.config.max_databases,
             self._consumption.look(),
-            [*plain.found_by_watches(self._about()), *views.troubles(self._state)][:PROBLEMS],
+            self._own_problems(),
         )
+
+    def _own_problems(self, _subject: str = "") -> list[str]:
+        troubles = advice.troubles(self._state, self._clock())
+        return [*plain.found_by_watches(self._about()), *troubles][:PROBLEMS]
 
     def _own_copy(self, incarnation: str) -> Copy:
         hosted, now = self._state.hosted.get(incarnation), self._clock()

@@ -87,6 +87,7 @@ class Control:
             "names": lambda _: self._names(),
             "figures": self._figures,
             "overview": lambda _: monitor.overview(),
+            "problems elsewhere": lambda _: monitor.problems_elsewhere(),
             "copies": self._copies,
             "console": self._console_link,
             "wake": self._wake,
@@ -182,7 +183,7 @@ class Control:
     def _status(self, _request: Mapping[str, Any]) -> Any:
         status = self._node() | dict(self._about())
         console = "" if self._console is None else self._console.url
-        problems = [*status["advice"], *plain.found_by_watches(status)]
+        problems = [*status["advice"], *self._monitor.forecast(), *plain.found_by_watches(status)]
         return status | {"problems": problems, "console": console}
 
     def _node(self) -> dict[str, Any]:

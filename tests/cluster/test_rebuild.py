@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 import trio
 
+from tests.cli.command import torpor
 from tests.cluster.cluster_world import cluster, die, merged, own_rows, until_leader, until_rows
 from tests.node.node_world import World, action, event, until_asleep, until_one
 
@@ -42,6 +43,19 @@ def lose_copy(node: World, *, kills: bool = True) -> None:
     (node.data / "shop_users").rename(node.directory / "gone")
     for process in running if kills else ():
         process.kill()
+
+
+def _lose_disk(node: World) -> None:
+    """All but its identity is gone."""
+    for path in node.data.iterdir():
+        if path.name != "identity":
+            shutil.rmtree(path) if path.is_dir() else path.unlink()
+
+
+async def _until_shown(node: World, command: str, text: str) -> None:
+    with trio.fail_after(60):
+        while text not in (await torpor(node, command))[1]:
+            await trio.lowlevel.checkpoint()
 
 
 @pytest.mark.parametrize("kills", [True, False], ids=["killed", "running"])
@@ -78,9 +92,7 @@ async def test_F70_P62_a_node_that_lost_its_disk_has_its_databases_again(tmp_pat
         await nodes[0].execute("users", "INSERT INTO t VALUES (7)")
         lost = nodes[2]
         await die(lost)
-        for path in lost.data.iterdir():
-            if path.name != "identity":
-                shutil.rmtree(path) if path.is_dir() else path.unlink()
+        _lose_disk(lost)
         at = len(lost.lines)
         lost.trap(action("Start", mode="join"), lost.kill)
         async with trio.open_nursery() as nursery:
@@ -100,3 +112,23 @@ async def test_F70_P62_a_node_that_lost_its_disk_has_its_databases_again(tmp_pat
             nursery.cancel_scope.cancel()
         await until_rows(lost, [7, 8])
         await until_asleep(nodes, sealed=True)
+
+
+async def test_F296_other_nodes_do_not_count_a_copy_that_is_not_there_yet(tmp_path: Path) -> None:
+    """The database sleeps, so the node that lost its disk has no new copy before the next wake."""
+    async with cluster(tmp_path, hibernation_timeout="2s") as nodes:
+        asked, _, lost = nodes
+        await asked.execute("users", "CREATE TABLE t (n INT)")
+        await until_asleep(nodes, sealed=True)
+        await die(lost)
+        _lose_disk(lost)
+        at = len(lost.lines)
+        await lost.start()
+        await lost.until(merged, since=at)
+        await _until_shown(asked, "status", "no complete copy yet of 1")
+        await _until_shown(asked, "databases", "2/3")
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(ask_on, asked)
+            await _until_shown(asked, "databases", "3/3")
+            nursery.cancel_scope.cancel()
+        await lost.until(event("copy complete"), since=at)

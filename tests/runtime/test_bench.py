@@ -149,7 +149,7 @@ def test_F84_port_blocks_of_one_machine_never_share_a_port() -> None:
 async def test_R44_R63_databases_have_their_copies_again_after_a_machine_is_gone(
     tmp_path: Path,
 ) -> None:
-    code, report = await bench(tmp_path, "heal", "--databases", "6")
+    code, report = await bench(tmp_path, "heal", "--databases", "6", "--megabytes", "1")
     assert code == 0, report
     figures = report["figures"]
     assert figures["third_copy_of_one_awake"]["beside"] > 0

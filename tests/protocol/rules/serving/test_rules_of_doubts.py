@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from protocol import advice
 from protocol import effects as fx
-from protocol import views
 from protocol.wire import messages as ms
 from tests.protocol.lives import port_of
 from tests.protocol.rules import stories
@@ -27,7 +27,7 @@ def test_F268_copies_may_differ_until_they_are_found_alike(
 ) -> None:
     stops = Moment(stories.falls_asleep, "p2", "falling asleep")
     trial = stops.when(database(conflict=before, thorough=thorough), said(index=index))
-    assert ("may differ" in str(views.troubles(trial.state))) == warns
+    assert ("may differ" in str(advice.troubles(trial.state, 0))) == warns
     assert not trial.hosted.thorough
 
 

@@ -1,0 +1,246 @@
+"""What is wrong on a node, in sentences: each has the cause, and what to do about it (R61)."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from protocol import limits
+from protocol.cluster import maintenance, membership
+from protocol.cluster.suspicion import hears, majority
+from protocol.ids import DatabaseName, InvalidName, Peer
+from protocol.lifecycle import leftovers, vacancy
+from protocol.state import State
+from protocol.turn import Turn
+from protocol.wire.records import Record
+
+
+def roughly(span: int) -> str:
+    """A time in microseconds, as a person would say it."""
+    seconds = max(1, round(span / limits.SECOND))
+    if seconds < 120:
+        return f"{seconds} s"
+    return f"{round(seconds / 60)} min" if seconds < 7200 else f"{round(seconds / 3600)} h"
+
+
+def of_node(turn: Turn, members: Mapping[Peer, int]) -> list[str]:
+    """``members``: of how many databases each node is a member."""
+    state, known = turn.state, len(turn.state.known)
+    missing = [peer for peer in state.known if not hears(turn, peer)]
+    needed, heard = majority(known), known - len(missing)
+    gone = (
+        "; where a machine is gone for good: torpor node retire PEER (silent: "
+        f"{', '.join(missing)})"
+    )
+    said: list[str] = []
+    if heard < needed:
+        said.append(
+            f"hears {heard} of {known} known nodes, {needed} are needed: nothing is "
+            "created or replaced; "
+            f"start the others, or see the network between them{gone}"
+        )
+    elif missing:
+        said.append(f"hears {heard} of {known} known nodes{gone}")
+    said += [
+        f"{peer} was stopped on purpose: it is awaited for {roughly(state.away[peer] - turn.now)}"
+        for peer in state.known
+        if maintenance.expected(turn, peer)
+    ]
+    said += _short(turn, set(missing))
+    said += _lost(state)
+    said += [
+        _drained(turn, peer, members[peer])
+        for peer in state.known
+        if maintenance.drains(turn, peer)
+    ]
+    if state.listening and heard >= needed:
+        said.append(
+            "listens: it serves what it has, and promises nothing until a majority's "
+            "directories are merged"
+        )
+    if known < state.config.replication_factor:
+        said.append(
+            f"database.replication_factor is {state.config.replication_factor} and {known} "
+            f"{'node is' if known == 1 else 'nodes are'} known: creations fail until "
+            "more have joined"
+        )
+    if state.load() >= state.config.max_databases:
+        said.append(
+            f"max_databases ({state.config.max_databases}) reached: for each database that is "
+            "created or woken here, an idle one falls asleep early"
+        )
+    said += troubles(state, turn.now)
+    said += [parted(one) for one in state.records.values() if one.phase == "quarantined"]
+    return said
+
+
+def lacking(state: State) -> set[str]:
+    """The databases of which this node is a member without a complete copy."""
+    return state.lacking | state.uncopied.keys()
+
+
+def troubles(state: State, now: int) -> list[str]:
+    """What is wrong with the copies on this node. No other node knows it."""
+    said = [*_incomplete(state, now), *_roomless(Turn(state, None, now))]
+    said += [
+        f"{one.internal}: {one.error}"
+        for one in state.hosted.values()
+        if one.error and one.state != "quarantined"
+    ]
+    said += _leftover(state)
+    return said + [
+        _differing(one.record) if one.conflict == "found" else _uncompared(one.record)
+        for one in state.hosted.values()
+        if one.conflict
+    ]
+
+
+def _incomplete(state: State, now: int) -> list[str]:
+    count = len(lacking(state))
+    if not count:
+        return []
+    line = f"this node has no complete copy yet of {count} of its databases"
+    wait = min((one.until for one in state.uncopied.values()), default=now) - now
+    if wait > 0:
+        line += f"; those that sleep get theirs at their next wake, or in {roughly(wait)}"
+    return [f"{line}; let no further machine go until this is over"]
+
+
+def _roomless(turn: Turn) -> list[str]:
+    """Other nodes were asked for a new copy a moment ago, and none had room."""
+    count = sum(
+        turn.now < one.repair.offers.until
+        and bool(one.repair.offers.heard)
+        and not vacancy.settled(turn, one.record)
+        for one in turn.state.hosted.values()
+    )
+    if not count:
+        return []
+    return [
+        (
+            f"no other node has offered room for a new copy of {count} of the databases here: "
+            "torpor status on those nodes says why; make room there, or let another machine join"
+        )
+    ]
+
+
+def _uncompared(record: Record) -> str:
+    return (
+        f"the copies of {record.birth.app}/{record.birth.name} may differ: their bytes do, which "
+        "can be harmless, and their rows could not be compared. That needs free disk of twice its "
+        "size on each member, and is tried again at its next sleep. If it is too large for that, "
+        "export it and import it under a new name"
+    )
+
+
+def _short(turn: Turn, missing: set[Peer]) -> list[str]:
+    """How many databases have fewer copies than they should have, and what becomes of
+    them (R44)."""
+    state = turn.state
+    records = [one for one in state.records.values() if one.phase in ("active", "hibernating")]
+    short = [
+        one
+        for one in records
+        if any(not member.raft or member.peer not in state.known for member in one.members)
+        or len(one.joined) < one.wanted
+        or not missing.isdisjoint(one.peers)
+    ]
+    if not short:
+        return []
+    few = [one for one in short if len(one.joined) < 3 and not missing.isdisjoint(one.peers)]
+    largest = max(max(len(one.members), one.wanted) for one in short)
+    awaited = sorted(
+        peer
+        for peer in missing
+        if not vacancy.gone(turn, peer) and any(one.member(peer) for one in short)
+    )
+    if len(few) == len(short):
+        then = "with one or two members they cannot replace one: start its node again"
+        if left := next((one.birth for one in few if len(one.joined) == 2), None):
+            then += (
+                "; if it never comes back: torpor node retire PEER, and then, on the machine that "
+                f"is left, torpor recover {left.app}/{left.name}"
+            )
+    elif len(state.known) - len(missing) < largest:
+        then = "they wait for a machine: start the silent one, or let another one join"
+    elif not awaited:
+        then = "new copies are made, of the awake databases first"
+    elif not state.config.replace_after:
+        then = "start the silent node again, or let others take its place: torpor node retire PEER"
+    else:
+        then = "; ".join(_countdown(turn, peer) for peer in awaited)
+    count = "1 database lacks" if len(short) == 1 else f"{len(short)} databases lack"
+    return [f"{count} a copy; {then}"]
+
+
+def _countdown(turn: Turn, peer: Peer) -> str:
+    state = turn.state
+    silent_enough = state.silent.get(peer, turn.now) + state.config.replace_after
+    left = max(silent_enough, state.away.get(peer, 0)) - turn.now
+    return f"unless {peer} is back in {roughly(left)}, other nodes take its place"
+
+
+def _drained(turn: Turn, peer: Peer, databases: int) -> str:
+    """What is left to do until a node is out of service (R68)."""
+    state = turn.state
+    if not databases:
+        then = f"{'stop it, then ' if hears(turn, peer) else ''}torpor node retire {peer}"
+        return f"{peer} has no databases any more: {then}"
+    left = f"{peer} is taken out of service, and is a member of {databases} databases"
+    having = [record for record in state.records.values() if record.member(peer) is not None]
+    staying = sum(hears(turn, one) and not maintenance.drains(turn, one) for one in state.known)
+    if staying < max(record.wanted for record in having):
+        return f"{left}; they wait for another machine that could take its place"
+    return f"{left}; they move to others, a few at a time"
+
+
+def _lost(state: State) -> list[str]:
+    """Databases that nobody can bring back but an operator (F67)."""
+    lost = [
+        one
+        for one in state.records.values()
+        if one.phase != "creating" and membership.beyond_agreement(state, one)
+    ]
+    if not lost:
+        return []
+    birth, left = lost[0].birth, sorted({*lost[0].peers} - state.retired)
+    count = "1 database has" if len(lost) == 1 else f"{len(lost)} databases have"
+    command = f"torpor recover {birth.app}/{birth.name}, on {' or '.join(left) or 'no node'}"
+    return [f"{count} lost most machines for good; to go on with what is left: {command}"]
+
+
+def _leftover(state: State) -> list[str]:
+    """Data on this node of which no node knows the database. Only a person can say whether somebody
+    needs it (F80)."""
+    unknown = [] if state.listening else leftovers.unknown(state)
+    if not unknown:
+        return []
+    incarnation = min(unknown)
+    internal = state.leftovers[incarnation].internal
+    try:
+        one = DatabaseName.of_internal(internal)
+    except InvalidName:
+        return [f"{internal}/{incarnation} in the data directory is data of no database"]
+    count = "1 database lies" if len(unknown) == 1 else f"{len(unknown)} databases lies"
+    name = f"{one.app}/{one.name}"
+    then = f"torpor drop {name} --incarnation {incarnation} moves it to the trash of this node"
+    back = f"from there torpor undrop {name} brings it back"
+    return [f"data of {count} here that no node knows, perhaps the last copy; {then}, and {back}"]
+
+
+def parted(record: Record) -> str:
+    internal, incarnation = record.birth.internal, record.incarnation
+    return (
+        f"CONFLICT: the name {internal} had two databases; {incarnation} is "
+        "quarantined: nobody serves, changes or deletes it; "
+        f"its data is in <data_dir>/{internal}/{incarnation} on "
+        f"{', '.join(record.peers)}; copy what is needed from there"
+    )
+
+
+def _differing(record: Record) -> str:
+    return (
+        f"CONFLICT: the copies of {record.birth.internal} on {', '.join(record.peers)} "
+        "differ, and no majority of them is alike; strong reads show that of "
+        "whoever leads. Export it now, look what is missing, and import what is right "
+        "into a new database"
+    )

@@ -1,0 +1,25 @@
+"""The forecast of repairs."""
+
+from __future__ import annotations
+
+from protocol.limits import SECOND
+from runtime.monitoring.pace import LOOKS, Pace
+
+
+def looked(*left: int) -> Pace:
+    pace = Pace()
+    for number, count in enumerate(left):
+        pace.note(10 * number * SECOND, count)
+    return pace
+
+
+def test_R44_the_wait_before_the_first_repair_does_not_count() -> None:
+    (line,) = looked(0, 900, 900, 900, 870).forecast(50 * SECOND, 840)
+    assert line.endswith("60 in the last 20 s, 840 to go; at this pace that takes about 5 min")
+
+
+def test_R44_nothing_is_promised_while_nothing_gets_done() -> None:
+    assert not Pace().forecast(0, 5)
+    assert not looked(5, 5).forecast(20 * SECOND, 5)
+    assert not looked(5, 3).forecast(20 * SECOND, 0)
+    assert not looked(9, *[5] * LOOKS).forecast(400 * SECOND, 5)

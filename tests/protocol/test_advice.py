@@ -1,0 +1,46 @@
+"""What a node tells an operator about repairs: what is missing, what is done, and when."""
+
+from __future__ import annotations
+
+from attrs import evolve
+
+from protocol import advice, views
+from protocol.limits import SECOND
+from tests.protocol.lives import until
+from tests.protocol.replaced import created
+from tests.protocol.several import Several
+
+
+def said(world: Several, peer: str = "p1") -> str:
+    return "\n".join(views.node(world.state(peer), world.now).advice)
+
+
+def test_R44_the_status_counts_down_to_the_replacement() -> None:
+    world = created(replace_after=600 * SECOND)
+    world.crash("p3")
+    world.run(10 * SECOND)
+    assert "1 database lacks a copy; unless p3 is back in 10 min, other nodes take" in said(world)
+    world.run(290 * SECOND)
+    assert "unless p3 is back in 5 min" in said(world)
+    world.retire("p1", "p3")
+    assert "1 database lacks a copy; new copies are made" in said(world)
+    until(world, "copy complete")
+    world.run(5 * SECOND)
+    assert not said(world)
+
+
+def test_R44_the_status_says_that_no_other_node_has_room() -> None:
+    world = created()
+    state = world.state("p4")
+    state.config = evolve(state.config, max_databases=0)
+    world.crash("p3")
+    until(world, "no replacement")
+    assert "no other node has offered room for a new copy of 1" in said(world)
+    state.config = evolve(state.config, max_databases=10)
+    world.run(120 * SECOND)
+    assert "room" not in said(world)
+
+
+def test_times_are_said_as_people_do() -> None:
+    spans = [advice.roughly(seconds * SECOND) for seconds in (0, 119, 120, 7199, 7200)]
+    assert spans == ["1 s", "119 s", "2 min", "120 min", "2 h"]
