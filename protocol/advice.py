@@ -75,7 +75,7 @@ def of_node(turn: Turn, members: Mapping[Peer, int]) -> list[str]:
 
 def lacking(state: State) -> set[str]:
     """The databases of which this node is a member without a complete copy."""
-    return state.lacking | state.uncopied.keys()
+    return state.lacking | state.vanished | state.uncopied.keys()
 
 
 def troubles(state: State, now: int) -> list[str]:
@@ -102,6 +102,12 @@ def _incomplete(state: State, now: int) -> list[str]:
     wait = min((one.until for one in state.uncopied.values()), default=now) - now
     if wait > 0:
         line += f"; those that sleep get theirs at their next wake, or in {roughly(wait)}"
+    for record in filter(None, map(state.records.get, sorted(lacking(state)))):
+        if membership.beyond_agreement(state, record, (state.config.peer,)):
+            name = f"{record.birth.app}/{record.birth.name}"
+            return [
+                f"{line}; {name} has no majority without it; if it stands still: torpor recover"
+            ]
     return [f"{line}; let no further machine go until this is over"]
 
 

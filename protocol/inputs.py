@@ -153,11 +153,13 @@ class SetPreference:
 
 @frozen
 class DropDatabase:
-    """An operator drops a database (R8). ``request`` is as in :class:`Retire`."""
+    """An operator drops a database (R8). ``request`` is as in :class:`Retire`. ``lacking``: for a
+    recovery, the members that have just said that they have no copy (F298)."""
 
     now: int
     request: int
     incarnation: str
+    lacking: tuple[str, ...] = ()
 
 
 @frozen

@@ -341,6 +341,8 @@ class State:
     """Databases that this node woke because a member is gone (R44)."""
     uncopied: dict[str, Vain] = Factory(dict[str, Vain])
     """Sleeping databases of which this node is a member without a copy → when it has them woken."""
+    vanished: set[str] = Factory(set[str])
+    """Databases that sleep here, and whose data the last look at the disk has not found (F300)."""
     strangers: set[Peer] = Factory(set[Peer])
     """Nodes of other clusters that were heard. Each is logged once."""
     listening: bool = False
@@ -427,6 +429,7 @@ class State:
         self._part(self.hosted.pop(incarnation))
         self.awake.discard(incarnation)
         self.lacking.discard(incarnation)
+        self.vanished.discard(incarnation)
         self.held.discard(incarnation)
         self.starting.discard(incarnation)
 
@@ -470,6 +473,8 @@ class State:
         incarnation = hosted.incarnation
         (self.awake.add if hosted.awake else self.awake.discard)(incarnation)
         (self.lacking.add if hosted.lost else self.lacking.discard)(incarnation)
+        if hosted.process != "none":
+            self.vanished.discard(incarnation)
         if hosted.process != "starting":
             hosted.held = None
             self.held.discard(incarnation)

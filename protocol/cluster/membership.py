@@ -162,10 +162,10 @@ def write(turn: Turn, row: Known) -> None:
     turn.write(f"known/{row.peer}", row)
 
 
-def beyond_agreement(state: State, record: Record) -> bool:
-    """Whether so many members of a database are retired that the others are no majority. Then it
-    can never serve or change again (F67)."""
-    return not enough([peer for peer in record.peers if peer not in state.retired], record)
+def beyond_agreement(state: State, record: Record, lacking: tuple[Peer, ...] = ()) -> bool:
+    """Whether so many members of a database are retired, or are ``lacking`` a copy, that the others
+    are no majority. Then it can never serve or change again (F67, F298)."""
+    return not enough({*record.peers}.difference(state.retired, lacking), record)
 
 
 def believed(turn: Turn) -> tuple[bytes, ...]:

@@ -57,8 +57,8 @@ def on_order(turn: Turn, order: DropDatabase) -> None:
             dropping = Dropping(turn.now + limits.DROP_DEADLINE)
             turn.state.dropping[order.incarnation] = dropping
         dropping.waiters.append(order.request)
-        if membership.beyond_agreement(turn.state, record):
-            because = "an operator wants it, and most of its members are retired"
+        if membership.beyond_agreement(turn.state, record, order.lacking):
+            because = "an operator wants it, and most of its copies are lost"
             name = record.birth.internal
             turn.decide("database dropped", None, because, "F67", database=name)
             turn.broadcast(Dropped(order.incarnation))

@@ -10,7 +10,10 @@ hour.
     no node knows the database    the data stays, and the status says so: it may be the last copy
 
 Nothing is moved at the first look, nor while this node listens. A node that has joined again does
-not know what was dropped before. So it asks the others about databases that it does not know."""
+not know what was dropped before. So it asks the others about databases that it does not know.
+
+The same look shows if the data of a database that sleeps here is gone. It is woken for a repair
+then. The look may be wrong, so only the start of its rqlited decides that the copy is lost."""
 
 from __future__ import annotations
 
@@ -28,6 +31,7 @@ from protocol.wire.records import enough
 
 def on_found(turn: Turn, found: DataFound) -> None:
     state = turn.state
+    state.vanished = _vanished(state, found)
     before, state.leftovers = state.leftovers, {}
     for internal, incarnation in found.places:
         if incarnation not in state.hosted and _is_incarnation(incarnation):
@@ -43,6 +47,11 @@ def on_found(turn: Turn, found: DataFound) -> None:
             turn.decide("old data set aside", None, because, "F80", **fields)
             throw_away(turn, incarnation)
     ask(turn)
+
+
+def _vanished(state: State, found: DataFound) -> set[str]:
+    absent = state.hosted.keys() - {incarnation for _, incarnation in found.places} - state.awake
+    return {one for one in absent - state.lacking if state.hosted[one].state == "hibernating"}
 
 
 def _is_incarnation(text: str) -> bool:

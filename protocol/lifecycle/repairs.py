@@ -73,6 +73,10 @@ def _asleep(turn: Turn) -> Iterator[Hosted]:
         hosted = state.hosted[incarnation]
         if hosted.needs_copy and _due(turn, hosted) and _uncopied(turn, hosted):
             yield hosted
+    for incarnation in sorted(state.vanished):
+        hosted = state.hosted[incarnation]
+        if _due(turn, hosted) and not state.draining and _others_can(turn, hosted.record):
+            yield hosted
 
 
 def _due(turn: Turn, hosted: Hosted) -> bool:
@@ -190,7 +194,7 @@ def _wake(turn: Turn, hosted: Hosted) -> None:
         return
     turn.state.repairs.add(hosted.incarnation)
     hosted.repair.wake = replacement.later(turn, hosted.repair.wake, limits.REPAIR_REPEAT)
-    turn.decide("woken for a repair", hosted, "it has fewer copies than it should have", "R44")
+    turn.decide("woken for a repair", hosted, "its copies are not as they should be", "R44")
     turn.broadcast(WakeIntent(hosted.incarnation, hosted.sleep_epoch))
 
 

@@ -1,4 +1,4 @@
-"""The commands for one database: ``torpor sql``, ``export``, ``undrop``, ``recover``.
+"""The commands for one database: ``torpor sql``, ``export``, ``undrop``.
 
 When one of them cannot do its work, it prints one line and ends with an exit code (R61): 0 done; 1
 refused; 2 no gateway could be asked, or not with this key.
@@ -9,10 +9,10 @@ from __future__ import annotations
 import sys
 import tempfile
 import time
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from contextlib import closing
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 import click
 from rich.console import Console
@@ -30,7 +30,6 @@ from runtime.rqlited.binary import RqlitedMissing, find_binary
 
 _TRASHED_WITHIN_S: Final = 2.0
 """A database that was dropped just now comes to the trash once its rqlited has ended."""
-_STOPPED_WITHIN_S: Final = 60.0
 
 
 def _data_dir(context: click.Context) -> Path:
@@ -175,11 +174,7 @@ def undrop(
     if into is not None:
         click.echo(f"{into}: {_salvage(copy, into)} bytes")
         return
-    where = _target(context, database, url, key, key_file)
-    with tempfile.TemporaryDirectory(prefix="torpor-") as beside:
-        file = Path(beside) / "database.sqlite"
-        _salvage(copy, file)
-        _import(where, file, replace=replace)
+    restore(_target(context, database, url, key, key_file), copy, replace=replace)
     click.echo(f"{database}: back again ({_described(copy)})")
 
 
@@ -200,66 +195,15 @@ def _described(copy: Instance) -> str:
     return f"set aside at {since}; it may lack writes: the node that led the database has all"
 
 
-@click.command("recover")
-@click.argument("database", metavar="APP/NAME")
-@click.confirmation_option(
-    "--yes",
-    prompt="Writes that only the lost machines had are gone. Bring back what this machine has?",
-    help="Do not ask.",
-)
-@options
-@click.pass_context
-def recover(
-    context: click.Context,
-    database: str,
-    url: str | None,
-    key: str | None,
-    key_file: Path | None,
-) -> None:
-    """Bring a database back after most of its machines were lost for good, from the copy of the
-    local node. Retire those machines first. The key needs the scope admin."""
-    it: Asker = context.obj
-    app, _, name = database.partition("/")
-    view = it.ask("inspect", app=app, name=name)[0]
-    known = {one["peer"]: one["heard"] for one in it.ask("nodes")}
-    if because := _not_lost(view, known):
-        raise Failed(f"{database} is not recovered: {because}")
-    it.ask("drop", app=app, name=name, incarnation=view["incarnation"])
-    # The trash may have older copies of this name: wait until this one lies on top of them.
-    place = Directories(it.data_dir).instance(_internal(database), view["incarnation"])
-    until = time.monotonic() + _STOPPED_WITHIN_S
-    while place.path.exists():
-        if time.monotonic() > until:
-            raise Failed(f"its copy is not in the trash yet; try later: torpor undrop {database}")
-        time.sleep(0.1)
-    context.invoke(undrop, database=database, number=1, url=url, key=key, key_file=key_file)
-
-
-def _not_lost(view: Mapping[str, Any], known: Mapping[str, bool]) -> str:
-    """Why a database cannot be recovered here, or need not be. Empty: it can."""
-    members = [one["peer"] for one in view["members"] if one["raft"]]
-    left = [peer for peer in members if peer in known]
-    silent = [peer for peer in left if not known[peer]]
-    if 2 * (len(left) - len(silent)) > len(members):
-        return "most of its members are heard, so it can serve; see torpor inspect"
-    if 2 * len(left) > len(members):
-        return (
-            f"{', '.join(silent)} may come back with more of it; if they are gone for good: "
-            "torpor node retire PEER"
-        )
-    if not view["state"]:
-        return f"this node has no copy; run the command on {' or '.join(left) or 'no node'}"
-    wanted = view["replication_factor"]
-    if sum(known.values()) < wanted:
-        return f"it needs {wanted} nodes again: let other machines join first"
-    return ""
-
-
-def _import(where: Target, file: Path, *, replace: bool) -> None:
+def restore(where: Target, copy: Instance, *, replace: bool = False) -> None:
+    """Import a copy from the trash. Raises :class:`Failed`."""
     from runtime.cli.importing import reading, sending, sources
 
-    with sources.opened(file) as source:
-        sending.send(where, source, reading.read(source.database), replace=replace)
+    with tempfile.TemporaryDirectory(prefix="torpor-") as beside:
+        file = Path(beside) / "database.sqlite"
+        _salvage(copy, file)
+        with sources.opened(file) as source:
+            sending.send(where, source, reading.read(source.database), replace=replace)
 
 
 def _salvage(copy: Instance, into: Path) -> int:

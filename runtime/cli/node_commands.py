@@ -88,19 +88,18 @@ def node() -> None:
 
 @node.command()
 @click.argument("peer")
-@click.confirmation_option(
-    "--yes",
-    prompt="Its machine is gone for good, or was emptied: it will never be heard again under "
-    "this id. Retire it?",
-    help="Do not ask.",
-)
+@click.option("--yes", is_flag=True, help="Do not ask.")
+@click.option("--force", is_flag=True, help="Even if it runs, and has copies of databases.")
 @json_too
 @asker
-def retire(it: Asker, peer: str) -> None:
+def retire(it: Asker, peer: str, *, yes: bool, force: bool) -> None:
     """Stop counting a node, for good, because its machine will not come back (P64).
 
     PEER is its name, as `torpor nodes` shows it, or its peer id."""
-    answer = it.ask("retire", peer=peer)
+    if not yes:
+        question = f"{peer} will never be heard again under its id, and its copies are given up."
+        click.confirm(f"{question} Retire it?", abort=True)
+    answer = it.ask("retire", peer=peer, force="yes" if force else None)
     it.show(answer, answer["detail"])
 
 

@@ -44,6 +44,10 @@ class Target:
     url: str
     key: str
 
+    @property
+    def internal(self) -> str:
+        return DatabaseName(self.app, self.database).internal
+
     def client(self, timeout: float = 40.0) -> Client:
         """Raises :class:`Failed`."""
         try:

@@ -39,7 +39,7 @@ SECTIONS: Final = {
         "wake": ("lifecycle_commands:wake", "Wake a database before its clients come."),
         "drop": ("lifecycle_commands:drop_", "Drop a database."),
         "undrop": ("database_commands:undrop", "Bring a dropped database back."),
-        "recover": ("database_commands:recover", "Bring back one that lost most of its machines."),
+        "recover": ("recovery:recover", "Bring back one that lost most of its machines."),
     },
     "Machines": {
         "status": ("node_commands:status", "Show the state of this node, and what is wrong."),

@@ -207,6 +207,13 @@ class SealedCopy:
 
 
 @frozen
+class Closed:
+    """These databases, as APP/NAME, are being recovered, and no others (F297)."""
+
+    names: tuple[str, ...]
+
+
+@frozen
 class Writes:
     """Whether this node accepts writes now. It does not when its disk is nearly full (P37)."""
 
@@ -383,6 +390,7 @@ ToWorker = (
     | Keys
     | Writes
     | Full
+    | Closed
 )
 FromWorker = (
     WorkerJoined

@@ -37,6 +37,7 @@ from runtime.gateway.frames import (
     Answer,
     Believe,
     ChannelBroken,
+    Closed,
     Copied,
     Door,
     Folded,
@@ -216,10 +217,14 @@ class Worker:
         if isinstance(frame, WorkerConfig):
             if not self._configured.done():
                 self._storage.takes_writes, self._storage.full = frame.writes, frame.full
+                self._storage.closed = frame.closed
                 self._configured.set_result(frame)
             return
         if isinstance(frame, Writes):
             self._storage.takes_writes = frame.taken
+            return
+        if isinstance(frame, Closed):
+            self._storage.closed = frame.names
             return
         if isinstance(frame, Full):
             self._storage.full = frame

@@ -101,6 +101,8 @@ class WorkerConfig:
     """Whether this node accepts writes when the worker starts."""
     full: Full = field(factory=Full)
     """Who holds as much as it may when the worker starts."""
+    closed: tuple[str, ...] = ()
+    """The databases that are being recovered when the worker starts."""
     cold_reads: bool = False
     """Whether databases that sleep answer reads of their newest rows (P35)."""
     writes_create: bool = True

@@ -55,6 +55,8 @@ class Copy(msgspec.Struct):
     """What one member says of its copy of a database. ``state`` is empty if it has none."""
 
     state: str = ""
+    lacking: bool = False
+    """It has no copy, or an incomplete one."""
     leader: bool = False
     error: str = ""
     size: int = 0
@@ -129,7 +131,7 @@ class Monitor:
         asked: dict[str, str] = {}
         while True:
             await trio.sleep(LOOK_S)
-            heard = self._heard()
+            heard = self.heard()
             new = {
                 peer: view.process
                 for peer, view in self._state.peers.items()
@@ -141,8 +143,12 @@ class Monitor:
                     self.names.given[peer] = name
                     await notes.write(self._directory / NAMES, self.names.given)
 
-    def _heard(self) -> set[str]:
+    def heard(self) -> set[str]:
         return health.heard(self._state, self._clock())
+
+    async def answers(self, peer: str) -> bool:
+        """Whether this node answers just now. It counts as heard for some time after its end."""
+        return peer in await self._name.ask(self.heard() & {peer})
 
     def figures(self) -> dict[str, Any]:
         """The values of the metrics. Only this node is asked."""
@@ -155,7 +161,7 @@ class Monitor:
 
     async def overview(self) -> dict[str, Any]:
         """All databases with the counts of all nodes, the machines, and the recent past."""
-        heard = self._heard()
+        heard = self.heard()
         fresh = await self._report.ask(heard)
         reports = self._reports | fresh
         self._reports = {peer: reports[peer] for peer in self._state.known if peer in reports}
@@ -176,7 +182,7 @@ class Monitor:
 
     async def problems_elsewhere(self) -> list[str]:
         """What only other nodes know to be wrong, each with the peer that says so."""
-        others = self._heard() - {self._state.config.peer}
+        others = self.heard() - {self._state.config.peer}
         return self._elsewhere(others, await self._problems.ask(others))
 
     def _elsewhere(self, heard: set[str], said: Mapping[str, list[str]]) -> list[str]:
@@ -213,13 +219,13 @@ class Monitor:
 
     async def copies(self, record: Record) -> dict[str, Any]:
         """The seal of a database, and what each member says of its copy, if it answers."""
-        said = await self._copy.ask(self._heard().intersection(record.peers), record.incarnation)
+        said = await self._copy.ask(self.heard().intersection(record.peers), record.incarnation)
         names = self.names.shown()
         return {
             "phase": record.phase,
             "sealed_at": None if record.seal is None else record.seal.applied,
             "members": [
-                {"name": names.get(peer, "a retired node"), "answers": peer in said}
+                {"peer": peer, "name": names.get(peer, "a retired node"), "answers": peer in said}
                 | msgspec.structs.asdict(said.get(peer, Copy()))
                 for peer in record.peers
             ],
@@ -248,11 +254,12 @@ class Monitor:
     def _own_copy(self, incarnation: str) -> Copy:
         hosted, now = self._state.hosted.get(incarnation), self._clock()
         if hosted is None:
-            return Copy()
+            return Copy(lacking=not self._state.listening)
         hourly, hour = self.usage.databases.get(incarnation, Use()).hourly, self.usage.hour
         names = self.names.shown()
         return Copy(
             hosted.state,
+            hosted.needs_copy or bool(hosted.joining) or incarnation in self._state.vanished,
             hosted.leader and hosted.process == "ready",
             with_names(hosted.error, names),
             self.sizes.get(incarnation, 0),

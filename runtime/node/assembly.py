@@ -45,6 +45,7 @@ from runtime.node.driver import Driver, monotonic
 from runtime.node.execute import Executor
 from runtime.node.recorder import DIRECTORY as RECORDINGS
 from runtime.node.recorder import Recorder
+from runtime.node.recoveries import Recoveries
 from runtime.node.store import Store
 from runtime.node_names import name_of
 from runtime.rqlited import tls as database_keys
@@ -140,6 +141,7 @@ class Parts:
     gateway: GatewayHost
     control: Control
     monitor: Monitor
+    recoveries: Recoveries
     console: ConsoleHost | None
     recorder: Recorder | None
     """None if it is switched off."""
@@ -327,6 +329,7 @@ async def assemble(means: Prerequisites, instances: trio.Nursery) -> Parts:
     if settings.console.listen is not None:
         listener = await bound(str(settings.console.listen), "console.listen")
         console = ConsoleHost(listener, data_dir, config.host)
+    recoveries = Recoveries(engine.state, monitor.heard, network, data_dir, gateway.close)
     control = Control(
         engine,
         feed,
@@ -334,6 +337,7 @@ async def assemble(means: Prerequisites, instances: trio.Nursery) -> Parts:
         about,
         restart=gateway.restart,
         monitor=monitor,
+        recoveries=recoveries,
         console=console,
     )
     executor = Executor(
@@ -380,6 +384,7 @@ async def assemble(means: Prerequisites, instances: trio.Nursery) -> Parts:
         gateway,
         control,
         monitor,
+        recoveries,
         console,
         recorder,
         known,

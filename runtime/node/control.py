@@ -22,6 +22,7 @@ from pathlib import Path
 from typing import Any, Final
 
 import attrs
+import msgspec
 import structlog
 import trio
 
@@ -46,6 +47,7 @@ from runtime.monitoring import plain
 from runtime.monitoring.monitor import Monitor
 from runtime.node.ask import PATIENCE, SOCKET, Refused, outdated, short
 from runtime.node.console import ConsoleHost
+from runtime.node.recoveries import Recoveries, Recovery
 from runtime.node_names import with_names
 
 LINE: Final = 64 * 1024
@@ -69,6 +71,7 @@ class Control:
         about: Callable[[], Mapping[str, Any]],
         restart: Callable[[], Awaitable[int]],
         monitor: Monitor,
+        recoveries: Recoveries,
         console: ConsoleHost | None,
     ) -> None:
         self._engine = engine
@@ -77,6 +80,7 @@ class Control:
         self._about = about
         self._restart = restart
         self._monitor = monitor
+        self._recoveries = recoveries
         self._names = monitor.names.shown
         self._console = console
         self._asked = 0
@@ -98,6 +102,9 @@ class Control:
             "sleep": self._sleep,
             "set": self._set,
             "drop": self._drop,
+            "recoveries": lambda _: msgspec.to_builtins(recoveries.own),
+            "recovery begin": self._begin_recovery,
+            "recovery end": lambda request: recoveries.end(str(request.get("database"))),
             "restart-gateway": self._restart_gateway,
             "keys": self._keys,
             "key create": self._key_create,
@@ -183,7 +190,12 @@ class Control:
     def _status(self, _request: Mapping[str, Any]) -> Any:
         status = self._node() | dict(self._about())
         console = "" if self._console is None else self._console.url
-        problems = [*status["advice"], *self._monitor.forecast(), *plain.found_by_watches(status)]
+        problems = [
+            *status["advice"],
+            *self._monitor.forecast(),
+            *self._recoveries.problems(),
+            *plain.found_by_watches(status),
+        ]
         return status | {"problems": problems, "console": console}
 
     def _node(self) -> dict[str, Any]:
@@ -276,6 +288,23 @@ class Control:
         chosen = named if named in self._engine.state.leftovers else self._chosen(request)
         return await self._done(lambda number: DropDatabase(0, number, chosen))
 
+    async def _begin_recovery(self, request: Mapping[str, Any]) -> Any:
+        """Close the name, and drop the database. This may be repeated."""
+        name, records = f"{request.get('app')}/{request.get('name')}", self._engine.state.records
+        recovery = self._recoveries.own.get(name)
+        if recovery is None:
+            record = records[self._chosen(request)]
+            recovery = Recovery(record.incarnation, record.preference.sleep_after, record.wanted)
+        try:
+            await self._recoveries.begin(name, recovery)
+        except Refused as refused:
+            raise Refused(with_names(str(refused), self._names())) from None
+        if (old := recovery.incarnation) in records:
+            members = (await self._monitor.copies(records[old]))["members"]
+            lacking = tuple(one["peer"] for one in members if one["lacking"])
+            await self._done(lambda number: DropDatabase(0, number, old, lacking))
+        return msgspec.to_builtins(recovery)
+
     def _chosen(self, request: Mapping[str, Any]) -> str:
         """The incarnation for which the name stands, or the one that the request names: after a
         split there may be several. Raises :class:`Refused`."""
@@ -299,7 +328,16 @@ class Control:
         return meant[0]
 
     async def _retire(self, request: Mapping[str, Any]) -> Any:
-        peer = self._peer(str(request.get("peer")))
+        """A node that runs, and has copies, is most likely named by mistake (F299)."""
+        peer, state = self._peer(str(request.get("peer"))), self._engine.state
+        count = sum(one.member(peer) is not None for one in state.records.values())
+        careful = count and peer != state.config.peer and not request.get("force")
+        if careful and await self._monitor.answers(peer):
+            name = self._names()[peer]
+            raise Refused(
+                f"{name} is not retired: it runs, and is a member of {count} of the databases; "
+                f"torpor node drain {name} moves them away first; --force gives up their copies"
+            )
         return await self._done(lambda number: Retire(0, number, peer))
 
     async def _drain(self, request: Mapping[str, Any]) -> Any:

@@ -18,6 +18,7 @@ from protocol.inputs import DataFound, Input
 from protocol.node import Node
 from runtime.machine.directories import Directories
 from runtime.node.driver import monotonic
+from runtime.node.recoveries import Recoveries
 from runtime.rqlited.trash import TrashLimit
 
 RETENTION: Final = 7 * 86400.0
@@ -29,37 +30,45 @@ _LOOK_S: Final = 2.0
 log = structlog.stdlib.get_logger("node")
 
 
-async def run(directories: Directories, engine: Node, feed: Callable[[Input], None]) -> None:
-    """Until cancelled. The engine is only read; ``feed`` gives it an input."""
+Needed = Callable[[], frozenset[str]]
+
+
+def needed(engine: Node, recoveries: Recoveries) -> frozenset[str]:
+    """The incarnations of which the trash may have the last copy."""
+    recovered = {one.incarnation for one in recoveries.own.values()}
+    return views.scarce(engine.state, monotonic()) | recovered
+
+
+async def run(directories: Directories, needed: Needed, feed: Callable[[Input], None]) -> None:
+    """Until cancelled. ``feed`` gives the engine an input."""
     while True:
-        await look(directories, engine, feed)
+        await look(directories, needed, feed)
         await trio.sleep(_HOUR)
 
 
-async def look(directories: Directories, engine: Node, feed: Callable[[Input], None]) -> None:
+async def look(directories: Directories, needed: Needed, feed: Callable[[Input], None]) -> None:
     """Look once."""
     try:
         found = await trio.to_thread.run_sync(directories.marked)
         feed(DataFound(0, tuple((one.name, one.incarnation) for one in found)))
     except OSError as error:  # the next look may succeed, and nothing depends on it
         log.warning("data directory not looked at", because=str(error))
-    needed = views.scarce(engine.state, monotonic())
-    deleted, failed = await trio.to_thread.run_sync(directories.sweep_trash, RETENTION, needed)
+    deleted, failed = await trio.to_thread.run_sync(directories.sweep_trash, RETENTION, needed())
     if deleted:
         log.info("trash emptied", entries=deleted)
     if failed:  # it only takes room: no reason to end the node
         log.warning("trash not emptied", entries=len(failed), because=str(failed[0]))
 
 
-async def bound(limit: TrashLimit, engine: Node) -> None:
+async def bound(limit: TrashLimit, engine: Node, needed: Needed) -> None:
     """Until cancelled, keep the trash within its limit."""
     done = 0.0
     while True:
         changed = limit.directories.trash_changed_at
         if changed > done:
-            living, needed = engine.state.records.keys(), views.scarce(engine.state, monotonic())
+            living = frozenset(engine.state.records)
             try:
-                deleted = await trio.to_thread.run_sync(limit.apply, frozenset(living), needed)
+                deleted = await trio.to_thread.run_sync(limit.apply, living, needed())
                 if deleted:
                     log.info("trash emptied early", entries=len(deleted))
             except OSError as error:  # it only takes room: no reason to end the node

@@ -19,6 +19,7 @@ import os
 import signal
 import sys
 from collections.abc import AsyncGenerator, AsyncIterator, Callable
+from functools import partial
 from typing import Final
 
 import structlog
@@ -120,11 +121,13 @@ async def _serve(means: Prerequisites, parts: Parts, stop: Stop) -> None:
         _say_how_it_starts(means, parts)
         control.start_soon(_drive, parts, stop)
         await control.start(parts.control.run, means.directories.data_dir)
-        control.start_soon(housekeeping.run, means.directories, parts.engine, parts.driver.feed)
+        needed = partial(housekeeping.needed, parts.engine, parts.recoveries)
+        control.start_soon(housekeeping.run, means.directories, needed, parts.driver.feed)
         trash = TrashLimit(means.directories, means.settings.database.max_size_per_app)
-        control.start_soon(housekeeping.bound, trash, parts.engine)
+        control.start_soon(housekeeping.bound, trash, parts.engine, needed)
         control.start_soon(parts.watches.run)
         control.start_soon(parts.monitor.run)
+        control.start_soon(parts.recoveries.run)
         if parts.console is not None:
             control.start_soon(parts.console.run)
         _publish(means, parts)

@@ -88,7 +88,15 @@ def _change(chance: Random, names: tuple[str, ...], at: int) -> list[Fault]:
             [evolve(dies, back=back)],
             [dies, Fault("retire", "node", at + chance.randrange(3000) * MS, other, source=struck)],
             [Fault("partition", chance.choice(("both", "out")), at, struck, lasts=back)],
-            [Fault("wipe", "disk", at, struck, back=chance.choice((0, back)))],
+            [
+                Fault(
+                    "wipe",
+                    "disk" if back // MS % 3 else "databases",
+                    at,
+                    struck,
+                    back=chance.choice((0, back)),
+                )
+            ],
             [Fault("drain", "node", at, other, source=struck)],
             [_order(chance, names, at)],
         )

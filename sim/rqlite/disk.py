@@ -204,12 +204,13 @@ class Disk:
         if found is not None:
             self.trash.append(found)
 
-    def wipe(self) -> None:
-        """The disk is lost, and an empty one replaces it."""
+    def wipe(self, whole: bool = True) -> None:
+        """The replicas' directories are lost; if ``whole``, the node's store too."""
         assert all(not directory.pid for directory in self.directories.values()), (
             "a wiped disk has no readers"
         )
-        self.rows = {}
+        if whole:
+            self.rows = {}
         self._unsynced.clear()
         self.directories = {}
         self.trash = []

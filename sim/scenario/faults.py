@@ -196,10 +196,10 @@ class Faults:
         self._come_back(machine, fault)
 
     def wipe(self, machine: Machine, fault: Fault) -> None:
-        self._tell(
-            machine, fault, "the machine loses power and its disk", "an empty disk takes its place"
-        )
-        machine.wipe()
+        whole = fault.target == "disk"
+        then = "an empty disk takes its place" if whole else "only the store of its node is left"
+        self._tell(machine, fault, "the machine loses power and its disk", then)
+        machine.wipe(whole)
         self._come_back(machine, fault)
 
     def copy(self, machine: Machine, fault: Fault) -> None:

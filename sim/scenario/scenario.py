@@ -38,7 +38,7 @@ VERBS: Final[dict[str, tuple[str, ...]]] = {
     "slow": ("disk",),
     "fill": ("disk",),
     "remove": ("binary",),
-    "wipe": ("disk",),
+    "wipe": ("disk", "databases"),
     "copy": ("disk",),
     "rollback": ("store", "disk"),
     "clone": ("store",),

@@ -117,12 +117,12 @@ class Machine(Site):
             worker.die()
         self.host.bound = {port: pid for port, pid in self.host.bound.items() if pid == FOREIGN}
 
-    def wipe(self) -> None:
+    def wipe(self, whole: bool = True) -> None:
         """The machine loses power, and comes back with an empty disk. The node's identity is kept
-        elsewhere, so it survives."""
+        elsewhere, so it survives. Unless ``whole``, so does its store."""
         self.crash()
         self.robbed = True
-        self.disk.wipe()
+        self.disk.wipe(whole)
         self.checks.wiped(self)
 
     def put_back(self, copy: Copy, whole: bool) -> None:

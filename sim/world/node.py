@@ -120,7 +120,7 @@ class NodeProcess:
         """Tell the engine which databases have data here, now and every hour."""
         if self.alive:
             found = [one for one in self.machine.disk.directories.values() if one.marker]
-            if found:
+            if found or self.machine.robbed:  # else there is nothing to find, or to miss
                 self.feed(inputs.DataFound, tuple((one.internal, one.incarnation) for one in found))
             self._schedule.after(timings.HOUR, self._look_at_data)
 

@@ -6,6 +6,7 @@ secret is in it."""
 from __future__ import annotations
 
 import base64
+import shutil
 from collections.abc import AsyncGenerator, Callable, Iterable
 from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
@@ -142,6 +143,13 @@ async def die(*nodes: World) -> None:
         process.kill()
     for node in nodes:
         await node.node.process.wait()
+
+
+def lose_disk(node: World) -> None:
+    """All but its identity is gone."""
+    for path in node.data.iterdir():
+        if path.name != "identity":
+            shutil.rmtree(path) if path.is_dir() else path.unlink()
 
 
 async def write_on(node: World, written: list[int]) -> None:

@@ -11,7 +11,15 @@ import pytest
 import trio
 
 from tests.cli.command import torpor
-from tests.cluster.cluster_world import cluster, die, merged, own_rows, until_leader, until_rows
+from tests.cluster.cluster_world import (
+    cluster,
+    die,
+    lose_disk,
+    merged,
+    own_rows,
+    until_leader,
+    until_rows,
+)
 from tests.node.node_world import World, action, event, until_asleep, until_one
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
@@ -43,13 +51,6 @@ def lose_copy(node: World, *, kills: bool = True) -> None:
     (node.data / "shop_users").rename(node.directory / "gone")
     for process in running if kills else ():
         process.kill()
-
-
-def _lose_disk(node: World) -> None:
-    """All but its identity is gone."""
-    for path in node.data.iterdir():
-        if path.name != "identity":
-            shutil.rmtree(path) if path.is_dir() else path.unlink()
 
 
 async def _until_shown(node: World, command: str, text: str) -> None:
@@ -92,7 +93,7 @@ async def test_F70_P62_a_node_that_lost_its_disk_has_its_databases_again(tmp_pat
         await nodes[0].execute("users", "INSERT INTO t VALUES (7)")
         lost = nodes[2]
         await die(lost)
-        _lose_disk(lost)
+        lose_disk(lost)
         at = len(lost.lines)
         lost.trap(action("Start", mode="join"), lost.kill)
         async with trio.open_nursery() as nursery:
@@ -121,7 +122,7 @@ async def test_F296_other_nodes_do_not_count_a_copy_that_is_not_there_yet(tmp_pa
         await asked.execute("users", "CREATE TABLE t (n INT)")
         await until_asleep(nodes, sealed=True)
         await die(lost)
-        _lose_disk(lost)
+        lose_disk(lost)
         at = len(lost.lines)
         await lost.start()
         await lost.until(merged, since=at)
@@ -132,3 +133,18 @@ async def test_F296_other_nodes_do_not_count_a_copy_that_is_not_there_yet(tmp_pa
             await _until_shown(asked, "databases", "3/3")
             nursery.cancel_scope.cancel()
         await lost.until(event("copy complete"), since=at)
+
+
+async def test_F300_a_sleeping_database_whose_directory_is_gone_gets_a_new_copy(
+    tmp_path: Path,
+) -> None:
+    async with cluster(tmp_path, hibernation_timeout="2s") as nodes:
+        await nodes[0].execute("users", "CREATE TABLE t AS SELECT 7 AS n")
+        await until_asleep(nodes, sealed=True)
+        lost = nodes[2]
+        await die(lost)
+        shutil.rmtree(lost.data / "shop_users")
+        at = len(lost.lines)
+        await lost.start()
+        await lost.until(event("copy complete"), since=at, within=60)
+        await until_rows(lost, [7])

@@ -1,36 +1,128 @@
-"""Most machines of a database are lost for good, and an operator brings it back (F67)."""
+"""Most copies of a database are lost for good, and an operator brings it back (F67)."""
 
 from __future__ import annotations
 
+import shutil
 from pathlib import Path
 
 import pytest
+import trio
 
-from tests.cli.command import torpor
-from tests.cluster.cluster_world import cluster, die
-from tests.node.node_world import APP, until_one
+from runtime.spawned_cluster import ask
+from tests.cli.command import answer, torpor
+from tests.cluster.cluster_world import cluster, die, lose_disk, members, merged, until_unheard
+from tests.node.node_world import APP, World, until_asleep, until_one
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 
+NAME = f"{APP}/users"
 
-async def test_F67_a_database_that_lost_its_quorum_comes_back_from_one_copy(tmp_path: Path) -> None:
+
+async def recover(node: World, *more: str, key: str = "") -> tuple[int, str]:
+    keyed = ("--key", key or node.key, "--url", node.node.gateway)
+    return await torpor(node, "recover", NAME, "--yes", *keyed, *more)
+
+
+async def fill(node: World, *rows: int) -> None:
+    await node.execute("users", "CREATE TABLE t (n INT)")
+    for n in rows:
+        await node.execute("users", f"INSERT INTO t VALUES ({n})")
+
+
+async def rows_of(node: World) -> list[int]:
+    return [row["n"] for row in await node.rows("users", "SELECT n FROM t ORDER BY n")]
+
+
+async def lose(survivor: World, *lost: World) -> None:
+    await die(*lost)
+    for node in lost:
+        code, text = await torpor(survivor, "node", "retire", node.peer, "--yes")
+        assert code == 0, text
+
+
+async def test_F67_F297_F299_a_database_comes_back_from_one_copy_while_its_clients_go_on(
+    tmp_path: Path,
+) -> None:
     async with cluster(tmp_path, 5, database={"replication_factor": 3}) as nodes:
-        await nodes[0].execute("users", "CREATE TABLE t (n INT)")
-        await nodes[0].execute("users", "INSERT INTO t VALUES (7), (8)")
+        await fill(nodes[0], 7, 8)
         view = await until_one(nodes[0], lambda one: one["phase"] == "active")
-        members = {member["peer"] for member in view["members"]}
-        one, *lost = [node for node in nodes if node.peer in members]
-        name, keyed = f"{APP}/users", ("--yes", "--key", one.key, "--url", one.node.gateway)
-        code, text = await torpor(one, "recover", name, *keyed)
+        (one, *lost), others = members(nodes, view)
+        await answer(one, "set", NAME, "--sleep-after", "never")
+        code, text = await recover(one)
         assert (code, "it can serve" in text) == (1, True), text
-        await die(*lost)
-        for node in lost:
-            code, text = await torpor(one, "node", "retire", node.peer, "--yes")
-            assert code == 0, text
-        other = next(node for node in nodes if node.peer not in members)
-        code, text = await torpor(other, "recover", name, *keyed)
+        code, text = await torpor(one, "node", "retire", lost[0].peer, "--yes")
+        assert (code, "it runs" in text) == (1, True), text
+        await lose(one, *lost)
+        code, text = await recover(others[0])
         assert (code, "no copy" in text) == (1, True), text
-        code, text = await torpor(one, "recover", name, *keyed)
+        code, text = await recover(one, key="wrong")
+        assert code == 2, text
+        assert (await answer(one, "inspect", NAME))[0]["incarnation"] == view["incarnation"]
+
+        async def apply(node: World) -> None:
+            while True:
+                await node.post("exec", "users", "CREATE TABLE IF NOT EXISTS t (n INT)")
+                await trio.sleep(0.02)
+
+        async with trio.open_nursery() as nursery:
+            for node in (one, *others):
+                nursery.start_soon(apply, node)
+            code, text = await recover(one)
+            nursery.cancel_scope.cancel()
         assert (code, "back again" in text) == (0, True), text
-        rows = await other.rows("users", "SELECT n FROM t ORDER BY n")
-        assert [row["n"] for row in rows] == [7, 8]
+        assert await rows_of(others[0]) == [7, 8]
+        assert (await answer(one, "inspect", NAME))[0]["sleep_after"] == 0
+
+
+async def test_F297_F298_a_recovery_goes_on_after_its_end_where_two_disks_were_lost(
+    tmp_path: Path,
+) -> None:
+    async with cluster(tmp_path, hibernation_timeout="2s") as nodes:
+        one, *wiped = nodes
+        await fill(one, 7, 8)
+        await until_asleep(nodes, sealed=True)
+        for node in wiped:
+            await again(node, wiped=True)
+        await ask(one.node, "recovery begin", app=APP, name="users")  # and the command is killed
+        for node in (wiped[0], one):
+            await again(node)
+        for node in nodes:
+            reply = await node.post("exec", "users", "CREATE TABLE t (n INT)")
+            assert (reply.status_code, "is recovering" in reply.text) == (503, True), reply.text
+        assert f"torpor recover {NAME}" in (await torpor(wiped[0], "status"))[1]
+        await die(wiped[1])
+        await until_unheard(one, wiped[1])
+        code, text = await recover(one)
+        assert (code, "back again" in text) == (0, True), text
+        await again(wiped[1])
+        with trio.fail_after(30):
+            while "is closed" in (await torpor(wiped[1], "status"))[1]:
+                await trio.lowlevel.checkpoint()
+        assert await rows_of(wiped[1]) == [7, 8]
+
+
+async def again(node: World, *, wiped: bool = False) -> None:
+    if node.node.process.returncode is None:
+        await die(node)
+    if wiped:
+        lose_disk(node)
+    at = len(node.lines)
+    await node.start()
+    await node.until(merged, since=at)
+
+
+async def test_F297_an_earlier_database_of_the_name_is_not_taken_for_the_lost_one(
+    tmp_path: Path,
+) -> None:
+    async with cluster(tmp_path, hibernation_timeout="2s") as nodes:
+        one, *lost = nodes
+        await fill(one, 1)
+        await answer(one, "drop", NAME, "--yes")
+        await fill(one, 2)
+        await until_asleep(nodes, sealed=True)
+        await lose(one, *lost)
+        shutil.rmtree(one.data / f"{APP}_users")
+        code, text = await recover(one)
+        assert (code, "no node has a copy" in text) == (1, True), text
+        code, text = await recover(one, "--abandon")
+        assert (code, "no recovery" in text) == (1, True), text

@@ -11,6 +11,7 @@ from runtime.monitoring.health import Consumption
 from runtime.monitoring.monitor import Monitor
 from runtime.node.ask import Refused, ask
 from runtime.node.control import Control
+from runtime.node.recoveries import Recoveries
 from runtime.transport.asking import Asking
 from tests.protocol.solo import Solo
 
@@ -22,7 +23,10 @@ async def test_R61_a_view_that_cannot_be_written_down_is_one_refusal(tmp_path: P
     node = Solo().node
     about = {"stuck": [], "standstill": [], "full": [], "shortage": "", "tls": None, "odd": {1, 2}}
     monitor = Monitor("one", node, lambda: 0, Asking(), {}, Consumption(tmp_path, dict), dict)
-    control = Control(node, lambda _: None, lambda: 0, lambda: about, restart, monitor, None)
+    recoveries = Recoveries(node.state, monitor.heard, Asking(), tmp_path, lambda _: None)
+    control = Control(
+        node, lambda _: None, lambda: 0, lambda: about, restart, monitor, recoveries, None
+    )
     async with trio.open_nursery() as nursery:
         await nursery.start(control.run, tmp_path)
         for _ in range(2):

@@ -90,6 +90,7 @@ PROOFS: Final[dict[str, Callable[[], None]]] = {
     "R44 who lost its copy of a sleeping database waits for a client": story(
         "disk_lost_while_asleep"
     ),
+    "F300 nobody misses the data of a sleeping database": story("directory_lost_while_asleep"),
     "R44 a repair begins with a heartbeat only": story("awake_for_seconds"),
     "P53 who comes back without a vote stays without one": story("returns_without_a_vote"),
     "P51 a node asks for more copies than it can make": story("many_lose_a_member"),

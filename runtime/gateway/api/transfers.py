@@ -97,6 +97,7 @@ class Exports:
         name = checked(call, decode(call.body, Named).database)
         try:
             async with asyncio.timeout_at(call.deadline):
+                self._queries.admit(call, name)
                 if file := await self._copies.whole(call, name):
                     await _send(file, sink)
                     return

@@ -34,6 +34,7 @@ from runtime.gateway.channel import pack
 from runtime.gateway.frames import (
     Alive,
     ChannelBroken,
+    Closed,
     Copied,
     FromWorker,
     Leave,
@@ -237,6 +238,10 @@ class GatewayHost:
     def limit(self, full: Full) -> None:
         """These databases and applications hold as much as they may, and no others."""
         self._tell_for_good(full, full=full)
+
+    def close(self, names: tuple[str, ...]) -> None:
+        """These databases are being recovered, and no others."""
+        self._tell_for_good(Closed(names), closed=names)
 
     def _show(self, pair: Pair) -> None:
         """Use this certificate for clients from now on."""

@@ -149,6 +149,7 @@ class Queries:
         large: LargeAnswers,
     ) -> None:
         self._storage = storage
+        self.admit = storage.admit
         self._large = large
         self._config = config
         self._doors = doors
@@ -329,6 +330,7 @@ class Queries:
         ordinary way. Raises :class:`Refusal`."""
         if max_stale_s is None and self._doors.is_open(call.app, name):
             return None
+        self.admit(call, name)
         found = await self._copies.read(call, name, question.statement, question.rows, max_stale_s)
         if found is None:
             return None
@@ -411,7 +413,7 @@ class Queries:
         """A passage to the local rqlited; or the whole answer, when another node serves the
         database."""
         if (
-            not tries.refused
+            not (tries.refused or self._storage.closed)
             and self._room(call.app)
             and (passage := self._doors.enter(call.app, name)) is not None
         ):
@@ -443,8 +445,9 @@ class Queries:
             raise Refusal("busy", f"{self._in_flight} queries are in flight")
         by_write = self._config.writes_create
         wanted = call.writes and by_write if call.creates is None else call.creates
+        self.admit(call, name)
         try:
-            return await self._queues.way(
+            way = await self._queues.way(
                 call.app,
                 name,
                 call.deadline,
@@ -460,6 +463,13 @@ class Queries:
                 self._storage.check(call.app, "", ANYTHING)
             how = "its first write, or `torpor create`," if by_write else "`torpor create`"
             raise Refusal(refusal.type, f"{refusal.detail}: {how} creates it") from None
+        try:
+            self.admit(call, name)  # it may have waited since before the recovery
+        except Refusal:
+            if isinstance(way, Passage):
+                self._doors.leave(way)
+            raise
+        return way
 
     @property
     def _in_flight(self) -> int:

@@ -10,6 +10,7 @@ from typing import Final
 
 from attrs import define, field
 
+from runtime.gateway.calls import Call
 from runtime.gateway.problems import Refusal
 from runtime.machine.quota import ANYTHING, KEYED, NOTHING, TRIGGERED, Full
 
@@ -27,6 +28,14 @@ class Storage:
     takes_writes: bool = True
     """False when the disk is nearly full."""
     full: Full = field(factory=Full)
+    closed: tuple[str, ...] = ()
+    """The databases that an operator recovers, as APP/NAME."""
+
+    def admit(self, call: Call, name: str) -> None:
+        """Raises :class:`Refusal` if this database is being recovered, unless the call is a step of
+        the import that brings its rows back (F297)."""
+        if f"{call.app}/{name}" in self.closed and call.endpoint != "import-step":
+            raise Refusal("unavailable", "an operator is recovering this database")
 
     def is_full(self, app: str) -> bool:
         """Whether the databases of this application hold as much as they may."""

@@ -1,0 +1,135 @@
+"""The command ``torpor recover``: a database has lost most of its copies for good (F67).
+
+    look at all that may fail → close the name → drop the database → import this node's copy from
+    the trash → give it its settings → open the name
+
+Whatever ends the command after its first step, the name stays closed, and the same command goes on
+from there (F297)."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any, Final
+
+import click
+
+from runtime.cli.asker import Asker, asker
+from runtime.cli.database_commands import restore
+from runtime.cli.target import Failed, Target, failed, options, target
+from runtime.client import TorporError, calls
+from runtime.machine.directories import Directories, Instance
+
+_STOPPED_WITHIN_S: Final = 60.0
+_SERVES_WITHIN_S: Final = 10.0
+_SERVES: Final = "most of its copies are there, so it can serve; see torpor inspect"
+
+
+@click.command("recover")
+@click.argument("database", metavar="APP/NAME")
+@click.option("--yes", is_flag=True, help="Do not ask.")
+@click.option("--abandon", is_flag=True, help="Give up a recovery, and let clients use the name.")
+@options
+@asker
+def recover(
+    it: Asker,
+    database: str,
+    *,
+    yes: bool,
+    abandon: bool,
+    url: str | None,
+    key: str | None,
+    key_file: Path | None,
+) -> None:
+    """Bring a database back after most of its machines were lost for good, from the copy of the
+    local node. Retire those machines first. The key needs the scope admin."""
+    begun = it.ask("recoveries").get(database)
+    if abandon:
+        if begun is None:
+            raise Failed(f"no recovery of {database} was begun on this node")
+        it.ask("recovery end", database=database)
+        click.echo(f"{database} is open; what is in the trash, `torpor undrop` brings back")
+        return
+    where = target(database, it.data_dir, url, key, key_file)
+    _check_key(where)
+    named = {"app": where.app, "name": where.database}
+    if begun is None and (because := _not_lost(it, where)):
+        raise Failed(f"{database} is not recovered: {because}")
+    if not yes:
+        question = "Writes that only the lost machines had are gone. Go on with what this one has?"
+        click.confirm(question, abort=True)
+    begun = it.ask("recovery begin", **named)
+    try:
+        restore(where, _in_trash(it, where, begun["incarnation"]))
+    except Failed as failure:
+        raise type(failure)(
+            f"{failure.message}\n{database} stays closed, and nothing is lost: the same command "
+            "goes on; with --abandon, clients get the database as it is"
+        ) from None
+    it.ask("set", sleep_after=str(begun["sleep_after"]), replicas=str(begun["replicas"]), **named)
+    it.ask("recovery end", database=database)
+    click.echo(f"{database}: back again, with what this machine had")
+
+
+def _check_key(where: Target) -> None:
+    """A step without an id is refused as soon as the gateway has accepted the key for it."""
+    try:
+        with where.client() as client:
+            client.carry_out(calls.import_step(where.database, "begin"))
+    except TorporError as error:
+        if error.type != "bad-request":
+            raise failed(error) from None
+
+
+def _not_lost(it: Asker, where: Target) -> str:
+    """Why a database cannot be recovered here, or need not be. Empty: it can."""
+    named = {"app": where.app, "name": where.database}
+    view = it.ask("inspect", **named)[0]
+    nodes = {one["peer"]: one for one in it.ask("nodes")}
+    lacking = {one["peer"] for one in it.ask("copies", **named)["members"] if one["lacking"]}
+    members = [one["peer"] for one in view["members"] if one["raft"]]
+    left = [nodes[peer] for peer in members if peer in nodes and peer not in lacking]
+    silent = [one["name"] for one in left if not one["heard"]]
+    if 2 * (len(left) - len(silent)) > len(members) or (lacking and _answers(where)):
+        return _SERVES
+    if 2 * len(left) > len(members):
+        return (
+            f"{', '.join(silent)} may come back with more of it; if they are gone for good: "
+            "torpor node retire PEER"
+        )
+    if not any(one["me"] for one in left) or not _place(it, view).marker.exists():
+        if others := [one["name"] for one in left if not one["me"]]:
+            return f"this node has no copy; run the command on {' or '.join(others)}"
+        return "no node has a copy; `torpor drop` frees its name, for the import of a backup"
+    wanted = view["replication_factor"]
+    if sum(one["heard"] for one in nodes.values()) < wanted:
+        return f"it needs {wanted} nodes again: let other machines join first"
+    return ""
+
+
+def _answers(where: Target) -> bool:
+    """A member whose copy is incomplete may have its vote already, and complete it."""
+    try:
+        with where.client(_SERVES_WITHIN_S) as client:
+            client.database(where.database).query("SELECT 1", consistency="strong", wake=True)
+    except TorporError:
+        return False
+    return True
+
+
+def _place(it: Asker, view: Mapping[str, Any]) -> Instance:
+    return Directories(it.data_dir).instance(view["internal"], view["incarnation"])
+
+
+def _in_trash(it: Asker, where: Target, incarnation: str) -> Instance:
+    """The copy of just this database. The trash may have others of its name, and older ones."""
+    directories, until = Directories(it.data_dir), time.monotonic() + _STOPPED_WITHIN_S
+    while directories.instance(where.internal, incarnation).path.exists():
+        if time.monotonic() > until:
+            raise Failed("its copy is not in the trash yet")
+        time.sleep(0.1)
+    for copy in directories.in_trash(where.internal):
+        if copy.incarnation == incarnation:
+            return copy
+    raise Failed("the trash of this node has no copy of it")
