@@ -165,16 +165,23 @@ class Faults:
         """It waits for a moment in which no repair is under way. If it stayed instead, the cluster
         would grow with each machine that comes in its place."""
         assert machine.cable is not None
-        with trio.move_on_after(WHOLE_WITHIN) as waiting:
-            while not await self._whole():  # noqa: ASYNC110 (nobody calls back)
-                await trio.sleep(1)
-        if waiting.cancelled_caught:
+        if await until(self._whole, WHOLE_WITHIN) is None:
             self._journal.say(f"node {machine.number} stays: some database lacks a copy")
             return
         self._say(machine, fault, "is gone for good")
         machine.gone = True
         machine.cable.pull()
         send(machine.cable.processes(), signal.SIGKILL)
+
+
+async def until(holds: Callable[[], Awaitable[bool]], within: float) -> float | None:
+    """The seconds until it held; None if it never did."""
+    began = trio.current_time()
+    with trio.move_on_after(within):
+        while not await holds():  # noqa: ASYNC110 (nobody calls back)
+            await trio.sleep(0.5)
+        return trio.current_time() - began
+    return None
 
 
 def _some(machine: Machine, what: What) -> list[psutil.Process]:

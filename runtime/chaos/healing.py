@@ -11,10 +11,9 @@ from pathlib import Path
 from typing import Any, Final
 
 import psutil
-import trio
 
 from runtime.chaos.clients import APP, Database
-from runtime.chaos.faults import RQLITED
+from runtime.chaos.faults import RQLITED, until
 from runtime.chaos.journal import Journal
 from runtime.chaos.machines import Machine
 from runtime.node.ask import Refused, Unreachable
@@ -23,7 +22,6 @@ from runtime.spawned_cluster import ask
 REPLICAS: Final = 3
 WITHIN: Final = 180.0
 """Seconds for each of these things."""
-_LOOK: Final = 0.5
 _TABLES: Final = ("appends", "moves", "accounts")
 
 
@@ -36,7 +34,7 @@ async def heal(
     """``wrong`` takes what does not hold."""
 
     async def expect(what: str, holds: Callable[[], Awaitable[bool]]) -> None:
-        took = await _until(holds)
+        took = await until(holds, WITHIN)
         if took is None:
             wrong(f"not so after {WITHIN:g} s without faults: {what}")
         else:
@@ -50,7 +48,7 @@ async def heal(
     for database in databases:
         reads = [partial(database.read_list, number) for number in range(database.lists + 1)]
         for read in (database.read_bank, *reads):
-            if await _until(read) is None:
+            if await until(read, WITHIN) is None:
                 wrong(f"{database.name} does not answer after {WITHIN:g} s without faults")
                 break
     await expect("all databases were read, and sleep again", asleep)
@@ -60,16 +58,6 @@ async def heal(
         for number, copy in copies.items():
             if copy != next(iter(copies.values())):
                 wrong(f"{database.name}: the copy of node {number} differs from the first one")
-
-
-async def _until(holds: Callable[[], Awaitable[bool]]) -> float | None:
-    """The seconds until it held; None if it never did."""
-    began = trio.current_time()
-    with trio.move_on_after(WITHIN):
-        while not await holds():  # noqa: ASYNC110 (nobody calls back)
-            await trio.sleep(_LOOK)
-        return trio.current_time() - began
-    return None
 
 
 async def whole(machines: Mapping[int, Machine], databases: Sequence[Database]) -> bool:

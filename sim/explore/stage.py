@@ -168,9 +168,7 @@ class Stage:
 
     def drop_database(self, incarnation: str, nodes: tuple[int, ...]) -> None:
         """Drop the database: these nodes get the message, and its process ends."""
-        rest = self.world.rests[self.state.rest]
-        past = rest.past._replace(dropped=rest.past.dropped | {incarnation})
-        self.state = self.state._replace(rest=self.world.number(rest._replace(past=past)))
+        self._remember("dropped", incarnation)
         for node in nodes:
             teller = nodes[0] if node != nodes[0] else nodes[1]
             self.late(self.world.lives.mail.bit(teller, node, Dropped(incarnation)))
@@ -182,10 +180,14 @@ class Stage:
 
     def doom(self, node: int, incarnation: str) -> None:
         """An operator of this node wants the database dropped."""
-        rest = self.world.rests[self.state.rest]
-        past = rest.past._replace(doomed=rest.past.doomed | {incarnation})
-        self.state = self.state._replace(rest=self.world.number(rest._replace(past=past)))
+        self._remember("doomed", incarnation)
         self.order(node, lambda now: ip.DropDatabase(now, 0, incarnation))
+
+    def _remember(self, fate: str, incarnation: str) -> None:
+        """Tell the checks of it."""
+        rest = self.world.rests[self.state.rest]
+        past = rest.past._replace(**{fate: getattr(rest.past, fate) | {incarnation}})
+        self.state = self.state._replace(rest=self.world.number(rest._replace(past=past)))
 
     def look(self, node: int) -> Node:
         """A copy of the node's engine, for inspection."""
