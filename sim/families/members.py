@@ -49,17 +49,26 @@ def scenario(seed: int) -> Scenario:
     faults += [_order(chance, names, _step(chance)) for _ in range(chance.choice((0, 0, 4)))]
     faults += [_cut(chance, names) for _ in range(chance.choice((0, 0, 2)))]
     times = [ASKED, *(chance.choice((_step, _some_time))(chance) for _ in range(6))]
+    clients = [
+        Traffic(DATABASE, at, chance.choice(names[:-1]), queries=3, writes=0.7, strong=True)
+        for at in times
+    ]
     return Scenario(
         "the members of a database change",
         seed=seed,
         lasts=ENDS,
         machines=machines,
-        workload=tuple(
-            Traffic(DATABASE, at, chance.choice(names[:-1]), queries=3, writes=0.7, strong=True)
-            for at in times
-        ),
+        workload=(*clients, *_cold_readers(Random(f"torpor/members/cold/{seed}"), names[:-1])),
         faults=tuple(faults),
     )
+
+
+def _cold_readers(chance: Random, names: tuple[str, ...]) -> list[Traffic]:
+    """They want the newest rows, and do not wait for a wake (P35). A node that was cut off, or was
+    replaced, may still have a sealed copy."""
+    after_a_sleep = [Moment("sleep sealed", n, chance.choice((0, 5, 900)) * MS) for n in (1, 4)]
+    times = [*after_a_sleep, _step(chance), *(_some_time(chance) for _ in range(3))]
+    return [Traffic(DATABASE, at, chance.choice(names), writes=0.0, cold=True) for at in times]
 
 
 def _some_time(chance: Random) -> int:
