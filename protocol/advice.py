@@ -45,6 +45,12 @@ def of_node(turn: Turn, members: Mapping[Peer, int]) -> list[str]:
         for peer in state.known
         if maintenance.expected(turn, peer)
     ]
+    said += [
+        f"{peer} has no databases any more, but counts when nodes need a majority to create or "
+        f"repair one: torpor node retire {peer}"
+        for peer in missing
+        if vacancy.gone(turn, peer) and not members[peer] and not maintenance.drains(turn, peer)
+    ]
     said += _short(turn, set(missing))
     said += _lost(state)
     said += [

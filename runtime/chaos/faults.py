@@ -16,7 +16,9 @@ import trio
 from runtime.chaos.journal import Journal
 from runtime.chaos.machines import Machine, send
 from runtime.chaos.schedule import Fault, Kind, What
+from runtime.node.ask import Refused, Unreachable
 from runtime.spawned import PortBlock
+from runtime.spawned_cluster import ask
 
 WORKER: Final = "runtime.gateway.worker"
 RQLITED: Final = "rqlited"
@@ -163,8 +165,11 @@ class Faults:
 
     async def _gone(self, machine: Machine, fault: Fault) -> None:
         """It waits for a moment in which no repair is under way. If it stayed instead, the cluster
-        would grow with each machine that comes in its place."""
+        would grow with each machine that comes in its place. The machine that went before it was
+        replaced with nobody's help. Now an operator retires it, or the dead would be the majority
+        one day (P64)."""
         assert machine.cable is not None
+        await until(self._retire, WHOLE_WITHIN)
         if await until(self._whole, WHOLE_WITHIN) is None:
             self._journal.say(f"node {machine.number} stays: some database lacks a copy")
             return
@@ -172,6 +177,17 @@ class Faults:
         machine.gone = True
         machine.cable.pull()
         send(machine.cable.processes(), signal.SIGKILL)
+
+    async def _retire(self) -> bool:
+        """Whether every node that runs has retired all that are gone."""
+        machines = tuple(self._machines.values())
+        try:
+            for gone, left in product(machines, repeat=2):
+                if gone.gone and not left.gone and left.node is not None:
+                    await ask(left.node, "retire", peer=gone.peer)
+        except (Refused, Unreachable):
+            return False
+        return True
 
 
 async def until(holds: Callable[[], Awaitable[bool]], within: float) -> float | None:

@@ -44,3 +44,12 @@ def test_R44_the_status_says_that_no_other_node_has_room() -> None:
 def test_times_are_said_as_people_do() -> None:
     spans = [advice.roughly(seconds * SECOND) for seconds in (0, 119, 120, 7199, 7200)]
     assert spans == ["1 s", "119 s", "2 min", "120 min", "2 h"]
+
+
+def test_P64_the_status_asks_to_retire_a_machine_that_was_replaced() -> None:
+    world = created()
+    world.crash("p3")
+    until(world, "replacement needed")
+    assert "no databases any more" not in said(world)
+    until(world, "copy complete")
+    assert "p3 has no databases any more, but counts" in said(world)

@@ -18,6 +18,7 @@ from typing import Any
 from django.core.exceptions import ImproperlyConfigured
 from django.db.backends.sqlite3 import base as sqlite
 from django.db.backends.sqlite3.features import DatabaseFeatures as SQLiteFeatures
+from django.db.backends.sqlite3.introspection import DatabaseIntrospection as SQLiteIntrospection
 
 from runtime.client import dbapi
 from runtime.client.django.creation import DatabaseCreation
@@ -59,10 +60,18 @@ class DatabaseFeatures(SQLiteFeatures):
     test_db_allows_multiple_connections = True
 
 
+class DatabaseIntrospection(SQLiteIntrospection):
+    def get_table_list(self, cursor: Any) -> list[Any]:
+        """Without the gateway's own tables, which no client may name."""
+        tables = super().get_table_list(cursor)
+        return [table for table in tables if not table.name.startswith("_torpor_")]
+
+
 class DatabaseWrapper(sqlite.DatabaseWrapper):
     display_name = "Torpor"
     Database = dbapi
     features_class = DatabaseFeatures
+    introspection_class = DatabaseIntrospection
     ops_class = DatabaseOperations
     creation_class = DatabaseCreation
 
