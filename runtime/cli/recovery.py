@@ -9,9 +9,8 @@ from there (F297)."""
 from __future__ import annotations
 
 import time
-from collections.abc import Mapping
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 import click
 
@@ -90,21 +89,25 @@ def _not_lost(it: Asker, where: Target) -> str:
     lacking = {one["peer"] for one in it.ask("copies", **named)["members"] if one["lacking"]}
     members = [one["peer"] for one in view["members"] if one["raft"]]
     left = [nodes[peer] for peer in members if peer in nodes and peer not in lacking]
-    silent = [one["name"] for one in left if not one["heard"]]
+    ends = it.ask("log ends", **named)
+    silent = [one["name"] for one in left if one["peer"] not in ends]
     if 2 * (len(left) - len(silent)) > len(members) or (lacking and _answers(where)):
         return _SERVES
-    if 2 * len(left) > len(members):
+    if silent:
         return (
             f"{', '.join(silent)} may come back with more of it; if they are gone for good: "
             "torpor node retire PEER"
         )
-    if not any(one["me"] for one in left) or not _place(it, view).marker.exists():
-        if others := [one["name"] for one in left if not one["me"]]:
-            return f"this node has no copy; run the command on {' or '.join(others)}"
+    having = [one for one in left if any(ends[one["peer"]])]
+    if not having:
         return "no node has a copy; `torpor drop` frees its name, for the import of a backup"
+    best = max(having, key=lambda one: (ends[one["peer"]], one["me"]))
+    if not best["me"]:
+        own = "an older" if any(one["me"] for one in having) else "no"
+        return f"this node has {own} copy; run the command on {best['name']}"
     wanted = view["replication_factor"]
     if sum(one["heard"] for one in nodes.values()) < wanted:
-        return f"it needs {wanted} nodes again: let other machines join first"
+        return f"it needs {wanted} nodes again: let other machines join, or torpor set --replicas"
     return ""
 
 
@@ -116,10 +119,6 @@ def _answers(where: Target) -> bool:
     except TorporError:
         return False
     return True
-
-
-def _place(it: Asker, view: Mapping[str, Any]) -> Instance:
-    return Directories(it.data_dir).instance(view["internal"], view["incarnation"])
 
 
 def _in_trash(it: Asker, where: Target, incarnation: str) -> Instance:

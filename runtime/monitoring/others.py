@@ -5,9 +5,10 @@ Nobody waits for long: a node that does not answer in time, or answers nonsense,
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+import inspect
+from collections.abc import Awaitable, Callable, Iterable
 from contextlib import suppress
-from typing import Final, Generic, TypeVar
+from typing import Final, Generic, TypeVar, cast
 
 import msgspec
 import trio
@@ -23,7 +24,12 @@ class Question(Generic[T]):
     """A question that every node answers alike, with ``answer(subject)``."""
 
     def __init__(
-        self, network: Network, me: str, name: str, kind: type[T], answer: Callable[[str], T]
+        self,
+        network: Network,
+        me: str,
+        name: str,
+        kind: type[T],
+        answer: Callable[[str], T | Awaitable[T]],
     ) -> None:
         self._network = network
         self._me = me
@@ -33,7 +39,11 @@ class Question(Generic[T]):
         network.serve(name, self._serve)
 
     async def _serve(self, _sender: str, subject: bytes) -> bytes:
-        return msgspec.msgpack.encode(self._answer(subject.decode(errors="replace")))
+        return msgspec.msgpack.encode(await self._own(subject.decode(errors="replace")))
+
+    async def _own(self, subject: str) -> T:
+        answer = self._answer(subject)
+        return cast("T", await answer if inspect.isawaitable(answer) else answer)
 
     async def ask(self, peers: Iterable[str], subject: str = "") -> dict[str, T]:
         """The answers that came, by peer. This node may be among the peers."""
@@ -47,7 +57,7 @@ class Question(Generic[T]):
         async with trio.open_nursery() as nursery:
             for peer in peers:
                 if peer == self._me:
-                    answers[peer] = self._answer(subject)
+                    answers[peer] = await self._own(subject)
                 else:
                     nursery.start_soon(one, peer)
         return answers

@@ -41,7 +41,7 @@ from protocol.inputs import (
     SetPreference,
 )
 from protocol.node import Node
-from protocol.wire.records import SCOPES, Scope
+from protocol.wire.records import SCOPES, Record, Scope
 from runtime.gateway.node_side.workers import NotRestarted
 from runtime.monitoring import plain
 from runtime.monitoring.monitor import Monitor
@@ -92,7 +92,7 @@ class Control:
             "figures": self._figures,
             "overview": lambda _: monitor.overview(),
             "problems elsewhere": lambda _: monitor.problems_elsewhere(),
-            "copies": self._copies,
+            "copies": lambda request: monitor.copies(self._record(request)),
             "console": self._console_link,
             "wake": self._wake,
             "databases": self._databases,
@@ -103,6 +103,7 @@ class Control:
             "set": self._set,
             "drop": self._drop,
             "recoveries": lambda _: msgspec.to_builtins(recoveries.own),
+            "log ends": lambda request: recoveries.log_ends(self._record(request)),
             "recovery begin": self._begin_recovery,
             "recovery end": lambda request: recoveries.end(str(request.get("database"))),
             "restart-gateway": self._restart_gateway,
@@ -219,9 +220,6 @@ class Control:
         url, key = self._console.url, self._console.key
         return {"url": url, "key": key, "link": f"{url}/#key={key}"}
 
-    async def _copies(self, request: Mapping[str, Any]) -> Any:
-        return await self._monitor.copies(self._engine.state.records[self._chosen(request)])
-
     def _databases(self, request: Mapping[str, Any]) -> Any:
         """All databases, without the decisions about each: with them, the node would need a second
         for some thousand databases."""
@@ -261,7 +259,7 @@ class Control:
 
     async def _wake(self, request: Mapping[str, Any]) -> Any:
         """Ask for a database as a gateway does for its client."""
-        birth = self._engine.state.records[self._chosen(request)].birth
+        birth = self._record(request).birth
         await self._done(lambda number: Ask(0, number, birth.app, birth.name, creates=False))
         return {"detail": f"{birth.app}/{birth.name} is awake"}
 
@@ -293,7 +291,7 @@ class Control:
         name, records = f"{request.get('app')}/{request.get('name')}", self._engine.state.records
         recovery = self._recoveries.own.get(name)
         if recovery is None:
-            record = records[self._chosen(request)]
+            record = self._record(request)
             recovery = Recovery(record.incarnation, record.preference.sleep_after, record.wanted)
         try:
             await self._recoveries.begin(name, recovery)
@@ -304,6 +302,9 @@ class Control:
             lacking = tuple(one["peer"] for one in members if one["lacking"])
             await self._done(lambda number: DropDatabase(0, number, old, lacking))
         return msgspec.to_builtins(recovery)
+
+    def _record(self, request: Mapping[str, Any]) -> Record:
+        return self._engine.state.records[self._chosen(request)]
 
     def _chosen(self, request: Mapping[str, Any]) -> str:
         """The incarnation for which the name stands, or the one that the request names: after a

@@ -53,10 +53,14 @@ def whole_next(place: Instance) -> None:
     place.rqlite.joinpath(SNAPSHOTS, WHOLE).touch()
 
 
-def snapshot_index(place: Instance) -> int:
-    """The last log entry that the newest snapshot includes; 0 if there is none."""
+def snapshot_end(place: Instance) -> tuple[int, int]:
+    """Term and index of the last entry that the newest snapshot includes; 0 if there is none."""
     found = (_order(path.parent) for path in place.rqlite.joinpath(SNAPSHOTS).glob(f"*-*-*/{META}"))
-    return max((order[1] for order in found if order is not None), default=0)
+    return max(((order[0], order[1]) for order in found if order is not None), default=(0, 0))
+
+
+def snapshot_index(place: Instance) -> int:
+    return snapshot_end(place)[1]
 
 
 def mend(place: Instance) -> None:

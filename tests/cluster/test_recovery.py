@@ -10,7 +10,15 @@ import trio
 
 from runtime.spawned_cluster import ask
 from tests.cli.command import answer, torpor
-from tests.cluster.cluster_world import cluster, die, lose_disk, members, merged, until_unheard
+from tests.cluster.cluster_world import (
+    cluster,
+    die,
+    lose_disk,
+    members,
+    merged,
+    until_rows,
+    until_unheard,
+)
 from tests.node.node_world import APP, World, until_asleep, until_one
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
@@ -126,3 +134,22 @@ async def test_F297_an_earlier_database_of_the_name_is_not_taken_for_the_lost_on
         assert (code, "no node has a copy" in text) == (1, True), text
         code, text = await recover(one, "--abandon")
         assert (code, "no recovery" in text) == (1, True), text
+
+
+async def test_F301_of_two_copies_that_are_left_only_the_newer_one_is_taken(tmp_path: Path) -> None:
+    async with cluster(tmp_path, 5) as nodes:
+        behind, ahead, *lost = nodes
+        await fill(ahead, 0)
+        await until_rows(behind, [0])
+        await die(behind)
+        for n in range(1, 60):  # enough for a tree of several pages
+            await ahead.execute("users", f"INSERT INTO t VALUES ({n}) /* {n * 'more '} */")
+        await until_rows(ahead, range(60))
+        await lose(ahead, *lost)
+        code, text = await recover(ahead)
+        assert (code, "may come back with more" in text) == (1, True), text
+        at = len(behind.lines)
+        await behind.start()
+        await behind.until(merged, since=at)
+        code, text = await recover(behind)
+        assert (code, "has an older copy" in text) == (1, True), text
