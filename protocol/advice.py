@@ -8,7 +8,7 @@ from protocol import limits
 from protocol.cluster import maintenance, membership
 from protocol.cluster.suspicion import hears, majority
 from protocol.ids import DatabaseName, InvalidName, Peer
-from protocol.lifecycle import leftovers, vacancy
+from protocol.lifecycle import leftovers, replacement, vacancy
 from protocol.state import State
 from protocol.turn import Turn
 from protocol.wire.records import Record
@@ -62,6 +62,7 @@ def of_node(turn: Turn, members: Mapping[Peer, int]) -> list[str]:
         said.append(
             "listens: it serves what it has, and promises nothing until a majority's "
             "directories are merged"
+            + ("; if this lasts, start or retire the nodes that are silent" if missing else "")
         )
     if known < state.config.replication_factor:
         said.append(
@@ -158,7 +159,11 @@ def _short(turn: Turn, missing: set[Peer]) -> list[str]:
     ]
     if not short:
         return []
-    few = [one for one in short if len(one.joined) < 3 and not missing.isdisjoint(one.peers)]
+    few = [
+        one
+        for one in short
+        if len(one.joined) < 3 and any(member.peer in missing for member in one.joined)
+    ]
     largest = max(max(len(one.members), one.wanted) for one in short)
     awaited = sorted(
         peer
@@ -174,6 +179,8 @@ def _short(turn: Turn, missing: set[Peer]) -> list[str]:
             )
     elif len(state.known) - len(missing) < largest:
         then = "they wait for a machine: start the silent one, or let another one join"
+    elif missing and len(replacement.able(turn)) < majority(len(state.known)):
+        then = "nothing is repaired while so many nodes are silent: start them, or retire them"
     elif not awaited:
         then = "new copies are made, of the awake databases first"
     elif not state.config.replace_after:

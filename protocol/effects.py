@@ -180,8 +180,6 @@ class Trash:
 
     internal: str
     incarnation: str
-    newest: bool = False
-    """It was dropped, and this copy is known to have the last writes (F263)."""
 
 
 @frozen

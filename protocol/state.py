@@ -158,8 +158,6 @@ class Hosted:
     """Its copy still differs after that. The data is set aside once the process has ended (P38)."""
     conflict: Literal["", "suspected", "found"] = ""
     """When the copies were compared last, no majority was alike, or that stayed open (P38)."""
-    newest: bool = False
-    """When it was withdrawn, its copy had the last writes: it led, or was sealed (F263)."""
     resting: bool = False
     """It was awake when the node's last process ended. It is not started before a client asks for
     it, or another member runs it (F130)."""

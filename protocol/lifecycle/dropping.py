@@ -216,10 +216,6 @@ def _withdraw(turn: Turn, hosted: Hosted, epoch: int) -> None:
     """End the process soon, whatever it does: nothing that was acknowledged is lost by that. A
     quarantined database has none."""
     incarnation = hosted.incarnation
-    if not hosted.withdrawn:
-        sealed = hosted.state == "hibernating" and hosted.record.seal is not None
-        alone = hosted.record.peers == (turn.me,)
-        hosted.newest = not hosted.lost and (sealed or alone or hosted.leader)
     if hosted.withdrawn != epoch:
         hosted.withdrawn = epoch
         turn.write(f"withdrawn/{incarnation}", Withdrawal(incarnation, epoch))

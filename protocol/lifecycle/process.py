@@ -389,5 +389,5 @@ def bury(turn: Turn, hosted: Hosted) -> None:
         turn.erase(f"withdrawn/{incarnation}")
     turn.act(ReleasePorts(hosted.ticket))
     del turn.state.by_ticket[hosted.ticket]
-    turn.act(Trash(hosted.internal, incarnation, hosted.withdrawn != 0 and hosted.newest))
+    turn.act(Trash(hosted.internal, incarnation))
     turn.state.unhost(incarnation)

@@ -18,7 +18,7 @@ import click
 from rich.console import Console
 
 from protocol.ids import DatabaseName, InvalidName
-from runtime.cli.asker import Asker
+from runtime.cli.asker import Asker, Unreachable
 from runtime.cli.results import MODES
 from runtime.cli.session import Quit, Session
 from runtime.cli.statements import joined, statements
@@ -170,29 +170,49 @@ def undrop(
             f"the trash of this node ({data_dir}) has no copy of {database}: try it on the other "
             "nodes; a copy is kept for 7 days"
         )
-    copy = _chosen(copies, number)
+    copy = _chosen(context.obj, copies, number)
     if into is not None:
         click.echo(f"{into}: {_salvage(copy, into)} bytes")
         return
     restore(_target(context, database, url, key, key_file), copy, replace=replace)
-    click.echo(f"{database}: back again ({_described(copy)})")
+    click.echo(f"{database}: back again ({_since(copy)})")
 
 
-def _chosen(copies: list[Instance], number: int | None) -> Instance:
+def _chosen(it: Asker, copies: list[Instance], number: int | None) -> Instance:
     """An old copy, or that of another database of this name, never comes back unasked (F263)."""
-    if number is None and len(copies) == 1 and copies[0].newest.exists():
-        return copies[0]
     if number is not None and number <= len(copies):
         return copies[number - 1]
-    lines = [f"  --copy {n}  {_described(copy)}" for n, copy in enumerate(copies, 1)]
+    doubts = [_doubt(it, copy) for copy in copies]
+    if number is None and doubts == [""]:
+        return copies[0]
+    lines = [
+        f"  --copy {n}  {_since(copy)}{doubt}"
+        for n, (copy, doubt) in enumerate(zip(copies, doubts, strict=True), 1)
+    ]
     raise Failed("\n".join(["say which copy you want, or try another node:", *lines]))
 
 
-def _described(copy: Instance) -> str:
-    since = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(copy.path.stat().st_ctime))
-    if copy.newest.exists():
-        return f"dropped at {since}"
-    return f"set aside at {since}; it may lack writes: the node that led the database has all"
+def _doubt(it: Asker, copy: Instance) -> str:
+    """Why this copy may not be the newest one of its database. Only Raft's logs can tell: a member
+    that stood still believes that it leads, or that the database sleeps."""
+    from runtime.rqlited.raft_log import end_of
+
+    try:
+        nodes = it.ask("nodes")
+        ends = it.ask("log ends", internal=copy.name, incarnation=copy.incarnation)
+    except Unreachable:
+        return "; it may lack writes: this node does not run, so it cannot ask the others"
+    own = [*end_of(copy)]
+    best = max(nodes, key=lambda one: ends.get(one["peer"], own))
+    if ends.get(best["peer"], own) > own:
+        return f"; it may lack writes: {best['name']} has a newer copy"
+    silent = ", ".join(one["name"] for one in nodes if one["peer"] not in ends)
+    return f"; it may lack writes: {silent} cannot be asked" if silent else ""
+
+
+def _since(copy: Instance) -> str:
+    since = time.localtime(copy.path.stat().st_ctime)
+    return time.strftime("in the trash since %Y-%m-%d %H:%M:%S", since)
 
 
 def restore(where: Target, copy: Instance, *, replace: bool = False) -> None:

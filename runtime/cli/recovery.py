@@ -89,7 +89,7 @@ def _not_lost(it: Asker, where: Target) -> str:
     lacking = {one["peer"] for one in it.ask("copies", **named)["members"] if one["lacking"]}
     members = [one["peer"] for one in view["members"] if one["raft"]]
     left = [nodes[peer] for peer in members if peer in nodes and peer not in lacking]
-    ends = it.ask("log ends", **named)
+    ends = it.ask("log ends", internal=where.internal, incarnation=view["incarnation"])
     silent = [one["name"] for one in left if one["peer"] not in ends]
     if 2 * (len(left) - len(silent)) > len(members) or (lacking and _answers(where)):
         return _SERVES

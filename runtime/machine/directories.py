@@ -47,11 +47,6 @@ class Instance:
         return self.path / "marker"
 
     @property
-    def newest(self) -> Path:
-        """A copy in the trash has this empty file if it had the last writes at the drop."""
-        return self.path / "newest"
-
-    @property
     def run(self) -> Path:
         """The process that was started here last; see :mod:`runtime.rqlited.orphans`."""
         return self.path / "run.json"

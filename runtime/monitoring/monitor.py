@@ -17,12 +17,14 @@ import trio
 from protocol import advice
 from protocol.node import Node
 from protocol.wire.records import Record
+from runtime.machine.directories import Directories
 from runtime.monitoring import health, notes, plain
 from runtime.monitoring.health import Consumption
 from runtime.monitoring.others import Question
 from runtime.monitoring.pace import Pace
 from runtime.monitoring.usage import HOURS, STEP, STEPS, Usage, Use
 from runtime.node_names import NAME, Names, with_names
+from runtime.rqlited import raft_log
 from runtime.transport.network import Network
 
 NAMES: Final = "names.json"
@@ -94,6 +96,7 @@ class Monitor:
         self._report = Question(network, me, "report", Report, self._own_report)
         self._problems = Question(network, me, "problems", list[str], self._own_problems)
         self._copy = Question(network, me, "copy", Copy, self._own_copy)
+        self._log_end = Question(network, me, "log end", tuple[int, int], self._own_log_end)
         self._reports: dict[str, Report] = {}
         """The last one of each node, so that counts do not shrink while a node is away."""
         self._awake = deque([0] * STEPS, STEPS)
@@ -230,6 +233,24 @@ class Monitor:
                 for peer in record.peers
             ],
         }
+
+    async def log_ends(self, internal: str, incarnation: str) -> dict[str, tuple[int, int]]:
+        """How far the copy of each node has come, also in its trash, if it answers (F263, F301)."""
+        return await self._log_end.ask(self.heard(), f"{internal}/{incarnation}")
+
+    async def _own_log_end(self, subject: str) -> tuple[int, int]:
+        internal, _, incarnation = subject.partition("/")
+        directories = Directories(self._directory)
+
+        def look() -> tuple[int, int]:
+            # The trash is listed last, since the copy may be moved there meanwhile.
+            end = raft_log.end_of(directories.instance(internal, incarnation))
+            trashed = [
+                one for one in directories.in_trash(internal) if one.incarnation == incarnation
+            ]
+            return max([end, *map(raft_log.end_of, trashed)])
+
+        return await trio.to_thread.run_sync(look, abandon_on_cancel=True)
 
     def _own_report(self, _subject: str) -> Report:
         lacking = advice.lacking(self._state)

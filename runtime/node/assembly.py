@@ -329,7 +329,7 @@ async def assemble(means: Prerequisites, instances: trio.Nursery) -> Parts:
     if settings.console.listen is not None:
         listener = await bound(str(settings.console.listen), "console.listen")
         console = ConsoleHost(listener, data_dir, config.host)
-    recoveries = Recoveries(engine.state, monitor.heard, network, means.directories, gateway.close)
+    recoveries = Recoveries(engine.state, monitor.heard, network, data_dir, gateway.close)
     control = Control(
         engine,
         feed,

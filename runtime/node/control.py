@@ -103,7 +103,9 @@ class Control:
             "set": self._set,
             "drop": self._drop,
             "recoveries": lambda _: msgspec.to_builtins(recoveries.own),
-            "log ends": lambda request: recoveries.log_ends(self._record(request)),
+            "log ends": lambda request: monitor.log_ends(
+                str(request.get("internal")), str(request.get("incarnation"))
+            ),
             "recovery begin": self._begin_recovery,
             "recovery end": lambda request: recoveries.end(str(request.get("database"))),
             "restart-gateway": self._restart_gateway,

@@ -12,18 +12,17 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterable
+from pathlib import Path
 from typing import Final
 
 import msgspec
 import trio
 
 from protocol.state import State
-from protocol.wire.records import Record
-from runtime.machine.directories import Directories, write_whole
+from runtime.machine.directories import write_whole
 from runtime.monitoring import notes
 from runtime.monitoring.others import Question
 from runtime.node.ask import Refused
-from runtime.rqlited import raft_log
 from runtime.transport.network import Network
 
 FILE: Final = "recoveries.json"
@@ -54,20 +53,18 @@ class Recoveries:
         state: State,
         heard: Callable[[], set[str]],
         network: Network,
-        directories: Directories,
+        data_dir: Path,
         close: Callable[[tuple[str, ...]], None],
     ) -> None:
         self._state = state
         self._me = state.config.peer
         self._heard = heard
-        self._directories = directories
-        self._path = directories.data_dir / FILE
+        self._path = data_dir / FILE
         self._close = close
         self._words = notes.read(self._path, dict[str, Word])
         self._stored = self._closed()
         self._storing = trio.Lock()
         self._exchange = Question(network, self._me, "closed names", Word, self._answer)
-        self._log_end = Question(network, self._me, "log end", tuple[int, int], self._own_log_end)
         self._tell_gateway()
 
     @property
@@ -82,17 +79,6 @@ class Recoveries:
             for peer, closed in self._closed().items()
             for name in closed
         ]
-
-    async def log_ends(self, record: Record) -> dict[str, tuple[int, int]]:
-        """How far the copy of each member has come, if it answers (F301)."""
-        return await self._log_end.ask(self._heard().intersection(record.peers), record.incarnation)
-
-    async def _own_log_end(self, incarnation: str) -> tuple[int, int]:
-        hosted = self._state.hosted.get(incarnation)
-        if hosted is None:
-            return 0, 0
-        place = self._directories.instance(hosted.internal, incarnation)
-        return await trio.to_thread.run_sync(raft_log.end_of, place, abandon_on_cancel=True)
 
     async def begin(self, name: str, recovery: Recovery) -> None:
         """Returns when every node that is heard keeps clients out. Raises :class:`Refused`."""

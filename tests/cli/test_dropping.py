@@ -49,7 +49,7 @@ async def test_R8_F10_F263_a_dropped_database_is_gone_and_can_be_brought_back(
         await w.execute("orders", "CREATE TABLE t (n)")  # the application goes on
         for unclear in ((), ("--copy=3",)):
             code, text = await torpor(w, "undrop", name, *unclear, *keyed)
-            assert (code, "--copy 2  dropped at" in text) == (1, True), text
+            assert (code, "--copy 2  in the trash" in text) == (1, True), text
         code, text = await torpor(w, "undrop", name, "--copy=2", "--replace", *keyed)
         assert code == 0, text
         assert await w.rows("orders", "SELECT n FROM t") == [{"n": 1}, {"n": 2}]

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import base64
 import shutil
-from collections.abc import AsyncGenerator, Callable, Iterable
+from collections.abc import AsyncGenerator, Callable, Iterable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 from typing import Any
@@ -56,10 +56,11 @@ async def cluster(
     *,
     hibernation_timeout: str = "60s",
     roomy: bool = False,
+    each: Sequence[dict[str, Any]] = (),
     **overrides: dict[str, Any],
 ) -> AsyncGenerator[list[World]]:
     """``size`` nodes that have heard each other, and whose listening is over (P61). ``roomy``: the
-    first one has the most room, and so founds every database."""
+    first one has the most room, and so founds every database. ``each``: more settings, node by node."""
     database = {"replication_factor": size} | overrides.pop("database", {})
     async with AsyncExitStack() as stack:
         nodes: list[World | None] = [None] * size
@@ -74,6 +75,8 @@ async def cluster(
             settings["rqlite"] = {"heartbeat_timeout": RAFT}
             room = {"max_databases": 48} if roomy and not number else {}
             settings = settings | overrides | {"database": database | room}
+            for section, values in (each[number] if each else {}).items():
+                settings[section] = settings.get(section, {}) | values
             one = world(
                 place, found=not number, hibernation_timeout=hibernation_timeout, **settings
             )

@@ -10,9 +10,12 @@ from pathlib import Path
 import pytest
 import trio
 
+from runtime.client import AsyncClient
+from runtime.gateway.callers.key_ring import new_key
+from runtime.machine.ports import free_port
 from runtime.spawned_cluster import ask
-from tests.cluster.cluster_world import cluster, write_on
-from tests.node.node_world import event, until_asleep, until_one
+from tests.cluster.cluster_world import cluster, merged, write_on
+from tests.node.node_world import APP, event, until_asleep, until_one
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 
@@ -47,3 +50,42 @@ async def test_R68_the_leader_s_machine_drains_and_no_query_fails(tmp_path: Path
         await other.until(event("node says goodbye", peer=leader.peer))
         await ask(other.node, "retire", peer=leader.peer)
         assert (await ask(other.node, "status"))["advice"] == []
+
+
+async def test_R68_all_nodes_are_restarted_in_turn_and_no_query_fails(tmp_path: Path) -> None:
+    key, digest = new_key()
+    security = {"api_keys": [{"application": APP, "sha256": digest}]}
+    each = [
+        {"gateway": {"listen": f"127.0.0.1:{free_port('127.0.0.1')}"}, "security": security}
+        for _ in range(3)
+    ]
+    async with cluster(tmp_path, each=each) as nodes:
+        for node in nodes:
+            node.keys[APP] = key
+        await nodes[0].execute("users", "CREATE TABLE t (n INT)")
+        gateways, written = [node.node.gateway for node in nodes], list[int]()
+        over = trio.Event()
+
+        async def use(first: int) -> None:
+            peers = gateways[first:] + gateways[:first]
+            async with AsyncClient(APP, peers, key, timeout=60) as client:
+                database = client.database("users")
+                while not over.is_set():
+                    written.append(n := len(written))
+                    await database.execute("INSERT INTO t VALUES (?)", [n], idempotency_key=True)
+                    assert (await database.query("SELECT n FROM t WHERE n = ?", [n])).rows
+                    await trio.sleep(0.02)
+
+        async with trio.open_nursery() as nursery:
+            for first in range(3):
+                nursery.start_soon(use, first)
+            for node in nodes:
+                node.node.process.terminate()
+                await node.node.process.wait()
+                at = len(node.lines)
+                await node.start()
+                await node.until(merged, since=at)
+                await until_one(node, lambda one: one["state"] == "active" and one["open"])
+            over.set()
+        rows = await nodes[0].rows("users", "SELECT n FROM t ORDER BY n")
+        assert [row["n"] for row in rows] == written

@@ -5,6 +5,7 @@ from __future__ import annotations
 import shutil
 from pathlib import Path
 
+import psutil
 import pytest
 import trio
 
@@ -16,6 +17,7 @@ from tests.cluster.cluster_world import (
     lose_disk,
     members,
     merged,
+    until_leader,
     until_rows,
     until_unheard,
 )
@@ -138,8 +140,9 @@ async def test_F297_an_earlier_database_of_the_name_is_not_taken_for_the_lost_on
 
 async def test_F301_of_two_copies_that_are_left_only_the_newer_one_is_taken(tmp_path: Path) -> None:
     async with cluster(tmp_path, 5) as nodes:
-        behind, ahead, *lost = nodes
-        await fill(ahead, 0)
+        await fill(nodes[0], 0)
+        ahead = await until_leader(nodes)
+        behind, *lost = [node for node in nodes if node is not ahead]
         await until_rows(behind, [0])
         await die(behind)
         for n in range(1, 60):  # enough for a tree of several pages
@@ -153,3 +156,37 @@ async def test_F301_of_two_copies_that_are_left_only_the_newer_one_is_taken(tmp_
         await behind.until(merged, since=at)
         code, text = await recover(behind)
         assert (code, "has an older copy" in text) == (1, True), text
+
+
+async def test_F263_a_leader_that_stood_still_does_not_take_its_copy_for_the_newest(
+    tmp_path: Path,
+) -> None:
+    async with cluster(tmp_path) as nodes:
+        await fill(nodes[0], 1)
+        old = await until_leader(nodes)
+        others = [node for node in nodes if node is not old]
+        frozen = [psutil.Process(old.node.process.pid), *old.rqliteds("shop_users")]
+        for process in frozen:
+            process.suspend()
+        try:
+            await until_leader(others)
+            await others[0].execute("users", "INSERT INTO t VALUES (2)")
+            await answer(others[0], "drop", NAME, "--yes")
+        finally:
+            for process in frozen:
+                process.resume()
+        said = {
+            node.peer: await undropped(node, tmp_path / f"{n}.sqlite")
+            for n, node in enumerate(nodes)
+        }
+        assert "has a newer copy" in said.pop(old.peer)
+        assert any(text.endswith("bytes\n") for text in said.values()), said
+
+
+async def undropped(node: World, file: Path) -> str:
+    """What ``torpor undrop`` says, once the copy is in the trash, and all nodes answer."""
+    with trio.fail_after(60):
+        while True:
+            _, text = await torpor(node, "undrop", NAME, "--file", str(file))
+            if "has no copy" not in text and "cannot be asked" not in text:
+                return text

@@ -204,7 +204,7 @@ async def test_P61_a_gateway_is_ready_while_its_node_does_not_listen_and_lives_a
 
 
 @pytest.mark.real
-async def test_a_gateway_that_stops_is_not_ready_and_still_answers(rqlited: Rqlited) -> None:
+async def test_F302_a_gateway_that_stops_is_not_ready_and_still_answers(rqlited: Rqlited) -> None:
     async with (
         gateway({("one", "users"): rqlited.url}, drain_s=20.0) as world,
         world.client() as client,
@@ -219,6 +219,8 @@ async def test_a_gateway_that_stops_is_not_ready_and_still_answers(rqlited: Rqli
             while answer.status_code == 200 and "connection" not in answer.headers:
                 answer = await probe.get("/readyz")  # the worker has not heard its signal yet
             assert kind_of(answer) == "stopping"
+            with pytest.raises(httpx.ConnectError):  # not accepted by the system, and then reset
+                await probe.get("/readyz")
 
 
 @pytest.mark.real

@@ -7,7 +7,6 @@ from pathlib import Path
 import pytest
 import trio
 
-from runtime.machine.directories import Directories
 from runtime.monitoring.health import Consumption
 from runtime.monitoring.monitor import Monitor
 from runtime.node.ask import Refused, ask
@@ -24,9 +23,7 @@ async def test_R61_a_view_that_cannot_be_written_down_is_one_refusal(tmp_path: P
     node = Solo().node
     about = {"stuck": [], "standstill": [], "full": [], "shortage": "", "tls": None, "odd": {1, 2}}
     monitor = Monitor("one", node, lambda: 0, Asking(), {}, Consumption(tmp_path, dict), dict)
-    recoveries = Recoveries(
-        node.state, monitor.heard, Asking(), Directories(tmp_path), lambda _: None
-    )
+    recoveries = Recoveries(node.state, monitor.heard, Asking(), tmp_path, lambda _: None)
     control = Control(
         node, lambda _: None, lambda: 0, lambda: about, restart, monitor, recoveries, None
     )

@@ -53,3 +53,11 @@ def test_P64_the_status_asks_to_retire_a_machine_that_was_replaced() -> None:
     assert "no databases any more" not in said(world)
     until(world, "copy complete")
     assert "p3 has no databases any more, but counts" in said(world)
+
+
+def test_F33_the_status_promises_no_repair_while_half_of_the_nodes_are_silent() -> None:
+    world = created(6)
+    for peer in ("p3", "p5", "p6"):
+        world.crash(peer)
+    world.run(20 * SECOND)
+    assert "1 database lacks a copy; nothing is repaired while so many" in said(world)

@@ -13,7 +13,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from decimal import Decimal
-from typing import Any
+from itertools import tee
+from typing import Any, ClassVar
 
 from django.core.exceptions import ImproperlyConfigured
 from django.db.backends.sqlite3 import base as sqlite
@@ -31,14 +32,15 @@ class _Cursor(dbapi.Cursor):
     def execute(self, operation: str, parameters: Any = None) -> _Cursor:
         if parameters is None:
             return super().execute(operation)
-        names = list(parameters) if isinstance(parameters, Mapping) else None
-        return super().execute(_converted(operation, names), _plain(parameters))
+        return super().execute(_converted(operation, parameters), _plain(parameters))
 
     def executemany(self, operation: str, seq_of_parameters: Iterable[Any]) -> _Cursor:
-        return super().executemany(_converted(operation, None), map(_plain, seq_of_parameters))
+        peeked, every = tee(seq_of_parameters)
+        return super().executemany(_converted(operation, next(peeked, ())), map(_plain, every))
 
 
-def _converted(operation: str, names: list[str] | None) -> str:
+def _converted(operation: str, parameters: Any) -> str:
+    names = list(parameters) if isinstance(parameters, Mapping) else None
     convert: Any = sqlite.SQLiteCursorWrapper.convert_query
     return convert(None, operation, param_names=names)
 
@@ -54,7 +56,6 @@ def _value(value: Any) -> Any:
 
 
 class DatabaseFeatures(SQLiteFeatures):
-    supports_temporal_subtraction = False
     can_defer_constraint_checks = False
     can_clone_databases = False
     test_db_allows_multiple_connections = True
@@ -74,6 +75,10 @@ class DatabaseWrapper(sqlite.DatabaseWrapper):
     introspection_class = DatabaseIntrospection
     ops_class = DatabaseOperations
     creation_class = DatabaseCreation
+
+    operators: ClassVar[dict[str, str]] = {
+        kind: sql for kind, sql in sqlite.DatabaseWrapper.operators.items() if "REGEXP" not in sql
+    }
 
     def get_connection_params(self) -> dict[str, Any]:
         name = self.settings_dict["NAME"]
@@ -100,6 +105,13 @@ class DatabaseWrapper(sqlite.DatabaseWrapper):
 
     def enable_constraint_checking(self) -> None:
         """See :meth:`disable_constraint_checking`."""
+
+    def is_usable(self) -> bool:
+        try:
+            self.connection.cursor().execute("SELECT 1")
+        except dbapi.Error:
+            return False
+        return True
 
     def is_in_memory_db(self) -> bool:
         return False

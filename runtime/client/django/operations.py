@@ -1,125 +1,101 @@
-"""SQL for what Django's own backend for SQLite leaves to functions in Python.
-
-A database here has no such functions, so dates and times are taken apart by SQLite's own ones.
-These know no time zones but UTC. So queries that would need another one are refused.
-"""
+"""Django's operations for SQLite, without its functions in Python."""
 
 # Django carries no annotations.
 # pyright: basic, reportGeneralTypeIssues=false, reportOptionalMemberAccess=false, reportArgumentType=false
 
 from __future__ import annotations
 
-from typing import Any, Final
+from collections.abc import Iterable
+from typing import Any
 
-from django.db import NotSupportedError
+from django.conf import settings
+from django.db import DatabaseError, NotSupportedError, OperationalError
 from django.db.backends.sqlite3.operations import DatabaseOperations as SQLiteOperations
 
-_PARTS: Final = {
-    "year": "CAST(strftime('%%Y', {0}) AS INTEGER)",
-    "month": "CAST(strftime('%%m', {0}) AS INTEGER)",
-    "day": "CAST(strftime('%%d', {0}) AS INTEGER)",
-    "hour": "CAST(strftime('%%H', {0}) AS INTEGER)",
-    "minute": "CAST(strftime('%%M', {0}) AS INTEGER)",
-    "second": "CAST(strftime('%%S', {0}) AS INTEGER)",
-    "quarter": "(CAST(strftime('%%m', {0}) AS INTEGER) + 2) / 3",
-    "week_day": "CAST(strftime('%%w', {0}) AS INTEGER) + 1",
-    "iso_week_day": "(CAST(strftime('%%w', {0}) AS INTEGER) + 6) %% 7 + 1",
-    "week": "(CAST(strftime('%%j', {0}, '-3 days', 'weekday 4') AS INTEGER) - 1) / 7 + 1",
-    "iso_year": "CAST(strftime('%%Y', {0}, '-3 days', 'weekday 4') AS INTEGER)",
-}
-_DATES: Final = {
-    "year": "strftime('%%Y-01-01', {0})",
-    "quarter": "date({0}, 'start of month', '-' || ((strftime('%%m', {0}) - 1) %% 3) || ' months')",
-    "month": "strftime('%%Y-%%m-01', {0})",
-    "week": "date({0}, '-6 days', 'weekday 1')",
-    "day": "date({0})",
-}
-_TIMES: Final = {
-    "hour": "strftime('%%H:00:00', {0})",
-    "minute": "strftime('%%H:%%M:00', {0})",
-    "second": "strftime('%%H:%%M:%%S', {0})",
-}
+from runtime.client.django import patterns
+from runtime.client.django.patterns import Expression, made
 
-Expression = tuple[str, tuple[Any, ...]]
-
-
-def _made(pattern: str, sql: str, params: Any) -> Expression:
-    """The pattern with this expression in each of its places."""
-    return pattern.format(sql), tuple(params) * pattern.count("{0}")
-
-
-def _part(patterns: dict[str, str], kind: str, sql: str, params: Any) -> Expression:
-    pattern = patterns.get(kind.lower())
-    if pattern is None:
-        raise NotSupportedError(f"{kind} is not possible here")
-    return _made(pattern, sql, params)
+_REFERRING = """
+    WITH RECURSIVE tables(name) AS (
+        SELECT %s UNION
+        SELECT one.name FROM tables
+        JOIN sqlite_schema AS one ON one.type = 'table'
+        JOIN pragma_foreign_key_list(one.name) AS link ON link."table" = tables.name
+    ) SELECT name FROM tables
+"""
 
 
 class DatabaseOperations(SQLiteOperations):
-    def _only_utc(self, tzname: str | None) -> None:
-        """Raises NotSupportedError."""
-        if tzname not in (None, "UTC", self.connection.timezone_name):
-            raise NotSupportedError(
-                f"the database knows no time zone {tzname}: set TIME_ZONE to UTC, or convert the "
-                "times in Python"
-            )
+    compiler_module = "runtime.client.django.compiler"
+
+    def _local(self, sql: str, params: Any, tzname: str | None) -> Expression:
+        """In whole seconds. Raises NotSupportedError."""
+        if not (tzname and settings.USE_TZ) or tzname == self.connection.timezone_name:
+            return made(patterns.SECONDS, (sql, params))
+        if self.connection.timezone_name != "UTC":
+            raise NotSupportedError(f"only times that are stored in UTC can be shown in {tzname}")
+        return patterns.local((sql, params), tzname)
+
+    def _part(self, of: dict[str, str], kind: str, moment: Expression) -> Expression:
+        if kind.lower() not in of:
+            raise OperationalError(f"{kind!r} is no part of a date or a time")
+        return made(of[kind.lower()], moment)
 
     def date_extract_sql(self, lookup_type: str, sql: str, params: Any) -> Expression:
-        return _part(_PARTS, lookup_type, sql, params)
+        return self.datetime_extract_sql(lookup_type, sql, params, None)
 
-    def time_extract_sql(self, lookup_type: str, sql: str, params: Any) -> Expression:
-        return _part(_PARTS, lookup_type, sql, params)
+    time_extract_sql = date_extract_sql
 
     def datetime_extract_sql(
         self, lookup_type: str, sql: str, params: Any, tzname: str | None
     ) -> Expression:
-        self._only_utc(tzname)
-        return _part(_PARTS, lookup_type, sql, params)
+        return self._part(patterns.PARTS, lookup_type, self._local(sql, params, tzname))
 
     def date_trunc_sql(
         self, lookup_type: str, sql: str, params: Any, tzname: str | None = None
     ) -> Expression:
-        self._only_utc(tzname)
-        return _part(_DATES, lookup_type, sql, params)
+        return self._part(patterns.DATES, lookup_type, self._local(sql, params, tzname))
 
     def time_trunc_sql(
         self, lookup_type: str, sql: str, params: Any, tzname: str | None = None
     ) -> Expression:
-        self._only_utc(tzname)
-        return _part(_TIMES, lookup_type, sql, params)
+        return self._part(patterns.TIMES, lookup_type, self._local(sql, params, tzname))
 
     def datetime_trunc_sql(
         self, lookup_type: str, sql: str, params: Any, tzname: str | None
     ) -> Expression:
-        self._only_utc(tzname)
-        if lookup_type.lower() in _DATES:
-            return _part(
-                {kind: f"{each} || ' 00:00:00'" for kind, each in _DATES.items()},
-                lookup_type,
-                sql,
-                params,
-            )
-        return _part(
-            {kind: f"date({{0}}) || ' ' || {each}" for kind, each in _TIMES.items()},
-            lookup_type,
-            sql,
-            params,
-        )
+        return self._part(patterns.DATETIMES, lookup_type, self._local(sql, params, tzname))
 
     def datetime_cast_date_sql(self, sql: str, params: Any, tzname: str | None) -> Expression:
-        self._only_utc(tzname)
-        return _made("date({0})", sql, params)
+        return made("date({0})", self._local(sql, params, tzname))
 
     def datetime_cast_time_sql(self, sql: str, params: Any, tzname: str | None) -> Expression:
-        self._only_utc(tzname)
-        return _made("strftime('%%H:%%M:%%f', {0})", sql, params)
+        fraction = made(patterns.FRACTION, (sql, params))
+        return made("(time({0}) || {1})", self._local(sql, params, tzname), fraction)
 
     def combine_duration_expression(self, connector: str, sub_expressions: list[str]) -> str:
-        raise NotSupportedError("times and durations cannot be added here: do it in Python")
+        """Sums are made by the compiler, which knows the types of both sides."""
+        if connector not in ("*", "/"):
+            raise DatabaseError(f"Invalid connector for timedelta: {connector}.")
+        return f" * 1.0 {connector} ".join(sub_expressions)
 
     def subtract_temporals(self, internal_type: str, lhs: Any, rhs: Any) -> Expression:
-        raise NotSupportedError("times cannot be subtracted here: do it in Python")
+        return made("({0} - {1})", *(made(patterns.MICROSECONDS, side) for side in (lhs, rhs)))
 
-    def last_executed_query(self, cursor: Any, sql: str, params: Any) -> str:
+    def regex_lookup(self, lookup_type: str) -> str:
+        raise NotSupportedError("this database knows no regular expressions")
+
+    def _quote_params_for_last_executed_query(self, params: Iterable[Any]) -> tuple[str, ...]:
         """For the log. Django's own backend asks the database to quote each value."""
-        return f"{sql} {params!r}" if params else sql
+        return tuple(map(self._quoted, params))
+
+    def _quoted(self, value: Any) -> str:
+        try:
+            return self.connection.SchemaEditorClass.quote_value(None, value)
+        except ValueError:
+            return repr(value)
+
+    def _references_graph(self, table_name: str) -> list[str]:
+        """This table, and all that refer to it, directly or not."""
+        with self.connection.cursor() as cursor:
+            return [name for (name,) in cursor.execute(_REFERRING, [table_name]).fetchall()]

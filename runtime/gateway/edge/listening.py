@@ -140,6 +140,9 @@ class Listening:
             ):  # another worker took it, or the client has gone
                 return
             except OSError as error:
+                if error.errno == errno.EINVAL:  # the node stops, and lets nobody connect any more
+                    self._pause()
+                    return
                 if error.errno not in _FULL:
                     raise
                 self._log.say(

@@ -22,6 +22,7 @@ from __future__ import annotations
 
 import socket
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from typing import Any, Final
 
@@ -212,8 +213,14 @@ class GatewayHost:
     async def stop_accepting(self) -> None:
         """Stop all workers, and return when they are reaped. Each gets SIGTERM, and then accepts no
         more connections. Requests in flight may end within the drain, so the node should still
-        answer the workers' questions. After that comes SIGKILL."""
+        answer the workers' questions. After that comes SIGKILL.
+
+        First the system is told to refuse connections. Otherwise it would still accept them, and
+        reset them at the end, so their clients would not know what became of a write (F302)."""
         self._stopping.set()
+        for listener in self._sockets().values():
+            with suppress(OSError):  # it is closed already, or this system cannot do it
+                listener.shutdown(socket.SHUT_RD)
         for worker in self._running.values():
             worker.process.terminate()
         await self._idle.wait()

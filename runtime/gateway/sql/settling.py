@@ -302,7 +302,7 @@ def _times(name: str, given: list[Node]) -> tuple[int, bool]:
         text = _text(argument)
         if text is None:
             loose = loose or argument["type"] != "Literal" or argument["literal_type"] == "BLOB"
-            if any(_text(inner) in _PRESENT for inner in nodes(argument)):
+            if _present_texts(argument) > 0:
                 raise Forbidden(_PLAINLY)
         elif text == "now" and i < times:
             now += 1
@@ -311,6 +311,17 @@ def _times(name: str, given: list[Node]) -> tuple[int, bool]:
                 f"{text!r} is not allowed here in a write: copies of the database would differ"
             )
     return now, loose
+
+
+def _present_texts(argument: Node) -> int:
+    """How many texts in an expression mean the present, and are not given straight to a function of
+    time. Those that are get settled with that function."""
+    count = 0
+    for inner in nodes(argument):
+        count += _text(inner) in _PRESENT
+        if name_of(inner.get("func_name")) in TIMES:
+            count -= sum(_text(one) == "now" for one in _arguments(inner))
+    return count
 
 
 def _text(argument: Node) -> str | None:

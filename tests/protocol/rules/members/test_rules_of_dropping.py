@@ -14,7 +14,6 @@ from tests.protocol.rules.circumstances import (
     REPLACES,
     SEEKS_EPOCH,
     UNKNOWN,
-    comes,
     member,
     passes,
     recorded,
@@ -120,18 +119,6 @@ def test_F264_a_drop_begins_only_while_its_operator_waits() -> None:
     begins = Moment(stories.dropped, "p1", "PromiseAsk", ms.DropAsk)
     begins.unless(said(until=ago(0)), said(until=ago(-1 - limits.DROP_FRESH)))
     assert begins.when(said(until=ago(-5))).due("promise") == 5
-
-
-def test_F263_the_trash_knows_whether_a_copy_has_the_last_writes() -> None:
-    for name, led in (("p1", True), ("p2", False)):
-        buries = Moment(stories.dropped, name, "Trash")
-        assert buries.when().first(fx.Trash).newest == led
-        assert not buries.when(database(withdrawn=0)).first(fx.Trash).newest
-    asleep = Moment(stories.woken, "p2", on=ms.WakeIntent)
-    withdraw = comes("p1", ms.Withdraw(asleep.when().hosted.incarnation, 99))
-    assert asleep.when(withdraw).hosted.newest
-    for change in (recorded(seal=None), database(lost="missing")):
-        assert not asleep.when(withdraw, change).hosted.newest
 
 
 def test_R8_joined_members_are_asked_until_the_deadline_and_then_all_operators_are_told() -> None:

@@ -1,0 +1,121 @@
+"""SQL for what Django's own backend for SQLite leaves to functions in Python.
+
+A database here has no such functions. So each is a pattern of SQLite's own ones, with ``{0}`` and
+``{1}`` for its arguments. Django keeps times as text, and durations as microseconds.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from bisect import bisect_left
+from collections.abc import Sequence
+from datetime import UTC, datetime
+from functools import cache
+from typing import Any, Final
+from zoneinfo import ZoneInfo
+
+Expression = tuple[str, Sequence[Any]]
+
+PARTS: Final = {
+    "year": "CAST(strftime('%%Y', {0}) AS INTEGER)",
+    "month": "CAST(strftime('%%m', {0}) AS INTEGER)",
+    "day": "CAST(strftime('%%d', {0}) AS INTEGER)",
+    "hour": "CAST(strftime('%%H', {0}) AS INTEGER)",
+    "minute": "CAST(strftime('%%M', {0}) AS INTEGER)",
+    "second": "CAST(strftime('%%S', {0}) AS INTEGER)",
+    "quarter": "((CAST(strftime('%%m', {0}) AS INTEGER) + 2) / 3)",
+    "week_day": "(CAST(strftime('%%w', {0}) AS INTEGER) + 1)",
+    "iso_week_day": "((CAST(strftime('%%w', {0}) AS INTEGER) + 6) %% 7 + 1)",
+    "week": "((CAST(strftime('%%j', {0}, '-3 days', 'weekday 4') AS INTEGER) - 1) / 7 + 1)",
+    "iso_year": "CAST(strftime('%%Y', {0}, '-3 days', 'weekday 4') AS INTEGER)",
+}
+DATES: Final = {
+    "year": "strftime('%%Y-01-01', {0})",
+    "quarter": "date({0}, 'start of month', '-' || ((strftime('%%m', {0}) - 1) %% 3) || ' months')",
+    "month": "strftime('%%Y-%%m-01', {0})",
+    "week": "date({0}, '-6 days', 'weekday 1')",
+    "day": "date({0})",
+}
+TIMES: Final = {
+    "hour": "strftime('%%H:00:00', {0})",
+    "minute": "strftime('%%H:%%M:00', {0})",
+    "second": "strftime('%%H:%%M:%%S', {0})",
+}
+DATETIMES: Final = {
+    **{kind: f"({each} || ' 00:00:00')" for kind, each in DATES.items()},
+    **{kind: f"(date({{0}}) || ' ' || {each})" for kind, each in TIMES.items()},
+}
+
+# SQLite rounds to milliseconds, so the fraction of a second is cut off first, and kept apart.
+SECONDS: Final = "substr({0}, 1, instr({0} || '.', '.') - 1)"
+FRACTION: Final = "substr({0}, instr({0} || '.', '.'))"
+MICROSECONDS: Final = (
+    f"(unixepoch({SECONDS}) * 1000000 + CAST(round(({FRACTION}) * 1e6) AS INTEGER))"
+)
+"""Since 1970, of a date or a time."""
+MOMENT: Final = (
+    "(datetime({0} / 1000000 - ({0} %% 1000000 < 0), 'unixepoch') || "
+    "replace(printf('.%%06d', ({0} %% 1000000 + 1000000) %% 1000000), '.000000', ''))"
+)
+"""The other way round."""
+DAY: Final = "date({0} / 1000000, 'unixepoch')"
+WHOLE_DAYS: Final = "({0} - ({0} %% 86400000000 + 86400000000) %% 86400000000)"
+
+_REPEAT: Final = "replace(hex(zeroblob({1})), '00', {0})"
+_FILLING: Final = f"substr({_REPEAT.format('{2}', '{1}')}, 1, max(0, {{1}} - length({{0}})))"
+FUNCTIONS: Final = {
+    "FLOOR": "(CAST({0} AS INTEGER) - ({0} < CAST({0} AS INTEGER)))",
+    "CEILING": "(CAST({0} AS INTEGER) + ({0} > CAST({0} AS INTEGER)))",
+    "MOD": "({0} - {1} * CAST(1.0 * {0} / {1} AS INTEGER))",
+    "PI": "3.141592653589793",
+    "DEGREES": "({0} * 57.29577951308232)",
+    "RADIANS": "({0} * 0.017453292519943295)",
+    "RANDOM": "((random() & 9007199254740991) / 9007199254740992.0)",
+    "REPEAT": f"substr({_REPEAT}, 1, {{1}} * length({{0}}))",
+    "LPAD": f"substr({_FILLING} || {{0}}, 1, {{1}})",
+    "RPAD": f"substr({{0}} || {_FILLING}, 1, {{1}})",
+}
+XOR: Final = "(({0} | {1}) - ({0} & {1}))"
+
+_OFFSET: Final = "(SELECT value FROM json_each({1}) WHERE key <= {0} ORDER BY key DESC LIMIT 1)"
+_YEARS: Final = (1900, 2100)
+_STEP: Final = 3 * 86400
+"""No time zone has changed and changed back within so many seconds."""
+
+
+def made(pattern: str, *arguments: Expression) -> tuple[str, tuple[Any, ...]]:
+    """The pattern with these expressions in its places."""
+    used = [arguments[int(number)] for number in re.findall(r"\{(\d)}", pattern)]
+    sql = pattern.format(*(f"({one})" for one, _ in arguments))
+    return sql, tuple(value for _, values in used for value in values)
+
+
+def local(moment: Expression, zone: str) -> Expression:
+    """A moment in UTC as the clocks of this zone show it, in whole seconds. Raises
+    ZoneInfoNotFoundError."""
+    seconds = made(SECONDS, moment)
+    if fixed := re.fullmatch(r"(?:UTC)?([+-])(\d\d?)(?::?(\d\d))?", zone):
+        sign, hours, minutes = fixed.groups("0")
+        return made(f"datetime({{0}}, '{sign}{60 * int(hours) + int(minutes)} minutes')", seconds)
+    return made(f"datetime({{0}}, {_OFFSET} || ' seconds')", seconds, ("%s", [_offsets(zone)]))
+
+
+@cache
+def _offsets(name: str) -> str:
+    """As JSON: from which moment on the zone is how many seconds ahead of UTC."""
+    zone = ZoneInfo(name)
+
+    def ahead(second: int) -> int:
+        offset = datetime.fromtimestamp(second, zone).utcoffset()
+        assert offset is not None
+        return int(offset.total_seconds())
+
+    first, last = (int(datetime(year, 1, 1, tzinfo=UTC).timestamp()) for year in _YEARS)
+    offsets = {"": ahead(first)}
+    for begin in range(first, last, _STEP):
+        if (then := ahead(begin + _STEP)) != ahead(begin):
+            seconds = range(begin, begin + _STEP + 1)
+            change = seconds[bisect_left(seconds, True, key=lambda one: ahead(one) == then)]
+            offsets[f"{datetime.fromtimestamp(change, UTC):%Y-%m-%d %H:%M:%S}"] = then
+    return json.dumps(offsets, separators=(",", ":"))
