@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from protocol import limits
-from protocol.cluster import maintenance, membership
+from protocol.cluster import coordination, maintenance, membership
 from protocol.cluster.suspicion import hears, majority
 from protocol.ids import DatabaseName, InvalidName, Peer
 from protocol.lifecycle import leftovers, replacement, vacancy
 from protocol.state import State
 from protocol.turn import Turn
-from protocol.wire.records import Record
+from protocol.wire.records import Record, enough
 
 
 def roughly(span: int) -> str:
@@ -157,6 +157,7 @@ def _short(turn: Turn, missing: set[Peer]) -> list[str]:
         or len(one.joined) < one.wanted
         or not missing.isdisjoint(one.peers)
     ]
+    short = [one for one in short if not membership.beyond_agreement(state, one)]
     if not short:
         return []
     few = [
@@ -179,6 +180,8 @@ def _short(turn: Turn, missing: set[Peer]) -> list[str]:
             )
     elif len(state.known) - len(missing) < largest:
         then = "they wait for a machine: start the silent one, or let another one join"
+    elif not any(enough(coordination.heard(turn, one.peers), one) for one in short):
+        then = "most members are silent, so no copy can be made: start them, or retire them"
     elif missing and len(replacement.able(turn)) < majority(len(state.known)):
         then = "nothing is repaired while so many nodes are silent: start them, or retire them"
     elif not awaited:

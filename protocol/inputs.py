@@ -120,6 +120,14 @@ class Drain:
 
 
 @frozen
+class DiskChanged:
+    """The disk has less room than the node wants to keep free, or has enough again (P37)."""
+
+    now: int
+    short: bool
+
+
+@frozen
 class Stopping:
     """This process was told to end, and will do so as soon as its last requests are answered
     (R68)."""
@@ -425,6 +433,7 @@ Input = (
     | Snapshotted
     | ContentsRead
     | VotersRemoved
+    | DiskChanged
 )
 
 __all__ = [
@@ -434,6 +443,7 @@ __all__ = [
     "ContentsRead",
     "CreateKey",
     "DataFound",
+    "DiskChanged",
     "DoorAck",
     "Drain",
     "DropDatabase",

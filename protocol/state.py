@@ -341,6 +341,8 @@ class State:
     """Sleeping databases of which this node is a member without a copy → when it has them woken."""
     vanished: set[str] = Factory(set[str])
     """Databases that sleep here, and whose data the last look at the disk has not found (F300)."""
+    disk_short: bool = False
+    """There is no room for more data here (F303)."""
     strangers: set[Peer] = Factory(set[Peer])
     """Nodes of other clusters that were heard. Each is logged once."""
     listening: bool = False

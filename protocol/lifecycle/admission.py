@@ -24,7 +24,7 @@ from attrs import evolve
 
 from protocol import limits
 from protocol.ids import Peer
-from protocol.inputs import PutToSleep, SetPreference
+from protocol.inputs import DiskChanged, PutToSleep, SetPreference
 from protocol.lifecycle import doors, process, sealed
 from protocol.state import Hosted, State
 from protocol.turn import Turn
@@ -134,6 +134,16 @@ def refusal_of_more(turn: Turn, app: str = "") -> tuple[Shortage, str] | None:
     if turn.state.draining:
         return "max-databases", "an operator takes this node out of service"
     return refusal(turn, app)
+
+
+def on_disk(turn: Turn, changed: DiskChanged) -> None:
+    turn.state.disk_short = changed.short
+
+
+def disk_short(turn: Turn) -> bool:
+    """While the disk is short, this node offers no room. So it gets no lost member's place, and a
+    new database only if there are too few other nodes (F303)."""
+    return turn.state.disk_short
 
 
 def admit(turn: Turn) -> None:

@@ -103,7 +103,7 @@ def next_ticket(turn: Turn) -> int:
 
 def on_ports(turn: Turn, lease: Lease, http: int, raft: int) -> None:
     lease.http, lease.raft = http, raft
-    room = 0 if shortage.is_short(turn) else lease.answer.room
+    room = 0 if shortage.is_short(turn) or admission.disk_short(turn) else lease.answer.room
     lease.answer = evolve(
         lease.answer, room=room, offer=Member(turn.me, turn.state.config.host, raft)
     )

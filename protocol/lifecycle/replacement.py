@@ -292,7 +292,7 @@ def on_needed(turn: Turn, sender: Peer, message: ReplacementNeeded) -> None:
     if record.member(turn.me) is not None:
         return
     free = max(1, state.config.max_databases - state.load())
-    room = free if admission.refusal_of_more(turn) is None else 0
+    room = 0 if admission.disk_short(turn) or admission.refusal_of_more(turn) else free
     turn.send(sender, ReplacementOffer(message.incarnation, state.config.host, room))
 
 

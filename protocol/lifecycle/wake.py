@@ -163,7 +163,7 @@ def _still_due(turn: Turn, hosted: Hosted) -> bool:
     complain(
         hosted,
         "wake-timeout",
-        "it has a long log to apply, or hangs: it is given more time with each start",
+        "too few members run, or it has a long log to apply, or hangs: each start gets more time",
     )
     Subject(turn, hosted).refuse_waiters()
     turn.after("wake", hosted.incarnation, turn.state.config.wake_deadline)

@@ -21,7 +21,7 @@ import trio
 from attrs import asdict, evolve, frozen
 
 from protocol.chart import TABLE, Chart
-from protocol.inputs import Boot, Input
+from protocol.inputs import Boot, DiskChanged, Input
 from protocol.lifecycle import admission
 from protocol.node import Config, Node
 from protocol.wire import codec
@@ -282,16 +282,16 @@ async def assemble(means: Prerequisites, instances: trio.Nursery) -> Parts:
         stderr=logs.descriptor(),
     )
     hosted = engine.state.hosted
+
+    def disk_changed(shortage: str) -> None:
+        gateway.take_writes(not shortage)
+        feed(DiskChanged(0, bool(shortage)))
+
     watches = Watches(
         StuckWatch(supervisor),
         StandstillWatch(supervisor),
         LogWatch(supervisor, gateway.folds.announced),
-        BoundsWatch(
-            supervisor,
-            reserve,
-            settings.rqlite.max_memory,
-            lambda short: gateway.take_writes(not short),
-        ),
+        BoundsWatch(supervisor, reserve, settings.rqlite.max_memory, disk_changed),
         DeletedWatch(supervisor),
         RunawayWatch(
             supervisor, max(settings.gateway.query_timeout, settings.gateway.transaction_timeout)

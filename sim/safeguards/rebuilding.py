@@ -12,7 +12,7 @@ from protocol import limits
 from protocol.cluster import coordination, maintenance, rollback, suspicion
 from protocol.ids import Peer
 from protocol.inputs import VotersRemoved
-from protocol.lifecycle import leftovers, rebuild, repairs, replacement, surplus, vacancy
+from protocol.lifecycle import admission, leftovers, rebuild, repairs, replacement, surplus, vacancy
 from protocol.rounds import PromiseRound, RebuildRound
 from protocol.state import Hosted
 from protocol.turn import Turn
@@ -187,6 +187,12 @@ REPLACEMENT: Final[tuple[Safeguard, ...]] = (
         "who lost its copy of a sleeping database waits for a client",
         replaced(repairs, "_wake_unknown", nothing),
         ("disk_lost_while_asleep", "newcomer_cut_off"),
+    ),
+    Safeguard(
+        "F303",
+        "a node with a full disk offers room",
+        replaced(admission, "disk_short", never),
+        ("full_disk_offers_no_room",),
     ),
     Safeguard(
         "F300",

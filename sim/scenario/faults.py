@@ -282,6 +282,7 @@ class Faults:
 
         def over() -> None:
             machine.disk.full = False
+            machine.look_at_the_disk()
             self._start_again(machine)
 
         self._until(machine, fault, over)

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from protocol.chart import Chart
+from protocol.inputs import DiskChanged
 from sim import timings
 from sim.rqlite.disk import Copy
 from sim.rqlite.host import FOREIGN
@@ -201,9 +202,10 @@ class Machine(Site):
     def look_at_the_disk(self) -> None:
         """When the disk is full, the node ends its members of replicated databases, because SQLite
         may have refused them a statement (P37)."""
-        if self.disk.full and self.node is not None and self.node.alive and not self.node.paused:
+        if self.node is not None and self.node.alive:
+            self.node.feed(DiskChanged, self.disk.full)
             for rqlited in list(self.processes.values()):
-                if rqlited.start.sources:
+                if self.disk.full and not self.node.paused and rqlited.start.sources:
                     rqlited.kill("disk")
 
     def state_of_name(self, internal: str) -> str:

@@ -113,6 +113,7 @@ def test_F86_the_settled_present_is_what_sqlite_makes_of_it(call: str) -> None:
         ("INSERT INTO t VALUES (datetime(('now')))", "plainly"),
         ('INSERT INTO t VALUES (datetime("now"))', "plainly"),
         ("INSERT INTO t VALUES (datetime(coalesce(?, 'now')))", "plainly"),
+        ("INSERT INTO t VALUES (date(coalesce(time('now'), 'now')))", "plainly"),
         ("INSERT INTO t VALUES (strftime('%s'))", "without a time"),
         ("INSERT INTO t VALUES (time('subsec'))", "subsec"),
         ("INSERT INTO t VALUES (datetime(a, 'localtime'))", "localtime"),

@@ -61,3 +61,15 @@ def test_F33_the_status_promises_no_repair_while_half_of_the_nodes_are_silent() 
         world.crash(peer)
     world.run(20 * SECOND)
     assert "1 database lacks a copy; nothing is repaired while so many" in said(world)
+
+
+def test_F67_the_status_promises_no_repair_without_a_quorum() -> None:
+    world = created(5)
+    for peer in ("p2", "p3"):
+        world.crash(peer)
+    world.run(20 * SECOND)
+    assert "most members are silent, so no copy can be made" in said(world)
+    for peer in ("p2", "p3"):
+        world.retire("p1", peer)
+    assert "lacks a copy" not in said(world)
+    assert "torpor recover myapp/users, on p1" in said(world)

@@ -14,16 +14,26 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from decimal import Decimal
 from itertools import tee
-from typing import Any, ClassVar
+from typing import Any, ClassVar, Final
 
 from django.core.exceptions import ImproperlyConfigured
+from django.db import InterfaceError
 from django.db.backends.sqlite3 import base as sqlite
 from django.db.backends.sqlite3.features import DatabaseFeatures as SQLiteFeatures
 from django.db.backends.sqlite3.introspection import DatabaseIntrospection as SQLiteIntrospection
+from django.db.backends.utils import debug_transaction
+from django.utils.dateparse import parse_date, parse_datetime, parse_time
 
 from runtime.client import dbapi
 from runtime.client.django.creation import DatabaseCreation
 from runtime.client.django.operations import DatabaseOperations
+
+_PARSERS: Final = {
+    "date": parse_date,
+    "time": parse_time,
+    "datetime": parse_datetime,
+    "timestamp": parse_datetime,
+}
 
 
 class _Cursor(dbapi.Cursor):
@@ -37,6 +47,18 @@ class _Cursor(dbapi.Cursor):
     def executemany(self, operation: str, seq_of_parameters: Iterable[Any]) -> _Cursor:
         peeked, every = tee(seq_of_parameters)
         return super().executemany(_converted(operation, next(peeked, ())), map(_plain, every))
+
+    def fetchmany(self, size: int | None = None) -> list[Any]:
+        """As in Django's own backend, columns that are declared as times give such objects."""
+        rows = super().fetchmany(size)
+        parsers = [_PARSERS.get(str(column[1]).lower()) for column in self.description or ()]
+        if not any(parsers):
+            return rows
+        return [tuple(map(_parsed, parsers, row)) for row in rows]
+
+
+def _parsed(parse: Any, value: Any) -> Any:
+    return (parse(value) or value) if parse and isinstance(value, str) else value
 
 
 def _converted(operation: str, parameters: Any) -> str:
@@ -58,6 +80,7 @@ def _value(value: Any) -> Any:
 class DatabaseFeatures(SQLiteFeatures):
     can_defer_constraint_checks = False
     can_clone_databases = False
+    closed_cursor_error_class = InterfaceError
     test_db_allows_multiple_connections = True
 
 
@@ -97,7 +120,8 @@ class DatabaseWrapper(sqlite.DatabaseWrapper):
             self.connection.autocommit = autocommit
 
     def _start_transaction_under_autocommit(self) -> None:
-        self._set_autocommit(False)
+        with debug_transaction(self, "BEGIN"):
+            self._set_autocommit(False)
 
     def disable_constraint_checking(self) -> bool:
         """The database never checks them."""
