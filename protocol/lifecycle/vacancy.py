@@ -84,6 +84,8 @@ def copy_due(turn: Turn, hosted: Hosted) -> bool:
     it fell asleep, all of it would begin again (F189). This also holds when the new member has its
     place, and has not joined yet: until then, the database bears no further loss (F294)."""
     record = hosted.record
+    if _outvoted(turn, hosted):
+        return True
     if turn.now >= hosted.woken_at + limits.COPY_HOLD:
         return False
     if _joining(turn, hosted):
@@ -99,6 +101,17 @@ def copy_due(turn: Turn, hosted: Hosted) -> bool:
 def _joining(turn: Turn, hosted: Hosted) -> bool:
     """Whether a member without a copy has its place, and can still join."""
     return any(peer in hosted.absent and suspicion.hears(turn, peer) for peer in voteless(hosted))
+
+
+def _outvoted(turn: Turn, hosted: Hosted) -> bool:
+    """Whether a member is back after its voter has left the Raft group, and is not taken in anew
+    yet. Asleep, all would count its copy, although it could not help to a quorum (F304)."""
+    since = hosted.repair.partial_since
+    return (hosted.leader and since > 0) and any(
+        turn.now < since + _patience(hosted, peer) + limits.COPY_HOLD
+        for peer in voteless(hosted)
+        if peer not in hosted.absent and suspicion.hears(turn, peer)
+    )
 
 
 def voteless(hosted: Hosted) -> list[Peer]:

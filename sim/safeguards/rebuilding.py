@@ -195,6 +195,12 @@ REPLACEMENT: Final[tuple[Safeguard, ...]] = (
         ("full_disk_offers_no_room",),
     ),
     Safeguard(
+        "F304",
+        "a database falls asleep while a member has no vote",
+        replaced(vacancy, "_outvoted", never),
+        ("vote_lost_before_a_sleep",),
+    ),
+    Safeguard(
         "F300",
         "nobody misses the data of a sleeping database",
         replaced(leftovers, "_vanished", lambda *_: set[str]()),
