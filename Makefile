@@ -71,7 +71,7 @@ pages: $(VENV)/.run ## Write the generated pages of specs/ again
 	$(PY) -m runtime.settings --markdown
 	$(PY) specs/shown.py
 
-fuzz: dev ## The property tests with the long profile, and kills at each effect (many minutes; a failure prints the command that replays it)
+fuzz: dev test-tools ## The property tests with the long profile, and kills at each effect (many minutes; a failure prints the command that replays it)
 	HYPOTHESIS_PROFILE=long TORPOR_REQUIRE_RQLITED=1 $(PY) -m pytest --timeout=0 -m "hypothesis or long" $(ARGS)
 
 seeds: $(VENV)/.run ## Generated scenarios, as CI plays them (SEEDS=2000 FIRST=1 JOBS=2; failures/ gets what breaks)
@@ -140,3 +140,4 @@ rqlited: $(UV)
 
 test-tools: $(UV)
 	@configs/test-tools.sh $(VENV)
+	@configs/django-tests.sh $(VENV)

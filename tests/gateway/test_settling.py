@@ -38,6 +38,7 @@ def settled(sql: str) -> str:
         ("INSERT INTO t VALUES (date ( ), 'now', ('now'))", "INSERT INTO t VALUES (date ( '2026-01-02 03:04:05.678'), 'now', ('now'))"),
         ("INSERT INTO t VALUES (strftime('%s', 'now', 'utc '))", "INSERT INTO t VALUES (strftime('%s', '2026-01-02 03:04:05.678', 'utc '))"),
         ("INSERT INTO t VALUES (timediff('now', a), timediff(?, 'now'))", "INSERT INTO t VALUES (timediff('2026-01-02 03:04:05.678', min(a, ':')), timediff(min(?, ':'), '2026-01-02 03:04:05.678'))"),
+        ("DELETE FROM t WHERE at < date(trim(date('now')))", "DELETE FROM t WHERE at < date(min(trim(date('2026-01-02 03:04:05.678')), ':'))"),
         ("INSERT INTO t VALUES (hex(randomblob(2)), randomblob(0))", "INSERT INTO t VALUES (hex(x'0001'), x'02')"),
         ("INSERT INTO t VALUES (1) RETURNING 'random()', unixepoch('2020-01-01')", "INSERT INTO t VALUES (1) RETURNING 'random()', unixepoch('2020-01-01')"),
     ],

@@ -1,0 +1,78 @@
+"""Django's own tests of databases, against a real node.
+
+They come with Django's source, which ``make test-tools`` unpacks. What fails, although it passes
+with a SQLite file, has to be named in ``django_suite/differences.py``.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+import trio
+
+from tests.client.django_suite.differences import explained
+from tests.node.node_world import APP, world
+
+ROOT = Path(__file__).parents[2]
+THEIRS = Path(sys.prefix) / "django-tests"
+SETTINGS = Path(__file__).with_name("django_suite")
+
+QUERIES = """
+    basic transactions transaction_hooks lookup expressions aggregation model_fields db_functions
+    queries timezones
+"""
+SCHEMAS = "schema introspection backends"
+MIGRATIONS = "migrations inspectdb indexes constraints"
+RELATIONS = """
+    many_to_one many_to_many one_to_one delete delete_regress prefetch_related select_related
+    model_inheritance model_regress bulk_create get_or_create update defer ordering raw_query
+    annotations aggregation_regress expressions_case expressions_window dates datetimes
+    field_defaults multiple_database fixtures serializers
+"""
+APPLICATIONS = "auth_tests contenttypes_tests sessions_tests admin_changelist model_forms"
+
+
+@pytest.mark.real
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("labels", "passed"),
+    [
+        pytest.param(QUERIES, 1800, id="queries"),
+        pytest.param(SCHEMAS, 350, id="schemas"),
+        pytest.param(MIGRATIONS, 800, id="migrations", marks=pytest.mark.long),
+        pytest.param(RELATIONS, 1000, id="relations", marks=pytest.mark.long),
+        pytest.param(APPLICATIONS, 1500, id="applications", marks=pytest.mark.long),
+    ],
+)
+async def test_R21_djangos_own_suite(tmp_path: Path, labels: str, passed: int) -> None:
+    assert THEIRS.is_dir(), "make test-tools"
+    report = tmp_path / "report.json"
+    async with world(tmp_path, hibernation_timeout="1h", logging={"level": "info"}) as node:
+        host = node.node.gateway.removeprefix("http://")
+        options = ["--settings", "torpor_settings", "--parallel", "1", "--noinput"]
+        given = {
+            "PYTHONPATH": f"{SETTINGS}{os.pathsep}{ROOT}",
+            "TMPDIR": str(tmp_path),
+            "TORPOR_SUITE": f"torpor://{node.key}@{host}/{APP}/",
+            "TORPOR_SUITE_REPORT": str(report),
+        }
+        done = await trio.run_process(
+            [sys.executable, "runtests.py", *options, *labels.split()],
+            cwd=THEIRS,
+            env=os.environ | given,
+            capture_stdout=True,
+            stderr=subprocess.STDOUT,
+            check=False,
+        )
+    assert done.returncode == 0, done.stdout.decode(errors="replace")[-5000:]
+    result = json.loads(report.read_text())
+    unexplained = [
+        f"{test}\n{trace}" for test, trace in result["failed"] if not explained(test, trace)
+    ]
+    assert not unexplained, "\n".join(unexplained)
+    assert result["passed"] >= passed
