@@ -180,6 +180,8 @@ class Trash:
 
     internal: str
     incarnation: str
+    members: tuple[str, ...] = ()
+    """If this node was a member to the end: all that were. Most of them have each write (F263)."""
 
 
 @frozen

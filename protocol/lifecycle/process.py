@@ -389,5 +389,6 @@ def bury(turn: Turn, hosted: Hosted) -> None:
         turn.erase(f"withdrawn/{incarnation}")
     turn.act(ReleasePorts(hosted.ticket))
     del turn.state.by_ticket[hosted.ticket]
-    turn.act(Trash(hosted.internal, incarnation))
+    members = tuple(one.peer for one in hosted.record.joined)
+    turn.act(Trash(hosted.internal, incarnation, members if turn.me in members else ()))
     turn.state.unhost(incarnation)

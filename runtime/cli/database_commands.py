@@ -12,7 +12,7 @@ import time
 from collections.abc import Iterable
 from contextlib import closing
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 import click
 from rich.console import Console
@@ -206,8 +206,12 @@ def _doubt(it: Asker, copy: Instance) -> str:
     best = max(nodes, key=lambda one: ends.get(one["peer"], own))
     if ends.get(best["peer"], own) > own:
         return f"; it may lack writes: {best['name']} has a newer copy"
-    silent = ", ".join(one["name"] for one in nodes if one["peer"] not in ends)
-    return f"; it may lack writes: {silent} cannot be asked" if silent else ""
+    members = copy.members.read_text().split() if copy.members.exists() else []
+    if not members:
+        return "; it may lack writes: this node was no member when it came there"
+    if 2 * sum(any(ends.get(peer, ())) for peer in members) <= len(members):
+        return "; it may lack writes: most other copies are gone, or cannot be asked"
+    return ""
 
 
 def _since(copy: Instance) -> str:
@@ -215,15 +219,15 @@ def _since(copy: Instance) -> str:
     return time.strftime("in the trash since %Y-%m-%d %H:%M:%S", since)
 
 
-def restore(where: Target, copy: Instance, *, replace: bool = False) -> None:
-    """Import a copy from the trash. Raises :class:`Failed`."""
+def restore(where: Target, copy: Instance, **how: Any) -> None:
+    """Import a copy from the trash. ``how`` is for ``sending.send``. Raises :class:`Failed`."""
     from runtime.cli.importing import reading, sending, sources
 
     with tempfile.TemporaryDirectory(prefix="torpor-") as beside:
         file = Path(beside) / "database.sqlite"
         _salvage(copy, file)
         with sources.opened(file) as source:
-            sending.send(where, source, reading.read(source.database), replace=replace)
+            sending.send(where, source, reading.read(source.database), **how)
 
 
 def _salvage(copy: Instance, into: Path) -> int:

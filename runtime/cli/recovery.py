@@ -1,7 +1,7 @@
 """The command ``torpor recover``: a database has lost most of its copies for good (F67).
 
     look at all that may fail → close the name → drop the database → import this node's copy from
-    the trash → give it its settings → open the name
+    the trash, under its old settings → open the name
 
 Whatever ends the command after its first step, the name stays closed, and the same command goes on
 from there (F297)."""
@@ -9,15 +9,18 @@ from there (F297)."""
 from __future__ import annotations
 
 import time
+from collections.abc import Mapping
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 import click
 
 from runtime.cli.asker import Asker, asker
 from runtime.cli.database_commands import restore
+from runtime.cli.importing import sending
 from runtime.cli.target import Failed, Target, failed, options, target
 from runtime.client import TorporError, calls
+from runtime.gateway.routing.storage import RECOVERY
 from runtime.machine.directories import Directories, Instance
 
 _STOPPED_WITHIN_S: Final = 60.0
@@ -43,30 +46,36 @@ def recover(
 ) -> None:
     """Bring a database back after most of its machines were lost for good, from the copy of the
     local node. Retire those machines first. The key needs the scope admin."""
-    begun = it.ask("recoveries").get(database)
     if abandon:
-        if begun is None:
-            raise Failed(f"no recovery of {database} was begun on this node")
         it.ask("recovery end", database=database)
         click.echo(f"{database} is open; what is in the trash, `torpor undrop` brings back")
         return
     where = target(database, it.data_dir, url, key, key_file)
     _check_key(where)
     named = {"app": where.app, "name": where.database}
-    if begun is None and (because := _not_lost(it, where)):
+    begun = it.ask("recovery", database=database)
+    view = begun or it.ask("inspect", **named)[0]
+    if begun is None and (because := _not_lost(it, where, view)):
         raise Failed(f"{database} is not recovered: {because}")
     if not yes:
         question = "Writes that only the lost machines had are gone. Go on with what this one has?"
         click.confirm(question, abort=True)
-    begun = it.ask("recovery begin", **named)
+    # Another command may have recovered it while this one waited for the answer.
+    recovery = it.ask("recovery begin", incarnation=view["incarnation"], **named)
+
+    def importing() -> None:
+        it.ask("recovery imports", database=database)
+        it.ask("set", **{key: str(recovery[key]) for key in ("sleep_after", "replicas")}, **named)
+
     try:
-        restore(where, _in_trash(it, where, begun["incarnation"]))
+        copy = _in_trash(it, where, recovery["incarnation"])
+        restore(where, copy, replace=recovery["importing"], begun=importing, keys=RECOVERY)
     except Failed as failure:
         raise type(failure)(
-            f"{failure.message}\n{database} stays closed, and nothing is lost: the same command "
-            "goes on; with --abandon, clients get the database as it is"
+            f"{failure.message.removesuffix(sending.REPLACE)}\n{database} stays closed, and the "
+            "same command goes on. Or --abandon gives clients the database as it is, and "
+            "`torpor undrop --file` gives you the rows that it had."
         ) from None
-    it.ask("set", sleep_after=str(begun["sleep_after"]), replicas=str(begun["replicas"]), **named)
     it.ask("recovery end", database=database)
     click.echo(f"{database}: back again, with what this machine had")
 
@@ -81,10 +90,9 @@ def _check_key(where: Target) -> None:
             raise failed(error) from None
 
 
-def _not_lost(it: Asker, where: Target) -> str:
+def _not_lost(it: Asker, where: Target, view: Mapping[str, Any]) -> str:
     """Why a database cannot be recovered here, or need not be. Empty: it can."""
     named = {"app": where.app, "name": where.database}
-    view = it.ask("inspect", **named)[0]
     nodes = {one["peer"]: one for one in it.ask("nodes")}
     lacking = {one["peer"] for one in it.ask("copies", **named)["members"] if one["lacking"]}
     members = [one["peer"] for one in view["members"] if one["raft"]]
@@ -105,9 +113,6 @@ def _not_lost(it: Asker, where: Target) -> str:
     if not best["me"]:
         own = "an older" if any(one["me"] for one in having) else "no"
         return f"this node has {own} copy; run the command on {best['name']}"
-    wanted = view["replication_factor"]
-    if sum(one["heard"] for one in nodes.values()) < wanted:
-        return f"it needs {wanted} nodes again: let other machines join, or torpor set --replicas"
     return ""
 
 

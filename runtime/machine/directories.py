@@ -47,6 +47,11 @@ class Instance:
         return self.path / "marker"
 
     @property
+    def members(self) -> Path:
+        """In the trash: the members of the database when it was dropped, if this node was one."""
+        return self.path / "members"
+
+    @property
     def run(self) -> Path:
         """The process that was started here last; see :mod:`runtime.rqlited.orphans`."""
         return self.path / "run.json"

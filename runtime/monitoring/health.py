@@ -50,11 +50,11 @@ def _healths(state: State, peers: set[str]) -> dict[str, Health]:
     }
 
 
-def unfinished(state: State, now: int) -> int:
-    """How many databases lack a copy, or have one on a machine that is taken out of service."""
+def finished(state: State, now: int) -> dict[str, bool]:
+    """Whether each database has all its copies, on machines that are not taken out of service."""
     turn = Turn(state, None, now)
     staying = {peer for peer in heard(state, now) if not maintenance.drains(turn, peer)}
-    return sum(health != "whole" for health in _healths(state, staying).values())
+    return {one: health == "whole" for one, health in _healths(state, staying).items()}
 
 
 def of_cluster(state: State, now: int) -> dict[str, Any]:

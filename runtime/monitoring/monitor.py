@@ -123,11 +123,11 @@ class Monitor:
         while True:
             await trio.sleep(STEP)
             self._awake.append(sum(one.phase == "active" for one in self._state.records.values()))
-            self._pace.note(now := self._clock(), health.unfinished(self._state, now))
+            self._pace.note(now := self._clock(), health.finished(self._state, now))
 
     def forecast(self) -> list[str]:
         """When the repairs that are under way will be done."""
-        return self._pace.forecast(now := self._clock(), health.unfinished(self._state, now))
+        return self._pace.forecast(now := self._clock(), health.finished(self._state, now))
 
     async def _learn_names(self) -> None:
         """Ask each process once. Names are stored, since that of a dead machine matters most."""

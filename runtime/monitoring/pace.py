@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import deque
+from collections.abc import Mapping
 from typing import Final
 
 from attrs import Factory, define
@@ -15,21 +16,32 @@ LOOKS: Final = 30
 
 @define
 class Pace:
-    """How many databases were left to repair or to move, at each look. Times are microseconds."""
+    """Times are microseconds. ``whole`` says of each database whether nothing is left to repair or
+    to move."""
 
     _looks: deque[tuple[int, int]] = Factory(lambda: deque[tuple[int, int]](maxlen=LOOKS))
+    """When, and how many were done by then."""
+    _left: set[str] = Factory(set[str])
 
-    def note(self, now: int, left: int) -> None:
-        self._looks.append((left, now))
+    def note(self, now: int, whole: Mapping[str, bool]) -> None:
+        self._looks.append((now, self._done(whole)))
+        self._left = {one for one, done in whole.items() if not done}
+        if not self._left:
+            self._looks.clear()
 
-    def forecast(self, now: int, left: int) -> list[str]:
-        """One sentence, or none while nothing gets done. The pace counts from the last look that
-        found the most, so the wait before the first repair does not slow it."""
-        most, since = max(self._looks, default=(0, now))
-        if not 0 < left < most:
+    def _done(self, whole: Mapping[str, bool]) -> int:
+        """One that was dropped is not left, but was not repaired either."""
+        before = self._looks[-1][1] if self._looks else 0
+        return before + sum(whole.get(one, False) for one in self._left)
+
+    def forecast(self, now: int, whole: Mapping[str, bool]) -> list[str]:
+        """One sentence, or none while nothing gets done. The wait before the first repair does not
+        count for the pace."""
+        since, before = min(self._looks, key=lambda one: (one[1], -one[0]), default=(now, 0))
+        done, took = self._done(whole) - before, now - since
+        left = len(whole) - sum(whole.values())
+        if not (done and left):
             return []
-        done, took = most - left, now - since
         past = f"databases are repaired or moved: {done} in the last {roughly(took)}"
-        return [
-            f"{past}, {left} to go; at this pace that takes about {roughly(left * took // done)}"
-        ]
+        then = f"at this pace that takes about {roughly(left * took // done)}"
+        return [f"{past}, {left} to go; {then}"]

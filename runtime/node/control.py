@@ -27,6 +27,7 @@ import structlog
 import trio
 
 from protocol import views
+from protocol.cluster.membership import beyond_agreement
 from protocol.effects import Answer
 from protocol.ids import DatabaseName, InvalidName
 from protocol.inputs import (
@@ -102,11 +103,14 @@ class Control:
             "sleep": self._sleep,
             "set": self._set,
             "drop": self._drop,
-            "recoveries": lambda _: msgspec.to_builtins(recoveries.own),
+            "recovery": lambda request: msgspec.to_builtins(
+                recoveries.of(str(request.get("database")))
+            ),
             "log ends": lambda request: monitor.log_ends(
                 str(request.get("internal")), str(request.get("incarnation"))
             ),
             "recovery begin": self._begin_recovery,
+            "recovery imports": lambda request: recoveries.importing(str(request.get("database"))),
             "recovery end": lambda request: recoveries.end(str(request.get("database"))),
             "restart-gateway": self._restart_gateway,
             "keys": self._keys,
@@ -162,7 +166,7 @@ class Control:
                 answer = await answer
             return json.dumps({"ok": answer}).encode()
         except Refused as refused:
-            return json.dumps({"error": str(refused)}).encode()
+            return json.dumps({"error": with_names(str(refused), self._names())}).encode()
         except Exception:  # a bug in a view must not end the node; the operator sees it in the log
             log.exception("control request failed")
             return b'{"error": "the node could not answer; see its log"}'
@@ -284,26 +288,34 @@ class Control:
         sent_at = request.get("sent_at")
         if isinstance(sent_at, float) and (because := outdated(sent_at)):
             raise Refused(because)
+        if (name := f"{request.get('app')}/{request.get('name')}") in self._recoveries.names:
+            raise Refused(f"{name} is being recovered; torpor status says where")
         named = str(request.get("incarnation"))
         chosen = named if named in self._engine.state.leftovers else self._chosen(request)
         return await self._done(lambda number: DropDatabase(0, number, chosen))
 
     async def _begin_recovery(self, request: Mapping[str, Any]) -> Any:
         """Close the name, and drop the database. This may be repeated."""
-        name, records = f"{request.get('app')}/{request.get('name')}", self._engine.state.records
-        recovery = self._recoveries.own.get(name)
+        app, name, state = str(request.get("app")), str(request.get("name")), self._engine.state
+        database = f"{app}/{name}"
+        recovery = self._recoveries.of(database)
         if recovery is None:
             record = self._record(request)
             recovery = Recovery(record.incarnation, record.preference.sleep_after, record.wanted)
-        try:
-            await self._recoveries.begin(name, recovery)
-        except Refused as refused:
-            raise Refused(with_names(str(refused), self._names())) from None
-        if (old := recovery.incarnation) in records:
-            members = (await self._monitor.copies(records[old]))["members"]
-            lacking = tuple(one["peer"] for one in members if one["lacking"])
-            await self._done(lambda number: DropDatabase(0, number, old, lacking))
+            needed = max(record.wanted, state.config.replication_factor)
+            if len(self._monitor.heard()) < needed:
+                raise Refused(f"{database} needs {needed} nodes: let other machines join first")
+        await self._recoveries.begin(database, recovery)
+        for record in state.living(DatabaseName(app, name).internal):
+            # That of an earlier try may have lost its machines too.
+            if record.incarnation == recovery.incarnation or beyond_agreement(state, record):
+                await self._give_up(record)
         return msgspec.to_builtins(recovery)
+
+    async def _give_up(self, record: Record) -> None:
+        members = (await self._monitor.copies(record))["members"]
+        lacking = tuple(one["peer"] for one in members if one["lacking"])
+        await self._done(lambda number: DropDatabase(0, number, record.incarnation, lacking))
 
     def _record(self, request: Mapping[str, Any]) -> Record:
         return self._engine.state.records[self._chosen(request)]

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from typing import Any, Final, Protocol
 
@@ -347,6 +348,9 @@ class Executor:
         self._resting.forget(action.incarnation)
         try:
             place = self._directories.instance(action.internal, action.incarnation)
+            if action.members:
+                with suppress(OSError):  # a full disk needs the move most of all
+                    place.members.write_text(" ".join(action.members))
             self._directories.to_trash(place)
         except OSError as error:
             # The data stays where it is. Nothing is lost, and no later database uses this

@@ -16,7 +16,7 @@ import trio
 from protocol import views
 from protocol.inputs import DataFound, Input
 from protocol.node import Node
-from runtime.machine.directories import Directories
+from runtime.machine.directories import Directories, Instance
 from runtime.node.driver import monotonic
 from runtime.node.recoveries import Recoveries
 from runtime.rqlited.trash import TrashLimit
@@ -39,17 +39,21 @@ def needed(engine: Node, recoveries: Recoveries) -> frozenset[str]:
     return views.scarce(engine.state, monotonic()) | recovered
 
 
-async def run(directories: Directories, needed: Needed, feed: Callable[[Input], None]) -> None:
-    """Until cancelled. ``feed`` gives the engine an input."""
+async def run(
+    directories: Directories, engine: Node, needed: Needed, feed: Callable[[Input], None]
+) -> None:
+    """Until cancelled. The engine is only read; ``feed`` gives it an input."""
     while True:
-        await look(directories, needed, feed)
+        await look(directories, engine, needed, feed)
         await trio.sleep(_HOUR)
 
 
-async def look(directories: Directories, needed: Needed, feed: Callable[[Input], None]) -> None:
+async def look(
+    directories: Directories, engine: Node, needed: Needed, feed: Callable[[Input], None]
+) -> None:
     """Look once."""
     try:
-        found = await trio.to_thread.run_sync(directories.marked)
+        found = await trio.to_thread.run_sync(_found, directories, frozenset(engine.state.hosted))
         feed(DataFound(0, tuple((one.name, one.incarnation) for one in found)))
     except OSError as error:  # the next look may succeed, and nothing depends on it
         log.warning("data directory not looked at", because=str(error))
@@ -58,6 +62,12 @@ async def look(directories: Directories, needed: Needed, feed: Callable[[Input],
         log.info("trash emptied", entries=deleted)
     if failed:  # it only takes room: no reason to end the node
         log.warning("trash not emptied", entries=len(failed), because=str(failed[0]))
+
+
+def _found(directories: Directories, hosted: frozenset[str]) -> list[Instance]:
+    """Without Raft's log, what a member has is no copy any more (F300)."""
+    marked = directories.marked()
+    return [one for one in marked if one.incarnation not in hosted or one.raft_log.exists()]
 
 
 async def bound(limit: TrashLimit, engine: Node, needed: Needed) -> None:

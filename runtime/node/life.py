@@ -122,7 +122,9 @@ async def _serve(means: Prerequisites, parts: Parts, stop: Stop) -> None:
         control.start_soon(_drive, parts, stop)
         await control.start(parts.control.run, means.directories.data_dir)
         needed = partial(housekeeping.needed, parts.engine, parts.recoveries)
-        control.start_soon(housekeeping.run, means.directories, needed, parts.driver.feed)
+        control.start_soon(
+            housekeeping.run, means.directories, parts.engine, needed, parts.driver.feed
+        )
         trash = TrashLimit(means.directories, means.settings.database.max_size_per_app)
         control.start_soon(housekeeping.bound, trash, parts.engine, needed)
         control.start_soon(parts.watches.run)

@@ -4,9 +4,10 @@
 a client would find an empty database, and might write to it. So the name is closed before, in the
 gateways of all nodes, and opened when the rows are back.
 
-Each node says which names it has closed, and only it can open them again. It tells the others again
-and again. They keep what they were told, also on their disks, and ask it again until its list is
-empty, or it is retired. So it does no harm if a node is away at any of these steps."""
+Each node says which names it has closed, and only it can open them again. The others keep its word,
+also on their disks. While any name is closed, all nodes pass on all words, again and again. So a
+node that was away hears of it, even if that one is gone by then. Once it is retired, an
+operator can open its names on any node."""
 
 from __future__ import annotations
 
@@ -27,6 +28,7 @@ from runtime.transport.network import Network
 
 FILE: Final = "recoveries.json"
 LOOK_S: Final = 1.0
+GLANCE_S: Final = 0.05
 
 
 class Recovery(msgspec.Struct, frozen=True):
@@ -35,14 +37,23 @@ class Recovery(msgspec.Struct, frozen=True):
     incarnation: str
     sleep_after: int
     replicas: int
+    importing: bool = False
+    """The new database was found empty. So whatever it has now has come from the recovery."""
 
 
 class Word(msgspec.Struct, frozen=True):
     """What one node has closed, by APP/NAME. Of two words, that with the later ``at`` counts."""
 
-    peer: str
     at: int
     closed: dict[str, Recovery]
+
+
+Words = dict[str, Word]
+"""By the peer whose word it is."""
+
+
+def _without(closed: dict[str, Recovery], name: str) -> dict[str, Recovery]:
+    return {key: one for key, one in closed.items() if key != name}
 
 
 class Recoveries:
@@ -61,10 +72,11 @@ class Recoveries:
         self._heard = heard
         self._path = data_dir / FILE
         self._close = close
-        self._words = notes.read(self._path, dict[str, Word])
+        self._words = notes.read(self._path, Words)
         self._stored = self._closed()
+        self._told: tuple[str, ...] = ()
         self._storing = trio.Lock()
-        self._exchange = Question(network, self._me, "closed names", Word, self._answer)
+        self._exchange = Question(network, self._me, "closed names", Words, self._answer)
         self._tell_gateway()
 
     @property
@@ -72,19 +84,34 @@ class Recoveries:
         """The recoveries that were begun on this node, and have not ended."""
         return self._closed().get(self._me, {})
 
+    @property
+    def names(self) -> tuple[str, ...]:
+        """All that are closed, by whichever node."""
+        return tuple(sorted(name for closed in self._closed().values() for name in closed))
+
     def problems(self) -> list[str]:
-        return [
+        return [self._why(name, peer) for peer, closed in self._closed().items() for name in closed]
+
+    def _why(self, name: str, peer: str) -> str:
+        if peer in self._state.retired:
+            return (
+                f"{name} is closed: the node that recovered it is retired, and had its rows; "
+                f"torpor recover {name} --abandon gives it to clients as it is, which may be empty"
+            )
+        return (
             f"{name} is closed while it is recovered on {peer}; if that command has ended, give it "
             f"there again: torpor recover {name}"
-            for peer, closed in self._closed().items()
-            for name in closed
-        ]
+        )
+
+    def of(self, name: str) -> Recovery | None:
+        """The one that was begun on this node. Raises :class:`Refused` if another node has one."""
+        for peer, closed in self._closed().items():
+            if peer != self._me and name in closed:
+                raise Refused(self._why(name, peer))
+        return self.own.get(name)
 
     async def begin(self, name: str, recovery: Recovery) -> None:
         """Returns when every node that is heard keeps clients out. Raises :class:`Refused`."""
-        for peer, closed in self._closed().items():
-            if peer != self._me and name in closed:
-                raise Refused(f"{name} is being recovered on {peer}")
         before = self.own
         try:
             if silent := await self._say(before | {name: recovery}):
@@ -93,22 +120,38 @@ class Recoveries:
             await self._say(before)
             raise
 
+    async def importing(self, name: str) -> None:
+        """Raises :class:`Refused`."""
+        if name not in self.own:
+            raise Refused(f"the recovery of {name} has ended meanwhile")
+        await self._say(self.own | {name: msgspec.structs.replace(self.own[name], importing=True)})
+
     async def end(self, name: str) -> None:
         """Raises :class:`Refused`."""
-        await self._say({key: one for key, one in self.own.items() if key != name})
+        owners = {peer for peer, closed in self._closed().items() if name in closed}
+        for peer in owners & self._state.retired:
+            word = self._words[peer]
+            self._words[peer] = Word(max(word.at + 1, time.time_ns()), _without(word.closed, name))
+        if self.of(name) is None and not owners:
+            raise Refused(f"no recovery of {name} is under way")
+        await self._say(_without(self.own, name))
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Until cancelled. A node that is back is told at once, before it can create the name."""
+        told: set[str] = set()
+        due = 0.0
         while True:
-            await trio.sleep(LOOK_S)
-            for peer in self._state.retired.intersection(self._closed()):
-                self._take(Word(peer, self._words[peer].at + 1, {}))
-            await self._talk(self._heard() if self.own else self._heard() & self._closed().keys())
+            await trio.sleep(GLANCE_S if self._closed() else LOOK_S)
+            heard = self._heard() if self._closed() else set[str]()
+            if trio.current_time() >= due:
+                told, due = set[str](), trio.current_time() + LOOK_S
+            await self._talk(heard - told)
+            told = heard
             await self._store()
 
     async def _say(self, closed: dict[str, Recovery]) -> set[str]:
         """Returns the nodes that are heard, and have not answered."""
-        self._words[self._me] = Word(self._me, 0, closed)
+        self._words[self._me] = Word(0, closed)
         self._tell_gateway()
         if because := await self._store():
             raise Refused(f"{self._path} cannot be written: {because}")
@@ -116,30 +159,31 @@ class Recoveries:
 
     async def _talk(self, peers: Iterable[str]) -> set[str]:
         others = set(peers) - {self._me}
-        answers = await self._exchange.ask(others, msgspec.json.encode(self._word()).decode())
-        for word in answers.values():
-            self._take(word)
+        answers = await self._exchange.ask(others, msgspec.json.encode(self._all()).decode())
+        for words in answers.values():
+            self._take(words)
         return others - answers.keys()
 
-    def _answer(self, theirs: str) -> Word:
-        self._take(msgspec.json.decode(theirs, type=Word))
-        return self._word()
+    def _answer(self, theirs: str) -> Words:
+        self._take(msgspec.json.decode(theirs, type=Words))
+        return self._all()
 
-    def _word(self) -> Word:
-        return Word(self._me, time.time_ns(), self.own)
+    def _all(self) -> Words:
+        return self._words | {self._me: Word(time.time_ns(), self.own)}
 
-    def _take(self, word: Word) -> None:
-        before = self._words.get(word.peer, Word(word.peer, 0, {}))
-        if word.at > before.at:
-            self._words[word.peer] = word
-            if word.closed != before.closed:
-                self._tell_gateway()
+    def _take(self, words: Words) -> None:
+        for peer, word in words.items():
+            if peer != self._me and word.at > self._words.get(peer, Word(0, {})).at:
+                self._words[peer] = word
+        self._tell_gateway()
 
     def _closed(self) -> dict[str, dict[str, Recovery]]:
         return {peer: word.closed for peer, word in self._words.items() if word.closed}
 
     def _tell_gateway(self) -> None:
-        self._close(tuple(sorted(name for closed in self._closed().values() for name in closed)))
+        if (names := self.names) != self._told:
+            self._told = names
+            self._close(names)
 
     async def _store(self) -> str:
         """Write what has changed. Returns why that has failed, or nothing."""

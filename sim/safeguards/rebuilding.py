@@ -64,6 +64,10 @@ def no_waiters(_turn: Turn, _hosted: Hosted) -> list[int]:
     return []
 
 
+def _none_missed(*_given: object) -> set[str]:
+    return set()
+
+
 REBUILDING: Final[tuple[Safeguard, ...]] = (
     Safeguard(
         "P54",
@@ -203,7 +207,7 @@ REPLACEMENT: Final[tuple[Safeguard, ...]] = (
     Safeguard(
         "F300",
         "nobody misses the data of a sleeping database",
-        replaced(leftovers, "_vanished", lambda *_: set[str]()),
+        replaced(leftovers, "_vanished", _none_missed),
         ("directory_lost_while_asleep",),
     ),
     Safeguard(

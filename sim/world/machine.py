@@ -39,9 +39,6 @@ class Machine(Site):
         self.node: NodeProcess | None = None
         self.copy: Copy | None = None
         """The last snapshot that a scenario took of its disk."""
-        self.robbed = False
-        """Its disk was lost or put back to an earlier state, so data may be gone for good
-        (``sim.checks.lost``)."""
         self.halted = False
         """Its engine ended the node for good; nothing starts it again."""
         self._network = network

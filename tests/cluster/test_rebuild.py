@@ -135,15 +135,20 @@ async def test_F296_other_nodes_do_not_count_a_copy_that_is_not_there_yet(tmp_pa
         await lost.until(event("copy complete"), since=at)
 
 
+@pytest.mark.parametrize("gone", ["shop_users", "shop_users/*/rqlite"])
 async def test_F300_a_sleeping_database_whose_directory_is_gone_gets_a_new_copy(
-    tmp_path: Path,
+    tmp_path: Path, gone: str
 ) -> None:
-    async with cluster(tmp_path, hibernation_timeout="2s") as nodes:
+    """On a slow machine the others may sleep again before the copy is made. The next try comes
+    after ``replace_after``."""
+    async with cluster(
+        tmp_path, hibernation_timeout="2s", database={"replace_after": "5s"}
+    ) as nodes:
         await nodes[0].execute("users", "CREATE TABLE t AS SELECT 7 AS n")
         await until_asleep(nodes, sealed=True)
         lost = nodes[2]
         await die(lost)
-        shutil.rmtree(lost.data / "shop_users")
+        shutil.rmtree(next(lost.data.glob(gone)))
         at = len(lost.lines)
         await lost.start()
         await lost.until(event("copy complete"), since=at, within=60)

@@ -9,6 +9,11 @@ import psutil
 import pytest
 import trio
 
+from runtime.cli.database_commands import restore
+from runtime.cli.target import Target
+from runtime.gateway.routing.storage import RECOVERY
+from runtime.machine.directories import Directories
+from runtime.node.ask import Refused
 from runtime.spawned_cluster import ask
 from tests.cli.command import answer, torpor
 from tests.cluster.cluster_world import (
@@ -82,6 +87,16 @@ async def test_F67_F297_F299_a_database_comes_back_from_one_copy_while_its_clien
         assert (code, "back again" in text) == (0, True), text
         assert await rows_of(others[0]) == [7, 8]
         assert (await answer(one, "inspect", NAME))[0]["sleep_after"] == 0
+        with pytest.raises(Refused, match="no incarnation"):  # another command had waited
+            await ask(
+                one.node, "recovery begin", app=APP, name="users", incarnation=view["incarnation"]
+            )
+        late = {"database": "users", "do": "abandon", "id": 16 * "0"}
+        async with one.client() as client:
+            reply = await client.post(
+                "/v1/database/import-step", json=late, headers={"Idempotency-Key": "recovery-1"}
+            )
+        assert "its recovery is over" in reply.text
 
 
 async def test_F297_F298_a_recovery_goes_on_after_its_end_where_two_disks_were_lost(
@@ -94,14 +109,28 @@ async def test_F297_F298_a_recovery_goes_on_after_its_end_where_two_disks_were_l
         for node in wiped:
             await again(node, wiped=True)
         await ask(one.node, "recovery begin", app=APP, name="users")  # and the command is killed
-        for node in (wiped[0], one):
-            await again(node)
+        await die(one, wiped[1])
+        (wiped[1].data / "recoveries.json").unlink(missing_ok=True)  # as if it had been away
+        await again(wiped[1])
+        with trio.fail_after(30):
+            while "is closed" not in (await torpor(wiped[1], "status"))[1]:
+                await trio.lowlevel.checkpoint()
+        await again(one)
+        await again(wiped[0])
+        async with one.client() as client:
+            for path, more in (("drop", {}), ("import-step", {"do": "abandon"})):
+                reply = await client.post(f"/v1/database/{path}", json={"database": "users"} | more)
+                assert "is recovering" in reply.text, reply.text
         for node in nodes:
             reply = await node.post("exec", "users", "CREATE TABLE t (n INT)")
             assert (reply.status_code, "is recovering" in reply.text) == (503, True), reply.text
         assert f"torpor recover {NAME}" in (await torpor(wiped[0], "status"))[1]
         await die(wiped[1])
         await until_unheard(one, wiped[1])
+        await ask(one.node, "recovery imports", database=NAME)
+        copy = Directories(one.data).in_trash()[0]
+        where = Target(APP, "users", one.node.gateway, one.key)
+        await trio.to_thread.run_sync(lambda: restore(where, copy, keys=RECOVERY))  # killed again
         code, text = await recover(one)
         assert (code, "back again" in text) == (0, True), text
         await again(wiped[1])
@@ -181,6 +210,9 @@ async def test_F263_a_leader_that_stood_still_does_not_take_its_copy_for_the_new
         }
         assert "has a newer copy" in said.pop(old.peer)
         assert any(text.endswith("bytes\n") for text in said.values()), said
+        await lose(old, *others)
+        code, text = await torpor(old, "undrop", NAME, "--file", str(tmp_path / "old.sqlite"))
+        assert (code, "most other copies are gone" in text) == (1, True), text
 
 
 async def undropped(node: World, file: Path) -> str:
@@ -190,3 +222,43 @@ async def undropped(node: World, file: Path) -> str:
             _, text = await torpor(node, "undrop", NAME, "--file", str(file))
             if "has no copy" not in text and "cannot be asked" not in text:
                 return text
+
+
+async def test_F297_a_name_stays_closed_when_the_node_that_recovers_it_is_retired(
+    tmp_path: Path,
+) -> None:
+    async with cluster(tmp_path) as nodes:
+        one, other, _ = nodes
+        await fill(one, 1)
+        await ask(one.node, "recovery begin", app=APP, name="users")
+        code, text = await recover(other, "--abandon")
+        assert (code, "recovered on" in text) == (1, True), text
+        await lose(other, one)
+        assert "--abandon" in (await torpor(other, "status"))[1]
+        assert (await other.post("query", "users", "SELECT 1")).status_code == 503
+        assert (await recover(other, "--abandon"))[0] == 0
+        for node in nodes[1:]:
+            assert "is closed" not in (await torpor(node, "status"))[1]
+
+
+async def test_F297_a_database_above_its_limit_comes_back_also_after_a_second_loss(
+    tmp_path: Path,
+) -> None:
+    limited = {"replication_factor": 3, "max_size": "1MiB"}
+    async with cluster(tmp_path, 5, roomy=True, database=limited) as nodes:
+        one = nodes[0]
+        await one.execute("users", "CREATE TABLE t (n INT, filling BLOB)")
+        rows = ", ".join(f"({n}, zeroblob(200000))" for n in range(40))
+        await one.execute("users", f"INSERT INTO t VALUES {rows}")
+        await until_rows(one, range(40))
+        await ask(one.node, "recovery begin", app=APP, name="users")
+        await ask(one.node, "recovery imports", database=NAME)
+        where = Target(APP, "users", one.node.gateway, one.key)
+        await undropped(one, tmp_path / "seen.sqlite")
+        copy = Directories(one.data).in_trash()[0]
+        await trio.to_thread.run_sync(lambda: restore(where, copy, keys=RECOVERY))  # and is killed
+        theirs, _ = members(nodes, (await ask(one.node, "inspect", app=APP, name="users"))[0])
+        await lose(one, *[node for node in theirs if node is not one][:2])
+        code, text = await recover(one)
+        assert (code, "back again" in text) == (0, True), text
+        assert await rows_of(one) == list(range(40))

@@ -46,6 +46,8 @@ async def test_F80_R51_what_no_node_knows_stays_until_an_operator_drops_it(tmp_p
             await w.until(lambda line: not other.exists())
         file = tmp_path / "orders.sqlite"
         code, text = await torpor(w, "undrop", f"{APP}/orders", "--file", str(file))
+        assert (code, "may lack writes" in text) == (1, True), text  # F263
+        code, text = await torpor(w, "undrop", f"{APP}/orders", "--copy=1", "--file", str(file))
         assert code == 0, text
         with sqlite3.connect(file) as copy:
             assert copy.execute("SELECT n FROM t").fetchall() == [(1,), (2,)]

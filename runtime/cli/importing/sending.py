@@ -13,12 +13,15 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
 
+from attrs import evolve
+
 from runtime.cli.importing.reading import Contents
 from runtime.cli.importing.sources import Source
 from runtime.cli.target import LATE_S, Failed, Target, failed
 from runtime.client import Client, TorporError, calls
 from runtime.gateway.untrusted.file_statements import columns_of, values_of
 
+REPLACE: Final = "; --replace drops its tables"
 _TIDY_S: Final = 20.0
 """How long an import that has failed tries to remove its rows."""
 
@@ -30,18 +33,23 @@ def send(
     *,
     replace: bool = False,
     progress: Callable[[int], None] = lambda _rows: None,
+    begun: Callable[[], None] = lambda: None,
+    keys: str = "",
 ) -> None:
-    """``progress`` hears how many more rows have arrived. Raises :class:`Failed`."""
+    """``progress`` hears how many more rows have arrived, and ``begun`` that the first step was
+    accepted. ``keys``: how the idempotency keys begin. Raises :class:`Failed`."""
     import_id = secrets.token_hex(8)
 
     def step(do: str, **members: object) -> calls.Call[bool]:
-        return calls.import_step(target.database, do, id=import_id, **members)
+        call = calls.import_step(target.database, do, id=import_id, **members)
+        return evolve(call, idempotency_key=f"{keys}{call.idempotency_key}")
 
     whole = {"outline": base64.b64encode(contents.outline).decode(), "replace": replace}
     try:
         with target.client(LATE_S) as client:
             try:
                 client.carry_out(step("begin", **whole))
+                begun()
                 for table in contents.counts:
                     columns = columns_of(source.database, table)
                     for count, values in values_of(source.database, table, columns):
@@ -56,7 +64,7 @@ def send(
                 raise
             _finish(client, step("finish", counts=contents.counts, **whole), step("abandon"))
     except TorporError as error:
-        advice = "; --replace drops its tables" if error.type == "not-empty" else ""
+        advice = REPLACE if error.type == "not-empty" else ""
         raise type(failed(error))(
             f"nothing was imported: {error.type}: {error.detail}{advice}"
         ) from None

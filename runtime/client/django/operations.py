@@ -44,7 +44,8 @@ class DatabaseOperations(SQLiteOperations):
     def date_extract_sql(self, lookup_type: str, sql: str, params: Any) -> Expression:
         return self.datetime_extract_sql(lookup_type, sql, params, None)
 
-    time_extract_sql = date_extract_sql
+    def time_extract_sql(self, lookup_type: str, sql: str, params: Any) -> Expression:
+        return self.datetime_extract_sql(lookup_type, sql, params, None)
 
     def datetime_extract_sql(
         self, lookup_type: str, sql: str, params: Any, tzname: str | None

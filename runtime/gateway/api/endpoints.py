@@ -279,6 +279,7 @@ class Endpoints:
 
     async def drop(self, call: Call) -> bytes:
         name = checked(call, bodies.decode(call.body, bodies.Named).database)
+        self.queries.admit(call, name)
         await self.queues.drop(call.app, name, call.deadline)
         return orjson.dumps({"success": True})
 

@@ -32,6 +32,7 @@ from runtime.gateway.calls import Call
 from runtime.gateway.names import checked
 from runtime.gateway.problems import Refusal
 from runtime.gateway.routing.queries import ForwardedAnswer, Queries
+from runtime.gateway.routing.storage import recovers
 from runtime.gateway.sql.answers import result_of, results_of
 from runtime.gateway.sql.arguments import Bound
 from runtime.gateway.sql.idempotency import TAKEN, Key, Stored
@@ -165,6 +166,7 @@ class ImportSteps:
         name = checked(call, step.database)
         if (step.id or step.do != "abandon") and not _ID.fullmatch(step.id):
             raise Refusal("bad-request", "id must be 16 hexadecimal digits, in lower case")
+        self.queries.admit(call, name)
         call = msgspec.structs.replace(call, creates=step.do == "begin")
         if step.do == "rows":
             await _check_literals(step.values)
@@ -200,7 +202,9 @@ class ImportSteps:
             call.idempotency_key, digest, int(time.time()), round(self.config.idempotency_ttl_s)
         )
         whole = [*(key.before() if key.key else ()), *parts]
-        if await self.queries.write(call, name, _Transaction(whole, ANYTHING)) is False:
+        self.queries.admit(call, name)  # once more: much time may have passed
+        growth = NOTHING if recovers(call) else ANYTHING
+        if await self.queries.write(call, name, _Transaction(whole, growth)) is False:
             call.doubt.there = True
             await self.queries.read(call, name, Stored(key, ()))
         return _DONE

@@ -37,7 +37,7 @@ from runtime.gateway.routing.hops import Routes
 from runtime.gateway.routing.leaders import ANY, Leaders, failed
 from runtime.gateway.routing.queues import Queues
 from runtime.gateway.routing.sealed import Copies
-from runtime.gateway.routing.storage import Storage
+from runtime.gateway.routing.storage import Storage, recovers
 from runtime.gateway.routing.timed import Moments, Timed
 from runtime.gateway.sql.answers import BROKEN_OFF, results_of
 from runtime.gateway.sql.last_ids import into
@@ -445,6 +445,7 @@ class Queries:
             raise Refusal("busy", f"{self._in_flight} queries are in flight")
         by_write = self._config.writes_create
         wanted = call.writes and by_write if call.creates is None else call.creates
+        room = recovers(call) or not self._storage.is_full(call.app)
         self.admit(call, name)
         try:
             way = await self._queues.way(
@@ -453,7 +454,7 @@ class Queries:
                 call.deadline,
                 forwarded=call.caller.forwarded,
                 # A database takes room on several nodes for good (F128, F144).
-                creates=wanted and call.caller.may("write") and not self._storage.is_full(call.app),
+                creates=wanted and call.caller.may("write") and room,
                 refused=refused,
             )
         except Refusal as refusal:

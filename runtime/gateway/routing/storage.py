@@ -14,11 +14,18 @@ from runtime.gateway.calls import Call
 from runtime.gateway.problems import Refusal
 from runtime.machine.quota import ANYTHING, KEYED, NOTHING, TRIGGERED, Full
 
+RECOVERY: Final = "recovery-"
+"""The idempotency keys of the import that ``torpor recover`` makes begin so."""
 _WHAT_TO_DO: Final = {
     KEYED: "delete rows or drop tables, and then write again",
     TRIGGERED: "it has grown by deletes with an Idempotency-Key: delete rows without one",
     NOTHING: "it has grown by what its triggers write when rows are deleted: drop them first",
 }
+
+
+def recovers(call: Call) -> bool:
+    """Whether it is a step of a recovery. No quota holds for these: the rows were there before."""
+    return call.endpoint == "import-step" and call.idempotency_key.startswith(RECOVERY)
 
 
 @define
@@ -33,9 +40,10 @@ class Storage:
 
     def admit(self, call: Call, name: str) -> None:
         """Raises :class:`Refusal` if this database is being recovered, unless the call is a step of
-        the import that brings its rows back (F297)."""
-        if f"{call.app}/{name}" in self.closed and call.endpoint != "import-step":
-            raise Refusal("unavailable", "an operator is recovering this database")
+        that. Such a step is refused at any other time, since clients may have written (F297)."""
+        if (f"{call.app}/{name}" in self.closed) != recovers(call):
+            closed = "an operator is recovering this database"
+            raise Refusal("unavailable", "its recovery is over" if recovers(call) else closed)
 
     def is_full(self, app: str) -> bool:
         """Whether the databases of this application hold as much as they may."""
