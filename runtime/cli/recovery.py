@@ -3,7 +3,7 @@
     look at all that may fail → close the name → drop the database → import this node's copy from
     the trash, under its old settings → open the name
 
-Whatever ends the command after its first step, the name stays closed, and the same command goes on
+Whatever ends the command after its second step, the name stays closed, and the same command goes on
 from there (F297)."""
 
 from __future__ import annotations
@@ -55,12 +55,16 @@ def recover(
     named = {"app": where.app, "name": where.database}
     begun = it.ask("recovery", database=database)
     view = begun or it.ask("inspect", **named)[0]
-    if begun is None and (because := _not_lost(it, where, view)):
-        raise Failed(f"{database} is not recovered: {because}")
+
+    def check() -> None:
+        if begun is None and (because := _not_lost(it, where, view)):
+            raise Failed(f"{database} is not recovered: {because}")
+
+    check()
     if not yes:
         question = "Writes that only the lost machines had are gone. Go on with what this one has?"
         click.confirm(question, abort=True)
-    # Another command may have recovered it while this one waited for the answer.
+        check()  # it may have healed meanwhile, or another command has recovered it
     recovery = it.ask("recovery begin", incarnation=view["incarnation"], **named)
 
     def importing() -> None:

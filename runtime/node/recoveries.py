@@ -6,8 +6,8 @@ gateways of all nodes, and opened when the rows are back.
 
 Each node says which names it has closed, and only it can open them again. The others keep its word,
 also on their disks. While any name is closed, all nodes pass on all words, again and again. So a
-node that was away hears of it, even if that one is gone by then. Once it is retired, an
-operator can open its names on any node."""
+node that was away hears of it, even if that one is gone by then. Once it is retired, an operator
+can open its names on any node."""
 
 from __future__ import annotations
 
@@ -112,12 +112,14 @@ class Recoveries:
 
     async def begin(self, name: str, recovery: Recovery) -> None:
         """Returns when every node that is heard keeps clients out. Raises :class:`Refused`."""
-        before = self.own
+        new = name not in self.own
         try:
-            if silent := await self._say(before | {name: recovery}):
+            if silent := await self._say(self.own | {name: recovery}):
                 raise Refused(f"{', '.join(sorted(silent))} does not answer: try again")
+            self.of(name)  # another node may have begun at the same moment
         except Refused:
-            await self._say(before)
+            if new:
+                await self._say(_without(self.own, name))
             raise
 
     async def importing(self, name: str) -> None:
@@ -132,7 +134,7 @@ class Recoveries:
         for peer in owners & self._state.retired:
             word = self._words[peer]
             self._words[peer] = Word(max(word.at + 1, time.time_ns()), _without(word.closed, name))
-        if self.of(name) is None and not owners:
+        if name not in self.own and self.of(name) is None and not owners:
             raise Refused(f"no recovery of {name} is under way")
         await self._say(_without(self.own, name))
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shutil
+from contextlib import suppress
 from pathlib import Path
 
 import psutil
@@ -262,3 +263,19 @@ async def test_F297_a_database_above_its_limit_comes_back_also_after_a_second_lo
         code, text = await recover(one)
         assert (code, "back again" in text) == (0, True), text
         assert await rows_of(one) == list(range(40))
+
+
+async def test_F297_two_nodes_never_both_recover_one_name(tmp_path: Path) -> None:
+    async with cluster(tmp_path) as nodes:
+        await fill(nodes[0], 1)
+        begun: list[World] = []
+
+        async def begin(node: World) -> None:
+            with suppress(Refused):
+                await ask(node.node, "recovery begin", app=APP, name="users")
+                begun.append(node)
+
+        async with trio.open_nursery() as nursery:
+            for node in nodes:
+                nursery.start_soon(begin, node)
+        assert len(begun) <= 1
