@@ -41,6 +41,8 @@ SETTINGS: Final[dict[str, dict[str, Any]]] = {
     "gateway": {"query_timeout": "10s", "transaction_timeout": "10s"},
 }
 HIBERNATION: Final = "2s"
+AT_ONCE: Final = 8
+"""So many databases are asked at one time in the end: all nodes share one processor."""
 CALM: Final = 15.0
 """Seconds in which clients go on without any fault."""
 BIRTHS: Final = (20.0, 60.0)
@@ -147,8 +149,11 @@ class Run:
             self._journal.say("no more faults")
             over.set()
 
+        few = trio.CapacityLimiter(AT_ONCE)
+
         async def insist(database: Database) -> None:
-            gap = await database.insist(CALM)
+            async with few:
+                gap = await database.insist(CALM)
             self._gap = max(self._gap, (gap, database.name))
 
         async with trio.open_nursery() as clients:
