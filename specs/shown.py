@@ -22,7 +22,7 @@ PAGES: Final = tuple(
     ROOT / "specs" / name for name in ("requirements.md", "laws.md", "failures.md")
 )
 FILES: Final = ROOT / "specs" / "files.md"
-NUMBER: Final = re.compile(r"(?<![A-Za-z0-9])[RPF](?:[12]\d\d|\d{1,2})(?![A-Za-z0-9])")
+NUMBER: Final = re.compile(r"(?<![A-Za-z0-9])[RPF](?:[123]\d\d|\d{1,2})(?![A-Za-z0-9])")
 ROW: Final = re.compile(
     r"\| (?P<number>[RPF]\d+) \| (?P<text>.*?) \| (?P<state>.*?) \| (?P<kept>.*?) ?\| "
     r"?(?P<shown>.*?) ?\|"
