@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterable
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -193,7 +194,9 @@ class Recoveries:
             closed, data = self._closed(), msgspec.json.encode(self._words)
             if closed != self._stored:
                 try:
-                    await trio.to_thread.run_sync(write_whole, self._path, data)
+                    await trio.to_thread.run_sync(
+                        partial(write_whole, self._path, data, durable=True)
+                    )
                 except OSError as error:
                     return str(error.strerror)
                 self._stored = closed

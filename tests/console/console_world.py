@@ -19,6 +19,7 @@ from protocol.ids import Dot, incarnation_id
 from protocol.wire import codec
 from protocol.wire.records import Attempt, Birth, Member, Record, Stamp, Version
 from protocol.wire.rows import EpochPromise, Instance, Seen
+from runtime.machine.directories import Directories
 from runtime.node.store import Store
 from runtime.spawned_cluster import ask
 from tests.node.node_world import World
@@ -69,8 +70,8 @@ async def until_metrics(w: World, seen: Callable[[Metrics], object] = bool) -> M
 
 
 async def add_sleepers(w: World, count: int) -> None:
-    """Start the node again with ``old/d0``, ``old/d1``, … in its store, which sleep. They have no
-    files: to create so many would take an hour."""
+    """Start the node again with ``old/d0``, ``old/d1``, … in its store, which sleep. Their files
+    are empty: to create so many would take an hour."""
     await w.node.stop()
     born = "0" * 16
     rows: dict[str, Any] = {f"seen/{born}": Seen(born, count, ())}
@@ -82,6 +83,7 @@ async def add_sleepers(w: World, count: int) -> None:
         rows[f"record/{key}"] = Record(birth, version, "hibernating", members, Stamp(0, 0, 0))
         rows[f"promise/{key}"] = EpochPromise(key, 2, "")
         rows[f"instance/{key}"] = Instance(key, birth.internal, 0, raft)
+        Directories(w.data).create(birth.internal, key, members[0].node_id(key)).raft_log.touch()
     with Store(w.data) as store:
         store.write(Write(key, codec.encode(row)) for key, row in rows.items())
     await w.start()
