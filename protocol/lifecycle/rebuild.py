@@ -15,8 +15,7 @@ voters that no record names are removed (P52).
 If a message is lost, late or repeated, the member asks again, and the next try begins with what is
 stored. If the copy was begun, the member keeps its node id: it may have voted under this id, and
 may hold entries that others lack. Until the copy is complete, the member counts as one without
-data: the others serve its clients, and a sleep waits for it only for a short time. If they need its
-vote, see :mod:`protocol.lifecycle.indispensable`.
+data: the others serve its clients, and a sleep waits for it only for a short time.
 
 If the database has only one member, the second one copies without a vote first, and is not in the
 list of those that have a say. Then it stops, and asks again, with the copy that it has (F185)."""
@@ -31,7 +30,7 @@ from protocol.effects import RemoveVoters, Trash
 from protocol.ids import Peer
 from protocol.inputs import InstanceExited, Probed, VotersRemoved
 from protocol.leaving import STAYING
-from protocol.lifecycle import doors, indispensable, offers, process, sleep, vacancy, wake
+from protocol.lifecycle import doors, offers, process, sleep, vacancy, wake
 from protocol.rounds import PromiseRound, RebuildRound, Vain
 from protocol.state import Hosted
 from protocol.turn import Turn
@@ -463,7 +462,5 @@ def on_timer(turn: Turn, hosted: Hosted) -> None:
         # may be over: try to start it again.
         turn.state.lose(hosted, "")
         process.on_ports(turn, hosted, hosted.http, hosted.raft)
-    elif indispensable.holds(turn, hosted):
-        indispensable.go_on(turn, hosted)
-    else:
-        _ask(turn, hosted)
+        return
+    _ask(turn, hosted)

@@ -19,6 +19,7 @@ import re
 import shutil
 import time
 from collections.abc import Iterator, Set
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final, cast
 
@@ -224,12 +225,13 @@ class Directories:
     def in_trash(self, name: str = "*") -> list[Instance]:
         """The copies of this name in the trash, or of all names. The one that was moved there last
         comes first."""
-        found = [
-            Instance(path.parent.name, path.name, path)
-            for path in (self.data_dir / _TRASH).glob(f"*/{name}/*")
-            if _PART.fullmatch(path.name)
-        ]
-        return sorted(found, key=lambda one: one.path.stat().st_ctime_ns, reverse=True)
+        since: dict[Path, int] = {}
+        for path in (self.data_dir / _TRASH).glob(f"*/{name}/*"):
+            if _PART.fullmatch(path.name):
+                with suppress(FileNotFoundError):  # the node deletes it just now
+                    since[path] = path.stat().st_ctime_ns
+        paths = sorted(since, key=since.__getitem__, reverse=True)
+        return [Instance(path.parent.name, path.name, path) for path in paths]
 
     @property
     def trash_changed_at(self) -> float:

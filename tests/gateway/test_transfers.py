@@ -294,6 +294,9 @@ def test_an_export_tries_the_next_way_where_a_member_cannot_give_it(
     ways: list[int] = []
 
     class Queries:
+        def admit(self, *_given: object) -> None:
+            pass
+
         async def way(self, _call: object, _name: str, refused: int) -> tuple[str]:
             ways.append(refused)
             return ("a hop",)
@@ -326,6 +329,9 @@ def test_F147_an_export_waits_until_the_leader_has_every_row() -> None:
     done: list[str] = []
 
     class Queries:
+        def admit(self, *_given: object) -> None:
+            pass
+
         async def way(self, *_given: object) -> Passage:
             return Passage("one-users", "http://127.0.0.1:1")
 
