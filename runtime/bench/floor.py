@@ -21,6 +21,7 @@ from typing import Final
 import trio
 from attrs import define
 
+from runtime.bench.cluster import CREATE
 from runtime.machine.directories import Instance
 from runtime.machine.ports import Ports
 from runtime.rqlited.binary import Binary
@@ -28,7 +29,6 @@ from runtime.rqlited.preparation import StartSpec, Timers, arguments, environmen
 
 _AGAIN: Final = 0.001
 _SAID: Final = (b"is now Leader", b"HTTP API available")
-_TABLE: Final = "CREATE TABLE IF NOT EXISTS floor (id INTEGER PRIMARY KEY, value TEXT)"
 
 
 class FloorFailed(Exception):
@@ -65,7 +65,7 @@ async def floor_create(
     )
     start = time.perf_counter()
     await _start(floor, found=True, deadline=deadline)
-    await floor_write(floor, _TABLE, deadline=deadline)
+    await floor_write(floor, CREATE, deadline=deadline)
     return floor, time.perf_counter() - start
 
 

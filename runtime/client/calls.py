@@ -36,6 +36,8 @@ Key: TypeAlias = "bool | str"
 """An idempotency key: a text, or True for a new one."""
 
 _KEY: Final = re.compile(r"[!-~]{1,128}")
+OWN_TABLES: Final = "_torpor_"
+"""The names of the gateway's own tables begin so. No client may name them."""
 _BASE: Final = "/v1/database/"
 _OPEN: Final = "/v1/transaction/"
 

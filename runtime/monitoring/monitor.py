@@ -127,6 +127,8 @@ class Monitor:
 
     def forecast(self) -> list[str]:
         """When the repairs that are under way will be done."""
+        if not self._pace.under_way:  # then no status has to go through all databases for it
+            return []
         return self._pace.forecast(now := self._clock(), health.finished(self._state, now))
 
     async def _learn_names(self) -> None:

@@ -23,6 +23,11 @@ class Pace:
     """When, and how many were done by then."""
     _left: set[str] = Factory(set[str])
 
+    @property
+    def under_way(self) -> bool:
+        """Whether something was left at the last look. Otherwise there is no forecast."""
+        return bool(self._left)
+
     def note(self, now: int, whole: Mapping[str, bool]) -> None:
         self._looks.append((now, self._done(whole)))
         self._left = {one for one, done in whole.items() if not done}

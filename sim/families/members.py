@@ -91,21 +91,14 @@ def _change(chance: Random, names: tuple[str, ...], at: int) -> list[Fault]:
     struck, other = chance.sample(names[:-1], 2)
     dies = Fault("crash", "machine", at, struck, back=None)
     back = chance.randrange(5000, 11_000) * MS
+    wiped = "disk" if back // MS % 3 else "databases"  # no draw of its own: old seeds keep theirs
     return chance.choice(
         (
             [dies],
             [evolve(dies, back=back)],
             [dies, Fault("retire", "node", at + chance.randrange(3000) * MS, other, source=struck)],
             [Fault("partition", chance.choice(("both", "out")), at, struck, lasts=back)],
-            [
-                Fault(
-                    "wipe",
-                    "disk" if back // MS % 3 else "databases",
-                    at,
-                    struck,
-                    back=chance.choice((0, back)),
-                )
-            ],
+            [Fault("wipe", wiped, at, struck, back=chance.choice((0, back)))],
             [Fault("drain", "node", at, other, source=struck)],
             [_order(chance, names, at)],
         )

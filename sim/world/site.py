@@ -134,10 +134,10 @@ class Site(ABC):
             processor=Processor(world.schedule, settings.cores) if settings.cores else None,
         )
         self.founds = settings.founds
+        """The next boot founds the cluster: nothing of it is durable yet."""
         self.robbed = False
         """Its disk was lost or put back to an earlier state, so data may be gone for good
         (``sim.checks.lost``)."""
-        """The next boot founds the cluster: nothing of it is durable yet."""
         self.processes: dict[int, Rqlited] = {}
         """Pid → every rqlited that runs on this machine, whichever node process started it."""
         self.started: dict[str, int] = {}

@@ -25,6 +25,7 @@ from django.db.backends.utils import debug_transaction
 from django.utils.dateparse import parse_date, parse_datetime, parse_time
 
 from runtime.client import dbapi
+from runtime.client.calls import OWN_TABLES
 from runtime.client.django.creation import DatabaseCreation
 from runtime.client.django.operations import DatabaseOperations
 
@@ -88,7 +89,7 @@ class DatabaseIntrospection(SQLiteIntrospection):
     def get_table_list(self, cursor: Any) -> list[Any]:
         """Without the gateway's own tables, which no client may name."""
         tables = super().get_table_list(cursor)
-        return [table for table in tables if not table.name.startswith("_torpor_")]
+        return [table for table in tables if not table.name.startswith(OWN_TABLES)]
 
 
 class DatabaseWrapper(sqlite.DatabaseWrapper):

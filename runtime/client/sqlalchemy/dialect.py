@@ -21,9 +21,9 @@ from sqlalchemy.engine import URL, Connection, reflection
 from sqlalchemy.engine.interfaces import DBAPIModule
 
 from runtime.client import dbapi
+from runtime.client.calls import OWN_TABLES
 from runtime.client.dsn import where
 
-OWN_TABLES: Final = "_torpor_"
 AUTOCOMMIT: Final = "AUTOCOMMIT"
 SERIALIZABLE: Final = "SERIALIZABLE"
 
