@@ -113,6 +113,9 @@ class Start:
     """It stands for election later than the others, so it leads only if they cannot (R68)."""
     votes: bool = True
     """False: it only copies what the others have, and nobody waits for its vote (F185)."""
+    incomplete: bool = False
+    """Its copy was only begun, so its log may be blank. Without ``join``, it waits for a leader
+    that knows it (F305). Any other ``restart`` on a blank log ends with ``data_missing`` (F306)."""
 
 
 @frozen

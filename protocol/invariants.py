@@ -77,7 +77,9 @@ def _of_hosted(state: State, hosted: Hosted) -> Iterator[str]:
         and not state.listening
     ):
         yield f"wrote epoch {version.epoch} with only {hosted.promise.epoch} promised (P5)"
-    if hosted.waiters and hosted.state in ("active", "idle", "failed", "dropped"):
+    # If an active member stops its process to start it again, clients wait for that start.
+    serves = hosted.state in ("active", "idle") and hosted.process != "stopping"
+    if hosted.waiters and (serves or hosted.state in ("failed", "dropped")):
         yield f"{len(hosted.waiters)} clients wait for nothing (R38)"
     if (
         hosted.state == "hibernating"

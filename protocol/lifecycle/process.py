@@ -284,8 +284,8 @@ def launch(
     ports = hosted.http, hosted.raft
     who = birth.internal, birth.incarnation, hosted.run
     yields = turn.state.draining  # another member will have to lead before this one can leave
-    votes = own.raft != 0
-    start = Start(*who, mode, node_id, *ports, join, peers, sources, yields, votes)
+    votes, incomplete = own.raft != 0, hosted.joining != 0
+    start = Start(*who, mode, node_id, *ports, join, peers, sources, yields, votes, incomplete)
     turn.state.hold(hosted, start)
     if not sealed.revoked(hosted):
         turn.decide(

@@ -15,7 +15,8 @@ voters that no record names are removed (P52).
 If a message is lost, late or repeated, the member asks again, and the next try begins with what is
 stored. If the copy was begun, the member keeps its node id: it may have voted under this id, and
 may hold entries that others lack. Until the copy is complete, the member counts as one without
-data: the others serve its clients, and a sleep waits for it only for a short time.
+data: the others serve its clients, and a sleep waits for it only for a short time. If they need its
+vote, see :mod:`protocol.lifecycle.indispensable`.
 
 If the database has only one member, the second one copies without a vote first, and is not in the
 list of those that have a say. Then it stops, and asks again, with the copy that it has (F185)."""
@@ -30,7 +31,7 @@ from protocol.effects import RemoveVoters, Trash
 from protocol.ids import Peer
 from protocol.inputs import InstanceExited, Probed, VotersRemoved
 from protocol.leaving import STAYING
-from protocol.lifecycle import doors, offers, process, sleep, vacancy, wake
+from protocol.lifecycle import doors, indispensable, offers, process, sleep, vacancy, wake
 from protocol.rounds import PromiseRound, RebuildRound, Vain
 from protocol.state import Hosted
 from protocol.turn import Turn
@@ -295,7 +296,9 @@ def on_ask(turn: Turn, sender: Peer, message: RebuildAsk) -> None:
 def begin(turn: Turn, hosted: Hosted, offer: Member, asking: str) -> None:
     """Take this member in, if nothing else is under way and this node leads."""
     busy = hosted.round is not None or hosted.replacement is not None
-    if steady(hosted) and not busy and hosted.record.phase == "active":
+    if not steady(hosted) or busy or hosted.record.phase != "active":
+        return
+    if not vacancy.too_early(turn, hosted, offer):
         hosted.rebuilding = RebuildRound(offer, asking)
         turn.after("rebuild", hosted.incarnation, limits.REBUILD_WINDOW)
         process.probe(turn, hosted, "rebuild")
@@ -319,12 +322,8 @@ def on_sample(turn: Turn, hosted: Hosted, sample: Probed) -> None:
         return
     if hosted.rebuilding is not None and hosted.rebuilding.record is None:
         if sample.ok and sample.leader and steady(hosted) and hosted.round is None:
-            joining = hosted.rebuilding.offer
-            changed = hosted.record.of(vacancy.seated(turn, hosted, joining))
-            if len(changed.joined) <= max(2, len(hosted.record.joined)):
-                others = [one for one in changed.members if one.peer != joining.peer]
-                changed = hosted.record.of(tuple(others))
-            coordination.seek_epoch(turn, hosted, "rebuild", changed)
+            bearing = vacancy.bearing(turn, hosted, hosted.rebuilding.offer)
+            coordination.seek_epoch(turn, hosted, "rebuild", bearing)
         else:
             endings.end_rebuild(turn, hosted)
     if hosted.state in ("active", "idle") and not hosted.closing:
@@ -462,5 +461,7 @@ def on_timer(turn: Turn, hosted: Hosted) -> None:
         # may be over: try to start it again.
         turn.state.lose(hosted, "")
         process.on_ports(turn, hosted, hosted.http, hosted.raft)
-        return
-    _ask(turn, hosted)
+    elif indispensable.holds(turn, hosted):
+        indispensable.go_on(turn, hosted)
+    else:
+        _ask(turn, hosted)

@@ -19,7 +19,7 @@ from protocol.cluster import coordination, maintenance, suspicion
 from protocol.ids import Peer
 from protocol.state import Hosted
 from protocol.turn import Turn
-from protocol.wire.records import Member, Record
+from protocol.wire.records import Member, Record, enough
 
 
 def note_silence(turn: Turn) -> None:
@@ -179,6 +179,25 @@ def seated(turn: Turn, hosted: Hosted, joining: Member) -> tuple[Member, ...]:
         # It was lost while this one was about to join beside it.
         members = [one for one in members if one.peer != leaver]
     return tuple(members)
+
+
+def bearing(turn: Turn, hosted: Hosted, joining: Member) -> Record:
+    """The members of which a majority has to serve while ``joining`` is taken in. It is one of them
+    only if it joins beside the others."""
+    changed = hosted.record.of(seated(turn, hosted, joining))
+    if len(changed.joined) > max(2, len(hosted.record.joined)):
+        return changed
+    return hosted.record.of(tuple(one for one in changed.members if one.peer != joining.peer))
+
+
+def too_early(turn: Turn, hosted: Hosted, joining: Member) -> bool:
+    """Whether a newcomer has to wait until a member has the vote that belongs to its place. Members
+    join one at a time, so the newcomer's vain tries could keep that one out for ever (F307)."""
+    waiting = voteless(hosted)
+    if not waiting or hosted.record.counts(joining.peer):
+        return False
+    voters = [one.peer for one in hosted.record.joined if one.peer not in waiting]
+    return not enough(voters, bearing(turn, hosted, joining))
 
 
 def members_with(record: Record, newcomers: list[Member]) -> tuple[Member, ...]:

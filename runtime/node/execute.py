@@ -237,6 +237,7 @@ class Executor:
             sources=action.sources,
             yields=action.yields,
             votes=action.votes,
+            incomplete=action.incomplete,
         )
 
         def on_ready(ready: Ready) -> None:

@@ -2,6 +2,8 @@
 
 - A directory without marker and Raft state never starts by itself (P54, F54), and one that another
   major of rqlite has written is not touched (F110).
+- Only ``found`` founds a group. rqlited does it whenever its log is blank and it has nobody to
+  join, and that empty group may displace the real one (F306).
 - Any ``peers.json`` that this start did not write is removed first. One that a crash left could be
   used by a much later start, and make a second leader (P42, F55).
 - The Raft port always uses mutual TLS with the database's own identity, and the HTTP port asks for
@@ -25,6 +27,7 @@ from attrs import field, frozen, validators
 
 from runtime.machine.directories import Directories, Instance, write_whole
 from runtime.rqlited import certificates as database_tls
+from runtime.rqlited import raft_log
 from runtime.rqlited.binary import Binary
 from runtime.rqlited.certificates import IdentityUnfit
 from runtime.rqlited.credentials import USER
@@ -50,6 +53,10 @@ QUORUM_WITHIN: Final = 3.0
 NEVER: Final = 10**12
 """Log entries before rqlited takes a snapshot by itself. It would take one at any moment, also
 during a read that is long enough to make it fail. So only the node asks for snapshots (P36)."""
+
+NO_GROUP: Final = 1000
+"""A member that expects so many others to found a group with never founds one. It votes meanwhile,
+and follows a leader that knows it. rqlited has no other way to wait like that."""
 
 _INHERITED: Final = ("PATH", "HOME", "LANG")
 """rqlited gets only these variables of our environment, and so none of the node's secrets."""
@@ -120,6 +127,8 @@ class StartSpec:
     """It stands for election later than the others, so it leads only if they cannot."""
     votes: bool = True
     """False: it joins to copy, without a vote."""
+    incomplete: bool = False
+    """Its copy was only begun, so its log may be blank although its group counts on its vote."""
 
     @property
     def raft_address(self) -> str:
@@ -129,6 +138,11 @@ class StartSpec:
     def replicated(self) -> bool:
         """Other nodes have copies too."""
         return bool(self.sources)
+
+    @property
+    def waits(self) -> bool:
+        """It neither joins nor founds a group: it waits for the one that has taken it in."""
+        return self.incomplete and not self.join
 
     @property
     def makes_identity(self) -> bool:
@@ -166,6 +180,8 @@ def prepare(directories: Directories, spec: StartSpec) -> Instance:
         if identity is not None:
             write_whole(place.tls, identity, private=True)
     mend(place)
+    if spec.mode == "restart" and not (spec.join or spec.waits) and raft_log.is_blank(place):
+        raise DataMissing(f"the Raft log in {place.path} is blank: it does not start by itself")
     settle_peers(place, spec.peers)
     shutil.rmtree(place.temporary, ignore_errors=True)  # an export may be writing in it
     place.temporary.mkdir(mode=0o700, exist_ok=True)
@@ -254,6 +270,9 @@ def arguments(
             "join-interval": _duration(JOIN_INTERVAL),
             "join-attempts": str(attempts),
         }
+    if spec.waits:
+        flags |= {"join": raft, "bootstrap-expect": str(NO_GROUP)}
+        flags["bootstrap-expect-timeout"] = "24h"  # the node ends a start that takes too long
     if not spec.votes:
         flags["raft-non-voter"] = "true"
     # From 8.30 on. Otherwise each member would write statistics that are not in the log.

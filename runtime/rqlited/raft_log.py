@@ -41,6 +41,19 @@ def end_of(place: Instance) -> tuple[int, int]:
     return max((entry.term, entry.index), snapshot_end(place))
 
 
+def is_blank(place: Instance) -> bool:
+    """Whether this copy surely has no entry, and so knows no group. rqlited makes the file of its
+    log at its first start, before it has joined one. A damaged log is not blank. Raises OSError."""
+    try:
+        with place.raft_log.open("rb") as file:
+            _last_entry(file)
+    except LookupError:
+        return snapshot_end(place) == (0, 0)
+    except (ValueError, struct.error):
+        pass
+    return False
+
+
 def _last_entry(file: BinaryIO) -> bytes:
     def meta(at: int) -> tuple[int, ...]:
         file.seek(at + _HEAD.size)

@@ -35,7 +35,7 @@ class Directory:
     marker: str | None = None
     """The node id in the marker; None: there is no marker."""
     raft: bool = False
-    """Whether there is Raft state."""
+    """Whether the file of the Raft log is there. The log is blank as long as there is no group."""
     group: int | None = None
     """The number of the Raft group to which the Raft state belongs."""
     values: list[int] = Factory(list[int])

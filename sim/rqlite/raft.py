@@ -189,7 +189,6 @@ class Group:
         (self.voters if joiner.start.votes else self.copying)[node_id] = joiner.address
         self.running[node_id] = joiner
         joiner.directory.group = self.number
-        joiner.directory.raft = True
         for member in self.running.values():
             member.replicated = True
         self._advance(1)

@@ -68,9 +68,7 @@ class Rqlited(Member):
         found = host.disk.directory(start.incarnation)
         if not host.binary:
             self._later(self.end, None, "binary_missing", "no rqlited can be executed")
-        elif start.mode == "restart" and (
-            found is None or not found.raft or found.marker != start.node_id
-        ):
+        elif start.mode == "restart" and (found is None or not self._may_restart(found)):
             # It would bootstrap an empty database that acknowledges writes (P54).
             self._later(self.end, None, "data_missing", "marker or Raft state is not there")
         elif host.disk.full and (start.sources or start.mode != "restart"):
@@ -99,6 +97,12 @@ class Rqlited(Member):
             return directory
         return found or Directory(start.internal, start.incarnation)
 
+    def _may_restart(self, found: Directory) -> bool:
+        """The supervisor's checks (P54, F306)."""
+        start = self.start
+        founds = found.group is None and not start.join and not start.incomplete
+        return found.raft and found.marker == start.node_id and not founds
+
     def _begin(self, host: Host) -> None:
         ambush = host.ambushed(self.start.internal)
         if ambush is not None and ambush.trap == "hang":
@@ -118,9 +122,11 @@ class Rqlited(Member):
         self.listening = True
         groups, directory, start = self.groups, self.directory, self.start
         groups.bound[self.address] = self
-        if start.mode == "found" and directory.group is None:
+        directory.raft = True
+        if directory.group is None and not start.join:
+            if start.incomplete:
+                return  # no leader knows it, so it waits in vain
             directory.group = groups.found(self).number
-            directory.raft = True
         self.group = group = groups.of(directory)
         moved = group is not None and group.voters.get(start.node_id) != self.address
         if group is None or (moved and start.join):

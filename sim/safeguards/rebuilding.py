@@ -12,7 +12,16 @@ from protocol import limits
 from protocol.cluster import coordination, maintenance, rollback, suspicion
 from protocol.ids import Peer
 from protocol.inputs import VotersRemoved
-from protocol.lifecycle import admission, leftovers, rebuild, repairs, replacement, surplus, vacancy
+from protocol.lifecycle import (
+    admission,
+    indispensable,
+    leftovers,
+    rebuild,
+    repairs,
+    replacement,
+    surplus,
+    vacancy,
+)
 from protocol.rounds import PromiseRound, RebuildRound
 from protocol.state import Hosted
 from protocol.turn import Turn
@@ -203,6 +212,18 @@ REPLACEMENT: Final[tuple[Safeguard, ...]] = (
         "a database falls asleep while a member has no vote",
         replaced(vacancy, "_outvoted", never),
         ("vote_lost_before_a_sleep",),
+    ),
+    Safeguard(
+        "F305",
+        "a voter without a complete copy waits for a leader that needs its vote",
+        replaced(indispensable, "holds", never),
+        ("needed_before_its_copy_is_complete",),
+    ),
+    Safeguard(
+        "F307",
+        "newcomers keep out the member without whose vote they cannot join",
+        replaced(vacancy, "too_early", never),
+        ("newcomers_before_their_turn",),
     ),
     Safeguard(
         "F300",

@@ -92,6 +92,12 @@ PROOFS: Final[dict[str, Callable[[], None]]] = {
     ),
     "F303 a node with a full disk offers room": story("full_disk_offers_no_room"),
     "F304 a database falls asleep while a member has no vote": story("vote_lost_before_a_sleep"),
+    "F305 a voter without a complete copy waits for a leader that needs its vote": story(
+        "needed_before_its_copy_is_complete"
+    ),
+    "F307 newcomers keep out the member without whose vote they cannot join": story(
+        "newcomers_before_their_turn"
+    ),
     "F300 nobody misses the data of a sleeping database": story("directory_lost_while_asleep"),
     "R44 a repair begins with a heartbeat only": story("awake_for_seconds"),
     "P53 who comes back without a vote stays without one": story("returns_without_a_vote"),

@@ -6,11 +6,12 @@ import socket
 from pathlib import Path
 
 import pytest
+import trio
 from attrs import evolve
 
 from runtime.machine.directories import Instance
-from runtime.rqlited import preparation, process_life
-from tests.rqlited.rqlited_group import PORTS, Group, group
+from runtime.rqlited import preparation, process_life, raft_log
+from tests.rqlited.rqlited_group import PORTS, WITHIN, Group, group
 
 pytestmark = pytest.mark.real
 
@@ -193,6 +194,62 @@ async def test_F54_a_wiped_member_never_starts_by_itself_and_joins_again_under_a
         back = g.launch(2, "join", join=(g.address(0), g.address(1)))
         await back.until_ready()
         await g.until_voters(0, g.voters)
+        assert await g.rows(2) == [1, 2]
+
+
+async def blank(g: Group, member: int) -> None:
+    """Start a new member that finds nobody to join, and kill it: it has a log without an entry."""
+    g.lines[member].clear()
+    with listener(0) as nobody:
+        run = g.launch(member, "join", join=(f"127.0.0.1:{nobody.getsockname()[1]}",))
+        await said(g, member, "join addresses")
+        g.worlds[member].supervisor.kill(g.incarnation, run.spec.run)
+        await run.until_ended()
+    assert raft_log.is_blank(run.place)
+
+
+async def said(g: Group, member: int, words: str) -> None:
+    """Wait until this member's rqlited has said these words."""
+    with trio.fail_after(WITHIN):
+        while not any(words in line for line in g.lines[member]):
+            await trio.sleep(0.01)
+
+
+async def test_F306_a_member_with_a_blank_log_founds_no_group(tmp_path: Path) -> None:
+    async with group(tmp_path, 2) as g:
+        await g.launch(0, "found").until_ready()
+        await blank(g, 1)
+        assert (await g.launch(1).until_ended()).cause == "data_missing"
+        waiting = g.launch(1, incomplete=True)
+        await said(g, 1, "succeeded notifying")
+        assert waiting.ready is None
+        await g.stop(1)
+        assert raft_log.is_blank(waiting.place)
+
+
+async def test_F306_without_the_check_it_serves_an_empty_database(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with group(tmp_path, 2) as g:
+        await g.launch(0, "found").until_ready()
+        await blank(g, 1)
+        monkeypatch.setattr(raft_log, "is_blank", lambda _place: False)
+        assert (await g.launch(1).until_ready()).voters == (g.specs[1].node_id,)
+
+
+async def test_F305_a_voter_with_a_blank_log_gives_its_vote_and_gets_the_data(
+    tmp_path: Path,
+) -> None:
+    async with group(tmp_path) as g:
+        await g.create()
+        await g.insert(1)
+        await lose(g, 2)  # under its node id it is a voter, as if it had been killed in its join
+        await blank(g, 2)
+        await lose(g, 1)
+        await g.stop(0)
+        g.launch(0)
+        await g.launch(2, incomplete=True).until_ready()
+        await g.insert(2)
         assert await g.rows(2) == [1, 2]
 
 

@@ -1,0 +1,18 @@
+title: A member is needed for the quorum before its copy is complete (F305)
+story: |
+  n3 has lost its disk, and joins anew. It has its vote already, when its node is killed, and n1 dies
+  for ever. n2 cannot lead alone, so nobody could take n3 in again. But n3 is a voter, with its own
+  log: it goes on with the copy that it has begun, and the two are a quorum.
+seed: 305
+lasts: 70s
+nodes: {count: 4, replication_factor: 3, health_interval: 1s, hibernation_timeout: 5s, replace_after: 10s}
+workload:
+  - {database: myapp/users, node: n2, at: 4s, until: 60s, every: 500ms, writes: 0.8}
+faults:
+  - {wipe: disk, node: n3, at: 9s, back: 1s}
+  - {kill: node, node: n3, at: 10948ms, back: 1s}
+  - {crash: machine, node: n1, at: 10948ms, back: never}
+expect:
+  - {seen: copy complete, node: n3, at: 40s}
+  - {seen: copy complete, node: n4, at: 60s}
+  - {seen: copy goes on, node: n3}

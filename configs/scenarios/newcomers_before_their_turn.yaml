@@ -1,0 +1,24 @@
+title: Two more members are wanted, before the third has its vote (F307)
+story: |
+  n4 gets the place of n2, but its order to join is lost. Just then an operator wants five replicas.
+  The two newcomers ask to be taken in, and so does n4. Two voters are no majority of four, so n4
+  has to come first.
+seed: 93090399
+lasts: 24s
+nodes: {count: 5, replication_factor: 3, health_interval: 2s, hibernation_timeout: 1s, replace_after: 2s}
+workload:
+  - {database: shop/orders, at: 4s, node: n4, queries: 3}
+  - {database: shop/orders, at: 17291ms, node: n2, queries: 3}
+  - {database: shop/orders, at: 16437ms, node: n4, queries: 3}
+  - {database: shop/orders, at: 14268ms, node: n2, queries: 3}
+  - {database: shop/orders, at: 10402ms, node: n2, queries: 3}
+  - {database: shop/orders, at: 16904ms, node: n4, queries: 3}
+  - {database: shop/orders, at: {event: "woken for a repair", after: 50ms}, node: n1}
+  - {database: shop/orders, at: {event: "sleep sealed", nth: 4}, node: n3}
+  - {database: shop/orders, at: 22986ms, node: n4, writes: 0.0, cold: true}
+  - {database: shop/orders, at: 11701ms, node: n4, cold: true}
+  - {database: shop/orders, at: 21479ms, node: n1}
+faults:
+  - {partition: both, at: 8998ms, node: n2, for: 10818ms}
+  - {partition: in, at: {event: RemoveVoters, after: 5ms}, node: n1, for: 4s, side: [n1, n5]}
+  - {resize: database, at: {event: VotersRemoved, after: 50ms}, node: n1, database: shop/orders, replicas: 5}
