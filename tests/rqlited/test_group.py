@@ -211,7 +211,7 @@ async def blank(g: Group, member: int) -> None:
 async def said(g: Group, member: int, words: str) -> None:
     """Wait until this member's rqlited has said these words."""
     with trio.fail_after(WITHIN):
-        while not any(words in line for line in g.lines[member]):
+        while not any(words in line for line in g.lines[member]):  # noqa: ASYNC110 (lines come by a callback)
             await trio.sleep(0.01)
 
 
