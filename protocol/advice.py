@@ -61,8 +61,7 @@ def of_node(turn: Turn, members: Mapping[Peer, int]) -> list[str]:
     if state.listening and heard >= needed:
         said.append(
             "listens: it serves what it has, and promises nothing until a majority's "
-            "directories are merged"
-            + ("; if this lasts, start or retire the nodes that are silent" if missing else "")
+            "directories are merged" + _listens_on(state, missing)
         )
     if known < state.config.replication_factor:
         said.append(
@@ -80,6 +79,17 @@ def of_node(turn: Turn, members: Mapping[Peer, int]) -> list[str]:
     return said
 
 
+def _listens_on(state: State, missing: list[Peer]) -> str:
+    if missing:
+        return "; if this lasts, start or retire the nodes that are silent"
+    if state.whole:
+        return ""
+    return (
+        "; if this lasts, most nodes have lost their stores: retire those with --force on a node "
+        "that has its data, and let their machines join with empty directories"
+    )
+
+
 def lacking(state: State) -> set[str]:
     """The databases of which this node is a member without a complete copy."""
     return state.lacking | state.vanished | state.uncopied.keys()
@@ -87,7 +97,7 @@ def lacking(state: State) -> set[str]:
 
 def troubles(state: State, now: int) -> list[str]:
     """What is wrong with the copies on this node. No other node knows it."""
-    said = [*_incomplete(state, now), *_roomless(Turn(state, None, now))]
+    said = [*_incomplete(state, now), *_outnumbered(state, now), *_roomless(Turn(state, None, now))]
     said += [
         f"{one.internal}: {one.error}"
         for one in state.hosted.values()
@@ -116,6 +126,19 @@ def _incomplete(state: State, now: int) -> list[str]:
                 f"{line}; {name} has no majority without it; if it stands still: torpor recover"
             ]
     return [f"{line}; let no further machine go until this is over"]
+
+
+def _outnumbered(state: State, now: int) -> list[str]:
+    """A database with a copy here, of which most members have said that they have none (F298)."""
+    since = now - 2 * limits.REBUILD_REPEAT_MAX
+    for one in state.hosted.values():
+        without = (*one.absent, *(peer for peer, at in one.repair.asked_at.items() if at > since))
+        born = one.record.phase != "creating" and not one.needs_copy
+        if without and born and membership.beyond_agreement(state, one.record, without):
+            name = f"{one.record.birth.app}/{one.record.birth.name}"
+            then = f"if it stands still: torpor recover {name}"
+            return [f"most members of {name} have no copy; {then}"]
+    return []
 
 
 def _roomless(turn: Turn) -> list[str]:

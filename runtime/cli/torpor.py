@@ -29,6 +29,7 @@ SECTIONS: Final = {
         "export": ("database_commands:export_", "Write a database to a SQLite file."),
         "import": ("importing.command:import_", "Fill a database from SQLite or rqlite."),
         "key": ("key_commands:key", "Make, list and revoke API keys."),
+        "app": ("app_commands:app", "Limit an application's size, databases and rate."),
     },
     "Databases": {
         "databases": ("lifecycle_commands:databases", "List all databases."),

@@ -96,7 +96,12 @@ def assemble(
     )
     exports = Exports(config, doors, queues, queries, upstream, forwarding, copies)
     vetters = VettingPool(log, config.waiting)
-    allowances = Allowances(config.requests_per_second, config.concurrent_requests, time.monotonic)
+    allowances = Allowances(
+        config.requests_per_second,
+        config.concurrent_requests,
+        time.monotonic,
+        lambda app: storage.limits.rates.get(app, 0),
+    )
     checks = FileChecks(shares)
     sql = Endpoints(config, queues, queries, vetters, exports, checks, shares)
     ones = OpenOnes(config, doors, queries, PrivateStates(log, config.result_bytes))

@@ -15,7 +15,7 @@ from attrs import field, frozen
 
 from protocol.wire import structure
 from runtime.gateway.worker_config import WorkerConfig
-from runtime.machine.quota import Full
+from runtime.machine.quota import AppLimits, Full
 
 Request = NewType("Request", int)
 """Identifies one question of one worker, uniquely within the node's process. The upper bits are the
@@ -391,6 +391,7 @@ ToWorker = (
     | Writes
     | Full
     | Closed
+    | AppLimits
 )
 FromWorker = (
     WorkerJoined

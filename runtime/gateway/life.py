@@ -60,7 +60,7 @@ from runtime.gateway.log import Log
 from runtime.gateway.routing.doors import REPORT_S
 from runtime.gateway.routing.storage import Storage
 from runtime.gateway.worker_config import WorkerConfig
-from runtime.machine.quota import Full
+from runtime.machine.quota import AppLimits, Full
 from runtime.settings import tls_pair
 
 _ORPHANED_S = 0.3
@@ -217,7 +217,7 @@ class Worker:
         if isinstance(frame, WorkerConfig):
             if not self._configured.done():
                 self._storage.takes_writes, self._storage.full = frame.writes, frame.full
-                self._storage.closed = frame.closed
+                self._storage.closed, self._storage.limits = frame.closed, frame.limits
                 self._configured.set_result(frame)
             return
         if isinstance(frame, Writes):
@@ -228,6 +228,9 @@ class Worker:
             return
         if isinstance(frame, Full):
             self._storage.full = frame
+            return
+        if isinstance(frame, AppLimits):
+            self._storage.limits = frame
             return
         if isinstance(frame, Renewed):  # this may also come before the worker is ready
             self._public = tls_pair.context(tls_pair.Pair(frame.certificate, frame.key))

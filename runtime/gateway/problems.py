@@ -44,7 +44,7 @@ _TABLE: Final[dict[str, tuple[int, str]]] = {
     "too-many-rows": (422, "The result has too many rows"),
     "result-too-large": (422, "The result is too large"),
     "value-not-exact": (422, "The result holds a value that could not be told exactly"),
-    "rate-limited": (429, "The key has made too many requests"),
+    "rate-limited": (429, "The key or its application has made too many requests"),
     "head-too-large": (431, "The head of the request is too large"),
     "internal-error": (500, "The gateway failed"),
     "storage-failed": (500, "The database's storage failed"),

@@ -10,7 +10,7 @@ from collections.abc import Mapping
 
 from attrs import field, frozen
 
-from runtime.machine.quota import Full
+from runtime.machine.quota import AppLimits, Full
 
 
 @frozen
@@ -101,6 +101,8 @@ class WorkerConfig:
     """Whether this node accepts writes when the worker starts."""
     full: Full = field(factory=Full)
     """Who holds as much as it may when the worker starts."""
+    limits: AppLimits = field(factory=AppLimits)
+    """Those of single applications when the worker starts."""
     closed: tuple[str, ...] = ()
     """The databases that are being recovered when the worker starts."""
     cold_reads: bool = False

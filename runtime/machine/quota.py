@@ -10,7 +10,7 @@ the database does not grow by them (F151)."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Final
 
 from attrs import define, field, frozen
@@ -26,6 +26,8 @@ SLACK: Final = 16 << 20
 """By so many bytes deletes may make a full database larger, but by at most an eighth of its
 limit."""
 
+AT_ITS_LIMIT: Final = "hold as much as database.max_size_per_app, or torpor app set, allows"
+
 
 @frozen
 class Full:
@@ -37,20 +39,29 @@ class Full:
     applications: Mapping[str, int] = field(factory=dict[str, int])
 
 
+@frozen
+class AppLimits:
+    """What an operator has set for single applications, by their names (R69)."""
+
+    databases: Mapping[str, int] = field(factory=dict[str, int])
+    rates: Mapping[str, int] = field(factory=dict[str, int])
+    """Requests in a second."""
+
+
 @define
 class Quota:
-    """What each database, or each application, may hold: ``most`` bytes; 0: there is no limit."""
+    """What each database, or each application, may hold: ``most(who)`` bytes; 0: there is no
+    limit."""
 
-    most: int
+    most: Callable[[str], int]
     _least: dict[str, int] = field(factory=dict[str, int], init=False)
     """The least that each has held since it became full."""
 
     def full(self, held: Mapping[str, int]) -> dict[str, int]:
         """Who of these is full, and what its writes may still add. ``held``: in bytes."""
-        full = {who: size for who, size in held.items() if 0 < self.most <= size}
+        full = {who: size for who, size in held.items() if 0 < self.most(who) <= size}
         self._least = {who: min(size, self._least.get(who, size)) for who, size in full.items()}
-        slack = min(SLACK, self.most // 8)
         return {
-            who: KEYED if size <= self._least[who] + slack else TRIGGERED
+            who: KEYED if size <= self._least[who] + min(SLACK, self.most(who) // 8) else TRIGGERED
             for who, size in full.items()
         }

@@ -1,9 +1,10 @@
-"""Files that a node keeps for people alone. If one is damaged or cannot be written, the node goes
-on without it."""
+"""Small files that a node keeps beside its store. If one is damaged or cannot be written, the node
+goes on without it."""
 
 from __future__ import annotations
 
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import TypeVar
 
@@ -28,3 +29,27 @@ async def write(path: Path, value: object) -> None:
     data = msgspec.json.encode(value)
     with suppress(OSError):
         await trio.to_thread.run_sync(write_whole, path, data, abandon_on_cancel=True)
+
+
+class Durable:
+    """A file that has to outlast a loss of power. Its owner sets ``changed``."""
+
+    def __init__(self, path: Path) -> None:
+        self.path = path
+        self.changed = False
+        self._storing = trio.Lock()
+
+    async def store(self, value: object) -> str:
+        """Write it, if it has changed. Returns why that has failed, or nothing."""
+        async with self._storing:
+            if not self.changed:
+                return ""
+            self.changed, data = False, msgspec.json.encode(value)
+            write = partial(write_whole, self.path, data, durable=True)
+            try:
+                with trio.CancelScope(shield=True):
+                    await trio.to_thread.run_sync(write)
+            except OSError as error:
+                self.changed = True
+                return str(error.strerror)
+            return ""

@@ -28,17 +28,17 @@ from protocol.wire import codec
 from runtime import __version__, logs
 from runtime.gateway.frames import FromWorker, NewLeader
 from runtime.gateway.node_side import certificates
-from runtime.gateway.node_side import settings as issuers
 from runtime.gateway.node_side.bind import bound, reached_at
 from runtime.gateway.node_side.public_tls import PublicTls
+from runtime.gateway.node_side.settings import worker_config
 from runtime.gateway.node_side.workers import GatewayHost
-from runtime.gateway.worker_config import WorkerConfig
 from runtime.machine.directories import Directories
 from runtime.machine.ports import Ports
-from runtime.machine.quota import Quota
+from runtime.machine.quota import AT_ITS_LIMIT, Quota
 from runtime.machine.reserve import Reserve
 from runtime.monitoring.health import Consumption
 from runtime.monitoring.monitor import Monitor
+from runtime.node.applications import Applications
 from runtime.node.console import ConsoleHost
 from runtime.node.control import Control
 from runtime.node.driver import Driver, monotonic
@@ -69,8 +69,6 @@ from runtime.transport.book import FILE, AddressBook
 from runtime.transport.identity import DIRECTORY, Identity
 from runtime.transport.network import Network, PeerRefused, PeerUnreachable
 
-DRAIN: Final = 1.5
-"""Seconds that requests in flight have after SIGTERM."""
 WAKE_BEHIND: Final = 1.0
 """Seconds from a read that was answered from a sealed copy to the wake of its database. Whoever
 only looks at one page has all answers by then."""
@@ -142,6 +140,7 @@ class Parts:
     control: Control
     monitor: Monitor
     recoveries: Recoveries
+    applications: Applications
     console: ConsoleHost | None
     recorder: Recorder | None
     """None if it is switched off."""
@@ -171,42 +170,6 @@ def engine_config(means: Prerequisites) -> Config:
         starts=STARTS_PER_CORE * (os.cpu_count() or 1),
         stop_timeout=round(settings.rqlite.stop_timeout * 1e6),
         wake_deadline=round(settings.gateway.wake_timeout * 1e6),
-    )
-
-
-def worker_config(settings: Settings) -> WorkerConfig:
-    """The workers' share of the settings. Raises
-    :class:`runtime.gateway.node_side.bind.GatewayFailed`."""
-    gateway = settings.gateway
-    return WorkerConfig(
-        keys={key.sha256: key.application for key in settings.security.api_keys},
-        scopes={key.sha256: key.scope for key in settings.security.api_keys},
-        issuers=issuers.read(settings.security.jwt),
-        requests_per_second=gateway.max_requests_per_second,
-        concurrent_requests=gateway.max_concurrent_requests,
-        cold_reads=True,
-        writes_create=settings.database.create == "write",
-        query_timeout_s=gateway.query_timeout,
-        transaction_timeout_s=gateway.transaction_timeout,
-        statements=gateway.max_statements,
-        transfer_timeout_s=gateway.transfer_timeout,
-        transfers=gateway.max_transfers,
-        import_bytes=min(gateway.max_import, settings.database.max_size or gateway.max_import),
-        idempotency_ttl_s=gateway.idempotency_ttl,
-        waiting_per_database=gateway.max_waiting,
-        in_flight=gateway.max_in_flight,
-        body_bytes=gateway.max_body,
-        sql_bytes=gateway.max_sql,
-        depth=gateway.max_depth,
-        parameters=gateway.max_parameters,
-        rows=gateway.max_rows,
-        result_bytes=gateway.max_result,
-        client_connections=gateway.max_connections,
-        patience_s=gateway.client_timeout,
-        origins=gateway.cors_origins,
-        access=settings.logging.access,
-        drain_s=DRAIN,
-        log_level=settings.logging.level,
     )
 
 
@@ -287,6 +250,12 @@ async def assemble(means: Prerequisites, instances: trio.Nursery) -> Parts:
         gateway.take_writes(not shortage)
         feed(DiskChanged(0, bool(shortage)))
 
+    def size_of(app: str) -> int:
+        return applications.size(app)
+
+    def may_create(app: str, name: str) -> bool:
+        return f"{app}/{name}" in recoveries.names or applications.may_create(app, name)
+
     watches = Watches(
         StuckWatch(supervisor),
         StandstillWatch(supervisor),
@@ -300,8 +269,8 @@ async def assemble(means: Prerequisites, instances: trio.Nursery) -> Parts:
             supervisor,
             means.directories,
             hosted,
-            Quota(settings.database.max_size),
-            Quota(settings.database.max_size_per_app),
+            Quota(lambda _: settings.database.max_size),
+            Quota(size_of),
             gateway.limit,
         ),
         GreedWatch(
@@ -330,6 +299,8 @@ async def assemble(means: Prerequisites, instances: trio.Nursery) -> Parts:
         listener = await bound(str(settings.console.listen), "console.listen")
         console = ConsoleHost(listener, data_dir, config.host)
     recoveries = Recoveries(engine.state, monitor.heard, network, data_dir, gateway.close)
+    size = settings.database.max_size_per_app
+    applications = Applications(engine.state, monitor.heard, network, data_dir, size, gateway.allow)
     control = Control(
         engine,
         feed,
@@ -338,6 +309,7 @@ async def assemble(means: Prerequisites, instances: trio.Nursery) -> Parts:
         restart=gateway.restart,
         monitor=monitor,
         recoveries=recoveries,
+        applications=applications,
         console=console,
     )
     executor = Executor(
@@ -348,6 +320,7 @@ async def assemble(means: Prerequisites, instances: trio.Nursery) -> Parts:
         gateway=gateway,
         names=engine.databases,
         incarnation=engine.incarnation,
+        may_create=may_create,
         directories=means.directories,
         operator=control.answered,
         decided=monitor.usage.decided,
@@ -385,6 +358,7 @@ async def assemble(means: Prerequisites, instances: trio.Nursery) -> Parts:
         control,
         monitor,
         recoveries,
+        applications,
         console,
         recorder,
         known,
@@ -470,10 +444,7 @@ def _about(
                 for key in watches.sizes.full.databases
                 if key in births
             ),
-            *(
-                f"the databases of {app} hold as much as database.max_size_per_app allows"
-                for app in watches.sizes.full.applications
-            ),
+            *(f"the databases of {app} {AT_ITS_LIMIT}" for app in watches.sizes.full.applications),
         ],
         "data_dir": str(means.directories.data_dir),
         "connected": sorted(network.connected()),

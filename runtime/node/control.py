@@ -46,6 +46,7 @@ from protocol.wire.records import SCOPES, Record, Scope
 from runtime.gateway.node_side.workers import NotRestarted
 from runtime.monitoring import plain
 from runtime.monitoring.monitor import Monitor
+from runtime.node.applications import Applications
 from runtime.node.ask import PATIENCE, SOCKET, Refused, outdated, short
 from runtime.node.console import ConsoleHost
 from runtime.node.recoveries import Recoveries, Recovery
@@ -73,6 +74,7 @@ class Control:
         restart: Callable[[], Awaitable[int]],
         monitor: Monitor,
         recoveries: Recoveries,
+        applications: Applications,
         console: ConsoleHost | None,
     ) -> None:
         self._engine = engine
@@ -82,6 +84,7 @@ class Control:
         self._restart = restart
         self._monitor = monitor
         self._recoveries = recoveries
+        self._applications = applications
         self._names = monitor.names.shown
         self._console = console
         self._asked = 0
@@ -113,6 +116,8 @@ class Control:
             "recovery imports": lambda request: recoveries.importing(str(request.get("database"))),
             "recovery end": lambda request: recoveries.end(str(request.get("database"))),
             "restart-gateway": self._restart_gateway,
+            "apps": lambda _: applications.listed(),
+            "app set": self._app_set,
             "keys": self._keys,
             "key create": self._key_create,
             "key revoke": self._key_revoke,
@@ -358,6 +363,9 @@ class Control:
     async def _drain(self, request: Mapping[str, Any]) -> Any:
         peer = self._peer(str(request.get("peer") or self._engine.state.config.peer))
         return await self._done(lambda number: Drain(0, number, peer, not request.get("keep")))
+
+    async def _app_set(self, request: Mapping[str, Any]) -> Any:
+        return {"detail": with_names(await self._applications.change(request), self._names())}
 
     def _keys(self, request: Mapping[str, Any]) -> Any:
         app = request.get("app")

@@ -60,8 +60,9 @@ class Transport(Protocol):
 class Executor:
     """``feed`` is :meth:`runtime.node.driver.Driver.feed`. ``instances`` is the nursery for rqlited
     tasks, which outlives the driver's. ``names`` returns the living databases of an application
-    (R35). ``operator`` gets the answers to requests with negative numbers, and ``decided`` each
-    decision. ``transport`` is None while this node knows no other."""
+    (R35), and ``may_create`` whether it may have one more (R69). ``operator`` gets the answers to
+    requests with negative numbers, and ``decided`` each decision. ``transport`` is None while this
+    node knows no other."""
 
     def __init__(
         self,
@@ -73,6 +74,7 @@ class Executor:
         gateway: GatewayHost,
         names: Callable[[str], tuple[str, ...]],
         incarnation: Callable[[str, str], str | None],
+        may_create: Callable[[str, str], bool],
         directories: Directories,
         operator: Callable[[effects.Answer], None],
         decided: Callable[[effects.Decision], None],
@@ -86,6 +88,7 @@ class Executor:
         self._gateway = gateway
         self._names = names
         self._incarnation = incarnation
+        self._may_create = may_create
         self._directories = directories
         self._operator = operator
         self._decided = decided
@@ -164,6 +167,7 @@ class Executor:
             case frames.WorkerLeft(worker):
                 self._tell(inputs.WorkerLeft(0, worker))
             case frames.Ask(_, request, app, name, forwarded, elsewhere, creates):
+                creates = creates and self._may_create(app, name)
                 self._tell(inputs.Ask(0, request, app, name, forwarded, elsewhere, creates))
             case frames.ListNames(_, request, app):
                 names = frames.Names(request, tuple(self._names(app)))

@@ -125,11 +125,12 @@ async def _serve(means: Prerequisites, parts: Parts, stop: Stop) -> None:
         control.start_soon(
             housekeeping.run, means.directories, parts.engine, needed, parts.driver.feed
         )
-        trash = TrashLimit(means.directories, means.settings.database.max_size_per_app)
+        trash = TrashLimit(means.directories, parts.applications.trash)
         control.start_soon(housekeeping.bound, trash, parts.engine, needed)
         control.start_soon(parts.watches.run)
         control.start_soon(parts.monitor.run)
         control.start_soon(parts.recoveries.run)
+        control.start_soon(parts.applications.run)
         if parts.console is not None:
             control.start_soon(parts.console.run)
         _publish(means, parts)

@@ -13,7 +13,6 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterable
-from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -21,7 +20,6 @@ import msgspec
 import trio
 
 from protocol.state import State
-from runtime.machine.directories import write_whole
 from runtime.monitoring import notes
 from runtime.monitoring.others import Question
 from runtime.node.ask import Refused
@@ -71,12 +69,11 @@ class Recoveries:
         self._state = state
         self._me = state.config.peer
         self._heard = heard
-        self._path = data_dir / FILE
+        self._file = notes.Durable(data_dir / FILE)
         self._close = close
-        self._words = notes.read(self._path, Words)
+        self._words = notes.read(self._file.path, Words)
         self._stored = self._closed()
         self._told: tuple[str, ...] = ()
-        self._storing = trio.Lock()
         self._exchange = Question(network, self._me, "closed names", Words, self._answer)
         self._tell_gateway()
 
@@ -157,7 +154,7 @@ class Recoveries:
         self._words[self._me] = Word(0, closed)
         self._tell_gateway()
         if because := await self._store():
-            raise Refused(f"{self._path} cannot be written: {because}")
+            raise Refused(f"{self._file.path} cannot be written: {because}")
         return await self._talk(self._heard())
 
     async def _talk(self, peers: Iterable[str]) -> set[str]:
@@ -190,14 +187,6 @@ class Recoveries:
 
     async def _store(self) -> str:
         """Write what has changed. Returns why that has failed, or nothing."""
-        async with self._storing:
-            closed, data = self._closed(), msgspec.json.encode(self._words)
-            if closed != self._stored:
-                try:
-                    await trio.to_thread.run_sync(
-                        partial(write_whole, self._path, data, durable=True)
-                    )
-                except OSError as error:
-                    return str(error.strerror)
-                self._stored = closed
-            return ""
+        if (closed := self._closed()) != self._stored:
+            self._stored, self._file.changed = closed, True
+        return await self._file.store(self._words)

@@ -12,7 +12,8 @@ from __future__ import annotations
 
 import shutil
 from collections import defaultdict
-from collections.abc import Iterator, Set
+from collections.abc import Callable, Iterator, Set
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -30,43 +31,40 @@ long log, and counts for more than its size."""
 
 @define
 class TrashLimit:
-    """``most``: bytes that the dropped databases of one application may hold; 0: no limit."""
+    """``most(app)``: bytes that the dropped databases of an application may hold; 0: no limit."""
 
     directories: Directories
-    most: int
+    most: Callable[[str], int]
     _sizes: dict[Path, int] = field(factory=dict[Path, int], init=False)
 
     def apply(self, living: Set[str], needed: Set[str]) -> list[Path]:
         """Delete what is too much, and return it. ``living``: incarnations that are not dropped. An
         old copy of one of these goes before any database that was dropped. ``needed``: incarnations
         of which nothing may be deleted. Raises OSError."""
-        if not self.most:
-            return []
         copies = defaultdict[str, list[Instance]](list)
-        found = list(self.directories.in_trash())
-        for copy in found:
-            try:
+        for copy in self.directories.in_trash():
+            with suppress(InvalidName):
                 copies[DatabaseName.of_internal(copy.name).app].append(copy)
-            except InvalidName:
-                continue
+        limits = {app: most for app in copies if (most := self.most(app))}
+        found = [copy for app in limits for copy in copies[app]]
         self._sizes = {copy.path: self._sizes.get(copy.path) or _held(copy) for copy in found}
         deleted = [
             copy.path
-            for of_one in copies.values()
-            for copy in self._beyond(of_one, living)
+            for app, most in limits.items()
+            for copy in self._beyond(copies[app], living, most)
             if copy.incarnation not in needed
         ]
         for path in deleted:
             shutil.rmtree(path.parent.parent)
         return deleted
 
-    def _beyond(self, copies: list[Instance], living: Set[str]) -> Iterator[Instance]:
+    def _beyond(self, copies: list[Instance], living: Set[str], most: int) -> Iterator[Instance]:
         """All copies of one application that have no room beside those that come before them. The
         first one always stays."""
         held = 0
         for number, copy in enumerate(sorted(copies, key=lambda one: one.incarnation in living)):
             held += self._sizes[copy.path]
-            if number and held > self.most:
+            if number and held > most:
                 yield copy
 
 

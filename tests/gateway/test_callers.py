@@ -427,3 +427,20 @@ async def test_F92_a_key_that_asks_too_often_is_told_when_to_come_again(tmp_path
         assert int(late[0].headers["retry-after"]) >= 1
         assert (await other.get("/v1/database/list")).status_code == 200
         assert (await client.get("/healthz")).status_code == 200
+
+
+def test_R69_the_keys_of_an_application_share_its_rate() -> None:
+    rates, clock = {"shop": 3}, Clock(0.0)
+    allowances = Allowances(2, 0, clock, lambda app: rates.get(app, 0))
+
+    def passes(app: str, key: str) -> bool:
+        try:
+            with allowances.of(Caller(app, key_id=key)):
+                return True
+        except Refusal:
+            return False
+
+    assert [passes("shop", "1") for _ in range(9)].count(True) == 2, "the limit of its key"
+    assert [passes("shop", "2"), passes("shop", "3"), passes("blog", "4")] == [True, False, True]
+    rates["shop"] = 100
+    assert passes("shop", "3")

@@ -8,14 +8,14 @@ MOST = 1 << 30
 
 
 def test_F144_only_who_holds_as_much_as_it_may_is_full() -> None:
-    quota = Quota(MOST)
+    quota = Quota(lambda _: MOST)
     assert quota.full({"small": MOST - 1, "full": MOST}) == {"full": KEYED}
     assert quota.full({"small": MOST - 1, "full": MOST - 1}) == {}
-    assert Quota(0).full({"large": 1 << 60}) == {}, "there is no limit"
+    assert Quota(lambda _: 0).full({"large": 1 << 60}) == {}, "there is no limit"
 
 
 def test_F151_who_grows_by_deletes_may_add_nothing_by_them_until_it_is_smaller() -> None:
-    quota = Quota(MOST)
+    quota = Quota(lambda _: MOST)
     assert quota.full({"it": 5 * MOST}) == {"it": KEYED}, "one large statement has led there"
     assert quota.full({"it": 5 * MOST + SLACK}) == {"it": KEYED}
     assert quota.full({"it": 5 * MOST + SLACK + 1}) == {"it": TRIGGERED}
@@ -23,7 +23,7 @@ def test_F151_who_grows_by_deletes_may_add_nothing_by_them_until_it_is_smaller()
     assert quota.full({"it": 4 * MOST + SLACK + 1}) == {"it": TRIGGERED}, "from the least on"
     assert quota.full({"it": MOST - 1}) == {}
     assert quota.full({"it": MOST + SLACK + 1}) == {"it": KEYED}, "it had room between"
-    small = Quota(800)
+    small = Quota(lambda _: 800)
     assert [small.full({"it": size}) for size in (800, 900, 901)] == [
         {"it": KEYED},
         {"it": KEYED},

@@ -9,6 +9,7 @@ import trio
 
 from runtime.monitoring.health import Consumption
 from runtime.monitoring.monitor import Monitor
+from runtime.node.applications import Applications
 from runtime.node.ask import Refused, ask
 from runtime.node.control import Control
 from runtime.node.recoveries import Recoveries
@@ -24,8 +25,17 @@ async def test_R61_a_view_that_cannot_be_written_down_is_one_refusal(tmp_path: P
     about = {"stuck": [], "standstill": [], "full": [], "shortage": "", "tls": None, "odd": {1, 2}}
     monitor = Monitor("one", node, lambda: 0, Asking(), {}, Consumption(tmp_path, dict), dict)
     recoveries = Recoveries(node.state, monitor.heard, Asking(), tmp_path, lambda _: None)
+    applications = Applications(node.state, monitor.heard, Asking(), tmp_path, 0, lambda _: None)
     control = Control(
-        node, lambda _: None, lambda: 0, lambda: about, restart, monitor, recoveries, None
+        node,
+        lambda _: None,
+        lambda: 0,
+        lambda: about,
+        restart,
+        monitor,
+        recoveries,
+        applications,
+        None,
     )
     async with trio.open_nursery() as nursery:
         await nursery.start(control.run, tmp_path)

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 import trio
 
+from runtime.gateway.node_side.settings import worker_config
 from runtime.machine.directories import Directories
-from runtime.node.assembly import worker_config
 from runtime.settings.load import load
 from tests.cli.command import answer, torpor
 from tests.gateway.gateway_world import kind_of

@@ -73,3 +73,14 @@ def test_F67_the_status_promises_no_repair_without_a_quorum() -> None:
         world.retire("p1", peer)
     assert "lacks a copy" not in said(world)
     assert "torpor recover myapp/users, on p1" in said(world)
+
+
+def test_F298_the_status_of_the_last_copy_names_the_way_out() -> None:
+    world = created(3, hibernation_timeout=5 * SECOND)
+    for peer in ("p2", "p3"):
+        world.wiped.add(peer)
+    world.run(30 * SECOND)  # it falls asleep
+    world.ask("p1")
+    world.run(3 * SECOND)
+    assert "have no copy; if it stands still: torpor recover myapp/users" in said(world)
+    assert "most members" not in said(world, "p2")

@@ -34,7 +34,9 @@ def hosted(*incarnations: str, app: str = "app") -> dict[str, Any]:
 def watch(
     w: World, here: dict[str, Any], told: list[Full], one: int = 0, app: int = 0
 ) -> SizeWatch:
-    return SizeWatch(w.supervisor, w.directories, here, Quota(one), Quota(app), told.append)
+    return SizeWatch(
+        w.supervisor, w.directories, here, Quota(lambda _: one), Quota(lambda _: app), told.append
+    )
 
 
 async def write(run: Run, *statements: str) -> None:

@@ -38,7 +38,7 @@ def directories(tmp_path: Path) -> Directories:
 
 def test_F186_what_was_dropped_first_goes_early(directories: Directories) -> None:
     dropped(directories, "a_1", "a_2", "a_3", "a_4", "b_1", "b_2")
-    limit = TrashLimit(directories, 2 * MIB)
+    limit = TrashLimit(directories, lambda _: 2 * MIB)
     assert {path.parent.name for path in limit.apply(set(), set())} == {"a_1", "a_2"}
     assert left(directories) == {"a_3", "a_4", "b_1", "b_2"}, "another application loses nothing"
     assert limit.apply(set(), set()) == []
@@ -49,7 +49,7 @@ def test_F186_the_last_one_stays_and_so_does_what_may_be_a_last_copy(
 ) -> None:
     (needed, _) = dropped(directories, "a_1", "a_2")
     dropped(directories, "a_3", size=9 * MIB)
-    TrashLimit(directories, MIB).apply(set(), {needed})
+    TrashLimit(directories, lambda _: MIB).apply(set(), {needed})
     assert left(directories) == {"a_1", "a_3"}
 
 
@@ -58,7 +58,7 @@ def test_F186_an_old_copy_of_a_living_database_goes_before_a_dropped_one(
 ) -> None:
     dropped(directories, "a_1")
     living = dropped(directories, "a_2", "a_3")
-    TrashLimit(directories, 2 * MIB).apply(set(living), set())
+    TrashLimit(directories, lambda _: 2 * MIB).apply(set(living), set())
     assert left(directories) == {"a_1", "a_3"}
 
 
@@ -66,6 +66,6 @@ def test_F186_an_empty_database_counts_too_and_without_a_limit_nothing_goes(
     directories: Directories,
 ) -> None:
     dropped(directories, "a_1", "a_2", "a_3", size=0)
-    assert TrashLimit(directories, 0).apply(set(), set()) == []
-    TrashLimit(directories, 2 * LEAST).apply(set(), set())
+    assert TrashLimit(directories, lambda _: 0).apply(set(), set()) == []
+    TrashLimit(directories, lambda _: 2 * LEAST).apply(set(), set())
     assert left(directories) == {"a_2", "a_3"}

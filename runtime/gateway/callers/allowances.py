@@ -1,8 +1,8 @@
-"""Limits how much one key may ask of a gateway worker.
+"""Limits how much one key, and one application, may ask of a gateway worker.
 
-There are two limits: requests each second, and requests at the same time. They are checked before
-any work is done. The use of one key takes nothing from another key, and a refused client learns
-when to try again (F92).
+A key has two limits: requests each second, and requests at the same time. An application may have a
+rate for all its keys together (R69). They are checked before any work is done. What is refused for
+its key takes nothing from another key, and a refused client learns when to try again (F92).
 """
 
 from __future__ import annotations
@@ -26,9 +26,17 @@ _FREE: Final = nullcontext()
 
 class Allowances:
     """``per_second`` and ``at_once`` are the limits for each key; 0 means no limit. ``clock``:
-    seconds that never go back."""
+    seconds that never go back. ``of_app``: the rate of an application, or 0."""
 
-    def __init__(self, per_second: int, at_once: int, clock: Callable[[], float]) -> None:
+    def __init__(
+        self,
+        per_second: int,
+        at_once: int,
+        clock: Callable[[], float],
+        of_app: Callable[[str], int] = lambda _: 0,
+    ) -> None:
+        self._of_app = of_app
+        self._apps: dict[str, tuple[int, Rates[str]]] = {}
         self._rates: Rates[Whose] | None = (
             Rates(per_second, per_second, KEYS) if per_second else None
         )
@@ -41,7 +49,18 @@ class Allowances:
         """Make room for one request of this caller's key, as long as it runs. Raises
         :class:`Refusal`. Requests from another gateway were already counted there, and requests
         without a key are not counted."""
-        return self._counted(caller) if caller.key_id and (self._rates or self._at_once) else _FREE
+        limited = caller.key_id and (self._rates or self._at_once or self._of_app(caller.app))
+        return self._counted(caller) if limited else _FREE
+
+    def _count_for(self, app: str) -> None:
+        if not (rate := self._of_app(app)):
+            return
+        if app not in self._apps or self._apps[app][0] != rate:
+            self._apps[app] = rate, Rates(rate, rate, 1)
+        _, rates = self._apps[app]
+        if not rates.take(app, self._clock()):
+            wait = rates.wait(app, self._clock())
+            raise _limited(f"this application may make {rate} requests a second", wait)
 
     @contextmanager
     def _counted(self, caller: Caller) -> Generator[None]:
@@ -56,6 +75,7 @@ class Allowances:
         if self._rates is not None and not self._rates.take(whose, self._clock()):
             wait = self._rates.wait(whose, self._clock())
             raise _limited(f"this key may make {self._per_second} requests a second", wait)
+        self._count_for(caller.app)
         self._running[whose] = running + 1
         try:
             yield

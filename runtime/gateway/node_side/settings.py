@@ -1,18 +1,59 @@
-"""Reads the keys that verify JSON Web Tokens, when the node starts.
+"""Makes the workers' share of the settings, when the node starts.
 
-A secret that other users of the machine could read is refused. So is a key that does not fit its
-algorithm. Each error is one line with the file and the cause (R61).
+The keys that verify JSON Web Tokens are read then. A secret that other users of the machine could
+read is refused. So is a key that does not fit its algorithm. Each error is one line with the file
+and the cause (R61).
 """
 
 from __future__ import annotations
 
 import os
 import stat
+from typing import Final
 
 from runtime.gateway.callers.tokens import BadKey, verification_key
 from runtime.gateway.node_side.bind import GatewayFailed
-from runtime.gateway.worker_config import Issuer
-from runtime.settings.load import JwtIssuer
+from runtime.gateway.worker_config import Issuer, WorkerConfig
+from runtime.settings.load import JwtIssuer, Settings
+
+DRAIN: Final = 1.5
+"""Seconds that requests in flight have after SIGTERM."""
+
+
+def worker_config(settings: Settings) -> WorkerConfig:
+    """The workers' share of the settings. Raises
+    :class:`runtime.gateway.node_side.bind.GatewayFailed`."""
+    gateway = settings.gateway
+    return WorkerConfig(
+        keys={key.sha256: key.application for key in settings.security.api_keys},
+        scopes={key.sha256: key.scope for key in settings.security.api_keys},
+        issuers=read(settings.security.jwt),
+        requests_per_second=gateway.max_requests_per_second,
+        concurrent_requests=gateway.max_concurrent_requests,
+        cold_reads=True,
+        writes_create=settings.database.create == "write",
+        query_timeout_s=gateway.query_timeout,
+        transaction_timeout_s=gateway.transaction_timeout,
+        statements=gateway.max_statements,
+        transfer_timeout_s=gateway.transfer_timeout,
+        transfers=gateway.max_transfers,
+        import_bytes=min(gateway.max_import, settings.database.max_size or gateway.max_import),
+        idempotency_ttl_s=gateway.idempotency_ttl,
+        waiting_per_database=gateway.max_waiting,
+        in_flight=gateway.max_in_flight,
+        body_bytes=gateway.max_body,
+        sql_bytes=gateway.max_sql,
+        depth=gateway.max_depth,
+        parameters=gateway.max_parameters,
+        rows=gateway.max_rows,
+        result_bytes=gateway.max_result,
+        client_connections=gateway.max_connections,
+        patience_s=gateway.client_timeout,
+        origins=gateway.cors_origins,
+        access=settings.logging.access,
+        drain_s=DRAIN,
+        log_level=settings.logging.level,
+    )
 
 
 def read(issuers: tuple[JwtIssuer, ...]) -> tuple[Issuer, ...]:

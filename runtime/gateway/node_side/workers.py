@@ -62,7 +62,7 @@ from runtime.gateway.node_side.process import (
 )
 from runtime.gateway.node_side.public_tls import PublicTls
 from runtime.gateway.worker_config import WorkerConfig
-from runtime.machine.quota import Full
+from runtime.machine.quota import AppLimits, Full
 from runtime.settings.load import Address
 from runtime.settings.tls_pair import Pair
 
@@ -245,6 +245,10 @@ class GatewayHost:
     def limit(self, full: Full) -> None:
         """These databases and applications hold as much as they may, and no others."""
         self._tell_for_good(full, full=full)
+
+    def allow(self, limits: AppLimits) -> None:
+        """These applications have limits of their own, and no others."""
+        self._tell_for_good(limits, limits=limits)
 
     def close(self, names: tuple[str, ...]) -> None:
         """These databases are being recovered, and no others."""

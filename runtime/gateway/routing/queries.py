@@ -65,7 +65,6 @@ from runtime.gateway.upstream.connection import (
     TooLarge,
 )
 from runtime.gateway.worker_config import WorkerConfig
-from runtime.machine.quota import ANYTHING
 
 T = TypeVar("T")
 
@@ -461,7 +460,7 @@ class Queries:
             if refusal.type != "no-such-database":
                 raise
             if wanted:
-                self._storage.check(call.app, "", ANYTHING)
+                self._storage.check_new(call)
             how = "its first write, or `torpor create`," if by_write else "`torpor create`"
             raise Refusal(refusal.type, f"{refusal.detail}: {how} creates it") from None
         try:

@@ -12,7 +12,7 @@ from attrs import define, field
 
 from runtime.gateway.calls import Call
 from runtime.gateway.problems import Refusal
-from runtime.machine.quota import ANYTHING, KEYED, NOTHING, TRIGGERED, Full
+from runtime.machine.quota import ANYTHING, AT_ITS_LIMIT, KEYED, NOTHING, TRIGGERED, AppLimits, Full
 
 RECOVERY: Final = "recovery-"
 """The idempotency keys of the import that ``torpor recover`` makes begin so."""
@@ -35,6 +35,7 @@ class Storage:
     takes_writes: bool = True
     """False when the disk is nearly full."""
     full: Full = field(factory=Full)
+    limits: AppLimits = field(factory=AppLimits)
     closed: tuple[str, ...] = ()
     """The databases that an operator recovers, as APP/NAME."""
 
@@ -49,6 +50,13 @@ class Storage:
         """Whether the databases of this application hold as much as they may."""
         return app in self.full.applications
 
+    def check_new(self, call: Call) -> None:
+        """Raises :class:`Refusal` if a limit is why this call has created no database."""
+        self.check(call.app, "", ANYTHING)
+        if (most := self.limits.databases.get(call.app)) and call.caller.may("write"):
+            detail = f"this application may have {most} databases: drop one, or ask for more"
+            raise Refusal("quota-reached", detail)
+
     def check(self, app: str, incarnation: str, growth: int) -> None:
         """Raises :class:`Refusal` when a write to this database may not add so much. ``growth``:
         one of :data:`NOTHING` to :data:`ANYTHING`."""
@@ -59,10 +67,7 @@ class Storage:
         of_database = self.full.databases.get(incarnation, ANYTHING)
         of_application = self.full.applications.get(app, ANYTHING)
         if growth > (allowed := min(of_database, of_application)):
-            who, setting = "the database holds", "max_size"
+            cause = "the database holds as much as database.max_size allows"
             if of_database == ANYTHING:
-                who, setting = "the databases of this application hold", "max_size_per_app"
-            raise Refusal(
-                "quota-reached",
-                f"{who} as much as database.{setting} allows: {_WHAT_TO_DO[allowed]}",
-            )
+                cause = f"the databases of this application {AT_ITS_LIMIT}"
+            raise Refusal("quota-reached", f"{cause}: {_WHAT_TO_DO[allowed]}")

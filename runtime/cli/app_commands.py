@@ -1,0 +1,97 @@
+"""``torpor app``: limits for single applications, which every node knows (R69)."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+
+import click
+
+from runtime.cli.asker import Asker, asker, json_too, new_table
+from runtime.settings.file import Place, Value
+from runtime.settings.kinds import Unfit, size, written_size
+
+_WORDS = {"none": 0, "default": -1}
+
+
+def _bytes(_context: click.Context, _parameter: click.Parameter, text: str | None) -> int | None:
+    if text is None or text in _WORDS:
+        return _WORDS.get(text or "")
+    try:
+        return size(1 << 20, 1 << 50).read(Value(Place("--max-size"), text, text))
+    except Unfit as unfit:
+        raise click.BadParameter(f"{unfit}, or none, or default") from None
+
+
+def _count(_context: click.Context, _parameter: click.Parameter, text: str | None) -> int | None:
+    """0 is refused: some would mean no limit by it, and others that nothing is allowed."""
+    if text is None or text in _WORDS:
+        return None if text is None else _WORDS["default"]
+    if not re.fullmatch(r"[1-9][0-9]{0,8}", text):
+        raise click.BadParameter(f"{text!r} is not a whole number from 1 on, or none")
+    return int(text)
+
+
+@click.group()
+def app() -> None:
+    """Limits for single applications, which every node knows."""
+
+
+@app.command("set")
+@click.argument("name", metavar="APP")
+@click.option(
+    "--max-size",
+    "size",
+    metavar="5GiB",
+    callback=_bytes,
+    help="What its databases may hold together; or none; or default: as "
+    "database.max_size_per_app says.",
+)
+@click.option(
+    "--max-databases",
+    "databases",
+    metavar="100",
+    callback=_count,
+    help="How many databases it may have; or none.",
+)
+@click.option(
+    "--max-rate",
+    "rate",
+    metavar="200",
+    callback=_count,
+    help="How many of its requests each gateway worker accepts in a second; or none.",
+)
+@json_too
+@asker
+def set_(it: Asker, name: str, **wanted: int | None) -> None:
+    """Change the limits of one application. Those that are not named stay. Nothing that it has is
+    deleted, even if that is more than the new limit."""
+    chosen = {limit: str(value) for limit, value in wanted.items() if value is not None}
+    if not chosen:
+        raise click.UsageError("nothing to change: name --max-size, --max-databases or --max-rate")
+    answer = it.ask("app set", app=name, **chosen)
+    it.show(answer, answer["detail"])
+
+
+@app.command("list")
+@json_too
+@asker
+def list_apps(it: Asker) -> None:
+    """List the applications that have databases or limits."""
+    answer = it.ask("apps")
+    table = new_table("application", "databases", "max databases", "max size", "max rate")
+    for one in answer:
+        table.add_row(
+            one["app"],
+            str(one["databases"]),
+            _limit(one["max_databases"], str),
+            _limit(one["max_size"], written_size, unset="default"),
+            _limit(one["max_rate"], "{}/s".format),
+        )
+    it.show(answer, table)
+
+
+def _limit(value: int | None, written: Callable[[int], str], unset: str = "none") -> str:
+    if value is None:
+        return unset
+    return written(value) if value else "none"

@@ -1,0 +1,113 @@
+"""An operator limits one application of a real cluster, and every node keeps to it (R69)."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+import trio
+from click.testing import CliRunner
+
+from runtime.cli.torpor import main
+from runtime.spawned_cluster import ask
+from tests.cli.command import answer, torpor
+from tests.cluster.cluster_world import cluster, die, lose_disk
+from tests.gateway.gateway_world import kind_of
+from tests.node.filling import INSERT, TABLE, until
+from tests.node.node_world import APP, ELSE, LOOK, World, world
+
+pytestmark = pytest.mark.real
+
+
+async def until_limits(node: World, **limits: int | None) -> None:
+    with trio.fail_after(20):
+        while True:
+            found = [one for one in await ask(node.node, "apps") if one["app"] == APP]
+            if found and limits.items() <= found[0].items():
+                return
+            await trio.sleep(LOOK)
+
+
+async def test_R69_a_burst_of_new_databases_ends_at_the_limit(tmp_path: Path) -> None:
+    async with world(tmp_path) as w:
+        said = await answer(w, "app", "set", APP, "--max-databases", "3")
+        assert said["detail"] == f"the limits of {APP} are set; it has no database yet"
+        outcomes: dict[str, str] = {}
+
+        async def create(name: str) -> None:
+            reply = await w.post("exec", name, TABLE)
+            outcomes[name] = "done" if reply.status_code == 200 else kind_of(reply)
+
+        async with trio.open_nursery() as nursery:
+            for number in range(12):
+                nursery.start_soon(create, f"d{number}")
+        assert sorted(outcomes.values()) == ["done"] * 3 + ["quota-reached"] * 9
+        assert "may have 3 databases" in (await w.post("exec", "more", TABLE)).json()["detail"]
+        assert kind_of(await w.post("query", "more", "SELECT 1")) == "no-such-database"
+        await w.execute("theirs", TABLE, app=ELSE)
+        one, other, _ = (name for name, outcome in outcomes.items() if outcome == "done")
+        assert (await torpor(w, "drop", f"{APP}/{one}", "--yes"))[0] == 0
+        await w.execute("more", TABLE)
+        await answer(w, "app", "set", APP, "--max-databases", "1")
+        await w.node.stop()
+        await w.start()
+        await w.execute(other, INSERT)  # what it has goes on
+        assert kind_of(await w.post("exec", "further", TABLE)) == "quota-reached"
+        await answer(w, "app", "set", APP, "--max-databases", "none")
+        await w.execute("further", TABLE)
+
+
+async def test_R69_size_and_rate_of_one_application_leave_the_others_alone(tmp_path: Path) -> None:
+    async with world(tmp_path, database={"max_size_per_app": "100MiB"}) as w:
+        await answer(w, "app", "set", APP, "--max-size", "1MiB")
+        for app in (APP, ELSE):
+            await w.execute("users", TABLE, app=app)
+        await until(w, "users", INSERT, "quota-reached")
+        for _ in range(20):
+            await w.execute("users", INSERT, app=ELSE)
+        await answer(w, "app", "set", APP, "--max-size", "default")
+        await until(w, "users", INSERT, "done")
+        await answer(w, "app", "set", APP, "--max-rate", "1")
+        await ask(w.node, "restart-gateway")  # a new worker knows it too
+        await until(w, "users", "DELETE FROM t", "rate-limited")
+        for _ in range(5):
+            await w.rows("users", "SELECT 1", app=ELSE)
+        listed = (await torpor(w, "app", "list"))[1]
+        assert f"{APP} 1 none default 1/s" in " ".join(listed.split())
+
+
+@pytest.mark.slow
+async def test_R69_limits_reach_a_node_that_was_away_and_one_that_lost_its_disk(
+    tmp_path: Path,
+) -> None:
+    async with cluster(tmp_path) as (first, second, away):
+        await ask(second.node, "app set", app=APP, rate="500")
+        await die(away)
+        said = await ask(first.node, "app set", app=APP, databases="1")
+        assert "to learn of them once they answer" in said["detail"]
+        await first.execute("users", TABLE)
+        await die(first)
+        await away.start()
+        await until_limits(away, max_databases=1, max_rate=500)
+        assert kind_of(await away.post("exec", "more", TABLE)) == "quota-reached"
+        await first.start()
+        await die(second)
+        lose_disk(second)
+        await second.start()
+        await until_limits(second, max_databases=1, max_rate=500)
+
+
+@pytest.mark.parametrize(
+    ("arguments", "error"),
+    [
+        ((APP,), "nothing to change"),
+        ((APP, "--max-size", "5"), "is not a size"),
+        ((APP, "--max-size", "1KiB"), "is not between 1MiB"),
+        ((APP, "--max-databases", "0"), "from 1 on, or none"),
+        ((APP, "--max-rate", "fast"), "from 1 on, or none"),
+    ],
+)
+def test_R69_a_wrong_limit_is_named(arguments: tuple[str, ...], error: str) -> None:
+    result = CliRunner().invoke(main, ["app", "set", *arguments])
+    assert result.exit_code == 2
+    assert error in result.output
