@@ -81,6 +81,8 @@ class Quorums:
         stopped. Two processes may run under one peer id, each with a store of its own (P63)."""
         self._withdrawn: Owners = defaultdict(set)
         """(incarnation, epoch) → the members that have withdrawn the database for a drop."""
+        self._withdrawn_from: Owners = defaultdict(set)
+        """(incarnation, epoch, list of members) → those of them that had stored this list then."""
         self._written: set[tuple[str, Any]] = set()
         self._records: dict[str, Record] = {}
         """The first record of each birth."""
@@ -136,6 +138,9 @@ class Quorums:
 
     def withdrawn(self, peer: str, row: Withdrawal) -> None:
         self._withdrawn[row.incarnation, row.epoch].add(peer)
+        if (known := self._stored.get((peer, row.incarnation))) is not None:
+            members = tuple(one.peer for one in known.joined)
+            self._withdrawn_from[row.incarnation, row.epoch, members].add(peer)
 
     def record(self, peer: str, row: Record) -> None:
         self._stored[peer, row.incarnation] = row
@@ -325,12 +330,17 @@ class Quorums:
 
     def _drop_born(self, state: State, record: Record) -> None:
         """An operator drops a database. A majority of its members has withdrawn it before, or can
-        never agree again (R8, F67)."""
+        never agree again (R8, F67). If a majority has withdrawn it without knowing the newest list
+        of members, that list has never counted (P6)."""
         withdrawn = [
             peers for key, peers in self._withdrawn.items() if key[0] == record.incarnation
         ]
         alone = record.peers == (state.config.peer,)  # it withdraws and drops it in one step
         agreed = alone or any(_decide(peers, record) for peers in withdrawn)
+        agreed |= any(
+            incarnation == record.incarnation and _more_than_half(peers, members)
+            for (incarnation, _, members), peers in self._withdrawn_from.items()
+        )
         if not agreed and not membership.beyond_agreement(state, record):
             what = f"{record.birth.internal}, which only {withdrawn} of {record.peers} withdrew"
             raise Violation("R8", f"{state.config.peer} drops {what}")

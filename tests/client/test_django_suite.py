@@ -32,8 +32,9 @@ RELATIONS = """
     many_to_one many_to_many one_to_one delete delete_regress prefetch_related select_related
     model_inheritance model_regress bulk_create get_or_create update defer ordering raw_query
     annotations aggregation_regress expressions_case expressions_window dates datetimes
-    field_defaults multiple_database fixtures serializers
+    multiple_database fixtures serializers
 """
+"""Not ``field_defaults``: one of its models has a default that is computed from ``Now()``."""
 APPLICATIONS = "auth_tests contenttypes_tests sessions_tests admin_changelist model_forms"
 
 
@@ -44,9 +45,9 @@ APPLICATIONS = "auth_tests contenttypes_tests sessions_tests admin_changelist mo
     [
         pytest.param(QUERIES, 1800, id="queries"),
         pytest.param(SCHEMAS, 350, id="schemas"),
-        pytest.param(MIGRATIONS, 800, id="migrations", marks=pytest.mark.long),
-        pytest.param(RELATIONS, 1000, id="relations", marks=pytest.mark.long),
-        pytest.param(APPLICATIONS, 1500, id="applications", marks=pytest.mark.long),
+        pytest.param(MIGRATIONS, 900, id="migrations", marks=pytest.mark.long),
+        pytest.param(RELATIONS, 1250, id="relations", marks=pytest.mark.long),
+        pytest.param(APPLICATIONS, 1750, id="applications", marks=pytest.mark.long),
     ],
 )
 async def test_R21_djangos_own_suite(tmp_path: Path, labels: str, passed: int) -> None:

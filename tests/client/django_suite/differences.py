@@ -45,7 +45,14 @@ TESTS: Final = {
         "model_fields.test_uuid.TestAsPrimaryKeyTransactionTests.test_unsaved_fk",
         "schema.tests.SchemaTests.test_fk",
     ),
-    "an open transaction cannot read in a random order": (".test_aggregation_random_ordering",),
+    "an open transaction cannot read in a random order": (
+        ".test_aggregation_random_ordering",
+        "ordering.tests.OrderingTests.test_random_ordering",
+    ),
+    "it wants a transaction to commit that has read a row which another one has deleted": (
+        ".test_concurrent_delete",
+    ),
+    "it times a parser of XML, without any database": (".test_crafted_xml_performance",),
     "after a failed CHECK, a transaction cannot write without a rollback to a savepoint": (
         "model_fields.test_integerfield.PositiveIntegerFieldTests.test_types",
     ),
