@@ -55,7 +55,11 @@ ONLY: Final[dict[str, Waits]] = {
     "start": lambda hosted: hosted.process == "starting",
     "behind": lambda hosted: hosted.state == "hibernating",
     "activate": lambda hosted: hosted.state in ("active", "idle"),
-    "rebuild": lambda hosted: hosted.rebuilding is not None or hosted.asks_for_copy,
+    "rebuild": lambda hosted: (
+        hosted.rebuilding is not None
+        or hosted.asks_for_copy
+        or (hosted.joining != 0 and hosted.process == "starting")
+    ),
 }
 """These timers of a database are set only while the condition holds."""
 

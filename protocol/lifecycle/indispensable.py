@@ -6,10 +6,14 @@ So it starts by itself, under the node id that the record names, and on the log 
 
 This is as safe as the restart of any voter. It does not join, so it cannot add itself to a group
 that has removed it (P53). It founds none, even if its log is blank (F306). And nothing is committed
-with its vote before its own log has all of it."""
+with its vote before its own log has all of it.
+
+It may never have become a voter, and then it waits in vain. So it goes on asking to be taken in. An
+order to join shows that the others have a leader again, and ends the wait."""
 
 from __future__ import annotations
 
+from protocol import limits
 from protocol.cluster import coordination
 from protocol.lifecycle import process
 from protocol.state import Hosted
@@ -18,12 +22,14 @@ from protocol.wire.records import enough
 
 
 def holds(turn: Turn, hosted: Hosted) -> bool:
-    """Whether this member may have a vote, and too few others are heard that have their copies."""
+    """Whether this member may have a vote, and the others seem to be no quorum: too few are heard
+    that have their copies, or nobody has taken it in for long."""
     own = hosted.record.member(turn.me)
     if own is None or not own.raft or not 0 < hosted.joining == own.join or turn.state.listening:
         return False
     heard = {*coordination.heard(turn, hosted.record.peers)}
-    return not enough(heard - hosted.absent - {turn.me}, hosted.record)
+    few = not enough(heard - hosted.absent - {turn.me}, hosted.record)
+    return few or hosted.asks >= limits.REBUILD_TRIES
 
 
 def go_on(turn: Turn, hosted: Hosted) -> None:
@@ -35,4 +41,12 @@ def go_on(turn: Turn, hosted: Hosted) -> None:
     turn.decide("copy goes on", hosted, because, "F305", join=hosted.joining)
     hosted.awaited = max(hosted.awaited, 1)  # the first that it applies is the leader's snapshot
     turn.after("wake", hosted.incarnation, turn.state.config.wake_deadline)
+    turn.after("rebuild", hosted.incarnation, limits.REBUILD_REPEAT_MAX)
     process.launch(turn, hosted, "restart")
+
+
+def waits(turn: Turn, hosted: Hosted) -> bool:
+    """Whether it has started by itself, and has no leader yet. Only then does a member that runs
+    have a next question."""
+    asks = turn.state.timers.is_set("rebuild", hosted.incarnation)
+    return hosted.joining != 0 and hosted.process == "starting" and asks

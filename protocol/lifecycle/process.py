@@ -311,6 +311,7 @@ def probe(turn: Turn, hosted: Hosted, purpose: ProbeFor) -> None:
 
 def stop(turn: Turn, hosted: Hosted) -> None:
     """Send SIGTERM, and SIGKILL after the stop timeout, whatever the process is doing."""
+    end_asking(turn, hosted)
     if hosted.held is not None:
         turn.state.turn_to(hosted, process="none")
     elif hosted.process in ("starting", "ready", "snapshotting"):
@@ -322,6 +323,20 @@ def stop(turn: Turn, hosted: Hosted) -> None:
         coordination.end(turn, hosted)
         _end_moving(turn, hosted)
         turn.cancel("rebuild", hosted.incarnation)
+
+
+def end_asking(turn: Turn, hosted: Hosted) -> None:
+    """A member that has started by itself asks to be taken in only during that start (F305)."""
+    if hosted.joining:
+        turn.cancel("rebuild", hosted.incarnation)
+
+
+def start_over(turn: Turn, hosted: Hosted) -> None:
+    """End the process, or the start that still waits, so that another start follows."""
+    waited = hosted.held is not None
+    stop(turn, hosted)
+    if waited:  # no exit will come
+        again_later(turn, hosted)
 
 
 def hurry(turn: Turn, hosted: Hosted) -> None:

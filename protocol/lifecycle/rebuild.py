@@ -106,6 +106,10 @@ def _ask(turn: Turn, hosted: Hosted) -> None:
     if pauses or _copies(turn) + _asked(turn, hosted) >= limits.REBUILDS:
         return
     hosted.asks += 1
+    _send_ask(turn, hosted)
+
+
+def _send_ask(turn: Turn, hosted: Hosted) -> None:
     hosted.repair.asked_at[turn.me] = turn.now
     own = hosted.record.member(turn.me)
     begun = hosted.joining if hosted.copied or (own is not None and own.raft) else 0
@@ -135,6 +139,8 @@ def on_order(turn: Turn, _sender: Peer, message: JoinOrder) -> None:
     """Join, if the order answers this member's latest request and agrees with the newest record
     that it knows (P53)."""
     hosted = turn.state.hosted.get(message.record.incarnation)
+    if hosted is not None and indispensable.waits(turn, hosted):
+        process.start_over(turn, hosted)
     if hosted is None or not hosted.asks_for_copy or turn.state.listening:
         return
     own = hosted.record.member(turn.me)
@@ -174,6 +180,7 @@ def on_order(turn: Turn, _sender: Peer, message: JoinOrder) -> None:
 def complete(turn: Turn, hosted: Hosted, applied: int) -> bool:
     """Whether this member may serve, after a strong read. If its copy is new, it may not before it
     has applied everything that the leader had. Until then, look again after a moment (P54)."""
+    process.end_asking(turn, hosted)
     if hosted.joining and applied < hosted.awaited:
         turn.after("reprobe", hosted.incarnation, limits.REPROBE)
         return False
@@ -206,6 +213,7 @@ def on_exit(turn: Turn, hosted: Hosted, exited: InstanceExited, *, starting: boo
     """Note what this node still has of the database after an exit. An incomplete copy is of no use
     yet, but is kept. ``starting``: the process was never ready."""
     endings.end_rebuild(turn, hosted)
+    process.end_asking(turn, hosted)
     several = len(hosted.record.members) > 1 and hosted.record.phase != "creating"
     if exited.cause == "data_missing":
         _forget_copy(turn, hosted)
@@ -259,10 +267,7 @@ def follow(turn: Turn, hosted: Hosted) -> None:
     hosted.leaving = STAYING
     if hosted.open:
         doors.swing(turn, hosted, False)
-    waited = hosted.held is not None
-    process.stop(turn, hosted)
-    if waited:  # no exit will come
-        process.again_later(turn, hosted)
+    process.start_over(turn, hosted)
 
 
 # --- as the Raft leader's node --------------------------------------------------------------------
@@ -454,6 +459,9 @@ def on_timer(turn: Turn, hosted: Hosted) -> None:
     """As the member: nobody has answered, so ask again. As the Raft leader's node: the round took
     too long, or the lease of its order is over (P52)."""
     endings.end_rebuild(turn, hosted)
+    if hosted.joining and hosted.process == "starting":
+        turn.after("rebuild", hosted.incarnation, limits.REBUILD_REPEAT_MAX)
+        _send_ask(turn, hosted)
     if not hosted.asks_for_copy:
         return
     if hosted.lost == "damaged" and hosted.asks >= limits.REBUILD_TRIES:

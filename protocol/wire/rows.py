@@ -96,9 +96,8 @@ class Moved:
 
 @frozen
 class Joining:
-    """This node's copy was begun from nothing under this join stamp, and is not complete yet. A
-    start on it must join the others: without a Raft configuration of its own, rqlited would
-    otherwise found another group (P53, P54)."""
+    """This node's copy was begun from nothing under this join stamp, and is not complete yet. Its
+    log may be blank, so a start on it must join the others, or wait for them (P53, P54, F306)."""
 
     incarnation: str
     join: int

@@ -176,6 +176,12 @@ def undrop(
         return
     restore(_target(context, database, url, key, key_file), copy, replace=replace)
     click.echo(f"{database}: back again ({_since(copy)})")
+    had = f"; it had {count} replicas" if (count := len(_members(copy))) > 1 else ""
+    click.echo(f"what `torpor set` had changed is not brought back{had}")
+
+
+def _members(copy: Instance) -> list[str]:
+    return copy.members.read_text().split() if copy.members.exists() else []
 
 
 def _chosen(it: Asker, copies: list[Instance], number: int | None) -> Instance:
@@ -206,7 +212,7 @@ def _doubt(it: Asker, copy: Instance) -> str:
     best = max(nodes, key=lambda one: ends.get(one["peer"], own))
     if ends.get(best["peer"], own) > own:
         return f"; it may lack writes: {best['name']} has a newer copy"
-    members = copy.members.read_text().split() if copy.members.exists() else []
+    members = _members(copy)
     if not members:
         return "; it may lack writes: this node was no member when it came there"
     if 2 * sum(any(ends.get(peer, ())) for peer in members) <= len(members):

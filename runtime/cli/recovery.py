@@ -22,6 +22,7 @@ from runtime.cli.target import Failed, Target, failed, options, target
 from runtime.client import TorporError, calls
 from runtime.gateway.routing.storage import RECOVERY
 from runtime.machine.directories import Directories, Instance
+from runtime.rqlited.raft_log import end_of
 
 _STOPPED_WITHIN_S: Final = 60.0
 _SERVES_WITHIN_S: Final = 10.0
@@ -110,7 +111,8 @@ def _not_lost(it: Asker, where: Target, view: Mapping[str, Any]) -> str:
             f"{', '.join(silent)} may come back with more of it; if they are gone for good: "
             "torpor node retire PEER"
         )
-    having = [one for one in left if any(ends[one["peer"]])]
+    # An incomplete copy has a vote, so its log may be the only one with the last writes (F311).
+    having = [nodes[peer] for peer in members if peer in nodes and any(ends.get(peer, ()))]
     if not having:
         return "no node has a copy; `torpor drop` frees its name, for the import of a backup"
     best = max(having, key=lambda one: (ends[one["peer"]], one["me"]))
@@ -131,13 +133,13 @@ def _answers(where: Target) -> bool:
 
 
 def _in_trash(it: Asker, where: Target, incarnation: str) -> Instance:
-    """The copy of just this database. The trash may have others of its name, and older ones."""
+    """The newest copy of just this database. The trash may have others of its name."""
     directories, until = Directories(it.data_dir), time.monotonic() + _STOPPED_WITHIN_S
     while directories.instance(where.internal, incarnation).path.exists():
         if time.monotonic() > until:
             raise Failed("its copy is not in the trash yet")
         time.sleep(0.1)
-    for copy in directories.in_trash(where.internal):
-        if copy.incarnation == incarnation:
-            return copy
-    raise Failed("the trash of this node has no copy of it")
+    copies = [one for one in directories.in_trash(where.internal) if one.incarnation == incarnation]
+    if not copies:
+        raise Failed("the trash of this node has no copy of it")
+    return max(copies, key=end_of)

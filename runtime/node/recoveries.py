@@ -113,7 +113,8 @@ class Recoveries:
         new = name not in self.own
         try:
             if silent := await self._say(self.own | {name: recovery}):
-                raise Refused(f"{', '.join(sorted(silent))} does not answer: try again")
+                then = "try again; if it stays so, stop that node until the recovery is over"
+                raise Refused(f"{', '.join(sorted(silent))} does not answer: {then}")
             self.of(name)  # another node may have begun at the same moment
         except Refused:
             if new:

@@ -14,6 +14,7 @@ import trio
 from attrs import define, field
 
 from runtime.machine.directories import Instance
+from runtime.rqlited import raft_log
 from runtime.rqlited.exit import Cause
 from runtime.rqlited.http import RqliteError, RqliteHttp
 from runtime.rqlited.outcomes import Probe, Snapshot
@@ -21,12 +22,6 @@ from runtime.rqlited.preparation import StartSpec
 from runtime.rqlited.snapshot_files import whole_next
 
 _LINES: Final = 40
-KEPT: Final = 10_000
-"""Entries of Raft's log that a snapshot keeps for members that were away for a moment. A member
-that lacks older ones gets the whole database."""
-LARGE_LOG: Final = 64 << 20
-"""Bytes of Raft's log from which on fewer are kept. Each entry has whole statements, so without
-this a small database could take ten gigabytes (F144)."""
 _TRIGGERS: Final = "SELECT 1 FROM sqlite_schema WHERE type = 'trigger' LIMIT 1"
 
 
@@ -105,7 +100,7 @@ class Run:
             return Snapshot(ok=False, error=f"an earlier snapshot still goes on after {within:g} s")
         taken = False
         try:
-            await self.http.snapshot(_kept(self.place), _left(deadline))
+            await self.http.snapshot(await _kept(self.place), _left(deadline))
             taken = True
             self.refused = await self.http.statements_refused(_left(deadline))
             store = await self.http.store(_left(deadline))
@@ -193,10 +188,10 @@ class Run:
         self.kill()
 
 
-def _kept(place: Instance) -> int:
-    """How many entries of its log a database may keep. The file of the log never becomes smaller,
-    but room that entries leave in it is used again."""
-    return min(KEPT, KEPT * LARGE_LOG // max(1, place.raft_log_bytes))
+async def _kept(place: Instance) -> int:
+    if place.raft_log_bytes <= raft_log.LARGE_BATCH:
+        return raft_log.KEPT
+    return await trio.to_thread.run_sync(raft_log.worth_keeping, place, abandon_on_cancel=True)
 
 
 def _left(deadline: float) -> float:

@@ -23,19 +23,22 @@ since. So one of two things is true:
 - It is the first snapshot. Then the log still has all that it holds. The snapshot is set aside, and
   rqlited makes it again.
 - There is an earlier snapshot, whose data went into this one. The index and the term stand in this
-  one's name. The voters are those of the earlier one, since no operation changes them after a
-  birth. If an address has changed since, the others report it, or find this member by its own."""
+  one's name. The voters are those of the earlier one, unless the log has changed them since. With
+  the wrong ones, this member could lead beside the others (F309). If the log does not lead up to
+  this snapshot, it came from the leader. It is left as it is, and the member gets a new copy."""
 
 from __future__ import annotations
 
 import json
 import shutil
+from itertools import dropwhile
 from pathlib import Path
 from typing import Any, Final
 
 import structlog
 
 from runtime.machine.directories import Instance, sync_directory, write_whole
+from runtime.rqlited.log_file import Unreadable, backwards
 
 SNAPSHOTS: Final = "rsnapshots"
 META: Final = "meta.json"
@@ -96,13 +99,32 @@ def _mend(place: Instance) -> str:
     if (whole[before]["Term"], whole[before]["Index"]) > order:
         return ""
     term, index = order
-    meta = whole[before] | {"ID": path.name, "Term": term, "Index": index}
+    voters = _voters_since(place, whole[before]["Index"], term, index)
+    if voters is None:
+        return ""
+    meta = whole[before] | voters | {"ID": path.name, "Term": term, "Index": index}
     # Durably: the next snapshot deletes the one before, and then this could not be repaired again.
     write_whole(path / META, json.dumps(meta).encode(), durable=True)
     return (
         f"snapshot {path.name} was cut off while it was made: its description is that of "
         f"{before.name}"
     )
+
+
+def _voters_since(place: Instance, since: int, term: int, index: int) -> dict[str, Any] | None:
+    """The last change of the voters after entry ``since``, up to that of this term and index, as a
+    snapshot describes it. Empty: there was none. None: the log does not tell."""
+    entries = dropwhile(lambda entry: entry.index > index, backwards(place.raft_log))
+    try:
+        for wanted in range(index, since, -1):
+            entry = next(entries, None)
+            if entry is None or entry.index != wanted or (wanted == index and entry.term != term):
+                return None
+            if (configuration := entry.configuration()) is not None:
+                return {"Configuration": configuration, "ConfigurationIndex": wanted}
+    except Unreadable:
+        return None
+    return {}
 
 
 def _read(path: Path) -> dict[str, Any] | None:

@@ -220,6 +220,12 @@ REPLACEMENT: Final[tuple[Safeguard, ...]] = (
         ("needed_before_its_copy_is_complete",),
     ),
     Safeguard(
+        "F305",
+        "who has started by itself in vain waits for the end of that start",
+        replaced(indispensable, "waits", never),
+        ("started_by_itself_in_vain",),
+    ),
+    Safeguard(
         "F307",
         "newcomers keep out the member without whose vote they cannot join",
         replaced(vacancy, "too_early", never),

@@ -10,11 +10,15 @@ import psutil
 import pytest
 import trio
 
+from protocol.effects import Write
+from protocol.wire import codec
+from protocol.wire.rows import Joining
 from runtime.cli.database_commands import restore
 from runtime.cli.target import Target
 from runtime.gateway.routing.storage import RECOVERY
 from runtime.machine.directories import Directories
 from runtime.node.ask import Refused
+from runtime.node.store import Store
 from runtime.spawned_cluster import ask
 from tests.cli.command import answer, torpor
 from tests.cluster.cluster_world import (
@@ -27,7 +31,7 @@ from tests.cluster.cluster_world import (
     until_rows,
     until_unheard,
 )
-from tests.node.node_world import APP, World, until_asleep, until_one
+from tests.node.node_world import APP, World, event, inspected, until_asleep, until_one
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 
@@ -186,6 +190,26 @@ async def test_F301_of_two_copies_that_are_left_only_the_newer_one_is_taken(tmp_
         await behind.until(merged, since=at)
         code, text = await recover(behind)
         assert (code, "has an older copy" in text) == (1, True), text
+
+
+async def test_F311_an_incomplete_copy_that_has_the_last_writes_is_taken(tmp_path: Path) -> None:
+    async with cluster(tmp_path) as (one, other, new):
+        await fill(one, 0)
+        await again(new, wiped=True)
+        await new.until(event("copy complete"), within=60)
+        await one.execute("users", "INSERT INTO t VALUES (1)")
+        await until_rows(new, [0, 1])
+        view = await inspected(new)
+        await die(one, other, new)
+        (join,) = (member["join"] for member in view["members"] if member["peer"] == new.peer)
+        with Store(new.data) as store:  # as if it had not applied its log yet
+            row = Joining(view["incarnation"], join)
+            store.write([Write(f"joining/{row.incarnation}", codec.encode(row))])
+        await new.start()
+        for node in (one, other):
+            await ask(new.node, "retire", peer=node.peer, force="yes")
+        code, text = await recover(new)
+        assert (code, "let other machines join first" in text) == (1, True), text
 
 
 async def test_F263_a_leader_that_stood_still_does_not_take_its_copy_for_the_newest(

@@ -95,6 +95,9 @@ PROOFS: Final[dict[str, Callable[[], None]]] = {
     "F305 a voter without a complete copy waits for a leader that needs its vote": story(
         "needed_before_its_copy_is_complete"
     ),
+    "F305 who has started by itself in vain waits for the end of that start": story(
+        "started_by_itself_in_vain"
+    ),
     "F307 newcomers keep out the member without whose vote they cannot join": story(
         "newcomers_before_their_turn"
     ),

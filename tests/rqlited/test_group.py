@@ -2,6 +2,7 @@
 P54)."""
 
 import json
+import shutil
 import socket
 from pathlib import Path
 
@@ -10,7 +11,7 @@ import trio
 from attrs import evolve
 
 from runtime.machine.directories import Instance
-from runtime.rqlited import preparation, process_life, raft_log
+from runtime.rqlited import preparation, process_life, raft_log, snapshot_files
 from tests.rqlited.rqlited_group import PORTS, WITHIN, Group, group
 
 pytestmark = pytest.mark.real
@@ -338,3 +339,38 @@ async def test_F295_who_is_back_at_a_port_that_its_group_has_given_up_is_not_rea
         await g.stop(1)
         assert back.ready is None
         PORTS.release(1001)
+
+
+async def test_F309_a_mended_snapshot_has_the_voters_that_have_joined_since_the_one_before(
+    tmp_path: Path,
+) -> None:
+    async def snapshot() -> Path:
+        assert (await g.worlds[0].supervisor.snapshot(g.incarnation, 10)).ok
+        (made,) = g.runs[0].place.rqlite.glob("rsnapshots/*/meta.json")
+        return made
+
+    async with group(tmp_path) as g:
+        await g.launch(0, "found").until_ready()
+        await g.insert(1)
+        before = await snapshot()
+        shutil.copytree(before.parent, tmp_path / "before")
+        for member in (1, 2):
+            await g.launch(member, "join", join=(g.address(0),)).until_ready()
+        for n in range(2, 60):  # enough for a tree of several pages
+            await g.insert(n)
+        made = await snapshot()
+        await g.stop()
+        (tmp_path / "before").rename(before.parent)
+        whole = json.loads(made.read_bytes())
+        made.write_text("")
+        await g.start()
+        mended = json.loads(made.read_bytes())
+        for key in ("Configuration", "ConfigurationIndex"):
+            assert mended[key] == whole[key]
+        assert await g.rows() == [*range(1, 60)]
+        await g.stop()
+
+        sent = made.parent.rename(made.parent.with_name(f"{whole['Term']}-9999-1")) / made.name
+        sent.write_text("")
+        snapshot_files.mend(g.runs[0].place)
+        assert not sent.read_text(), "the log does not tell the voters of one that a leader sent"

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from runtime.machine.quota import KEYED, NOTHING, TRIGGERED, Full, Quota
-from runtime.rqlited import running
+from runtime.rqlited import log_file, raft_log
 from runtime.rqlited.size import size
 from runtime.rqlited.watches.sizes import LEAST, SizeWatch
 from tests.rqlited.rqlited_world import INCARNATION, NAME, Run, World, world
@@ -147,7 +147,7 @@ async def test_F144_the_log_of_a_small_database_stays_small(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Raft keeps whole statements. Rows that are long deleted must not fill the disk there."""
-    monkeypatch.setattr(running, "LARGE_LOG", 20_000)
+    monkeypatch.setattr(raft_log, "LARGE_BATCH", 500_000)
     text = random.Random(0).randbytes(50_000).hex()
     taken: list[int] = []
     async with world(tmp_path) as w:
@@ -161,3 +161,23 @@ async def test_F144_the_log_of_a_small_database_stays_small(
                     assert (await w.supervisor.snapshot(INCARNATION, 10)).ok
                     taken.append(run.place.raft_log.stat().st_blocks)
     assert taken[-1] == taken[-5] > taken[0]
+
+
+async def test_F310_no_entries_are_kept_that_a_slow_link_could_not_carry_at_once(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(raft_log, "LARGE_BATCH", 400_000)
+    large = json.dumps([["INSERT INTO t VALUES (?)", random.Random(0).randbytes(50_000).hex()]])
+    async with world(tmp_path) as w:
+        run = await w.start("found")
+        async with run.client() as client:
+            await client.execute("CREATE TABLE t (b)", within=5)
+            for _ in range(20):
+                (await client.request("POST", "/db/execute", 10, large.encode())).json()
+            for _ in range(100):
+                await client.execute("INSERT INTO t VALUES (1)", within=5)
+        assert (await w.supervisor.snapshot(INCARNATION, 10)).ok
+        await run.stop()
+    sizes = [len(entry.data) for entry in log_file.backwards(run.place.raft_log)]
+    assert len(sizes) > 100, "the small ones stay"
+    assert 200_000 < sum(sizes) <= 420_000

@@ -1,0 +1,15 @@
+title: An incomplete member hears both others, and they do not hear each other (F305)
+story: |
+  n3 joins anew, and is killed when it has its vote. n1 and n2 are cut off from each other, so neither
+  leads. Nobody answers n3, so it starts by itself, and makes a quorum with one of them.
+seed: 305
+lasts: 70s
+nodes: {count: 4, replication_factor: 3, health_interval: 1s, hibernation_timeout: 5s, replace_after: 10s}
+workload:
+  - {database: myapp/users, node: n2, at: 4s, until: 70s, every: 500ms, writes: 0.8}
+faults:
+  - {wipe: disk, node: n3, at: 9s, back: 1s}
+  - {kill: node, node: n3, at: 10948ms, back: 1s}
+  - {partition: both, node: n1, source: n2, at: 10948ms, for: 55s}
+expect:
+  - {seen: copy complete, node: n3, at: 25s}

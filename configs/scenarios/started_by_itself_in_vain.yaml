@@ -1,0 +1,16 @@
+title: A member starts by itself, and has never become a voter (F305)
+story: |
+  n3 is cut off just before it joins. It hears nobody, so it starts by itself, and each start gets
+  twice the time. When the cut is over, it does not wait for the end of such a start.
+seed: 305
+lasts: 200s
+nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 5s, replace_after: 3600s}
+workload:
+  - {database: myapp/users, node: n2, at: 4s, until: 60s, every: 500ms, writes: 0.8}
+  - {database: myapp/users, node: n2, at: 60s, until: 200s, every: 4s, writes: 0.8}
+faults:
+  - {wipe: disk, node: n3, at: 9s, back: 1s}
+  - {partition: both, node: n3, at: {event: "copy begun", after: 4ms}, for: 160s}
+expect:
+  - {seen: copy goes on, node: n3}
+  - {seen: copy complete, node: n3, at: 195s}
