@@ -227,7 +227,10 @@ DAMAGED: Final = 5
 """After this many deaths of an rqlited in a row, the last one before it was ready, its data counts
 as damaged."""
 REBUILD_TRIES: Final = 3
-"""How often the member asks in vain before it starts on a damaged or incomplete copy."""
+"""How often the member asks in vain before it starts once more on a damaged copy."""
+REBUILD_UNANSWERED: Final = 5
+"""How often it asks in vain before it starts by itself on an incomplete copy. That takes longer
+than ``REBUILD_WINDOW``, or a slow leader's order would always come too late."""
 REBUILDS: Final = 2
 """Copies that may be made on one node at the same time."""
 

@@ -12,4 +12,4 @@ faults:
   - {kill: node, node: n3, at: 10948ms, back: 1s}
   - {partition: both, node: n1, source: n2, at: 10948ms, for: 55s}
 expect:
-  - {seen: copy complete, node: n3, at: 25s}
+  - {seen: copy complete, node: n3, at: 35s}

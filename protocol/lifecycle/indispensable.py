@@ -29,7 +29,7 @@ def holds(turn: Turn, hosted: Hosted) -> bool:
         return False
     heard = {*coordination.heard(turn, hosted.record.peers)}
     few = not enough(heard - hosted.absent - {turn.me}, hosted.record)
-    return few or hosted.asks >= limits.REBUILD_TRIES
+    return few or hosted.asks >= limits.REBUILD_UNANSWERED
 
 
 def go_on(turn: Turn, hosted: Hosted) -> None:
