@@ -97,7 +97,9 @@ def _read(session: Session, lines: Iterable[str]) -> None:
             for statement in joined(statements(each), lambda: not session.connection.autocommit):
                 session.carry_out(statement)
     except Quit:
-        return
+        pass
+    if not session.connection.autocommit:
+        raise Failed("the script has ended without COMMIT: nothing since its BEGIN has happened")
 
 
 def _typed(session: Session) -> None:

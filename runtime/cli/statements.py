@@ -16,6 +16,7 @@ _ROW: Final = re.compile(
     r"(\((?:[Xx]?'[^']*+'|[-+.,()\deE]|NULL|replace\(|char\()++);"
 )
 """A row as a dump of sqlite3 writes it. It has only constants, so no row depends on another."""
+_COMMENTS: Final = re.compile(r"\A(?:\s++|--[^\n]*+|/\*.*?\*/)*+", re.DOTALL)
 _JOINED: Final = 30_000
 """The most characters of rows in one statement. In UTF-8 that is less than a gateway accepts."""
 
@@ -30,14 +31,19 @@ def statements(lines: Iterable[str]) -> Iterator[str]:
     that begins with a dot, between two statements, is a command of the shell."""
     held = ""
     for line in (line for text in lines for line in text.splitlines(keepends=True)):
-        if not held.strip() and line.lstrip().startswith("."):
+        if not _bare(held) and line.lstrip().startswith("."):
             yield line.strip()
             held = ""
         else:
             *ended, held = _split(held + line)
             yield from ended
-    if held.strip():
-        yield held.strip()
+    if _bare(held):
+        yield _bare(held)
+
+
+def _bare(text: str) -> str:
+    """The text without the comments before it."""
+    return _COMMENTS.sub("", text).strip()
 
 
 def joined(script: Iterable[str], in_transaction: Callable[[], bool]) -> Iterator[str]:
@@ -63,8 +69,8 @@ def _split(text: str) -> Iterator[str]:
     at = text.find(";")
     while at >= 0:
         if complete(text[begin : at + 1]):
-            if text[begin:at].strip():
-                yield text[begin : at + 1].strip()
+            if _bare(text[begin:at]):
+                yield _bare(text[begin : at + 1])
             begin = at + 1
         at = text.find(";", at + 1)
     yield text[begin:]

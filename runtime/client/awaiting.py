@@ -21,13 +21,15 @@ from runtime.client import calls
 from runtime.client.calls import Call, Consistency, Key, Statement
 from runtime.client.errors import Conflict, TorporError
 from runtime.client.policy import Answered, Failed, Gateways, Pause, Rested, Send, conversation
-from runtime.client.steps import TRIES, Steps, pauses, rows_of_step, written_of_step
+from runtime.client.steps import TRIES, Steps, Talk, pauses, rows_of_step, written_of_step
 from runtime.client.values import Arguments, Rows, Schema, Written
 from runtime.client.wire import failed, late, timeouts, wire
 
 T = TypeVar("T")
 
 
+FAREWELL_S: Final = 1.0
+"""How long a transaction that is left by an exception waits for its rollback."""
 _GRACE_S: Final = 0.5
 """httpx's own timeouts should come first, because they show whether something was sent. So ours
 comes later by this time."""
@@ -55,9 +57,10 @@ class AsyncTransaction:
     """An open transaction, from :meth:`AsyncDatabase.begin`. It begins with its first statement. In
     an ``async with`` block it commits at the end, or is rolled back after an exception."""
 
-    def __init__(self, client: AsyncClient, database: str) -> None:
+    def __init__(self, client: AsyncClient, database: str, consistency: Consistency | None) -> None:
         self._client = client
-        self._steps = Steps(database)
+        self._steps = Steps(database, consistency)
+        self._turn = anyio.Lock()
 
     async def query(self, sql: str, args: Arguments = None) -> Rows:
         """Read, and see what this transaction has written. Raises
@@ -70,28 +73,29 @@ class AsyncTransaction:
 
     async def run(self, statements: Iterable[Statement]) -> tuple[Rows | Written, ...]:
         """Carry out several statements at once. The first that fails is the last one."""
-        return self._steps.took(await self._client.carry_out(self._steps.next(statements)))
+        return await self._carry_out(self._steps.run(statements))
 
     async def commit(self) -> None:
         """Make it happen. Raises :class:`~runtime.client.errors.Conflict` if others have changed
-        what it has seen: then nothing has happened."""
-        talk = self._steps.commit()
+        what it has seen: then nothing has happened. After another error, call it again."""
+        await self._carry_out(self._steps.commit())
+
+    async def rollback(self) -> None:
+        """Give it up."""
+        await self._carry_out(self._steps.rollback())
+
+    async def _carry_out(self, talk: Talk[T]) -> T:
         reply: Any = None
-        try:
+        async with self._turn:
             while True:
-                call = talk.send(reply)
+                try:
+                    call = talk.send(reply)
+                except StopIteration as end:
+                    return end.value
                 try:
                     reply = await self._client.carry_out(call)
                 except TorporError as error:
                     reply = error
-        except StopIteration:
-            return
-
-    async def rollback(self) -> None:
-        """Give it up."""
-        call = self._steps.rollback()
-        if call is not None:
-            await self._client.carry_out(call)
 
     async def __aenter__(self) -> Self:
         return self
@@ -104,8 +108,9 @@ class AsyncTransaction:
     ) -> None:
         if kind is None:
             await self.commit()
-        elif issubclass(kind, Exception):  # when it is cancelled, it cannot wait for an answer
-            with contextlib.suppress(TorporError):  # without it, the transaction ends later
+        elif kind is not GeneratorExit:
+            # Also when it is cancelled. Without it, the transaction keeps its place for 30 s.
+            with anyio.move_on_after(FAREWELL_S, shield=True), contextlib.suppress(TorporError):
                 await self.rollback()
 
 
@@ -169,9 +174,10 @@ class AsyncDatabase:
             calls.transaction(self.name, statements, idempotency_key), timeout
         )
 
-    def begin(self) -> AsyncTransaction:
-        """A transaction that stays open while the program reads, decides and writes."""
-        return AsyncTransaction(self._client, self.name)
+    def begin(self, *, consistency: Consistency | None = None) -> AsyncTransaction:
+        """A transaction that stays open while the program reads, decides and writes. With
+        ``strong``, it sees all that was acknowledged before its first statement."""
+        return AsyncTransaction(self._client, self.name, consistency)
 
     async def atomically(
         self, work: Callable[[AsyncTransaction], Awaitable[T]], *, tries: int = TRIES

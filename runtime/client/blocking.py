@@ -18,9 +18,9 @@ import httpx
 
 from runtime.client import calls
 from runtime.client.calls import Call, Consistency, Key, Statement
-from runtime.client.errors import Conflict, TorporError
+from runtime.client.errors import Conflict, Problem, Refused, TorporError
 from runtime.client.policy import Answered, Failed, Gateways, Pause, Rested, Send, conversation
-from runtime.client.steps import TRIES, Steps, pauses, rows_of_step, written_of_step
+from runtime.client.steps import TRIES, Steps, Talk, pauses, rows_of_step, written_of_step
 from runtime.client.values import Arguments, Rows, Schema, Written
 from runtime.client.wire import failed, late, timeouts, wire
 
@@ -31,9 +31,10 @@ class Transaction:
     """An open transaction, from :meth:`Database.begin`. It begins with its first statement. In a
     ``with`` block it commits at the end, or is rolled back after an exception."""
 
-    def __init__(self, client: Client, database: str) -> None:
+    def __init__(self, client: Client, database: str, consistency: Consistency | None) -> None:
         self._client = client
-        self._steps = Steps(database)
+        self._steps = Steps(database, consistency)
+        self._turn = threading.Lock()
 
     def query(self, sql: str, args: Arguments = None) -> Rows:
         """Read, and see what this transaction has written. Raises
@@ -46,28 +47,33 @@ class Transaction:
 
     def run(self, statements: Iterable[Statement]) -> tuple[Rows | Written, ...]:
         """Carry out several statements at once. The first that fails is the last one."""
-        return self._steps.took(self._client.carry_out(self._steps.next(statements)))
+        return self._carry_out(self._steps.run(statements))
 
     def commit(self) -> None:
         """Make it happen. Raises :class:`~runtime.client.errors.Conflict` if others have changed
-        what it has seen: then nothing has happened."""
-        talk = self._steps.commit()
-        reply: Any = None
+        what it has seen: then nothing has happened. After another error, call it again."""
+        self._carry_out(self._steps.commit())
+
+    def rollback(self) -> None:
+        """Give it up."""
+        self._carry_out(self._steps.rollback())
+
+    def _carry_out(self, talk: Talk[T]) -> T:
+        # It cannot wait for its turn: greenlets of one thread use this class too.
+        if not self._turn.acquire(blocking=False):
+            raise Refused(Problem("in-use", "this transaction is busy with another statement"))
         try:
+            reply: Any = None
             while True:
                 call = talk.send(reply)
                 try:
                     reply = self._client.carry_out(call)
                 except TorporError as error:
                     reply = error
-        except StopIteration:
-            return
-
-    def rollback(self) -> None:
-        """Give it up."""
-        call = self._steps.rollback()
-        if call is not None:
-            self._client.carry_out(call)
+        except StopIteration as end:
+            return end.value
+        finally:
+            self._turn.release()
 
     def __enter__(self) -> Self:
         return self
@@ -142,9 +148,10 @@ class Database:
             calls.transaction(self.name, statements, idempotency_key), timeout
         )
 
-    def begin(self) -> Transaction:
-        """A transaction that stays open while the program reads, decides and writes."""
-        return Transaction(self._client, self.name)
+    def begin(self, *, consistency: Consistency | None = None) -> Transaction:
+        """A transaction that stays open while the program reads, decides and writes. With
+        ``strong``, it sees all that was acknowledged before its first statement."""
+        return Transaction(self._client, self.name, consistency)
 
     def atomically(self, work: Callable[[Transaction], T], *, tries: int = TRIES) -> T:
         """Run ``work`` in a transaction, and commit. If others have changed what it has seen, run

@@ -131,13 +131,19 @@ class Stepped:
 
 
 def step(
-    database: str, transaction: str | None, number: int, statements: Iterable[Statement]
+    database: str,
+    transaction: str | None,
+    number: int,
+    statements: Iterable[Statement],
+    consistency: Consistency | None = None,
 ) -> Call[Stepped]:
     """``transaction``: None begins one. ``number``: that of the step, so that it may be sent
     again."""
     members: dict[str, Any] = {"queries": _queries(statements), "n": number, "format": "rows"}
     if transaction is None:
         members["database"] = database
+        if consistency == "strong":
+            members["consistency"] = consistency
     else:
         members["transaction"] = transaction
     return Call("POST", f"{_OPEN}step", _stepped, orjson.dumps(members))

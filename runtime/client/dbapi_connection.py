@@ -15,8 +15,14 @@ from typing import Any, Final, ParamSpec, Self, TypeAlias, TypeVar, cast
 from runtime.client import calls
 from runtime.client.blocking import Client, Transaction
 from runtime.client.calls import Consistency, Statement
-from runtime.client.dbapi_errors import Error, InterfaceError, ProgrammingError, translated
-from runtime.client.errors import Conflict, Forbidden, NoSuchDatabase, TorporError
+from runtime.client.dbapi_errors import (
+    Error,
+    InterfaceError,
+    InternalError,
+    ProgrammingError,
+    translated,
+)
+from runtime.client.errors import Forbidden, MayHaveCommitted, NoSuchDatabase, TorporError
 from runtime.client.values import Arguments, Rows, Value, Written
 
 P = ParamSpec("P")
@@ -55,8 +61,8 @@ class Connection:
         self._consistency: Consistency | None = consistency
         self._autocommit = autocommit
         self._transaction: Transaction | None = None
-        self._lost: Error | None = None
-        """Why the transaction is over, until the program has rolled it back."""
+        self._in_vain = False
+        """The commit of this transaction has failed. The next statement begins another one."""
 
     @property
     def autocommit(self) -> bool:
@@ -65,6 +71,7 @@ class Connection:
     @autocommit.setter
     def autocommit(self, value: bool) -> None:
         """Setting it commits, as sqlite3 does."""
+        self._leave_failed()
         self.commit()
         self._autocommit = value
 
@@ -73,26 +80,36 @@ class Connection:
         return Cursor(self)
 
     def commit(self) -> None:
-        """Make the transaction happen. Raises :class:`OperationalError` if others have changed what
-        it has seen. Then nothing has happened, and it has to be run again."""
+        """Make the transaction happen. Raises :class:`OperationalError` if nothing has happened, as
+        when others have changed what it has seen: run it again. Raises :class:`InternalError` if
+        nobody knows: call this again."""
         self._open()
-        lost, self._lost = self._lost, None
-        transaction, self._transaction = self._transaction, None
-        if lost is not None:
-            raise lost
-        if transaction is not None:
-            self._translated(transaction.commit)
+        if self._transaction is None:
+            return
+        self._in_vain = True
+        try:
+            self._transaction.commit()
+        except MayHaveCommitted as error:
+            raise translated(error, InternalError) from error
+        except TorporError as error:
+            raise translated(error) from error
+        self._transaction, self._in_vain = None, False
+
+    def _leave_failed(self) -> None:
+        if self._in_vain:
+            self._transaction, self._in_vain = None, False
 
     def rollback(self) -> None:
         """Undo the transaction. With ``autocommit`` there is nothing to undo."""
         self._open()
-        self._lost = None
+        self._leave_failed()
         transaction, self._transaction = self._transaction, None
         if transaction is not None:
             self._translated(transaction.rollback)
 
     def close(self) -> None:
         """Close the connection, and roll back, as PEP 249 demands."""
+        self._leave_failed()
         client, self._client = self._client, None
         transaction, self._transaction = self._transaction, None
         if transaction is not None:
@@ -172,16 +189,11 @@ class Connection:
 
     def _step(self, statements: list[Statement]) -> tuple[Rows | Written, ...]:
         """Carry out statements of the transaction, which begins if there is none."""
-        if self._lost is not None:
-            raise self._lost
+        self._leave_failed()
         if self._transaction is None:
-            self._transaction = self._open().database(self._database).begin()
-        try:
-            return self._translated(self._transaction.run, statements)
-        except Error as error:
-            if isinstance(error.__cause__, Conflict):
-                self._lost, self._transaction = error, None
-            raise
+            database = self._open().database(self._database)
+            self._transaction = database.begin(consistency=self._consistency)
+        return self._translated(self._transaction.run, statements)
 
     def many(self, sql: str, all_args: Iterable[Arguments]) -> int:
         """Carry out the same write with many arguments. Returns the rows affected. With

@@ -57,7 +57,7 @@ class IntegrityError(DatabaseError):
 
 
 class InternalError(DatabaseError):
-    """The gateway or the database's storage failed."""
+    """The gateway or the database's storage failed, or the outcome of a commit is not known."""
 
 
 class ProgrammingError(DatabaseError):
@@ -71,7 +71,7 @@ class NotSupportedError(DatabaseError):
 _CONSTRAINTS: Final = ("constraint failed", "datatype mismatch")
 
 
-def translated(error: TorporError) -> Error:
+def translated(error: TorporError, otherwise: type[Error] = OperationalError) -> Error:
     """The DB-API exception for a failed call."""
     match error:
         case SQLError() if any(words in error.detail.lower() for words in _CONSTRAINTS):
@@ -87,7 +87,7 @@ def translated(error: TorporError) -> Error:
         case Refused() if error.status not in (401, 403, 404) and error.type != "quota-reached":
             kind = ProgrammingError
         case _:
-            kind = OperationalError
+            kind = otherwise
     made = kind(str(error))
     made.problem = error.problem
     return made

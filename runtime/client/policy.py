@@ -31,7 +31,15 @@ from runtime.client.errors import PREFIX, Problem, error_of
 T = TypeVar("T")
 
 PASSING: Final = frozenset(
-    {"stopping", "busy", "unavailable", "not-a-member", "members-unheard", "storage-low"}
+    {
+        "stopping",
+        "busy",
+        "unavailable",
+        "not-a-member",
+        "members-unheard",
+        "storage-low",
+        "rate-limited",
+    }
 )
 """Problems that pass, and with which a gateway reports that it did nothing. Another gateway, or
 soon the same one, may be able to answer."""

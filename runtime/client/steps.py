@@ -4,59 +4,109 @@ from __future__ import annotations
 
 import random
 from collections.abc import Generator, Iterable, Iterator
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 from attrs import define, field
 
 from runtime.client import calls
-from runtime.client.calls import Call, Statement, Stepped
-from runtime.client.errors import Conflict, MayHaveCommitted, Problem, TorporError
+from runtime.client.calls import Call, Consistency, Statement, Stepped
+from runtime.client.errors import (
+    Conflict,
+    MayHaveCommitted,
+    Problem,
+    Refused,
+    SQLError,
+    TorporError,
+)
 from runtime.client.values import Rows, Written
+
+T = TypeVar("T")
 
 TRIES: Final = 10
 _FIRST_PAUSE: Final = 0.005
 _LONGEST_PAUSE: Final = 0.5
 
+Results = tuple[Rows | Written, ...]
+Talk = Generator[Call[Any], Any, T]
+"""Yields calls, and takes the result or the :class:`~runtime.client.errors.TorporError` of each."""
+
+_NOT_OF_THE_STATEMENT: Final = (401, 403, 429)
+"""An earlier try of the same step may have passed."""
+
 
 @define
 class Steps:
-    """What a client remembers of its transaction."""
+    """What a client remembers of its transaction. One talk must end before the next one begins."""
 
     database: str
+    consistency: Consistency | None = None
     transaction: str | None = field(default=None, init=False)
-    """None: it has not begun, or is over."""
+    """None: it has not begun, or is over. After a commit that has failed it stays."""
     _number: int = field(default=0, init=False)
+    _lost: TorporError | None = field(default=None, init=False)
+    """Why it can only be rolled back."""
 
-    def next(self, statements: Iterable[Statement]) -> Call[Stepped]:
+    def run(self, statements: Iterable[Statement]) -> Talk[Results]:
+        """A first step that fails begins no transaction. But a program may go on because of a
+        violated constraint, so that one has to fail within the transaction (F313)."""
+        given, first = list(statements), self.transaction is None
+        try:
+            return (yield from self._step(given))
+        except SQLError as error:
+            if not first or "constraint failed" not in error.detail:
+                raise
+        yield from self._step(["SELECT 1"])
+        return (yield from self._step(given))
+
+    def _step(self, statements: list[Statement]) -> Talk[Results]:
+        """If a step gets no answer, nobody knows whether its statements would commit (F313)."""
+        if self._lost is not None:
+            raise self._lost
         self._number += 1
-        return calls.step(self.database, self.transaction, self._number, statements)
+        call = calls.step(
+            self.database, self.transaction, self._number, statements, self.consistency
+        )
+        if self.transaction is not None:
+            self._lost = _gone("one of its statements has got no answer")
+        stepped: Stepped | TorporError = yield call
+        if not isinstance(stepped, TorporError):
+            self.transaction, self._lost = stepped.transaction, None
+            return stepped.results
+        if isinstance(stepped, Refused) and stepped.status not in _NOT_OF_THE_STATEMENT:
+            self._lost = None
+        elif isinstance(stepped, Conflict) and self.transaction is not None:
+            self._lost = stepped
+        raise stepped
 
-    def took(self, stepped: Stepped) -> tuple[Rows | Written, ...]:
-        self.transaction = stepped.transaction
-        return stepped.results
+    def rollback(self) -> Talk[None]:
+        given_up, self.transaction, self._lost = self.transaction, None, None
+        if given_up is not None:
+            done = yield calls.rollback(given_up)
+            if isinstance(done, TorporError):
+                raise done
 
-    def rollback(self) -> Call[bool] | None:
-        """None: there is nothing to give up."""
-        given_up, self.transaction = self.transaction, None
-        return None if given_up is None else calls.rollback(given_up)
-
-    def commit(self) -> Generator[Call[bool], Any, None]:
-        """Yields calls, and takes the result or the exception of each. If the answer to the commit
-        is lost, it asks for the outcome. Raises :class:`~runtime.client.errors.TorporError`."""
-        transaction, self.transaction = self.transaction, None
-        if transaction is None:
+    def commit(self) -> Talk[None]:
+        """If the answer to the commit is lost, it asks for the outcome. After an error it may be
+        called again, and then tells what has become of the same transaction."""
+        if self.transaction is None:
             return
-        committed = yield calls.commit(transaction)
+        if self._lost is not None:
+            yield calls.rollback(self.transaction)
+            raise self._lost
+        committed = yield calls.commit(self.transaction)
         if isinstance(committed, MayHaveCommitted):
-            settled = yield calls.outcome(transaction)
+            settled = yield calls.outcome(self.transaction)
             if isinstance(settled, TorporError):
                 raise committed
             if not settled:
-                raise Conflict(
-                    Problem("transaction-gone", "its commit did not arrive: run it again")
-                )
+                raise _gone("its commit did not arrive")
         elif isinstance(committed, TorporError):
             raise committed
+        self.transaction = None
+
+
+def _gone(because: str) -> Conflict:
+    return Conflict(Problem("transaction-gone", f"{because}: run it again"))
 
 
 def pauses(tries: int) -> Iterator[float | None]:
@@ -67,7 +117,7 @@ def pauses(tries: int) -> Iterator[float | None]:
         yield random.uniform(0, longest) if n + 1 < tries else None
 
 
-def rows_of_step(results: tuple[Rows | Written, ...]) -> Rows:
+def rows_of_step(results: Results) -> Rows:
     """The rows of its only statement."""
     (result,) = results
     if isinstance(result, Written):
@@ -75,7 +125,7 @@ def rows_of_step(results: tuple[Rows | Written, ...]) -> Rows:
     return result
 
 
-def written_of_step(results: tuple[Rows | Written, ...]) -> Written:
+def written_of_step(results: Results) -> Written:
     """The effect of its only statement."""
     (result,) = results
     return result if isinstance(result, Written) else Written(0, returned=result)

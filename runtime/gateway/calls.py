@@ -108,6 +108,8 @@ class Call(msgspec.Struct, frozen=True):
     doubt: Doubt = msgspec.field(default_factory=Doubt)
     named: set[str] = msgspec.field(default_factory=set)  # pyright: ignore[reportUnknownVariableType]
     """The database that it is about, as soon as its name is checked."""
+    incarnation: str = ""
+    """It is meant only for this database of its name. Empty: for any."""
     creates: bool | None = None
     """Whether its database is created if there is none (R23). None: only if the call writes, and
     the settings let writes create."""

@@ -73,8 +73,14 @@ class Applications:
         self._heard = heard
         self._size = size
         self._tell = tell
-        self._table = notes.read(data_dir / FILE, Table)
         self._file = notes.Durable(data_dir / FILE)
+        self._table: Table = {}
+        self._damaged = False
+        self._mended_at = 0
+        try:
+            self._table = msgspec.json.decode(self._file.path.read_bytes(), type=Table)
+        except (OSError, ValueError, msgspec.MsgspecError) as error:
+            self._damaged = not isinstance(error, FileNotFoundError)
         self._unsent: dict[str, tuple[str, set[str]]] = {}
         """Peer → its process, and the applications whose limits this one may lack."""
         self._let_through: dict[tuple[str, str], float] = {}
@@ -93,9 +99,15 @@ class Applications:
 
     def trash(self, app: str) -> int:
         """Bytes that its dropped databases may hold; 0: no limit. A slip of the operator must not
-        delete them before it can be put right."""
-        fresh = abs(time.time_ns() - self._said(app, "size").at) < SECOND_THOUGHTS_NS
-        return 0 if fresh else self.size(app)
+        delete them before it can be put right, nor must a file that was damaged."""
+        changes = self._said(app, "size").at, self._mended_at
+        fresh = any(abs(time.time_ns() - at) < SECOND_THOUGHTS_NS for at in changes)
+        return 0 if fresh or self._damaged else self.size(app)
+
+    def problems(self) -> list[str]:
+        then = "unless another node sends them, give each torpor app set again"
+        lost = f"{self._file.path} cannot be read, so no application has its own limits; {then}"
+        return [lost] if self._damaged else []
 
     def may_create(self, app: str, name: str) -> bool:
         """Whether it may have a database of this name. Creations that are under way count too."""
@@ -148,6 +160,8 @@ class Applications:
             limit: Said(max(now, self._said(app, limit).at + 1), int(value))
             for limit, value in given.items()
         }
+        if "size" in said and said["size"].value == self._said(app, "size").value != DEFAULT:
+            del said["size"]  # or a script that repeats it would keep the trash without a limit
         self._take({app: said})
         because = await self._file.store(self._table)
         await self.spread()
@@ -199,6 +213,8 @@ class Applications:
                     self._table.setdefault(app, {})[limit] = said
                     changed.add(app)
         if changed:
+            if self._damaged:
+                self._damaged, self._mended_at = False, time.time_ns()
             self._file.changed = True
             for _, unsent in self._unsent.values():
                 unsent.update(changed)

@@ -206,6 +206,7 @@ class Control:
             *status["advice"],
             *self._monitor.forecast(),
             *self._recoveries.problems(),
+            *self._applications.problems(),
             *plain.found_by_watches(status),
         ]
         return status | {"problems": problems, "console": console}

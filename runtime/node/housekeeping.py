@@ -25,6 +25,8 @@ RETENTION: Final = 7 * 86400.0
 """Seconds that trash is kept."""
 _HOUR: Final = 3600.0
 _LOOK_S: Final = 2.0
+_LIMITS_S: Final = 60.0
+"""Within this time a limit that has changed holds for the trash."""
 """The time between two looks whether the trash has changed."""
 
 log = structlog.stdlib.get_logger("node")
@@ -72,10 +74,11 @@ def _found(directories: Directories, hosted: frozenset[str]) -> list[Instance]:
 
 async def bound(limit: TrashLimit, engine: Node, needed: Needed) -> None:
     """Until cancelled, keep the trash within its limit."""
-    done = 0.0
+    done, due = 0.0, 0.0
     while True:
         changed = limit.directories.trash_changed_at
-        if changed > done:
+        if changed > done or trio.current_time() >= due:
+            due = trio.current_time() + _LIMITS_S
             living = frozenset(engine.state.records)
             try:
                 deleted = await trio.to_thread.run_sync(limit.apply, living, needed())

@@ -57,6 +57,8 @@ def quiet(world: World) -> bool:
         found = [machine.disk.directory(one) for one in hosted]
         if any(one is None or one.marker is None or NOTHING in one.values for one in found):
             return False
+        if not machine.disk.synced():  # what it has decided is not told yet
+            return False
     hosted = [one for state in _states(list(machines)) for one in state.hosted.values()]
     left = any(
         one.closing or one.following or one.moved_from or one.lost or one.joining for one in hosted

@@ -38,7 +38,8 @@ TRIGGER = "CREATE TRIGGER t AFTER INSERT ON a BEGIN DELETE FROM b; DELETE FROM c
     [
         ("SELECT 1", ["SELECT 1"]),
         ("SELECT 1; SELECT 2", ["SELECT 1;", "SELECT 2"]),
-        ("SELECT ';';\n-- ; \nSELECT 2;", ["SELECT ';';", "-- ; \nSELECT 2;"]),
+        ("SELECT ';';\n-- ; \nSELECT 2;", ["SELECT ';';", "SELECT 2;"]),
+        ("/* a */ BEGIN; -- b\nCOMMIT; -- c\n.quit\n-- d", ["BEGIN;", "COMMIT;", ".quit"]),
         (f"{TRIGGER} SELECT 1;", [TRIGGER, "SELECT 1;"]),
         ("SELECT\n1\n;\n.tables\n.quit", ["SELECT\n1\n;", ".tables", ".quit"]),
         ("SELECT 'a\n.tables\n';", ["SELECT 'a\n.tables\n';"]),

@@ -19,6 +19,7 @@ from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column, relationship
 
 from runtime.client.sqlalchemy import TorporDialect
+from runtime.gateway.interactive.open_ones import OPEN_OF_ONE
 from tests.client.users import users
 from tests.gateway.gateway_world import World
 
@@ -109,6 +110,20 @@ def _asynchronous(world: World) -> None:
             await session.flush()
             await session.rollback()
             assert len((await session.scalars(select(Person))).all()) == 5
+            assert (await session.execute(text("SELECT 1"))).all() == [(1,)]
+
+        async def request(begun: asyncio.Event) -> None:
+            async with it.begin() as connection:
+                while await connection.scalar(text("SELECT 1")):
+                    begun.set()
+
+        for _ in range(OPEN_OF_ONE + 1):  # each gives its place back (F313)
+            task = asyncio.create_task(request(begun := asyncio.Event()))
+            task.add_done_callback(lambda _, begun=begun: begun.set())
+            await begun.wait()
+            task.cancel()
+            with suppress(asyncio.CancelledError):
+                await task
         await it.dispose()
 
     asyncio.run(story())

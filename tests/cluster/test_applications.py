@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import sqlite3
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -14,7 +16,7 @@ from tests.cli.command import answer, torpor
 from tests.cluster.cluster_world import cluster, die, lose_disk
 from tests.gateway.gateway_world import kind_of
 from tests.node.filling import INSERT, TABLE, until
-from tests.node.node_world import APP, ELSE, LOOK, World, world
+from tests.node.node_world import APP, ELSE, LOOK, World, until_asleep, world
 
 pytestmark = pytest.mark.real
 
@@ -74,6 +76,31 @@ async def test_R69_size_and_rate_of_one_application_leave_the_others_alone(tmp_p
             await w.rows("users", "SELECT 1", app=ELSE)
         listed = (await torpor(w, "app", "list"))[1]
         assert f"{APP} 1 none default 1/s" in " ".join(listed.split())
+
+
+async def test_F316_free_pages_count_for_an_application_until_a_vacuum(tmp_path: Path) -> None:
+    async with world(tmp_path, hibernation_timeout="300ms") as w:
+        for sql in (TABLE, "INSERT INTO t(b) VALUES (zeroblob(9000000))", "DELETE FROM t"):
+            await w.execute("users", sql)
+        await until_asleep([w])
+        await answer(w, "app", "set", APP, "--max-size", "2MiB")
+        await until(w, "users", "UPDATE t SET b = 1", "quota-reached")
+        await w.execute("users", "VACUUM")
+        await until_asleep([w])
+        await until(w, "users", INSERT, "done")
+
+
+async def test_F317_an_import_and_the_shell_get_through_a_low_rate(tmp_path: Path) -> None:
+    with closing(sqlite3.connect(file := tmp_path / "many.sqlite")) as made:
+        for n in range(12):
+            made.executescript(f"CREATE TABLE t{n} (n); INSERT INTO t{n} VALUES ({n})")
+    async with world(tmp_path) as w:
+        await answer(w, "app", "set", APP, "--max-rate", "1")
+        keyed = ("--key", w.key, "--url", w.node.gateway)
+        code, text = await torpor(w, "import", str(file), f"{APP}/users", *keyed)
+        assert code == 0, text
+        code, text = await torpor(w, "sql", f"{APP}/users", "-c", "SELECT n FROM t11", *keyed)
+        assert (code, "11" in text) == (0, True), text
 
 
 @pytest.mark.slow

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import random
+import sqlite3
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -10,8 +12,12 @@ import trio
 
 from runtime.client import AsyncClient, AsyncTransaction, Conflict
 from runtime.client.errors import TorporError
-from tests.cluster.cluster_world import cluster, until_leader
-from tests.node.node_world import APP, World, until_asleep
+from runtime.machine.directories import Directories
+from tests.cli.command import torpor
+from tests.cluster.cluster_world import cluster, die, members, until_leader
+from tests.gateway.gateway_world import kind_of
+from tests.gateway.transactions_world import Tx
+from tests.node.node_world import APP, World, inspected, until_asleep, world
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 
@@ -114,3 +120,43 @@ async def test_R21_every_gateway_takes_each_step_and_the_database_sleeps_afterwa
             await transaction.commit()
             assert (await database.query("SELECT count(*) FROM t")).scalar() == 9
         await until_asleep(nodes, sealed=True)
+
+
+async def test_F314_a_gateway_without_a_copy_tells_what_became_of_a_transaction(
+    tmp_path: Path,
+) -> None:
+    async with cluster(tmp_path, 4, database={"replication_factor": 3}) as nodes:
+        await nodes[0].execute("users", "CREATE TABLE t (n)")
+        having, (outside,) = members(nodes, await inspected(nodes[0]))
+        async with outside.client() as http:
+            done, open_ = Tx(http), Tx(http)
+            await done.do("INSERT INTO t VALUES (1)")
+            await open_.do("INSERT INTO t VALUES (2)")
+            await done.commit()
+            await done.commit()  # its answer was lost
+            (holder,) = (one for one in having if open_.token.startswith(one.peer))
+            await die(holder)
+            await until_leader([one for one in having if one is not holder])
+            await done.commit()
+            assert kind_of(await open_.send("SELECT 1")) == "transaction-gone"
+        kept = "SELECT digest FROM _torpor_idempotency ORDER BY digest"
+        left = next(one for one in having if one is not holder)
+        (place,) = Directories(left.data).instances()
+        with trio.fail_after(20), closing(sqlite3.connect(place.database)) as copy:
+            while copy.execute(kept).fetchall() != [("committed",), ("given up",)]:
+                await trio.lowlevel.checkpoint()
+
+
+async def test_F315_a_transaction_does_not_commit_into_the_next_database_of_its_name(
+    tmp_path: Path,
+) -> None:
+    async with world(tmp_path) as node, client([node]) as made:
+        database = made.database("users")
+        await database.execute("CREATE TABLE t (n)")
+        transaction = database.begin(consistency="strong")
+        await transaction.execute("INSERT INTO t VALUES (1)")
+        assert (await torpor(node, "drop", f"{APP}/users", "--yes"))[0] == 0
+        await database.execute("CREATE TABLE t (n)")
+        with pytest.raises(Conflict, match="was dropped"):
+            await transaction.commit()
+        assert not (await database.query("SELECT n FROM t")).rows

@@ -44,7 +44,7 @@ def three(directory: Path, links: Any) -> list[Applications]:
     world = Several(3)
     world.run(3 * SECOND)
     for peer in PEERS:
-        (directory / peer).mkdir()
+        (directory / peer).mkdir(exist_ok=True)
     return [
         Applications(world.state(peer), lambda: {*PEERS}, links, directory / peer, 9 * MIB, print)
         for peer in PEERS
@@ -88,6 +88,7 @@ async def test_F308_a_new_size_deletes_no_dropped_database_for_an_hour(
     assert (other.size("shop"), other.trash("shop"), other.trash("blog")) == (MIB, 0, 9 * MIB)
     later = time.time_ns() + applications.SECOND_THOUGHTS_NS
     monkeypatch.setattr(time, "time_ns", lambda: later)
+    await node.change({"app": "shop", "size": MIB})  # the same again
     assert other.trash("shop") == MIB
 
 
@@ -102,3 +103,12 @@ async def test_R69_what_cannot_be_stored_or_is_no_limit_is_said(tmp_path: Path) 
         await node.change({"app": "shop", "size": MIB, "databases": 1})
     assert other.size("shop") == MIB
     assert node.may_create("shop", "no name!"), "the engine says what is wrong with it"
+
+
+async def test_F308_a_damaged_file_is_named_and_deletes_nothing(tmp_path: Path) -> None:
+    (tmp_path / "p1").mkdir()
+    (tmp_path / "p1" / applications.FILE).write_text('{"shop": {"si')
+    node, other, _ = three(tmp_path, Links())
+    assert (node.trash("shop"), len(node.problems()), other.problems()) == (0, 1, [])
+    await other.change({"app": "blog", "rate": 1})
+    assert (node.trash("shop"), node.problems()) == (0, [])

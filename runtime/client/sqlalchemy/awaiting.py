@@ -11,12 +11,14 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, TypeVar, cast
 
+import anyio
 from sqlalchemy.engine.interfaces import DBAPIModule
 from sqlalchemy.pool import AsyncAdaptedQueuePool
 from sqlalchemy.util import await_only
+from sqlalchemy.util.concurrency import greenlet_spawn, in_greenlet
 
 from runtime.client import dbapi
-from runtime.client.awaiting import AsyncClient
+from runtime.client.awaiting import FAREWELL_S, AsyncClient
 from runtime.client.blocking import Client
 from runtime.client.calls import Call, Consistency
 from runtime.client.sqlalchemy.dialect import TorporDialect
@@ -38,6 +40,17 @@ class _Client(Client):
         await_only(self._awaited.disconnect())
 
 
+class _Cursor(dbapi.Cursor):
+    async def _async_soft_close(self) -> None:
+        """SQLAlchemy calls this after a statement. All rows are here already."""
+
+
+class _Connection(dbapi.Connection):
+    def cursor(self) -> dbapi.Cursor:
+        self._open()
+        return _Cursor(self)
+
+
 class _Module:
     """Our DB-API module, with connections that let other tasks run."""
 
@@ -56,7 +69,7 @@ class _Module:
         consistency: Consistency | None = None,
     ) -> dbapi.Connection:
         client = _Client(app, peers, key, timeout=timeout)
-        return dbapi.Connection(client, database, autocommit=autocommit, consistency=consistency)
+        return _Connection(client, database, autocommit=autocommit, consistency=consistency)
 
 
 class AsyncTorporDialect(TorporDialect):
@@ -74,5 +87,12 @@ class AsyncTorporDialect(TorporDialect):
         return AsyncAdaptedQueuePool
 
     def do_terminate(self, dbapi_connection: Any) -> None:
-        """Nobody can wait here, and nothing has to be said: a transaction that is left ends by
-        itself."""
+        """Its task was cancelled, or its gateway is gone. Where nobody can wait, or it takes long,
+        the transaction ends by itself, but keeps its place until then."""
+        if in_greenlet():
+            await_only(_closed(dbapi_connection))
+
+
+async def _closed(connection: dbapi.Connection) -> None:
+    with anyio.move_on_after(FAREWELL_S, shield=True):
+        await greenlet_spawn(connection.close)

@@ -94,6 +94,12 @@ class TorporDialect(SQLiteDialect):
     def detect_autocommit_setting(self, dbapi_conn: Any) -> bool:
         return bool(dbapi_conn.autocommit)
 
+    def do_ping(self, dbapi_connection: Any) -> bool:
+        """Its statement must not begin the program's transaction, which would be older then."""
+        alive = super().do_ping(dbapi_connection)
+        dbapi_connection.rollback()
+        return alive
+
     def is_disconnect(self, e: Any, connection: Any, cursor: Any) -> bool:
         """Always False: if its transaction is lost, the connection can begin another one."""
         return False

@@ -186,7 +186,7 @@ class Gateway:
                     await turn
             self._shares.enter(caller.app)
             try:
-                with self._allowances.of(caller):
+                with self._allowances.of(caller, path):
                     if scope["query_string"]:
                         await self._shares.give_way(caller.app, scope["query_string"])
                     await application(scope, receive, tracked_send)

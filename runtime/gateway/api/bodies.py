@@ -131,10 +131,12 @@ Token = Annotated[str, Meta(extra_json_schema={"description": "What the first st
 
 class Step(Struct, frozen=True, forbid_unknown_fields=True):
     """Statements of an open transaction. Without ``transaction`` they begin one on ``database``.
-    ``n``: the number of the step. With it, the step may be repeated: it has one effect."""
+    ``n``: the number of the step. With it, the step may be repeated: it has one effect.
+    ``consistency``: if it begins with ``strong``, it sees all that was acknowledged before."""
 
     queries: Annotated[list[Writing | Statement], Meta(min_length=1)]
     database: Name = ""
+    consistency: Literal["weak", "strong"] = "weak"
     transaction: Token | None = None
     n: Annotated[int, Meta(ge=0)] = 0
     format: Format = "items"

@@ -86,7 +86,11 @@ class Interactive:
         # Nobody is woken for a statement that is refused.
         vetted = [await self._vetted(call, n, each) for n, each in enumerate(body.queries)]
         creates = self.config.writes_create and any(isinstance(one, Write) for one, _ in vetted)
-        way = await self.leading.way(msgspec.structs.replace(call, creates=creates), name)
+        way = await self.leading.way(
+            msgspec.structs.replace(call, creates=creates),
+            name,
+            strong=body.consistency == "strong",
+        )
         if isinstance(way, ForwardedAnswer):
             token = Token.read(orjson.loads(way.body)["transaction"])
             self.leading.found(call.app, name, token.peer)
@@ -121,9 +125,12 @@ class Interactive:
             return self.ones.find(call, token)
         else:
             answer = await self.siblings.ask(token.worker, call)
-        if answer is None:
-            raise Refusal(_GONE, "the node or the worker that had it cannot be reached")
-        return answer
+        if answer is not None:
+            return answer
+        # It may be alive behind a cut, and must not commit after this answer (F314).
+        if isinstance(decided := await self.ones.settle(call, token), ForwardedAnswer):
+            return decided.body
+        raise Refusal(_GONE, "the node or the worker that had it cannot be reached")
 
     async def _run(self, call: Call, one: Open, body: bodies.Step) -> bytes:
         async with _turn(call, one):
@@ -178,7 +185,7 @@ class Interactive:
         try:
             one = await self._found(call, token)
         except Refusal as refusal:
-            if refusal.type != _GONE or call.caller.forwarded:
+            if refusal.type != _GONE:
                 raise
             # This may be the second try of a commit that has happened.
             if await self._outcome(call, token) != _COMMITTED:

@@ -45,16 +45,18 @@ class Allowances:
         self._clock = clock
         self._running: dict[Whose, int] = {}
 
-    def of(self, caller: Caller) -> AbstractContextManager[None]:
+    def of(self, caller: Caller, path: str = "") -> AbstractContextManager[None]:
         """Make room for one request of this caller's key, as long as it runs. Raises
         :class:`Refusal`. Requests from another gateway were already counted there, and requests
-        without a key are not counted."""
-        limited = caller.key_id and (self._rates or self._at_once or self._of_app(caller.app))
-        return self._counted(caller) if limited else _FREE
+        without a key are not counted. The steps of an import count only for their key: other
+        clients must not keep it, or a recovery, from its end (F317)."""
+        rate = self._of_app(caller.app)
+        if rate and path.endswith("/import-step") and caller.may("admin"):
+            rate = 0
+        limited = caller.key_id and (self._rates or self._at_once or rate)
+        return self._counted(caller, rate) if limited else _FREE
 
-    def _count_for(self, app: str) -> None:
-        if not (rate := self._of_app(app)):
-            return
+    def _count_for(self, app: str, rate: int) -> None:
         if app not in self._apps or self._apps[app][0] != rate:
             self._apps[app] = rate, Rates(rate, rate, 1)
         _, rates = self._apps[app]
@@ -63,7 +65,7 @@ class Allowances:
             raise _limited(f"this application may make {rate} requests a second", wait)
 
     @contextmanager
-    def _counted(self, caller: Caller) -> Generator[None]:
+    def _counted(self, caller: Caller, of_app: int) -> Generator[None]:
         whose = (caller.app, caller.key_id)
         running = self._running.get(whose, 0)
         if self._at_once and running >= self._at_once:
@@ -75,7 +77,8 @@ class Allowances:
         if self._rates is not None and not self._rates.take(whose, self._clock()):
             wait = self._rates.wait(whose, self._clock())
             raise _limited(f"this key may make {self._per_second} requests a second", wait)
-        self._count_for(caller.app)
+        if of_app:
+            self._count_for(caller.app, of_app)
         self._running[whose] = running + 1
         try:
             yield

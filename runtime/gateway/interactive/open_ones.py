@@ -196,7 +196,9 @@ class OpenOnes:
     async def _send(self, call: Call, one: Open) -> None:
         tape = one.transaction.tape
         key = self._key(one.token, COMMITTED)
-        call = self._own(call, one.token)
+        call = msgspec.structs.replace(
+            self._own(call, one.token), incarnation=one.passage.incarnation
+        )
         decided = await self.queries.write(
             call, one.token.database, Batch(key, tuple(tape.parts), tape.growth), tape.moment
         )

@@ -234,6 +234,11 @@ class Transaction:
             self.tape.add(other_value(there, 0), None, write.sql, shape.table)
             for sql, values in taking(shape.table, first, end) if ids.counted else ():
                 self.tape.add(sql, values, write.sql, shape.table)
+        elif write.insert and write.returning and not shape.plain:
+            # Otherwise a new row of somebody else could pass for one of these (F312).
+            fresh = ",".join(str(one) for one in ran.ids if one > ids.last) or "NULL"
+            there = f"EXISTS(SELECT 1 FROM {quoted(shape.table)} WHERE {column} IN ({fresh}))"
+            self.tape.add(other_value(there, 0), None, write.sql)
         query = changed(shape, ids, ran, listed) if write.returning else ""
         if shape.verb == "DELETE" and query:
             told = other_rows(query, ran.form, ordered=False)
@@ -246,7 +251,11 @@ class Transaction:
             await self._comes_again(query, listed_args, write.sql, seconds)
         last = self._last_of(write, shape, ran, ids, first)
         answer = {"rows_affected": ran.affected, "last_insert_id": last}
-        return answer | (_rows(ran, form) if write.returning else {})
+        try:
+            return answer | (_rows(ran, form) if write.returning else {})
+        except Refusal as refusal:
+            self.tape.spoil(f"a statement has written, and then failed: {refusal.detail}")
+            raise
 
     async def _chooses_again(
         self,
@@ -304,7 +313,8 @@ class Transaction:
         if not write.insert and not write.returning:
             return Ids(None, None, 0)
         known = self._ids.get(shape.table)
-        if known is None or shape.rows:  # new rows need the largest id of this moment
+        # New rows need the largest id of this moment.
+        if known is None or shape.rows or (write.insert and write.returning):
             found = await self._ask(Target(shape.table), seconds)
             known = self._ids[shape.table] = found if isinstance(found, Ids) else Ids(None, None, 0)
         return known

@@ -38,16 +38,18 @@ class Leading:
     _last: dict[tuple[str, str], str] = field(factory=dict[tuple[str, str], str], init=False)
     """The peer that was found to lead a database; it is asked first."""
 
-    async def way(self, call: Call, name: str) -> Passage | ForwardedAnswer:
+    async def way(
+        self, call: Call, name: str, *, strong: bool = False
+    ) -> Passage | ForwardedAnswer:
         """A passage to the local rqlited, if it leads. Otherwise the whole answer of the member
-        that does. Raises :class:`Refusal`."""
+        that does. ``strong``: a majority has to confirm the lead. Raises :class:`Refusal`."""
         refusal = Refusal("unavailable", "no member leads the database now")
         for refused in range(_TRIES):
             way = await self.queries.way(call, name, refused)
             if isinstance(way, Passage):
                 leads = False
                 try:
-                    leads = await self.queries.leads(call, way)
+                    leads = await self.queries.leads(call, way, strong=strong)
                 except (NotSent, Broken, TooLarge) as error:
                     refusal = Refusal("unavailable", str(error))
                 except Refusal as error:  # since the group has just started, nobody leads it yet

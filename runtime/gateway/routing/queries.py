@@ -286,10 +286,10 @@ class Queries:
                 return response
             self._leaders.doubt(url)
 
-    async def leads(self, call: Call, passage: Passage) -> bool:
+    async def leads(self, call: Call, passage: Passage, *, strong: bool = False) -> bool:
         """Whether the local rqlited leads its group. Then its file has everything that was
         acknowledged. Raises :class:`Refusal`, and what :meth:`Upstream.post` raises."""
-        target = query_target(call.deadline - self._clock(), "weak")
+        target = query_target(call.deadline - self._clock(), "strong" if strong else "weak")
         response = await self._ask_leader(call, passage, target, _ANY_READ)
         results_of(response, write=False)
         return not response.served_by
@@ -412,7 +412,7 @@ class Queries:
         """A passage to the local rqlited; or the whole answer, when another node serves the
         database."""
         if (
-            not (tries.refused or self._storage.closed)
+            not (tries.refused or self._storage.closed or call.incarnation)
             and self._room(call.app)
             and (passage := self._doors.enter(call.app, name)) is not None
         ):
@@ -464,7 +464,8 @@ class Queries:
             how = "its first write, or `torpor create`," if by_write else "`torpor create`"
             raise Refusal(refusal.type, f"{refusal.detail}: {how} creates it") from None
         try:
-            self.admit(call, name)  # it may have waited since before the recovery
+            # It may have waited since before the recovery, or before a drop.
+            self.admit(call, name, way.incarnation if isinstance(way, Passage) else "")
         except Refusal:
             if isinstance(way, Passage):
                 self._doors.leave(way)

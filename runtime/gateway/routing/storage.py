@@ -39,9 +39,12 @@ class Storage:
     closed: tuple[str, ...] = ()
     """The databases that an operator recovers, as APP/NAME."""
 
-    def admit(self, call: Call, name: str) -> None:
+    def admit(self, call: Call, name: str, incarnation: str = "") -> None:
         """Raises :class:`Refusal` if this database is being recovered, unless the call is a step of
-        that. Such a step is refused at any other time, since clients may have written (F297)."""
+        that. Such a step is refused at any other time, since clients may have written (F297).
+        Nor does a call for one ``incarnation`` reach the next database of its name (F315)."""
+        if incarnation and call.incarnation not in ("", incarnation):
+            raise Refusal("transaction-gone", "its database was dropped meanwhile")
         if (f"{call.app}/{name}" in self.closed) != recovers(call):
             closed = "an operator is recovering this database"
             raise Refusal("unavailable", "its recovery is over" if recovers(call) else closed)
@@ -69,5 +72,5 @@ class Storage:
         if growth > (allowed := min(of_database, of_application)):
             cause = "the database holds as much as database.max_size allows"
             if of_database == ANYTHING:
-                cause = f"the databases of this application {AT_ITS_LIMIT}"
+                cause = f"the databases of this application {AT_ITS_LIMIT} (VACUUM may help)"
             raise Refusal("quota-reached", f"{cause}: {_WHAT_TO_DO[allowed]}")

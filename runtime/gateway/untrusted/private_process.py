@@ -332,10 +332,12 @@ class _Transaction:
             table,
         )
         unique = ask(
-            "SELECT DISTINCT i.name FROM pragma_index_list(?) l, pragma_index_info(l.name) i "
-            'WHERE l."unique" AND i.name IS NOT NULL',
+            "SELECT DISTINCT iif(l.partial, NULL, i.name) "
+            'FROM pragma_index_list(?) l, pragma_index_info(l.name) i WHERE l."unique"',
             table,
         )
+        if (None,) in unique:  # an expression or a condition may depend on any column (F312)
+            unique = [column[:1] for column in columns]
         return Ids(
             key,
             row,

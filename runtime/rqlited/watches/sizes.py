@@ -24,6 +24,9 @@ from runtime.rqlited.supervisor import Supervisor
 LOOK_S: Final = 0.25
 LEAST: Final = 128 << 10
 """Bytes that an empty database takes on the disk, with Raft's log. So many empty ones count too."""
+FREE: Final = 4
+"""Only its own database can use a free page again. So for its application, a file counts at least
+with this fraction of its size (F316)."""
 ASLEEP: Final = 500
 """How many sleeping databases are looked at in one look. After a start none is known."""
 TOLD: Final = 10_000
@@ -59,6 +62,8 @@ class SizeWatch:
         """Incarnation → bytes. What was written last comes last."""
         self._apps: dict[str, str] = {}
         """Incarnation → application."""
+        self._counts: dict[str, int] = {}
+        """Incarnation → bytes for which it counts in its application."""
         self._held = Counter[str]()
         """Application → bytes of all its databases."""
         self.full = Full()
@@ -119,11 +124,21 @@ class SizeWatch:
         self._forget(key)
         self.sizes[key] = count
         app = self._apps[key] = self._hosted[key].record.birth.app
-        self._held[app] += max(LEAST, count)
+        self._counts[key] = max(LEAST, count, self._file(key) // FREE)
+        self._held[app] += self._counts[key]
+
+    def _file(self, key: str) -> int:
+        try:
+            return (
+                self._directories.instance(self._hosted[key].internal, key).database.stat().st_size
+            )
+        except OSError:
+            return 0
 
     def _forget(self, key: str) -> None:
         if key in self.sizes:
-            self._held[self._apps.pop(key)] -= max(LEAST, self.sizes.pop(key))
+            del self.sizes[key]
+            self._held[self._apps.pop(key)] -= self._counts.pop(key)
 
     async def _with_triggers(
         self,

@@ -1,0 +1,18 @@
+title: A sleep still waits for a vote when all faults have long been over (P31)
+story: |
+  The proposal to n3 is lost in a cut. The two others have voted, and give the sleep up only when
+  its time is over. Then the database falls asleep as usual.
+seed: 94109392
+lasts: 24s
+nodes: {count: 4, replication_factor: 3, health_interval: 2s, hibernation_timeout: 1s, replace_after: 2s}
+workload:
+  - {database: shop/orders, at: 4s, node: n1, queries: 3, writes: 0.7}
+  - {database: shop/orders, at: 19993ms, node: n3, queries: 3}
+  - {database: shop/orders, at: 14457ms, node: n2}
+  - {database: shop/orders, at: 17911ms, node: n1}
+  - {database: shop/orders, at: {event: "sleep sealed"}, node: n1}
+faults:
+  - {drain: node, at: 7488ms, node: n3, source: n2}
+  - {partition: out, at: {event: "replacement needed", after: 1ms}, node: n1, for: 200us, side: [n1]}
+  - {partition: out, at: 19179ms, node: n1, for: 4s, source: n3}
+  - {partition: out, at: 8395ms, node: n2, for: 12s, source: n3}
