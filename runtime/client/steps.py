@@ -45,6 +45,8 @@ class Steps:
     _number: int = field(default=0, init=False)
     _lost: TorporError | None = field(default=None, init=False)
     """Why it can only be rolled back."""
+    _doubt: MayHaveCommitted | None = field(default=None, init=False)
+    """A commit may have happened, whatever error a later one meets."""
 
     def run(self, statements: Iterable[Statement]) -> Talk[Results]:
         """A first step that fails begins no transaction. But a program may go on because of a
@@ -79,7 +81,8 @@ class Steps:
         raise stepped
 
     def rollback(self) -> Talk[None]:
-        given_up, self.transaction, self._lost = self.transaction, None, None
+        given_up = self.transaction
+        self.transaction = self._lost = self._doubt = None
         if given_up is not None:
             done = yield calls.rollback(given_up)
             if isinstance(done, TorporError):
@@ -95,14 +98,16 @@ class Steps:
             raise self._lost
         committed = yield calls.commit(self.transaction)
         if isinstance(committed, MayHaveCommitted):
+            self._doubt = committed
+        if self._doubt is not None and isinstance(committed, TorporError):
             settled = yield calls.outcome(self.transaction)
             if isinstance(settled, TorporError):
-                raise committed
+                raise self._doubt
             if not settled:
                 raise _gone("its commit did not arrive")
         elif isinstance(committed, TorporError):
             raise committed
-        self.transaction = None
+        self.transaction = self._doubt = None
 
 
 def _gone(because: str) -> Conflict:

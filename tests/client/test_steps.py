@@ -92,6 +92,10 @@ async def test_F313_a_commit_that_has_failed_can_be_repeated(
         with monkeypatch.context() as cut, pytest.raises(kind):  # noqa: PT012
             cut.setattr(client, "carry_out", failing(client, kind(Problem("", "")), sent=sent))
             await transaction.commit()
+        with monkeypatch.context() as cut, pytest.raises(kind):  # noqa: PT012
+            nowhere = failing(client, Unreachable(Problem("", "")), sent=False)
+            cut.setattr(client, "carry_out", nowhere)
+            await transaction.commit()
         await transaction.commit()
         assert await count(database) == 1
 
