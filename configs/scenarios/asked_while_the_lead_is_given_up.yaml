@@ -14,3 +14,5 @@ faults:
   - {pause: node, at: {event: "lead given up", after: 2ms}, node: n3}
   - {hold: out, at: {event: "member taken in anew", after: 50ms}, node: n1, side: [n1, n2]}
   - {kill: rqlited, at: {event: VotersRemoved, after: 5ms}, node: n1}
+expect:
+  - {seen: lead given up, node: n3}

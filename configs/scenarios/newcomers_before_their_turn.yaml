@@ -4,7 +4,7 @@ story: |
   The two newcomers ask to be taken in, and so does n4. Two voters are no majority of four, so n4
   has to come first.
 seed: 93090399
-lasts: 24s
+lasts: 45s
 nodes: {count: 5, replication_factor: 3, health_interval: 2s, hibernation_timeout: 1s, replace_after: 2s}
 workload:
   - {database: shop/orders, at: 4s, node: n4, queries: 3}
@@ -22,3 +22,7 @@ faults:
   - {partition: both, at: 8998ms, node: n2, for: 10818ms}
   - {partition: in, at: {event: RemoveVoters, after: 5ms}, node: n1, for: 4s, side: [n1, n5]}
   - {resize: database, at: {event: VotersRemoved, after: 50ms}, node: n1, database: shop/orders, replicas: 5}
+expect:
+  - {seen: copy complete, node: n4}
+  - {seen: copy complete, node: n2}
+  - {seen: copy complete, node: n5}

@@ -16,3 +16,5 @@ faults:
   - {partition: out, at: {event: "replacement needed", after: 1ms}, node: n1, for: 200us, side: [n1]}
   - {partition: out, at: 19179ms, node: n1, for: 4s, source: n3}
   - {partition: out, at: 8395ms, node: n2, for: 12s, source: n3}
+expect:
+  - {seen: sleep sealed, node: n1}
