@@ -112,7 +112,8 @@ def _of_hosted(state: State, hosted: Hosted) -> Iterator[str]:
         if not admission.has_its_share(state, hosted.record.birth.app):
             yield "a start is held back that nothing stands against (P34, F129)"
     portless = hosted.state == hosted.record.phase == "hibernating" and not hosted.raft
-    if portless and not hosted.lost and not shortage.may_give_up(hosted.record, state.config.peer):
+    begun = hosted.http and not hosted.lost  # one that has never run here has had no port to keep
+    if portless and begun and not shortage.may_give_up(hosted.record, state.config.peer):
         yield "its Raft port was given up, and other members may give up theirs (P42)"
     if hosted.awake != (incarnation in state.awake):
         yield (
