@@ -288,6 +288,7 @@ def _prove_alive(world: World, checks: Checks, scenario: Scenario) -> None:
         repaired = rest.repairing(world)
         _run(world, over)
         if repaired:
+            _run(world, world.schedule.now + SCAN_EVERY)  # its processes may not have started yet
             _run(world, world.schedule.now + RECOVERY, rest.asleep)
         for (node, database), client in world.clients.items():
             machines = world.clusters[world.machines[node].settings.config.cluster]
