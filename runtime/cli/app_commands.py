@@ -64,8 +64,8 @@ def app() -> None:
 @json_too
 @asker
 def set_(it: Asker, name: str, **wanted: int | None) -> None:
-    """Change the limits of one application. Those that are not named stay. Nothing that it has is
-    deleted, even if that is more than the new limit."""
+    """Change the limits of one application. Those that are not named stay. Its databases keep all
+    their rows. After an hour, a lower size may delete its dropped ones early."""
     chosen = {limit: str(value) for limit, value in wanted.items() if value is not None}
     if not chosen:
         raise click.UsageError("nothing to change: name --max-size, --max-databases or --max-rate")

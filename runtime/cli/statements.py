@@ -31,14 +31,14 @@ def statements(lines: Iterable[str]) -> Iterator[str]:
     that begins with a dot, between two statements, is a command of the shell."""
     held = ""
     for line in (line for text in lines for line in text.splitlines(keepends=True)):
-        if not _bare(held) and line.lstrip().startswith("."):
+        if line.lstrip().startswith(".") and not _bare(held):
             yield line.strip()
             held = ""
         else:
             *ended, held = _split(held + line)
             yield from ended
-    if _bare(held):
-        yield _bare(held)
+    if last := _bare(held):
+        yield last
 
 
 def _bare(text: str) -> str:

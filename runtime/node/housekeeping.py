@@ -25,9 +25,9 @@ RETENTION: Final = 7 * 86400.0
 """Seconds that trash is kept."""
 _HOUR: Final = 3600.0
 _LOOK_S: Final = 2.0
+"""The time between two looks whether the trash has changed."""
 _LIMITS_S: Final = 60.0
 """Within this time a limit that has changed holds for the trash."""
-"""The time between two looks whether the trash has changed."""
 
 log = structlog.stdlib.get_logger("node")
 
