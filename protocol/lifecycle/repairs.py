@@ -13,7 +13,7 @@ from protocol.cluster import coordination, maintenance, suspicion
 from protocol.lifecycle import admission, process, rebuild, replacement, surplus, vacancy
 from protocol.state import Hosted
 from protocol.turn import Turn
-from protocol.wire.messages import SleepWish, WakeIntent
+from protocol.wire.messages import SleepWish, StandingAsk, WakeIntent
 from protocol.wire.records import Membership, Record, enough
 
 
@@ -26,6 +26,7 @@ def look(turn: Turn) -> None:
         return
     _let_sleep(turn)
     _find_leaders(turn)
+    _ask_absent(turn)
     awake = [hosted for hosted in _awake(turn) if replacement.needs(turn, hosted)]
     awake.sort(key=lambda one: len(coordination.heard(turn, one.record.peers)))
     for hosted in awake[: max(1, _free(turn))]:
@@ -119,6 +120,16 @@ def _find_leaders(turn: Turn) -> None:
             continue
         if not vacancy.settled(turn, hosted.record):
             process.probe(turn, hosted, "idle")
+
+
+def _ask_absent(turn: Turn) -> None:
+    """No member leaves before the others have their copies. A member says only once that its copy
+    is complete, and that message may be lost. So the Raft leader's node asks (F318)."""
+    for hosted in _awake(turn):
+        record = hosted.record
+        if hosted.leader and rebuild.steady(hosted) and len(record.joined) > record.wanted:
+            for peer in coordination.heard(turn, sorted(hosted.absent)):
+                turn.send(peer, StandingAsk(hosted.incarnation))
 
 
 def _uncopied(turn: Turn, hosted: Hosted) -> bool:

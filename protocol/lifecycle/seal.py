@@ -26,7 +26,7 @@ from protocol.cluster import standing
 from protocol.effects import Contents
 from protocol.ids import Peer
 from protocol.inputs import ContentsRead, Probed
-from protocol.lifecycle import process, sleep
+from protocol.lifecycle import process, sleep, vacancy
 from protocol.lifecycle.orders import holds
 from protocol.rounds import SleepRound
 from protocol.state import Hosted
@@ -49,8 +49,17 @@ def on_ask(turn: Turn, sender: Peer, message: SealAsk) -> None:
 def on_strong_read(turn: Turn, hosted: Hosted, read: Probed) -> None:
     """As the Raft leader's node: report the index, or that the strong read failed."""
     if hosted.vote:
+        _insist_on_votes(turn, hosted)
+    if hosted.vote:
         index = read.applied if read.ok and read.leader else -1
         turn.send(hosted.promise.holder, SealAnswer(hosted.incarnation, hosted.vote, index))
+
+
+def _insist_on_votes(turn: Turn, hosted: Hosted) -> None:
+    """That read is the last look at the Raft group before the sleep. If a member has lost its vote
+    since the database became idle, this node takes back its own vote for the sleep (F304)."""
+    if vacancy.outvoted(turn, hosted):
+        sleep.used(turn, hosted, "a member has no vote in the Raft group")
 
 
 def on_reach_sample(turn: Turn, hosted: Hosted, sample: Probed) -> None:

@@ -84,7 +84,7 @@ def copy_due(turn: Turn, hosted: Hosted) -> bool:
     it fell asleep, all of it would begin again (F189). This also holds when the new member has its
     place, and has not joined yet: until then, the database bears no further loss (F294)."""
     record = hosted.record
-    if _outvoted(turn, hosted):
+    if outvoted(turn, hosted):
         return True
     if turn.now >= hosted.woken_at + limits.COPY_HOLD:
         return False
@@ -103,12 +103,11 @@ def _joining(turn: Turn, hosted: Hosted) -> bool:
     return any(peer in hosted.absent and suspicion.hears(turn, peer) for peer in voteless(hosted))
 
 
-def _outvoted(turn: Turn, hosted: Hosted) -> bool:
+def outvoted(turn: Turn, hosted: Hosted) -> bool:
     """Whether a member is back after its voter has left the Raft group, and is not taken in anew
     yet. Asleep, all would count its copy, although it could not help to a quorum (F304)."""
-    since = hosted.repair.partial_since
-    return (hosted.leader and since > 0) and any(
-        turn.now < since + _patience(hosted, peer) + limits.COPY_HOLD
+    return hosted.leader and any(
+        _waited(turn, hosted) < _patience(hosted, peer) + limits.COPY_HOLD
         for peer in voteless(hosted)
         if peer not in hosted.absent and suspicion.hears(turn, peer)
     )
@@ -140,18 +139,22 @@ def lost(turn: Turn, hosted: Hosted) -> tuple[Peer, ...]:
     """The members that leave as soon as another node can take their place. Only the Raft leader's
     node can tell, because it knows who has a vote."""
     record = hosted.record
-    joined, waiting = record.joined, voteless(hosted)
-    if not waiting:
-        hosted.repair.partial_since = 0
-    elif not hosted.repair.partial_since:
-        hosted.repair.partial_since = turn.now
-    waits = turn.now - hosted.repair.partial_since if waiting else 0
+    waiting, waits = voteless(hosted), _waited(turn, hosted)
     return tuple(
         one.peer
-        for one in joined
+        for one in record.joined
         if _deserted(turn, record, one.peer)
         or (one.peer in waiting and waits >= _patience(hosted, one.peer))
     )
+
+
+def _waited(turn: Turn, hosted: Hosted) -> int:
+    """For how long a member has been without a vote. The time begins when this is first asked."""
+    if not voteless(hosted):
+        hosted.repair.partial_since = 0
+        return 0
+    hosted.repair.partial_since = hosted.repair.partial_since or turn.now
+    return turn.now - hosted.repair.partial_since
 
 
 def _patience(hosted: Hosted, peer: Peer) -> int:

@@ -210,7 +210,7 @@ REPLACEMENT: Final[tuple[Safeguard, ...]] = (
     Safeguard(
         "F304",
         "a database falls asleep while a member has no vote",
-        replaced(vacancy, "_outvoted", never),
+        replaced(vacancy, "outvoted", never),
         ("vote_lost_before_a_sleep",),
     ),
     Safeguard(
