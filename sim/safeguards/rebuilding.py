@@ -19,6 +19,7 @@ from protocol.lifecycle import (
     rebuild,
     repairs,
     replacement,
+    seal,
     surplus,
     vacancy,
 )
@@ -212,6 +213,18 @@ REPLACEMENT: Final[tuple[Safeguard, ...]] = (
         "a database falls asleep while a member has no vote",
         replaced(vacancy, "outvoted", never),
         ("vote_lost_before_a_sleep",),
+    ),
+    Safeguard(
+        "F304",
+        "a sleep that is under way goes on when a member loses its vote",
+        replaced(seal, "_insist_on_votes", nothing),
+        ("vote_lost_while_idle",),
+    ),
+    Safeguard(
+        "F318",
+        "a leader waits for ever for the news that a copy is complete",
+        replaced(repairs, "_ask_absent", nothing),
+        ("copy_complete_unheard",),
     ),
     Safeguard(
         "F305",

@@ -11,6 +11,8 @@ from tests.gateway.gateway_world import (
     World,
 )
 
+SLOW_WRITE = "INSERT INTO big SELECT a.n FROM small a, small b WHERE hex(a.n * b.n) LIKE '%3737'"
+
 
 async def counted(rqlited: Rqlited, beyond: int = -1) -> int:
     """Executions that rqlited has begun, once they are more than ``beyond``."""
@@ -31,7 +33,7 @@ async def in_flight(world: World) -> Used:
 
 
 async def slow_write_tables(rqlited: Rqlited) -> None:
-    """``small`` has so many rows that ``big`` takes seconds to fill with their square."""
+    """``small`` has so many rows that :data:`SLOW_WRITE` takes a second or more for their pairs."""
     async with httpx.AsyncClient(base_url=rqlited.url, timeout=30) as raw:
         rows = ", ".join(f"({n})" for n in range(2_500))
         for sql in (

@@ -36,7 +36,7 @@ from tests.gateway.gateway_world import (
     rqliteds,
 )
 from tests.gateway.pair_world import USERS, certificate, nobody, pair
-from tests.gateway.slow_writes import counted, in_flight, slow_write_tables
+from tests.gateway.slow_writes import SLOW_WRITE, counted, in_flight, slow_write_tables
 from tests.node import node_world
 
 pytestmark = pytest.mark.real
@@ -369,9 +369,7 @@ async def test_F86_a_write_whose_member_dies_may_have_committed_and_is_sent_nowh
         answers: list[httpx.Response] = []
 
         async def write() -> None:
-            answers.append(
-                await post(client, "exec", sql="INSERT INTO big SELECT a.n FROM small a, small b")
-            )
+            answers.append(await post(client, "exec", sql=SLOW_WRITE))
 
         async with trio.open_nursery() as nursery:
             nursery.start_soon(write)
@@ -400,7 +398,7 @@ async def test_F86_with_an_idempotency_key_such_a_write_is_sent_again_and_has_on
         await slow_write_tables(rqlited)
         executions = await counted(rqlited)
         answers: list[httpx.Response] = []
-        slow = {"database": "users", "sql": "INSERT INTO big SELECT a.n FROM small a, small b"}
+        slow = {"database": "users", "sql": SLOW_WRITE}
 
         async def write() -> None:
             headers = {"Idempotency-Key": "once"}

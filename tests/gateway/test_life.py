@@ -33,7 +33,7 @@ from tests.gateway.gateway_world import (
     post,
     rqliteds,
 )
-from tests.gateway.slow_writes import counted, in_flight, slow_write_tables
+from tests.gateway.slow_writes import SLOW_WRITE, counted, in_flight, slow_write_tables
 
 pytestmark = pytest.mark.real
 
@@ -158,9 +158,7 @@ async def test_F86_a_write_whose_rqlited_dies_may_have_committed_and_is_not_repe
         answers: list[httpx.Response] = []
 
         async def write() -> None:
-            answers.append(
-                await post(client, "exec", sql="INSERT INTO big SELECT a.n FROM small a, small b")
-            )
+            answers.append(await post(client, "exec", sql=SLOW_WRITE))
 
         async with trio.open_nursery() as nursery:
             nursery.start_soon(write)
@@ -185,7 +183,8 @@ async def test_R37_F90_a_write_beyond_its_deadline_is_told_and_stays_counted(
         world.client() as client,
     ):
         await slow_write_tables(rqlited)
-        late = await post(client, "exec", sql="INSERT INTO big SELECT a.n FROM small a, small b")
+        rqlited.signal(signal.SIGSTOP)  # so the write is late on a machine of any speed
+        late = await post(client, "exec", sql="INSERT INTO big VALUES (1)")
         assert (kind_of(late), late.status_code) == ("query-timeout", 504)
         assert late.json()["may_have_committed"] is True
         closed = world.keeper.door("one", "users", is_open=False)
@@ -195,6 +194,7 @@ async def test_R37_F90_a_write_beyond_its_deadline_is_told_and_stays_counted(
         assert first[0].in_flight == 1, (
             "rqlited still runs it: the database must not fall asleep now"
         )
+        rqlited.signal(signal.SIGCONT)
         await world.keeper.drained(closed)
 
 

@@ -15,6 +15,7 @@ from protocol.invariants import violations
 from protocol.limits import SECOND
 from protocol.node import Config, Node
 from protocol.wire import messages as ms
+from protocol.wire.records import voters
 
 CONFIG = Config("p1", replication_factor=1, hibernation_timeout=2 * SECOND)
 
@@ -144,7 +145,9 @@ class Solo:
                 pass
 
     def voters(self, incarnation: str) -> tuple[str, ...]:
-        return (f"p1.{incarnation}.0",)
+        """Every member of the record has its vote."""
+        hosted = self.node.state.hosted.get(incarnation)
+        return voters(incarnation, hosted.record.members) if hosted else (f"p1.{incarnation}.0",)
 
     def ready(self, start: fx.Start) -> Effects:
         return self.step(

@@ -92,6 +92,12 @@ PROOFS: Final[dict[str, Callable[[], None]]] = {
     ),
     "F303 a node with a full disk offers room": story("full_disk_offers_no_room"),
     "F304 a database falls asleep while a member has no vote": story("vote_lost_before_a_sleep"),
+    "F304 a sleep that is under way goes on when a member loses its vote": story(
+        "vote_lost_while_idle"
+    ),
+    "F318 a leader waits for ever for the news that a copy is complete": story(
+        "copy_complete_unheard"
+    ),
     "F305 a voter without a complete copy waits for a leader that needs its vote": story(
         "needed_before_its_copy_is_complete"
     ),

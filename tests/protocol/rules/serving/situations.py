@@ -14,7 +14,7 @@ from attrs import evolve
 from protocol import inputs as ip
 from protocol.wire import codec
 from protocol.wire import messages as ms
-from protocol.wire.records import Member, Preference, Record
+from protocol.wire.records import Member, Preference, Record, voters
 from tests.protocol.rules import stories
 from tests.protocol.rules.circumstances import comes, instead, member, recorded
 from tests.protocol.rules.moments import Change, Moment, Trial, both, but, database, node
@@ -163,8 +163,14 @@ def ready(**fields: Any) -> Change:
 
 
 def sample(*, ok: bool = True, **fields: Any) -> Change:
-    """The outcome of the last probe."""
-    return lambda trial: outcome(ip.Probed, token=trial.hosted.probe[0], ok=ok, **fields)(trial)
+    """The outcome of the last probe. Unless told otherwise, every member has its vote."""
+
+    def change(trial: Trial) -> None:
+        hosted = trial.hosted
+        usual = {"voters": voters(hosted.incarnation, hosted.record.members)}
+        outcome(ip.Probed, token=hosted.probe[0], ok=ok, **usual | fields)(trial)
+
+    return change
 
 
 def _of_ports(kind: type, *values: Any) -> Change:

@@ -264,7 +264,7 @@ def test_P13_a_birth_is_reported_to_its_last_coordinator_with_exactly_the_chosen
     for _ in range(4 * limits.REPROBES):
         pauses.append(trial.due("reprobe"))
         assert trial.take(passes("reprobe")).first(fx.Probe).strong
-        assert not trial.take(sample()).deeds
+        assert not trial.take(sample(voters=())).deeds
     assert (pauses[0], pauses[-1]) == (limits.REPROBE, 4 * limits.REPROBE)
     assert trial.take(sample(voters=active().hosted.voters)).told(ms.Report) == ["p3"]
     assert trial.hosted.complete

@@ -161,6 +161,13 @@ def test_P31_P34_without_all_votes_the_leader_must_be_proven_and_there_is_no_sea
     assert not all_votes(says("p4", ms.SealAnswer, SLEEP, -1)).deeds
 
 
+def test_F304_a_leader_takes_back_its_vote_when_a_member_has_none_in_the_raft_group() -> None:
+    trial = voted(says("p1", ms.SealAsk, SLEEP, -1))
+    trial = trial.take(sample(leader=True, voters=trial.hosted.voters[:2]))
+    assert not trial.first(ms.SleepVote).granted
+    assert not trial.told(ms.SealAnswer)
+
+
 def test_P34_a_member_reports_the_index_at_which_it_has_really_read_its_copy() -> None:
     for thorough in (True, False):
         trial = voted(says("p1", ms.SealAsk, SLEEP, 6, thorough), database(thorough=not thorough))
@@ -179,7 +186,7 @@ def compared(digests: str, *changes: Change) -> Trial:
     peers = [f"p{number + 1}" for number in range(len(digests))]
     members = recorded(members=tuple(ms.Member(one, one, PORT) for one in peers))
     votes = database(sleep=but(votes=dict.fromkeys(peers, False)))
-    trial = all_votes(sample(leader=True, applied=6), members, votes, *changes)
+    trial = all_votes(members, sample(leader=True, applied=6), votes, *changes)
     for thorough in (False, True):
         assert trial.first(ms.SealAsk).thorough == thorough
         trial.take(
