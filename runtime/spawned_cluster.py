@@ -46,7 +46,7 @@ async def spawned_cluster(
 
         async def start(number: int, founder: SpawnedNode | None) -> SpawnedNode:
             place = directory / f"node{number}"
-            place.mkdir()
+            place.mkdir(parents=True)
             log, block = place / "node.log", blocks[number - 1]
             its = sections(
                 place, keys, hibernation_timeout=hibernation_timeout, log=log, block=block

@@ -38,23 +38,19 @@ class Measured:
     nodes: list[SpawnedNode]
     client: httpx.AsyncClient
 
-    async def timed(
-        self, node: int, what: str, database: str, sql: str, *, wake: bool = True
-    ) -> float:
-        """One request to the gateway of a node: milliseconds until it was answered. ``wake``: a
-        read waits until the database is awake. Raises :class:`BenchFailed`."""
+    async def timed(self, node: int, what: str, database: str, sql: str) -> float:
+        """One request to the gateway of a node: milliseconds until it was answered. A read
+        waits until the database is awake. Raises :class:`BenchFailed`."""
         began = time.perf_counter()
-        reply = await self.send(node, what, database, sql, wake=wake)
+        reply = await self.send(node, what, database, sql)
         took = (time.perf_counter() - began) * 1e3
         if reply.status_code != 200:
             raise BenchFailed(f"{what} on {database}: HTTP {reply.status_code} {reply.text[:300]}")
         return took
 
-    async def send(
-        self, node: int, what: str, database: str, sql: str, *, wake: bool = True
-    ) -> httpx.Response:
+    async def send(self, node: int, what: str, database: str, sql: str) -> httpx.Response:
         url = f"{self.nodes[node].gateway}/v1/database/{what}"
-        members = {"wake": wake} if what == "query" else {}
+        members = {"wake": True} if what == "query" else {}
         return await self.client.post(url, json={"database": database, "sql": sql} | members)
 
     async def created(self, number: int, console: Console) -> int:

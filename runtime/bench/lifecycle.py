@@ -7,8 +7,8 @@ create: until the first acknowledged write of a database that nobody knew (ours:
 the gateway, since the first write creates); all replicas are voters then, and each has passed a
 strong read. wake: until the first answer of a database that was stopped cleanly (ours: one HTTP
 query to the first node; before it is answered that node made a strong read, as the raw side's first
-member does). read asleep: the answer of the sleeping database, beside the raw wake that it saves
-the client. Each of our nodes is a process of its own, one for each replica.
+member does). Each of our nodes is a process of its own, one for each replica. Then
+:mod:`runtime.bench.cold` reads databases that sleep on.
 
 Raft elects within one to two heartbeat timeouts at random, so single turns differ by that much on
 both sides: medians are shown, and the fastest and the slowest beside them.
@@ -24,6 +24,7 @@ from attrs import define, field
 from rich.console import Console
 
 from runtime.bench.cluster import CREATE, Measured, measured
+from runtime.bench.cold import ASLEEP_WITHIN, cold_reads
 from runtime.bench.figures import Figure, Objective
 from runtime.bench.floor import floor_create, floor_stop, floor_wake
 from runtime.bench.messages import counted
@@ -35,10 +36,9 @@ from runtime.spawned import port_blocks
 
 HIBERNATION: Final = "0"
 """Databases sleep only when they are told to, so never in the middle of what is measured."""
-ASLEEP_WITHIN: Final = 30.0
 OBJECTIVES: Final = {
-    1: {"create": 1.5, "wake": 1.5, "read asleep": 0.05},
-    3: {"create": 1.4, "wake": 1.3, "read asleep": 0.05},
+    1: {"create": 1.5, "wake": 1.5},
+    3: {"create": 1.4, "wake": 1.3},
 }
 """Ratios that are accepted (R63), by the number of replicas; the goal is 1.1. Numbers between
 follow the smaller one."""
@@ -75,7 +75,7 @@ async def lifecycle(directory: Path, runs: int, replicas: int, console: Console)
     timers = Timers(load(None).rqlite.heartbeat_timeout)
     *blocks, raw = port_blocks(replicas + 1)
     ports = Ports(raw.http, raw.raft)
-    turns = {"create": Turns(), "read asleep": Turns(), "wake": Turns()}
+    turns = {"create": Turns(), "wake": Turns()}
     async with measured(
         directory, replicas, replicas=replicas, hibernation_timeout=HIBERNATION, blocks=blocks
     ) as ours:
@@ -89,7 +89,8 @@ async def lifecycle(directory: Path, runs: int, replicas: int, console: Console)
         with console.status("counting messages"):
             messages = await counted(ours)
     accepted = OBJECTIVES[max(number for number in OBJECTIVES if number <= replicas)]
-    return [*(each.figure(name, accepted[name]) for name, each in turns.items()), *messages]
+    cold = await cold_reads(directory / "cold", runs, replicas, console)
+    return [*(each.figure(name, accepted[name]) for name, each in turns.items()), *cold, *messages]
 
 
 async def _turn(
@@ -97,13 +98,12 @@ async def _turn(
 ) -> tuple[tuple[str, float, float], ...]:
     """The two sides one after the other, who is first changing from turn to turn."""
 
-    async def own() -> tuple[float, float, float]:
+    async def own() -> tuple[float, float]:
         create = await ours.timed(0, "exec", f"turn-{turn}", CREATE)
         await ours.put_to_sleep(f"turn-{turn}", ASLEEP_WITHIN, sealed=True)
-        asleep = await ours.timed(0, "query", f"turn-{turn}", "SELECT 1", wake=False)
         wake = await ours.timed(0, "query", f"turn-{turn}", "SELECT 1")
         await ours.put_to_sleep(f"turn-{turn}", ASLEEP_WITHIN)
-        return create, asleep, wake
+        return create, wake
 
     async def raw() -> tuple[float, float]:
         floor, create = await floor_create(
@@ -115,12 +115,11 @@ async def _turn(
         return create * 1e3, wake * 1e3
 
     if turn % 2:
-        (our_create, asleep, our_wake), (raw_create, raw_wake) = await own(), await raw()
+        (our_create, our_wake), (raw_create, raw_wake) = await own(), await raw()
     else:
-        (raw_create, raw_wake), (our_create, asleep, our_wake) = await raw(), await own()
+        (raw_create, raw_wake), (our_create, our_wake) = await raw(), await own()
     await ours.asleep(ASLEEP_WITHIN)
     return (
         ("create", our_create, raw_create),
-        ("read asleep", asleep, raw_wake),
         ("wake", our_wake, raw_wake),
     )

@@ -1,6 +1,7 @@
-"""``python -m runtime.bench.load``: the client of :mod:`runtime.bench.query`, a process of its own,
-so that neither the bench nor a node takes turns with it in one interpreter. Law: every side is
-asked by the same code, and an answer that is not the expected one ends the measurement.
+"""``python -m runtime.bench.load``: the client of the benches of queries and transactions. It is a
+process of its own, so that neither the bench nor a node takes turns with it in one interpreter.
+Law: every side is asked by the same code, and an answer that is not the expected one ends the
+measurement.
 
 On standard input one JSON object ``{"do": "turns" | "rate" | "flood", "sides": {name: Side}, …}``;
 on standard output one JSON object:
@@ -22,14 +23,20 @@ import sys
 import time
 from typing import Any, Final
 
+import msgspec
 import orjson
 import uvloop
-from attrs import frozen
+from attrs import define, frozen
 
 from runtime.gateway.upstream.client import Upstream
 from runtime.gateway.upstream.connection import Attempt, Broken, NotSent
 
 FRESH: Final = "<fresh>"
+"""In a body: another number each time."""
+OWN: Final = "<own>"
+"""In a body: the number of the connection, from 1."""
+TOKEN: Final = "<token>"
+"""In a body: the transaction that the last answer has named."""
 _NUMBERS: Final = itertools.count(2)
 _MOST_BYTES: Final = 1 << 20
 _PATIENCE_S: Final = 60.0
@@ -41,33 +48,48 @@ class _Wrong(Exception):
 
 @frozen
 class Side:
-    """Where to send what; ``expect``: what the answer must hold. :data:`FRESH` in the body
-    becomes another number each time."""
+    """Where to send what; ``expect``: what the answer must hold. ``then``: further
+    requests, which count as one with it in a rate."""
 
     url: str
     target: str
     body: str
     headers: str
     expect: str
+    then: tuple[Side, ...] = ()
 
-    async def ask(self, by: Upstream) -> float:
+
+@define
+class _Asker:
+    """One user of a client."""
+
+    client: Upstream
+    number: int = 1
+    token: str = ""
+
+    async def ask(self, side: Side) -> float:
         """Milliseconds until it was answered."""
-        body = self.body.replace(FRESH, str(next(_NUMBERS))).encode()
+        text = side.body.replace(FRESH, str(next(_NUMBERS))).replace(OWN, str(self.number))
+        body = text.replace(TOKEN, self.token).encode()
         began = time.perf_counter()
-        response = await by.post(self.url, self.target, body, _MOST_BYTES, Attempt(), self.headers)
+        response = await self.client.post(
+            side.url, side.target, body, _MOST_BYTES, Attempt(), side.headers
+        )
         took = (time.perf_counter() - began) * 1e3
-        if response.status != 200 or self.expect.encode() not in response.body:
+        if response.status != 200 or side.expect.encode() not in response.body:
             excerpt = response.body[:300].decode(errors="replace")
-            raise _Wrong(f"{self.target}: HTTP {response.status} {excerpt}")
+            raise _Wrong(f"{side.target}: HTTP {response.status} {excerpt}")
+        if response.body.startswith(b'{"transaction"'):
+            self.token = orjson.loads(response.body)["transaction"]
         return took
 
 
 async def turns(sides: dict[str, Side], count: int, warm: int) -> dict[str, list[float]]:
-    client = Upstream(1)
+    asker = _Asker(Upstream(1))
     took: dict[str, list[float]] = {name: [] for name in sides}
     for _ in range(warm + count):
         for name, side in sides.items():
-            took[name].append(await side.ask(client))
+            took[name].append(await asker.ask(side))
     return {name: each[warm:] for name, each in took.items()}
 
 
@@ -77,26 +99,27 @@ async def rate(sides: dict[str, Side], seconds: float, connections: int) -> dict
         client = Upstream(connections)
         until = time.perf_counter() + seconds / 2
 
-        async def one(name: str = name, client: Upstream = client, until: float = until) -> None:
+        async def one(asker: _Asker, name: str = name, until: float = until) -> None:
             while time.perf_counter() < until:
-                await sides[name].ask(client)
+                for side in (sides[name], *sides[name].then):
+                    await asker.ask(side)
                 done[name] += 1
 
         async with asyncio.TaskGroup() as tasks:
-            for _ in range(connections):
-                tasks.create_task(one())
+            for number in range(1, connections + 1):
+                tasks.create_task(one(_Asker(client, number)))
     return {name: count / seconds for name, count in done.items()}
 
 
 async def flood(sides: dict[str, Side], count: int) -> dict[str, list[float]]:
     ((name, side),) = sides.items()
-    client = Upstream(count)
-    return {name: await asyncio.gather(*(side.ask(client) for _ in range(count)))}
+    asker = _Asker(Upstream(count))
+    return {name: await asyncio.gather(*(asker.ask(side) for _ in range(count)))}
 
 
 async def main(asked: dict[str, Any]) -> int:
     do = {"turns": turns, "rate": rate, "flood": flood}[asked.pop("do")]
-    sides = {name: Side(**side) for name, side in asked.pop("sides").items()}
+    sides = msgspec.convert(asked.pop("sides"), dict[str, Side])
     found: dict[str, Any] = {}
     failures: list[Exception] = []
     try:

@@ -63,13 +63,13 @@ async def query(directory: Path, reads: int, seconds: int, console: Console) -> 
         await ours.phase(DATABASE, "active", 30.0)
         asks, tells = await _sides(ours)
         with console.status(f"{reads} reads and {reads // 2} writes, one at a time"):
-            read = await _load(do="turns", sides=asks, count=reads, warm=WARM)
-            write = await _load(do="turns", sides=tells, count=reads // 2, warm=WARM)
+            read = await by_client(do="turns", sides=asks, count=reads, warm=WARM)
+            write = await by_client(do="turns", sides=tells, count=reads // 2, warm=WARM)
             first_sight = await _first_sight(asks["member"], reads // 2)
         with console.status(f"{CONNECTIONS} connections"):
             loaded = {"seconds": seconds, "connections": CONNECTIONS}
-            read_rate = await _load(do="rate", sides=_pair(asks), **loaded)
-            write_rate = await _load(do="rate", sides=_pair(tells), **loaded)
+            read_rate = await by_client(do="rate", sides=_pair(asks), **loaded)
+            write_rate = await by_client(do="rate", sides=_pair(tells), **loaded)
         with console.status(f"{FLOOD} queries on a sleeping database"):
             flood = await _flood(ours, asks)
     return [
@@ -95,7 +95,7 @@ async def query(directory: Path, reads: int, seconds: int, console: Console) -> 
 async def _first_sight(known: Side, count: int) -> Figure:
     """How much longer a read takes whose text the gateway has never seen."""
     new = evolve(known, body=known.body.replace(_SELECT, f"{_SELECT} LIMIT {FRESH}"))
-    took = await _load(do="turns", sides={"known": known, "new": new}, count=count, warm=WARM)
+    took = await by_client(do="turns", sides={"known": known, "new": new}, count=count, warm=WARM)
     more = statistics.median(took["new"]) - statistics.median(took["known"])
     note = "more than a statement that was seen before"
     return Figure("first_sight", more, "ms", objective=OBJECTIVES["first_sight"], note=note)
@@ -131,7 +131,7 @@ async def _flood(ours: Measured, sides: Mapping[str, Side]) -> list[Figure]:
     await ours.asleep(ASLEEP_WITHIN)
     await ours.phase(DATABASE, "hibernating", ASLEEP_WITHIN)
     before = await _intents(ours)
-    took = (await _load(do="flood", sides={"member": sides["member"]}, count=FLOOD))["member"]
+    took = (await by_client(do="flood", sides={"member": sides["member"]}, count=FLOOD))["member"]
     wakes = await _intents(ours) - before
     slowest = f"{FLOOD} at once: the first {min(took):.0f}, the last {max(took):.0f} ms"
     return [
@@ -198,7 +198,7 @@ async def _sides(ours: Measured) -> tuple[dict[str, Side], dict[str, Side]]:
     )
 
 
-async def _load(*, sides: Mapping[str, Side], **asked: Any) -> dict[str, Any]:
+async def by_client(*, sides: Mapping[str, Side], **asked: Any) -> dict[str, Any]:
     """What the client process measured. Raises :class:`BenchFailed`."""
     request = json.dumps({"sides": {name: asdict(side) for name, side in sides.items()}, **asked})
     done = await trio.run_process(

@@ -9,30 +9,29 @@ the same statements as raw atomic batches.
 
 from __future__ import annotations
 
+import json
 import statistics
-import time
-from collections.abc import Awaitable, Callable
-from itertools import pairwise
 from pathlib import Path
 from typing import Any, Final
 
-import trio
+from attrs import evolve
 from rich.console import Console
 
 from runtime.bench.cluster import CREATE, Measured, measured
-from runtime.bench.figures import BenchFailed, Figure, Objective
-from runtime.bench.query import leader_of
+from runtime.bench.figures import Figure, Objective
+from runtime.bench.load import FRESH, OWN, TOKEN, Side
+from runtime.bench.query import by_client, leader_of
 
 NODES: Final = 3
 DATABASE: Final = "open"
 CLIENTS: Final = 8
-WARM: Final = 10
+WARM: Final = 50
 OBJECTIVES: Final = {
-    "begin": Objective(most=4),
-    "commit": Objective(most=2, of="ratio"),
-    "together": Objective(least=0.3, of="ratio"),
+    "begin": Objective(most=2),
+    "commit": Objective(most=1.5, of="ratio"),
+    "together": Objective(least=0.4, of="ratio"),
 }
-"""What is accepted; the goals are 2 ms, 1.5 and 0.4."""
+"""The goals (R63). Decision 0038 says why the last one is missed on two cores."""
 _READ: Final = "SELECT value FROM floor WHERE id = ?"
 _CHANGE: Final = "UPDATE floor SET value = ? WHERE id = ?"
 
@@ -44,17 +43,11 @@ async def transactions(directory: Path, runs: int, seconds: int, console: Consol
         rows = ", ".join(f"({n}, 'a value')" for n in range(1, CLIENTS + 1))
         await ours.timed(0, "exec", DATABASE, f"INSERT INTO floor VALUES {rows}")  # noqa: S608 (numbers)
         await ours.phase(DATABASE, "active", 30.0)
-        leader, raw = await leader_of(ours, DATABASE)
-        sides = _Sides(ours, ours.nodes[leader].gateway, raw)
-        took: dict[str, list[float]] = {"begin": [], "step": [], "commit": [], "raw": []}
+        alone, together = await _sides(ours)
         with console.status(f"{runs} transactions, one at a time"):
-            for n in range(WARM + runs):
-                times = await sides.turn(f"value {n}")
-                for name, each in times.items() if n >= WARM else ():
-                    took[name].append(each)
+            took = await by_client(do="turns", sides=alone, count=runs, warm=WARM)
         with console.status(f"{CLIENTS} clients"):
-            mine = await _rate(sides.open, seconds)
-            theirs = await _rate(sides.batch, seconds)
+            rates = await by_client(do="rate", sides=together, seconds=seconds, connections=CLIENTS)
     middle = {name: statistics.median(each) for name, each in took.items()}
     return [
         Figure(
@@ -64,71 +57,37 @@ async def transactions(directory: Path, runs: int, seconds: int, console: Consol
         Figure("commit", middle["commit"], "ms", middle["raw"], OBJECTIVES["commit"], "raw write"),
         Figure(
             "together",
-            mine,
+            rates["ours"],
             "/s",
-            theirs,
+            rates["raw"],
             OBJECTIVES["together"],
             f"{CLIENTS} clients, each on its own row; beside are raw atomic batches",
         ),
     ]
 
 
-class _Sides:
-    """The same work, by transactions and by the raw rqlited."""
+async def _sides(ours: Measured) -> tuple[dict[str, Side], dict[str, Side]]:
+    """The same work, by transactions and by the raw rqlited: for one client, and for several."""
+    leader, raw = await leader_of(ours, DATABASE)
+    gateway = ours.nodes[leader].gateway
+    key = f"Authorization: {ours.client.headers['Authorization']}\r\n"
 
-    def __init__(self, ours: Measured, gateway: str, raw: str) -> None:
-        self._client = ours.client
-        self._gateway, self._raw = gateway, raw
+    def written(body: Any) -> str:
+        return json.dumps(body).replace(f'"{OWN}"', OWN)
 
-    async def _post(self, url: str, body: Any) -> Any:
-        reply = await self._client.post(url, json=body)
-        if reply.status_code != 200 or '"error"' in reply.text:
-            raise BenchFailed(f"HTTP {reply.status_code} {reply.text[:300]}")
-        return reply.json()
+    def of_ours(endpoint: str, expect: str, **body: Any) -> Side:
+        return Side(gateway, f"/v1/transaction/{endpoint}", written(body), key, expect)
 
-    async def _step(self, where: dict[str, str], sql: str, *args: Any) -> dict[str, str]:
-        queries = [{"sql": sql, "args": args}]
-        answer = await self._post(
-            f"{self._gateway}/v1/transaction/step", {"queries": queries} | where
-        )
-        return {"transaction": answer["transaction"]}
-
-    async def turn(self, value: str) -> dict[str, float]:
-        """One transaction and one raw write. Returns milliseconds."""
-        times = [time.perf_counter()]
-        where = await self._step({"database": DATABASE}, _READ, 1)
-        times.append(time.perf_counter())
-        await self._step(where, _CHANGE, value, 1)
-        times.append(time.perf_counter())
-        await self._post(f"{self._gateway}/v1/transaction/commit", where)
-        times.append(time.perf_counter())
-        await self._post(f"{self._raw}/db/execute", [[_CHANGE, value, 2]])
-        times.append(time.perf_counter())
-        spans = [1e3 * (end - begin) for begin, end in pairwise(times)]
-        return dict(zip(("begin", "step", "commit", "raw"), spans, strict=True))
-
-    async def open(self, row: int, value: str) -> None:
-        where = await self._step({"database": DATABASE}, _READ, row)
-        await self._step(where, _CHANGE, value, row)
-        await self._post(f"{self._gateway}/v1/transaction/commit", where)
-
-    async def batch(self, row: int, value: str) -> None:
-        batch = [[_READ, row], [_CHANGE, value, row]]
-        await self._post(f"{self._raw}/db/execute?transaction", batch)
-
-
-async def _rate(work: Callable[[int, str], Awaitable[None]], seconds: int) -> float:
-    """How often a second all clients together do this."""
-    done = 0
-
-    async def client(row: int) -> None:
-        nonlocal done
-        while True:
-            await work(row, f"value {done}")
-            done += 1
-
-    with trio.move_on_after(seconds):
-        async with trio.open_nursery() as nursery:
-            for row in range(1, CLIENTS + 1):
-                nursery.start_soon(client, row)
-    return done / seconds
+    values, changed = [f"value {FRESH}", OWN], '"rows_affected":1'
+    begin = of_ours("step", "value", database=DATABASE, queries=[{"sql": _READ, "args": [OWN]}])
+    step = of_ours("step", changed, transaction=TOKEN, queries=[{"sql": _CHANGE, "args": values}])
+    commit = of_ours("commit", '"committed":true', transaction=TOKEN)
+    write = Side(raw, "/db/execute", written([[_CHANGE, *values]]), "", changed)
+    batch = written([[_READ, OWN], [_CHANGE, *values]])
+    return (
+        {"begin": begin, "step": step, "commit": commit, "raw": write},
+        {
+            "ours": evolve(begin, then=(step, commit)),
+            "raw": evolve(write, target="/db/execute?transaction", body=batch),
+        },
+    )

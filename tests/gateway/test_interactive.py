@@ -130,6 +130,22 @@ async def test_F196_repeated_steps_and_commits_have_one_effect(served: World) ->
         assert await rows(client, "SELECT what FROM log") == [["a"]]
 
 
+async def test_R21_a_commit_may_bring_last_statements(served: World) -> None:
+    async def commit(tx: Tx, *queries: str) -> httpx.Response:
+        body = {"transaction": tx.token, "queries": queries}
+        return await client.post("/v1/transaction/commit", json=body)
+
+    async with served.client() as client:
+        tx, failing = Tx(client), Tx(client)
+        await tx.do("SELECT name FROM t")
+        for _ in range(2):
+            assert (await commit(tx, "INSERT INTO log VALUES ('a')")).json() == {"committed": True}
+        await failing.do("INSERT INTO log VALUES ('b')")
+        assert kind_of(await commit(failing, "INSERT INTO t(name) VALUES ('Ada')")) == "sql-error"
+        assert kind_of(await failing.end("commit")) == "transaction-gone"
+        assert await rows(client, "SELECT what FROM log") == [["a"]]
+
+
 async def test_F196_who_has_heard_no_can_rely_on_it(served: World) -> None:
     async with served.client() as client:
         tx = Tx(client)

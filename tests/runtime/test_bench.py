@@ -56,6 +56,7 @@ async def test_R40_R42_R43_R63_lifecycle_counts_the_messages_of_real_nodes(tmp_p
             figures[name]["value"] / figures[name]["beside"], rel=0.01
         )
         assert figures[name]["accepted_of"] == "ratio"
+    assert figures["cold_read"]["beside"] == figures["cold_read_with_a_hop"]["beside"] > 0
 
 
 @pytest.mark.real

@@ -149,6 +149,13 @@ class Ended(Struct, frozen=True, forbid_unknown_fields=True):
     transaction: Token
 
 
+class Commit(Ended, frozen=True):
+    """``queries``: last statements, which saves a step. Their results are not told. If one of them
+    fails, the transaction is rolled back."""
+
+    queries: list[Writing | Statement] = []
+
+
 class CreateTable(Struct, frozen=True, forbid_unknown_fields=True):
     """``schema``: a CREATE TABLE statement."""
 

@@ -53,6 +53,7 @@ class Interactive:
         json = Bounds(self.config.query_timeout_s, self.config.body_bytes)
         step = (*DATABASE, *SQL, *ROWS, "too-many-statements", _GONE)
         end = (*DATABASE, "sql-refused", "may-have-committed", "conflict", _GONE)
+        last = tuple(dict.fromkeys((*step, *end)))
 
         def endpoint(name: str, run: Any, takes: type, gives: type, **more: Any) -> Endpoint:
             path = f"transaction/{name}"
@@ -61,7 +62,7 @@ class Interactive:
         return (
             endpoint("step", self.step, bodies.Step, bodies.Stepped, problems=step),
             endpoint(
-                "commit", self.commit, bodies.Ended, bodies.Committed, writes=True, problems=end
+                "commit", self.commit, bodies.Commit, bodies.Committed, writes=True, problems=last
             ),
             endpoint("rollback", self.rollback, bodies.Ended, bodies.Success, problems=end),
             endpoint("outcome", self.outcome, bodies.Ended, bodies.Committed, problems=end),
@@ -77,8 +78,7 @@ class Interactive:
 
     async def step(self, call: Call) -> bytes:
         body = bodies.decode(call.body, bodies.Step)
-        if len(body.queries) > self.config.statements:
-            raise Refusal("too-many-statements", f"at most {self.config.statements} are allowed")
+        self._check_count(body)
         if body.transaction is not None:
             one = await self._found(call, _token(call, body.transaction))
             return one if isinstance(one, bytes) else await self._run(call, one, body)
@@ -101,6 +101,10 @@ class Interactive:
         except BaseException:
             await self.ones.forget(one)
             raise
+
+    def _check_count(self, body: bodies.Step | bodies.Commit) -> None:
+        if len(body.queries) > self.config.statements:
+            raise Refusal("too-many-statements", f"at most {self.config.statements} are allowed")
 
     async def _vetted(
         self, call: Call, n: int, given: str | bodies.Statement
@@ -179,7 +183,9 @@ class Interactive:
         return orjson.dumps({"transaction": str(one.token), "results": results})
 
     async def commit(self, call: Call) -> bytes:
-        token = _token(call, bodies.decode(call.body, bodies.Ended).transaction)
+        body = bodies.decode(call.body, bodies.Commit)
+        self._check_count(body)
+        token = _token(call, body.transaction)
         if self.ones.committed_reads(call, token):
             return _COMMITTED
         try:
@@ -196,6 +202,7 @@ class Interactive:
         async with _turn(call, one):
             if one.committed is None:
                 try:
+                    await self._last_step(call, one, body)
                     await self.ones.commit(call, one)
                     one.committed = _COMMITTED
                 except Refusal as refusal:
@@ -203,6 +210,13 @@ class Interactive:
         if isinstance(one.committed, Refusal):
             raise one.committed
         return one.committed
+
+    async def _last_step(self, call: Call, one: Open, body: bodies.Commit) -> None:
+        """Raises :class:`Refusal`, and then the transaction is over."""
+        done = await self._carried_out(call, one, bodies.Step(body.queries))
+        if isinstance(done, Refusal):
+            await self.ones.forget(one)
+            raise done
 
     async def rollback(self, call: Call) -> bytes:
         token = _token(call, bodies.decode(call.body, bodies.Ended).transaction)

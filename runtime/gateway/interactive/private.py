@@ -18,7 +18,7 @@ from runtime.gateway.interactive.live_file import LiveFile, Unsteady
 from runtime.gateway.log import Log
 from runtime.gateway.untrusted import private_process
 from runtime.gateway.untrusted.child import Ended
-from runtime.gateway.untrusted.private_process import Answer, Begin, Done, End, Question
+from runtime.gateway.untrusted.private_process import Answer, Begin, End, Run, Target, Try
 from runtime.gateway.untrusted.processes import Confined, Processes
 
 KEPT: Final = 8
@@ -27,8 +27,8 @@ _AGAIN_S: Final = 0.005
 """Between two looks at files that change."""
 _DETAIL: Final = 1 << 20
 """Bytes of an answer besides its rows."""
-_SMALL_S: Final = 10.0
-"""The longest time for a question that runs no statement of the client."""
+_LINGER_S: Final = 1.0
+"""How long the files of a database stay open for its next transaction."""
 
 
 class Over(Exception):
@@ -44,6 +44,10 @@ class PrivateStates:
     _processes: Processes = field(init=False)
     _live: dict[LiveFile, str] = field(factory=dict[LiveFile, str], init=False)
     """Open files, the newest last → their database file."""
+    _unused: dict[LiveFile, asyncio.TimerHandle] = field(
+        factory=dict[LiveFile, asyncio.TimerHandle], init=False
+    )
+    """Those of them that no transaction reads → what will close them."""
     _folding: set[str] = field(factory=set[str], init=False)
     """Database files whose log is about to be folded."""
 
@@ -60,13 +64,13 @@ class PrivateStates:
                 live = await self._present(path)
                 private = Private(self, process, live)
                 process.give(live.files)
-                await private.ask(Begin(live.state), _SMALL_S)
+                process.channel.tell(private_process.message(Begin(live.state)))
         except BaseException as error:
             if live is not None:
                 self.left(live)
             if process is not None:
                 await self._processes.kill(process)
-            if isinstance(error, OSError | Ended):  # a TimeoutError is an OSError
+            if isinstance(error, OSError):  # a TimeoutError is an OSError
                 raise Over(f"its state cannot be read: {error or 'it took too long'}") from None
             raise
         return private
@@ -97,6 +101,8 @@ class PrivateStates:
         known = next((live for live in reversed(self._live) if self._live[live] == path), None)
         if known is not None:
             known.users += 1  # they must not be closed meanwhile
+            if known in self._unused:
+                self._unused.pop(known).cancel()
         # A disk that hangs must not stop the worker.
         reading = asyncio.get_running_loop().run_in_executor(None, live_file.read, path, known)
         reading.add_done_callback(lambda _: self._was_read(path, known, reading))
@@ -125,6 +131,8 @@ class PrivateStates:
         transaction that is open needs it any more. Until :meth:`folded`, each new one gets its copy
         at once."""
         self._folding.add(path)
+        for live in [live for live in self._unused if self._live[live] == path]:
+            self._close(live)
         copying = [self._copy(live) for live, of in self._live.items() if of == path]
         asyncio.gather(*copying, return_exceptions=True).add_done_callback(lambda _: copied())
 
@@ -145,12 +153,20 @@ class PrivateStates:
     def left(self, live: LiveFile) -> None:
         """One transaction less reads these files."""
         live.users -= 1
-        if not live.users:
-            del self._live[live]
-            live.close()
+        if live.users:
+            return
+        self._unused[live] = asyncio.get_running_loop().call_later(_LINGER_S, self._close, live)
+        if len(self._unused) > KEPT:
+            self._close(next(iter(self._unused)))
 
-    async def give_back(self, process: Confined) -> None:
-        """A transaction is over, and its process has nothing of it any more."""
+    def _close(self, live: LiveFile) -> None:
+        self._unused.pop(live).cancel()
+        del self._live[live]
+        live.close()
+
+    def give_back(self, process: Confined) -> None:
+        """A transaction is over, and its process is told to forget it. Raises OSError."""
+        process.say(private_process.message(End()))
         self._processes.keep(process)
 
     async def kill(self, process: Confined) -> None:
@@ -158,6 +174,8 @@ class PrivateStates:
 
     async def end(self) -> None:
         """The worker ends."""
+        for live in tuple(self._unused):
+            self._close(live)
         await self._processes.end()
 
 
@@ -169,13 +187,13 @@ class Private:
     process: Confined
     live: LiveFile
     _ended: bool = field(default=False, init=False)
-    _waits: bool = field(default=False, init=False)
-    """A question has no answer yet, or never got one."""
+    _waits: bool = field(default=True, init=False)
+    """The process has answered nothing yet, or not the last question."""
 
-    async def ask(self, question: Question, within: float) -> Answer:
+    async def ask(self, question: Run | Target | Try, within: float) -> Answer:
         """Raises :class:`Ended` when the process has ended, or did not answer in so many
         seconds, and :class:`Over` if another transaction may have it by now."""
-        if self._ended and not isinstance(question, End):
+        if self._ended:
             raise Over("it has ended meanwhile")
         self._waits = True
         answer = await self.process.channel.ask(
@@ -195,11 +213,11 @@ class Private:
             return
         self._ended = True
         try:
-            if not self._waits and isinstance(await self.ask(End(), _SMALL_S), Done):
-                await self.states.give_back(self.process)
-            else:
+            if self._waits:
                 await self.states.kill(self.process)
-        except Ended:
+            else:
+                self.states.give_back(self.process)
+        except OSError:
             await self.states.kill(self.process)
         finally:
             self.states.left(self.live)

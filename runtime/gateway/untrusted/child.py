@@ -84,8 +84,12 @@ class Channel:
         (None: the caller limits the time). Raises :class:`Ended`. The process must not be used
         after that."""
         for message in messages:
-            self.writer.writelines(framed(message))
+            self.tell(message)
         return await self.answer(most, within)
+
+    def tell(self, message: bytes) -> None:
+        """Send a message, and wait for nothing."""
+        self.writer.writelines(framed(message))
 
     async def answer(self, most: int, within: float | None) -> bytes:
         """The next message of the process. See :meth:`ask`."""

@@ -12,6 +12,7 @@ import re
 import socket
 import sys
 import time
+from contextlib import suppress
 from functools import partial
 from typing import Any, Final, cast
 
@@ -48,7 +49,7 @@ VALUES: Final = 500_000
 
 @frozen
 class Begin:
-    """Begin a transaction. The open files of the state have been sent before."""
+    """Begin a transaction. The open files of the state have been sent before. It has no answer."""
 
     state: State
 
@@ -91,7 +92,7 @@ class Try:
 
 @frozen
 class End:
-    """Forget the transaction."""
+    """Forget the transaction. It has no answer."""
 
 
 Question = Begin | Run | Target | Try | End
@@ -157,12 +158,9 @@ class Tried:
     affected: int | None
 
 
-@frozen
-class Done:
-    """It is done."""
+Answer = Ran | Failed | Ids | Tried
 
-
-Answer = Ran | Failed | Ids | Tried | Done
+_GONE: Final = Failed("", "gone", over=True)
 
 _encode_question: Final[Any] = structure.encoder(Question)
 _decode_question: Final = structure.decoder(Question)
@@ -196,10 +194,10 @@ class _Transaction:
 
     def __init__(self, state: State, files: list[int], result_bytes: int) -> None:
         self._connection = private_file.begin(state, files)
-        self._connection.authorizer = _authorize
         self._result_bytes = result_bytes
         # The row that lets it happen once needs this table, and clients can see it.
         self._do(f"{idempotency.CREATE}; {idempotency.INDEX}")
+        self._connection.authorizer = _authorize
 
     @property
     def _over(self) -> bool:
@@ -212,7 +210,7 @@ class _Transaction:
         try:
             return self._ids(asked.table) if isinstance(asked, Target) else self._timed(asked)
         except Gone:
-            return Failed("", "gone", over=True)
+            return _GONE
 
     def _timed(self, asked: Run | Try) -> Answer:
         last_id = self._connection.last_insert_rowid()
@@ -414,18 +412,18 @@ def _hold(channel: socket.socket, files: list[int], result_bytes: int) -> None:
     while (question := receive(channel)) is not None:
         asked: Question = _decode_question(structure.loads(question))
         limits.allow_seconds(asked.seconds if isinstance(asked, Run) else _SECONDS)
-        answer: Answer = Done()
-        if isinstance(asked, Begin):
-            transaction = _Transaction(asked.state, files, result_bytes)
-        elif transaction is not None and not isinstance(asked, End):
-            answer = transaction.answer(asked)
-        elif transaction is not None:
-            transaction.close()
-            for file in files:
-                os.close(file)
-        send(channel, cbor2.dumps(_encode(answer)))
         if isinstance(asked, End):
-            return
+            break
+        if isinstance(asked, Begin):
+            with suppress(Gone):
+                transaction = _Transaction(asked.state, files, result_bytes)
+        else:
+            answer = _GONE if transaction is None else transaction.answer(asked)
+            send(channel, cbor2.dumps(_encode(answer)))
+    if transaction is not None:
+        transaction.close()
+    for file in files:
+        os.close(file)
 
 
 if __name__ == "__main__":

@@ -20,7 +20,7 @@ from attrs import define, field
 
 from runtime.gateway.untrusted.child import STARTS_S, Channel, pair, spawn
 from runtime.gateway.untrusted.forking import NUMBER
-from runtime.gateway.untrusted.framing import READY
+from runtime.gateway.untrusted.framing import READY, framed
 
 IDLE_S: Final = 30.0
 """How long a process waits for more work."""
@@ -96,6 +96,11 @@ class Confined:
     def give(self, files: Sequence[int]) -> None:
         """Give it these open files. Raises OSError."""
         socket.send_fds(self.files, [b"f"], files)
+
+    def say(self, message: bytes) -> None:
+        """Send a short message before the files that it gets next. The channel might send it after
+        them. Every earlier question must have its answer. Raises OSError."""
+        self.files.sendall(b"".join(framed(message)))
 
     def open(self, path: str) -> None:
         """Give it the file at this path, to read. Raises OSError."""

@@ -1,0 +1,49 @@
+"""Applications written for Django and SQLAlchemy run unchanged but for their address (R21)."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+import trio
+
+from tests.client.users import users
+from tests.gateway.gateway_world import World
+
+ROOT = Path(__file__).parents[2]
+
+
+async def output_of(program: str, address: str) -> str:
+    done = await trio.run_process(
+        [sys.executable, str(Path(__file__).with_name(program)), address],
+        env=os.environ | {"PYTHONPATH": str(ROOT)},
+        capture_stdout=True,
+        stderr=subprocess.STDOUT,
+        check=False,
+    )
+    said = done.stdout.decode(errors="replace")
+    assert done.returncode == 0, said[-5000:]
+    return said
+
+
+def address_of(world: World) -> str:
+    return f"torpor://{world.keys['one']}@{world.address.removeprefix('http://')}/one/users"
+
+
+@pytest.mark.real
+async def test_R20_R21_a_django_application(tmp_path: Path, rqlited_path: Path) -> None:
+    async with users(tmp_path) as world:
+        await output_of("django_app.py", address_of(world))
+
+
+@pytest.mark.real
+async def test_R20_R21_a_to_do_list_with_sqlalchemy_says_the_same_as_on_sqlite(
+    tmp_path: Path, rqlited_path: Path
+) -> None:
+    expected = await output_of("sqlalchemy_app.py", "sqlite://")
+    assert "that name is taken" in expected
+    async with users(tmp_path) as world:
+        assert await output_of("sqlalchemy_app.py", address_of(world)) == expected
