@@ -181,3 +181,5 @@ async def test_F310_no_entries_are_kept_that_a_slow_link_could_not_carry_at_once
     sizes = [len(entry.data) for entry in log_file.backwards(run.place.raft_log)]
     assert len(sizes) > 100, "the small ones stay"
     assert 200_000 < sum(sizes) <= 420_000
+    monkeypatch.setattr(raft_log, "LARGE_LOG", sum(sizes[:50]))
+    assert raft_log.worth_keeping(run.place) == 50, "F144: all together have a limit, too"
