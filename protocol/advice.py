@@ -58,11 +58,8 @@ def of_node(turn: Turn, members: Mapping[Peer, int]) -> list[str]:
         for peer in state.known
         if maintenance.drains(turn, peer)
     ]
-    if state.listening and heard >= needed:
-        said.append(
-            "listens: it serves what it has, and promises nothing until a majority's "
-            "directories are merged" + _listens_on(state, missing)
-        )
+    if heard >= needed:
+        said += _listeners(turn, missing)
     if known < state.config.replication_factor:
         said.append(
             f"database.replication_factor is {state.config.replication_factor} and {known} "
@@ -79,15 +76,30 @@ def of_node(turn: Turn, members: Mapping[Peer, int]) -> list[str]:
     return said
 
 
-def _listens_on(state: State, missing: list[Peer]) -> str:
+def _listeners(turn: Turn, missing: list[Peer]) -> list[str]:
+    """This node listens, or so many others that the rest is no majority (F321)."""
+    state = turn.state
+    others = [peer for peer in state.known if peer in state.peers and state.peers[peer].listening]
+    others = [peer for peer in others if peer not in missing]
+    if state.listening:
+        line = (
+            "listens: it serves what it has, and promises nothing until a majority's "
+            "directories are merged"
+        )
+    elif others and len(replacement.able(turn)) < majority(len(state.known)):
+        line = f"{', '.join(others)} still listen after a start, so nothing is created or repaired"
+    else:
+        return []
     if missing:
-        return "; if this lasts, start or retire the nodes that are silent"
-    if state.whole:
-        return ""
-    return (
-        "; if this lasts, most nodes have lost their stores: retire those with --force on a node "
-        "that has its data, and let their machines join with empty directories"
+        return [f"{line}; if this lasts, start or retire the nodes that are silent"]
+    if state.whole and not others:
+        return [line]
+    way_out = (
+        "most nodes have lost their stores. On a node that has its store, retire one of them with "
+        "--force, and another one only if this line stays. Keep their data directories: their "
+        "copies may be the newest"
     )
+    return [f"{line}; if this lasts, {way_out}"]
 
 
 def lacking(state: State) -> set[str]:
@@ -103,7 +115,7 @@ def troubles(state: State, now: int) -> list[str]:
         for one in state.hosted.values()
         if one.error and one.state != "quarantined"
     ]
-    said += _leftover(state)
+    said += [*_leftover(state), *_voiceless(Turn(state, None, now))]
     return said + [
         _differing(one.record) if one.conflict == "found" else _uncompared(one.record)
         for one in state.hosted.values()
@@ -139,6 +151,26 @@ def _outnumbered(state: State, now: int) -> list[str]:
             then = f"if it stands still: torpor recover {name}"
             return [f"most members of {name} have no copy; {then}"]
     return []
+
+
+def _voiceless(turn: Turn) -> list[str]:
+    """Databases for which this node will never learn what it had promised (P62), so that those who
+    can promise are no majority (F320). A member that is heard, and could tell, does so at once."""
+    state = turn.state
+    stuck: list[Record] = []
+    for incarnation, told in sorted(state.forgotten.items()):
+        hosted = state.hosted.get(incarnation)
+        if hosted is not None and not hosted.needs_copy and not state.listening:
+            mute = [peer for peer in replacement.able(turn) if peer not in told]
+            if membership.beyond_agreement(state, hosted.record, tuple(mute)):
+                stuck.append(hosted.record)
+    if not stuck:
+        return []
+    line = (
+        f"most members of {len(stuck)} of the databases here are retired, or have lost their "
+        "stores: those may serve, but never sleep, and are not repaired"
+    )
+    return [f"{line}; if this lasts: torpor recover {stuck[0].birth.app}/{stuck[0].birth.name}"]
 
 
 def _roomless(turn: Turn) -> list[str]:
@@ -240,13 +272,13 @@ def _drained(turn: Turn, peer: Peer, databases: int) -> str:
 
 def _lost(state: State) -> list[str]:
     """Databases that nobody can bring back but an operator (F67)."""
-    lost = [
-        one
-        for one in state.records.values()
-        if one.phase != "creating" and membership.beyond_agreement(state, one)
-    ]
+    beyond = [one for one in state.records.values() if membership.beyond_agreement(state, one)]
+    lost = [one for one in beyond if one.phase != "creating"]
     if not lost:
-        return []
+        return [
+            f"the creation of {name} has lost most machines for good: torpor drop {name}"
+            for name in (f"{one.birth.app}/{one.birth.name}" for one in beyond)
+        ]
     birth, left = lost[0].birth, sorted({*lost[0].peers} - state.retired)
     count = "1 database has" if len(lost) == 1 else f"{len(lost)} databases have"
     command = f"torpor recover {birth.app}/{birth.name}, on {' or '.join(left) or 'no node'}"

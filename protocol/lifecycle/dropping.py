@@ -48,7 +48,7 @@ def on_order(turn: Turn, order: DropDatabase) -> None:
     if record is None:
         leftovers.throw_away(turn, order.incarnation)
         turn.answer(order.request, None, GONE)
-    elif record.phase == "creating":
+    elif record.phase == "creating" and not membership.beyond_agreement(turn.state, record):
         detail = f"{record.birth.internal} is just being created: try again in a moment"
         turn.answer(order.request, "busy", detail)
     else:

@@ -26,7 +26,7 @@ from runtime.rqlited.raft_log import end_of
 
 _STOPPED_WITHIN_S: Final = 60.0
 _SERVES_WITHIN_S: Final = 10.0
-_SERVES: Final = "most of its copies are there, so it can serve; see torpor inspect"
+_SERVES: Final = "most of its copies are there, so it can serve; see torpor status"
 
 
 @click.command("recover")
@@ -99,12 +99,14 @@ def _not_lost(it: Asker, where: Target, view: Mapping[str, Any]) -> str:
     """Why a database cannot be recovered here, or need not be. Empty: it can."""
     named = {"app": where.app, "name": where.database}
     nodes = {one["peer"]: one for one in it.ask("nodes")}
-    lacking = {one["peer"] for one in it.ask("copies", **named)["members"] if one["lacking"]}
+    copies = it.ask("copies", **named)["members"]
+    lacking = {one["peer"] for one in copies if one["lacking"] or one["forgotten"]}
+    may_heal = lacking and not any(one["forgotten"] for one in copies)  # F320
     members = [one["peer"] for one in view["members"] if one["raft"]]
     left = [nodes[peer] for peer in members if peer in nodes and peer not in lacking]
     ends = it.ask("log ends", internal=where.internal, incarnation=view["incarnation"])
     silent = [one["name"] for one in left if one["peer"] not in ends]
-    if 2 * (len(left) - len(silent)) > len(members) or (lacking and _answers(where)):
+    if 2 * (len(left) - len(silent)) > len(members) or (may_heal and _answers(where)):
         return _SERVES
     if silent:
         return (

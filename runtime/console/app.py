@@ -5,7 +5,8 @@ Whoever reaches it may look: at names, sizes and decisions, never at rows. These
 - A button needs the console's key. The key of an application is not enough, since a button may
   concern other applications.
 - That key is accepted only from this machine, so nobody gets used to sending it in clear text.
-- The page of another site learns nothing, even if its name is made to lead to this machine.
+- The page of another site learns nothing about single databases, even if its name is made to lead
+  to this machine. The metrics name none, and answer under any name, as Prometheus needs it.
 """
 
 from __future__ import annotations
@@ -18,6 +19,7 @@ import socket
 from operator import itemgetter
 from pathlib import Path
 from typing import Any, Final, Literal
+from urllib.parse import urlsplit
 
 import msgspec
 import orjson
@@ -151,8 +153,10 @@ class Console:
         return _json(await ask_node(self._data_dir, **msgspec.structs.asdict(order)))
 
     def _check_host(self, request: Request) -> None:
+        """Starlette's own ``url`` takes our address in place of a name that it cannot read."""
         try:
-            if (host := request.url.hostname or "") not in self._hosts:
+            host = urlsplit(f"//{request.headers.get('host', '')}").hostname or ""
+            if host not in self._hosts:
                 ipaddress.ip_address(host)
         except ValueError:
             raise HTTPException(403, "open the console by the address of its machine") from None

@@ -59,6 +59,8 @@ class Copy(msgspec.Struct):
     state: str = ""
     lacking: bool = False
     """It has no copy, or an incomplete one."""
+    forgotten: bool = False
+    """It does not know what it had promised, so it has no say (P62)."""
     leader: bool = False
     error: str = ""
     size: int = 0
@@ -283,6 +285,7 @@ class Monitor:
         return Copy(
             hosted.state,
             hosted.needs_copy or bool(hosted.joining) or incarnation in self._state.vanished,
+            incarnation in self._state.forgotten and not hosted.needs_copy,
             hosted.leader and hosted.process == "ready",
             with_names(hosted.error, names),
             self.sizes.get(incarnation, 0),

@@ -124,8 +124,8 @@ def _run(settings: Settings, *, found: bool, serve: bool, library: bool) -> int:
     if new and not found and not settings.discovery.bootstrap_peers:
         raise NotFounded(
             f"no cluster in {directories.data_dir}, and discovery.bootstrap_peers "
-            "names no node of one: run `torpor init` once to "
-            "found a new cluster, or set node.data_dir to where its data is"
+            "names no node of one. If this node was in a cluster, name one of the others there, "
+            "or set node.data_dir to where its data is. To found a new cluster, run `torpor init`"
         )
     # Check the ports before founding. Otherwise the next try would find a founded cluster and
     # refuse --found.

@@ -57,6 +57,9 @@ LINE: Final = 64 * 1024
 CONNECTIONS: Final = 32
 
 log = structlog.stdlib.get_logger("control")
+_LOOKS: Final = 20
+_LOOK_S: Final = 0.1
+"""How often, and how far apart, a recovery compares the copies."""
 
 
 class Control:
@@ -313,14 +316,29 @@ class Control:
                 raise Refused(f"{database} needs {needed} nodes: let other machines join first")
         await self._recoveries.begin(database, recovery)
         for record in state.living(DatabaseName(app, name).internal):
+            if record.incarnation == recovery.incarnation:
+                await self._check_newest(database, record)
             # That of an earlier try may have lost its machines too.
             if record.incarnation == recovery.incarnation or beyond_agreement(state, record):
                 await self._give_up(record)
         return msgspec.to_builtins(recovery)
 
+    async def _check_newest(self, database: str, record: Record) -> None:
+        """The database may have served until its name was closed. Then the last writes reach this
+        copy a moment later (F320). If they do not, the name is opened again."""
+        for _ in range(_LOOKS):
+            ends = await self._monitor.log_ends(record.birth.internal, record.incarnation)
+            own = ends.get(self._engine.state.config.peer, (0, 0))
+            newer = [peer for peer in record.peers if ends.get(peer, own) > own]
+            if not newer:
+                return
+            await trio.sleep(_LOOK_S)
+        await self._recoveries.end(database)
+        raise Refused(f"{database} is not recovered: run the command on {newer[0]}, which has more")
+
     async def _give_up(self, record: Record) -> None:
         members = (await self._monitor.copies(record))["members"]
-        lacking = tuple(one["peer"] for one in members if one["lacking"])
+        lacking = tuple(one["peer"] for one in members if one["lacking"] or one["forgotten"])
         await self._done(lambda number: DropDatabase(0, number, record.incarnation, lacking))
 
     def _record(self, request: Mapping[str, Any]) -> Record:

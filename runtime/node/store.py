@@ -191,5 +191,6 @@ class Store:
 
 
 _REMEDY: Final = (
-    "move it away and restore it from a copy, or found a new cluster in an empty data directory"
+    "move it away, and start the node with discovery.bootstrap_peers: it learns again from the "
+    "others. If there are none, import its databases into a new cluster"
 )

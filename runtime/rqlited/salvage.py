@@ -13,6 +13,8 @@ import shutil
 import subprocess
 import tempfile
 import time
+from collections.abc import Generator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
@@ -40,6 +42,8 @@ _STARTED_WITHIN_S: Final = 3600.0
 """Until rqlited has applied its log and leads. For gigabytes this takes minutes."""
 _WRITTEN_WITHIN_S: Final = 3600.0
 _LOOK_S: Final = 0.05
+_CRASHED: Final = ("panic:", "fatal error:")
+"""How Go begins the line with the cause. The stack follows it."""
 
 
 class NotSalvaged(Exception):
@@ -64,24 +68,31 @@ def salvage(binary: Binary, left: Instance, file: Path) -> int:
         return _back_up(binary, alone, place, file)
 
 
-def replay(binary: Binary, directory: Path, file: Path) -> int:
-    """The same for the data directory of an rqlited that was stopped. Its log is applied without
-    foreign keys: in such a recovery, rqlited passes over ``-fk``."""
+@contextmanager
+def stopped(directory: Path) -> Generator[None]:
+    """No rqlited starts on this directory meanwhile. Raises :class:`NotSalvaged` unless it is that
+    of an rqlited 8 that has ended."""
     log = directory / RAFT_LOG
     if not log.is_file() or not log.stat().st_size:
         raise NotSalvaged(f"{directory} is no data directory of rqlite: it has no {RAFT_LOG}")
     backup = "import its backup instead: curl -o backup.sqlite HOST:4001/db/backup"
     if any(directory.joinpath(name).exists() for name in FOREIGN):
         raise NotSalvaged(f"rqlite 9 or 10 has written {directory}; {backup}")
+    with log.open("rb") as held:
+        try:
+            fcntl.flock(held, fcntl.LOCK_SH | fcntl.LOCK_NB)
+        except BlockingIOError:
+            raise NotSalvaged(f"an rqlited runs on {directory}: stop it, or {backup}") from None
+        yield
+
+
+def replay(binary: Binary, directory: Path, file: Path) -> int:
+    """As :func:`salvage`, for a directory that is :func:`stopped`. Its log is applied without
+    foreign keys: in such a recovery, rqlited passes over ``-fk``."""
     with tempfile.TemporaryDirectory(dir=file.parent, prefix=f".{file.name}.") as beside:
         place = Directories(beside).instance("rqlite_copy", 32 * "0")
-        with log.open("rb") as held:
-            try:
-                fcntl.flock(held, fcntl.LOCK_SH | fcntl.LOCK_NB)
-            except BlockingIOError:
-                raise NotSalvaged(f"an rqlited runs on {directory}: stop it, or {backup}") from None
-            # rqlited makes db.sqlite anew, from its snapshot and its log.
-            shutil.copytree(directory, place.rqlite, ignore=shutil.ignore_patterns("db.sqlite*"))
+        # rqlited makes db.sqlite anew, from its snapshot and its log.
+        shutil.copytree(directory, place.rqlite, ignore=shutil.ignore_patterns("db.sqlite*"))
         for copied in place.path.rglob("*"):
             copied.chmod(0o700)  # the original may be protected against writing
         place.temporary.mkdir()
@@ -121,8 +132,9 @@ def _await(process: subprocess.Popen[bytes], http: int, log: str) -> None:
     deadline = time.monotonic() + _STARTED_WITHIN_S
     while time.monotonic() < deadline:
         if process.poll() is not None:
-            last = Path(log).read_text("utf-8", "replace").strip().rpartition("\n")[2]
-            raise NotSalvaged(f"rqlited does not start on this copy: {last[:300]}")
+            lines = Path(log).read_text("utf-8", "replace").strip().split("\n")
+            said = next((one for one in lines if one.startswith(_CRASHED)), lines[-1])[:300]
+            raise NotSalvaged(f"rqlited does not start on this copy, it may be damaged: {said}")
         try:
             if (
                 httpx.get(

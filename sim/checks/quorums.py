@@ -81,6 +81,8 @@ class Quorums:
         stopped. Two processes may run under one peer id, each with a store of its own (P63)."""
         self._withdrawn: Owners = defaultdict(set)
         """(incarnation, epoch) → the members that have withdrawn the database for a drop."""
+        self._drops = set[tuple[str, int, str]]()
+        """Incarnation, epoch and holder of each drop that has begun."""
         self._withdrawn_from: Owners = defaultdict(set)
         """(incarnation, epoch, list of members) → those of them that had stored this list then."""
         self._written: set[tuple[str, Any]] = set()
@@ -346,7 +348,11 @@ class Quorums:
             raise Violation("R8", f"{state.config.peer} drops {what}")
 
     def _withdraw(self, _machine: Site, state: State, message: Withdraw) -> None:
-        self._behind(state, message.incarnation, message.epoch, "drops a database")
+        """Check the first request of an epoch. It may be repeated after the node has learnt of
+        another list of members, whose majority is a different one."""
+        if (key := (message.incarnation, message.epoch, state.config.peer)) not in self._drops:
+            self._behind(state, message.incarnation, message.epoch, "drops a database")
+            self._drops.add(key)
 
     def _write(self, _machine: Site, state: State, news: RecordNews) -> None:
         """Check a record that this node wrote itself, when it is sent for the first time."""

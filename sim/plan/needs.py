@@ -28,6 +28,8 @@ EMPTY_COPY: Final = 160 << 10
 """On the disk. The data comes on top of it twice: in its file, and in Raft's snapshot."""
 BESIDE_COPIES: Final = (256 + 64) * MIB
 """What a node keeps free on its disk by default, and its flight recorder."""
+MAX_SIZE: Final = 10 << 30
+"""What one database may hold by default."""
 BUSY: Final = 0.7
 """A node that uses more of its cores than this has too little left for a peak."""
 SLOW: Final = 250
@@ -128,6 +130,8 @@ def advice(load: Load, found: dict[str, Needs]) -> Iterator[str]:
     copies = max(one.copies for one in found.values())
     if awake > Config("").max_databases:
         yield f"Set database.max_databases to more than {awake}."
+    if load.size >= MAX_SIZE:
+        yield f"Set database.max_size to more than {ceil(load.size / (1 << 30))}GiB."
     usual = Machines()
     for kind, (first, last), ports in (
         ("http", usual.http_ports, awake),

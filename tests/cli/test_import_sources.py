@@ -12,17 +12,17 @@ import httpx
 import pytest
 
 from runtime.cli.importing.reading import read
-from runtime.cli.importing.sources import opened
+from runtime.cli.importing.sources import Trust, opened
 from runtime.cli.target import Failed
 from tests.gateway.gateway_world import Rqlited
 
 
-def rows(path: Path) -> list[object]:
+def rows(path: Path, trust: Trust | None = None) -> list[object]:
     def files() -> dict[Path, bytes]:
         return {one: one.read_bytes() for one in path.parent.rglob("*") if one.is_file()}
 
     before = files()
-    with opened(path) as source:
+    with opened(path, trust) as source:
         read(source.database)
         found = [a for (a,) in source.database.execute("SELECT a FROM t")]
     assert files() == before
@@ -55,12 +55,17 @@ async def test_R80_F233_F267_the_directory_and_the_backups_of_an_rqlite(tmp_path
     finally:
         rqlited.kill()
     (tmp_path / "logged" / "db.sqlite-wal").unlink()  # rqlited never forces it to the disk
-    with pytest.raises(Failed, match="move these files away"):
+    with pytest.raises(Failed, match="t has 2 rows by the log, 1 in the file"):
         rows(tmp_path / "logged")
+    assert rows(tmp_path / "logged", "file") == ["a;\n"]
     (tmp_path / "logged" / "db.sqlite").unlink()
-    assert rows(tmp_path / "logged") == rows(tmp_path / "refers") == ["a;\n", "logged"]
-    with pytest.raises(Failed, match="its log does not lead to the rows"):
+    with pytest.raises(Failed, match="-on-disk-path"):
+        rows(tmp_path / "logged")
+    assert rows(tmp_path / "logged", "log") == rows(tmp_path / "refers") == ["a;\n", "logged"]
+    with pytest.raises(Failed, match="u has 1 rows by the log, 0 in the file"):
         rows(tmp_path / "refused")
+    with pytest.raises(Failed, match="has foreign keys"):
+        rows(tmp_path / "refused", "log")
     with pytest.raises(Failed, match="may lack writes that are in Raft's log"):
         rows(rqlited.directory / "db.sqlite")
     for backup in backups:
@@ -78,6 +83,39 @@ async def test_R80_F233_F267_the_directory_and_the_backups_of_an_rqlite(tmp_path
     (rqlited.directory / "raft.db").write_bytes(b"")
     with pytest.raises(Failed, match="no data directory of rqlite"):
         rows(rqlited.directory)
+
+
+@pytest.mark.real
+async def test_F319_a_dump_of_rqlite_comes_whole_or_is_refused(tmp_path: Path) -> None:
+    wide = ", ".join(f"c{n}" for n in range(500))
+    rqlited, dump = Rqlited(tmp_path / "data"), tmp_path / "dumps" / "dump.sql"
+    dump.parent.mkdir()
+    rqlited.start()
+    try:
+        await rqlited.ready()
+        async with httpx.AsyncClient(base_url=rqlited.url, timeout=60) as client:
+
+            async def dump_after(*statements: str) -> None:
+                assert "error" not in (await client.post("/db/execute", json=statements)).text
+                dump.write_bytes((await client.get("/db/backup?fmt=sql")).content)
+
+            counted = "CREATE TABLE t (a INTEGER PRIMARY KEY AUTOINCREMENT)"
+            await dump_after(counted, "INSERT INTO t VALUES (1), (7)", "DELETE FROM t WHERE a = 7")
+            with opened(dump) as source:
+                found = source.database.execute("SELECT * FROM t, sqlite_sequence").fetchall()
+            assert found == [(1, "t", 7)]
+            for name, made in (
+                ("w", f"TABLE w ({wide})"),
+                ("[it's]", "TABLE [it's] (a)"),
+                ("q", 'TABLE q ([a"b])'),
+                ("f", "VIRTUAL TABLE f USING fts5(a)"),
+            ):
+                await dump_after(f"CREATE {made}", f"INSERT INTO {name} DEFAULT VALUES")
+                with pytest.raises(Failed, match="backup without fmt=sql"):
+                    rows(dump)
+                await dump_after(f"DROP TABLE {name}")
+    finally:
+        rqlited.kill()
 
 
 @pytest.mark.parametrize("mode", ["WAL", "DELETE"])

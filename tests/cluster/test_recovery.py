@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import shutil
 from contextlib import suppress
+from itertools import count, cycle
 from pathlib import Path
 
 import psutil
@@ -18,7 +19,7 @@ from runtime.cli.target import Target
 from runtime.gateway.routing.storage import RECOVERY
 from runtime.machine.directories import Directories
 from runtime.node.ask import Refused
-from runtime.node.store import Store
+from runtime.node.store import FILE, Store
 from runtime.spawned_cluster import ask
 from tests.cli.command import answer, torpor
 from tests.cluster.cluster_world import (
@@ -143,6 +144,46 @@ async def test_F297_F298_a_recovery_goes_on_after_its_end_where_two_disks_were_l
             while "is closed" in (await torpor(wiped[1], "status"))[1]:
                 await trio.lowlevel.checkpoint()
         assert await rows_of(wiped[1]) == [7, 8]
+
+
+async def test_F320_a_database_that_serves_and_cannot_be_repaired_comes_back_with_every_write(
+    tmp_path: Path,
+) -> None:
+    async with cluster(tmp_path, 5, database={"replication_factor": 3}) as nodes:
+        await fill(nodes[0])
+        view = await until_one(nodes[0], lambda one: one["phase"] == "active")
+        (one, forgetful, dead), _ = members(nodes, view)
+        await answer(one, "set", NAME, "--sleep-after", "never")
+        await die(forgetful)
+        await lose(one, dead)
+        for file in forgetful.data.glob(f"{FILE}*"):
+            file.unlink()
+        await again(forgetful)
+        with trio.fail_after(60):
+            while (
+                f"are not repaired; if this lasts: torpor recover {NAME}"
+                not in (await torpor(one, "status"))[1]
+            ):
+                await trio.lowlevel.checkpoint()
+        written: list[int] = []
+        writes = trio.Event()
+
+        async def write() -> None:
+            for n in count():
+                if (await one.post("exec", "users", f"INSERT INTO t VALUES ({n})")).is_success:
+                    written.append(n)
+                    writes.set()
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(write)
+            await writes.wait()
+            for node in cycle((one, forgetful)):  # the one that follows may be a write behind
+                code, text = await recover(node)
+                if "run the command on" not in text:
+                    break
+            nursery.cancel_scope.cancel()
+        assert (code, "back again" in text) == (0, True), text
+        assert set(written) <= set(await rows_of(one))
 
 
 async def again(node: World, *, wiped: bool = False) -> None:

@@ -124,7 +124,8 @@ async def test_F200_F201_strangers_at_the_console_change_and_stop_nothing(tmp_pa
             ).status_code == status
         for path in ("/api/cluster", "/api/top", f"/api/databases/{APP}/users"):
             assert link["key"] not in (await request(w, path)).raise_for_status().text
-            assert (await request(w, path, headers={"Host": "evil.example"})).status_code == 403
+            for host in ("evil.example", "a{b.evil.example:8081"):
+                assert (await request(w, path, headers={"Host": host})).status_code == 403
         for path in ("/%2e%2e/app.py", "/api/databases/a/%00"):
             assert (await request(w, path)).status_code == 404
         async with w.client() as client:

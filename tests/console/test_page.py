@@ -42,7 +42,11 @@ def by_keyboard_with_the_key(page: Page, link: str) -> None:
     page.goto(link)
     expect(page.locator("#verdict")).to_have_text("All is well")
     assert "key" not in page.url
-    page.keyboard.type("/users\n")
+    page.keyboard.type("/users")
+    expect(page.locator("#search")).to_have_value("users")
+    page.keyboard.press("Tab")
+    expect(page.locator("#search")).not_to_be_focused()
+    page.keyboard.type("/\n")
     state = page.locator("#detail > .badge")
     expect(state).to_be_visible()
     press("Wake")
@@ -57,7 +61,7 @@ def by_keyboard_with_the_key(page: Page, link: str) -> None:
     page.keyboard.type(USERS[-1] + "\n")
     expect(page.locator("#detail")).to_have_text("There is no such database.")
     page.keyboard.press("Escape")
-    expect(page.locator("#nothing")).to_have_text("No database matches.")
+    expect(page.get_by_text("No database matches.")).to_be_visible()
 
 
 def look(w: World, console: dict[str, str]) -> None:
@@ -77,7 +81,10 @@ def look(w: World, console: dict[str, str]) -> None:
             on_a_phone_in_the_dark_without_the_key(page, console["url"])
         with new_page() as page:
             by_keyboard_with_the_key(page, console["link"])
+            page.evaluate("location.hash = 'old/d1'")
+            expect(page.locator("#detail > .badge")).to_be_visible()
             trio.from_thread.run(w.node.stop)
+            expect(page.locator("#detail")).to_have_text("The node does not answer.")
             expect(page.locator("#verdict")).to_contain_text("What you see is old")
         browser.close()
     assert faults == []

@@ -84,3 +84,31 @@ def test_F298_the_status_of_the_last_copy_names_the_way_out() -> None:
     world.run(3 * SECOND)
     assert "have no copy; if it stands still: torpor recover myapp/users" in said(world)
     assert "most members" not in said(world, "p2")
+
+
+def lose_stores(world: Several, *peers: str) -> None:
+    for peer in peers:
+        world.crash(peer)
+        world.machines[peer].rows.clear()
+    for peer in peers:
+        world.boot(peer)
+    world.run(10 * SECOND)
+
+
+def test_F321_every_status_says_that_most_nodes_have_lost_their_stores() -> None:
+    world = created(3)
+    lose_stores(world, "p2", "p3")
+    assert "p2, p3 still listen" in said(world)
+    for peer in ("p1", "p2"):
+        assert "retire one of them" in said(world, peer)
+    world.retire("p1", "p3")
+    world.run(10 * SECOND)
+    assert "listen" not in said(world) + said(world, "p2")
+
+
+def test_F320_the_status_names_a_database_whose_members_cannot_promise() -> None:
+    world = created(5)
+    lose_stores(world, "p2")
+    assert "never sleep" not in said(world, "p2")
+    lose_stores(world, "p2", "p3")
+    assert "are not repaired; if this lasts: torpor recover myapp/users" in said(world, "p2")

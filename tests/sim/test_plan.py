@@ -67,7 +67,10 @@ def test_R64_settings_that_are_too_small_are_named(plan: Any) -> None:
     advice = plan("--nodes 1 --databases 1100 --awake 10% --cores 8 --sleep-after 1m")["advice"]
     assert advice[2].startswith("Set database.max_databases to more than 11")
     assert advice[3:] == ["Set database.port_range_raft_end to more than 8100."]
+    large = plan("--databases 3 --queries 1/s --size 500GiB")["advice"]
+    assert large[-1] == "Set database.max_size to more than 500GiB."
     real, assumed = load(None).database, Machines()
+    assert real.max_size == needs.MAX_SIZE
     assert real.max_databases == Config("").max_databases
     assert (real.port_range_raft_start, real.port_range_raft_end) == assumed.raft_ports
     assert (real.port_range_http_start, real.port_range_http_end) == assumed.http_ports

@@ -5,14 +5,14 @@ from __future__ import annotations
 import signal
 import sys
 from pathlib import Path
-from typing import Final
+from typing import Final, get_args
 
 import click
 
 from runtime.cli.asker import Asker, asker
 from runtime.cli.importing.reading import Contents, read
 from runtime.cli.importing.sending import send
-from runtime.cli.importing.sources import opened
+from runtime.cli.importing.sources import Trust, opened
 from runtime.cli.target import LATE_S, Failed, Target, failed, options, target
 from runtime.client import TorporError, calls
 from runtime.gateway.sql.present import unmarked
@@ -33,6 +33,11 @@ _THERE: Final = (
 )
 @click.option("--dry-run", is_flag=True, help="Check SOURCE, list what would change, and end.")
 @click.option(
+    "--trust",
+    type=click.Choice(get_args(Trust)),
+    help="If Raft's log and db.sqlite in the directory of an rqlite differ: which one is imported.",
+)
+@click.option(
     "--abandon",
     is_flag=True,
     help="Without SOURCE: remove the hidden rows of an import that was killed.",
@@ -46,6 +51,7 @@ def import_(
     *,
     replace: bool,
     dry_run: bool,
+    trust: Trust | None,
     abandon: bool,
     url: str | None,
     key: str | None,
@@ -65,7 +71,7 @@ def import_(
                 client.carry_out(calls.import_step(where.database, "abandon"))
                 click.echo(f"{database}: no import is under way any more")
                 return
-        with opened(sources[0]) as source:
+        with opened(sources[0], trust) as source:
             contents = read(source.database)
             if dry_run:
                 _list_changes(where, contents, replace=replace)

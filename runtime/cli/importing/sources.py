@@ -8,32 +8,45 @@ from __future__ import annotations
 
 import gzip
 import hashlib
+import re
 import shutil
 import tempfile
 import zlib
-from collections.abc import Generator
+from collections.abc import Generator, Iterable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
-from typing import Final
+from typing import Final, Literal
 
 import apsw
 from attrs import frozen
 
 from runtime.cli.target import Failed
 from runtime.gateway.problems import Refusal
+from runtime.gateway.sql.pieces import quoted
 from runtime.gateway.untrusted.database import Database, connected
 from runtime.gateway.untrusted.file_header import HEADER, MAGIC
 from runtime.gateway.untrusted.file_process import check_whole, definitions
 from runtime.gateway.untrusted.file_statements import statements
 from runtime.rqlited.binary import RqlitedMissing, find_binary
-from runtime.rqlited.salvage import RAFT_LOG, NotSalvaged, replay
+from runtime.rqlited.salvage import RAFT_LOG, NotSalvaged, replay, stopped
 
 _RQLITES: Final = "db.sqlite"
 _LOGS: Final = ("-wal", "-journal")
 _GZIP: Final = b"\x1f\x8b"
 _DUMP: Final = (b"PRAGMA foreign_keys=OFF;", b"BEGIN TRANSACTION;")
 _REFERS: Final = "SELECT 1 FROM sqlite_schema AS s, pragma_foreign_key_list(s.name)"
+_TABLES: Final = "SELECT name FROM pragma_table_list WHERE type = 'table' AND schema = 'main'"
+_NAMED: Final = 5
+"""So many tables are named in an error."""
+_SEQUENCE: Final = re.compile(r'\s*(DELETE FROM|INSERT INTO) "?sqlite_sequence\b')
+_NOT_DUMPED: Final = """SELECT t.name FROM pragma_table_list t, pragma_table_info(t.name) c
+    WHERE t.type = 'table' GROUP BY t.name
+    HAVING count(*) >= 500 OR instr(t.name, char(39)) OR max(instr(c.name, char(34)))"""
+"""Of tables that are so wide, or have quotes in names, a dump of rqlite 8.26.8 has no rows. It does
+not say so (F319)."""
+_BINARY: Final = "import the SQLite file itself, or rqlite's backup without fmt=sql"
 
+Trust = Literal["log", "file"]
 _Stamps = dict[str, tuple[int, int, int]]
 
 
@@ -53,13 +66,14 @@ class Source:
 
 
 @contextmanager
-def opened(path: Path) -> Generator[Source]:
-    """Raises :class:`Failed`, also for errors of reading within the block."""
+def opened(path: Path, trust: Trust | None = None) -> Generator[Source]:
+    """``trust``: which part of an rqlite's directory counts. Raises :class:`Failed`, also for
+    errors of reading within the block."""
     path = path.resolve()  # the logs are beside the file, not beside a link to it
     try:
         with tempfile.TemporaryDirectory(prefix="torpor-import-") as place:
             stamps = _stamps(path)
-            file = _as_file(path, Path(place))
+            file = _as_file(path, Path(place), trust)
             check_whole(_head(file), file.stat().st_size)
             with _reading(file) as database:
                 yield Source(database, path, stamps)
@@ -71,13 +85,14 @@ def opened(path: Path) -> Generator[Source]:
         raise Failed(f"{path} cannot be read: {error}") from None
 
 
-def _as_file(path: Path, place: Path) -> Path:
+def _as_file(path: Path, place: Path, trust: Trust | None) -> Path:
     """A SQLite file without a log that has everything: the source itself, or one in ``place``."""
     copy = place / "copy.sqlite"
     if path.is_dir():
-        replay(find_binary(), path, copy)
-        _check_replay(path, copy)
-        return copy
+        with stopped(path):
+            return _of_directory(path, place, trust)
+    if trust is not None:
+        raise Failed(f"--trust is for the data directory of an rqlite, and {path} is none")
     if not path.is_file():
         raise Failed(f"{path} is no ordinary file: save it as one first")
     if path.name == _RQLITES and path.with_name(RAFT_LOG).exists():
@@ -103,21 +118,55 @@ def _with_its_log(path: Path, copy: Path) -> Path:
     return copy
 
 
-def _check_replay(directory: Path, replayed: Path) -> None:
-    """Raft's log may lead to other rows than rqlited had. It was applied without foreign keys,
+def _of_directory(directory: Path, place: Path, trust: Trust | None) -> Path:
+    """Raft's log may lead to other rows than rqlited had. It is applied without foreign keys,
     random values come out anew, and a snapshot that failed has lost rows (F100). So rqlited's own
-    file has to agree (F267)."""
-    own = directory / _RQLITES
-    if not own.exists():
+    file has to agree, or the user chooses one of the two (F267)."""
+    own, replayed = directory / _RQLITES, place / "replayed.sqlite"
+    if trust != "log" and not own.exists():
+        raise Failed(
+            f"{directory} has no {_RQLITES}. If rqlited ran with -on-disk-path, copy that file and "
+            f"its -wal here as {_RQLITES} and {_RQLITES}-wal. If it is lost, --trust log applies "
+            "Raft's log; times and random values in it come out anew"
+        )
+    if trust == "file":
+        return _with_its_log(own, place / "own")
+    replay(find_binary(), directory, replayed)
+    if trust == "log":
         with _reading(replayed) as database:
             if database.execute(_REFERS).fetchall():
-                raise Failed(f"{directory} has foreign keys, and no {_RQLITES}: import a backup")
-    elif _digest(replayed) != _digest(_with_its_log(own, replayed.with_name("own"))):
+                raise Failed(
+                    f"{directory} has foreign keys, which its log would pass over: start rqlited "
+                    "on it, and import a backup"
+                )
+    elif _digest(replayed) != _digest(file := _with_its_log(own, place / "own")):
         raise Failed(
-            f"{directory}: its log does not lead to the rows in its {_RQLITES}. After a clean "
-            f"stop, copy {_RQLITES}* to another folder and import that file. After a loss of "
-            "power, move these files away and import the directory again"
+            f"{directory}: its log does not lead to the rows in its {_RQLITES}. "
+            f"{_difference(replayed, file)}. The file may lack writes after a loss of power, or if "
+            "rqlited was started again without a quorum: then choose --trust log. Otherwise it has "
+            "what clients saw: choose --trust file"
         )
+    return replayed
+
+
+def _difference(replayed: Path, file: Path) -> str:
+    by_log, in_file = _counts(replayed), _counts(file)
+    tables = [one for one in by_log | in_file if by_log.get(one) != in_file.get(one)]
+    said = [
+        f"{one} has {by_log.get(one, 'no')} rows by the log, {in_file.get(one, 'no')} in the file"
+        for one in tables[:_NAMED]
+    ]
+    more = [f"{len(tables) - _NAMED} more tables differ"] if len(tables) > _NAMED else []
+    return f"Table {'; '.join(said + more)}" if said else "Each table has as many rows in both"
+
+
+def _counts(file: Path) -> dict[str, int]:
+    with _reading(file) as database:
+        return {name: _count(database, name) for (name,) in database.execute(_TABLES).fetchall()}
+
+
+def _count(database: Database, table: str) -> int:
+    return database.execute(f"SELECT count(*) FROM {quoted(table)}").fetchall()[0][0]  # noqa: S608 (quoted)
 
 
 def _digest(file: Path) -> bytes:
@@ -139,14 +188,34 @@ def _carry_out(dump: Path, into: Path) -> None:
         dump.open(encoding="utf-8", newline="") as lines,
     ):
         database.limit(apsw.SQLITE_LIMIT_ATTACHED, 0)  # it shall write no other file
-        statement = last = ""
-        for line in lines:
-            statement += line
-            if ";" in line and apsw.complete(statement):
+        for statement in _in_order(lines):
+            try:
                 database.execute(statement).fetchall()
-                statement, last = "", statement
-        if statement.strip() or last.strip() != "COMMIT;":
-            raise Refusal("invalid-file", "the dump is cut short: it does not end with COMMIT")
+            except apsw.SQLError as error:
+                detail = f"{error}, in {statement.strip()[:80]!r}: {_BINARY}"
+                raise Refusal("invalid-file", detail) from None
+        for (table,) in database.execute(_NOT_DUMPED).fetchall():
+            if not _count(database, table):
+                detail = f"table {table} is empty, and rqlite dumps no rows of such a table"
+                raise Refusal("invalid-file", f"{detail}: {_BINARY}")
+
+
+def _in_order(lines: Iterable[str]) -> Iterator[str]:
+    """The statements of a dump. rqlite may fill sqlite_sequence before a table has made it, so
+    that comes last."""
+    statement = last = ""
+    sequences: list[str] = []
+    for line in lines:
+        statement += line
+        if ";" in line and apsw.complete(statement):
+            if _SEQUENCE.match(statement):
+                sequences.append(statement)
+            else:
+                yield statement
+            statement, last = "", statement
+    if statement.strip() or last.strip() != "COMMIT;":
+        raise Refusal("invalid-file", "the dump is cut short: it does not end with COMMIT")
+    yield from sequences
 
 
 def _head(file: Path) -> bytes:

@@ -8,6 +8,7 @@ import { ask, carryOut, takeKey } from "./node.js";
 
 const REFRESH_MS = 1500;
 const ROWS = 12;
+const NO_ANSWER = "The node does not answer.";
 
 const choice = { text: "", kind: "", sort: "last_used", shown: ROWS };
 let databases = null;
@@ -26,6 +27,7 @@ async function refresh() {
     document.body.classList.add("stale");
     const silent = "This node does not answer. What you see is old.";
     showVerdict("stuck", error.cause < 500 ? error.message : silent);
+    showInstead(NO_ANSWER); // on a phone, an open database covers the verdict
   }
 }
 
@@ -39,7 +41,7 @@ async function refreshOpened() {
     const detail = await ask(`databases/${name}?incarnation=${row.incarnation}`);
     if (name === opened()) showDatabase(row, detail);
   } catch (error) {
-    if (name === opened()) showInstead(error.cause ? error.message : "The node does not answer.");
+    if (name === opened()) showInstead(error.cause ? error.message : NO_ANSWER);
   }
 }
 
@@ -71,7 +73,9 @@ addEventListener("keydown", (event) => {
   $("search").focus();
 });
 $("search").oninput = ({ target }) => choose({ text: target.value.trim().toLowerCase() });
-$("search").onkeydown = ({ key }) => key === "Enter" && $("rows").querySelector("a")?.click();
+$("search").addEventListener("keydown", ({ key }) => {
+  if (key === "Enter") $("rows").querySelector("a")?.click();
+});
 $("more").onclick = () => choose({ shown: 4 * choice.shown });
 $("database").onclose = () => history.replaceState(null, "", location.pathname);
 

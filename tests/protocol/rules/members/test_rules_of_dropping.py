@@ -35,6 +35,13 @@ from tests.protocol.rules.moments import (
 NOT_TO_BE_DROPPED = (LISTENS, UNKNOWN, database(discard=True), recorded(phase="creating"))
 
 
+def test_F322_a_birth_is_dropped_when_most_of_its_members_are_retired() -> None:
+    asks = Moment(stories.dropped, "p4", "DropAsk")
+    unborn = recorded(phase="creating")
+    assert asks.when(unborn, node(retired={"p2"})).first(fx.Answer).problem == "busy"
+    assert asks.when(unborn, node(retired={"p2", "p3"})).first(ms.Dropped)
+
+
 def test_R8_one_member_after_the_other_is_asked() -> None:
     asks = Moment(stories.dropped, "p4", "DropAsk")
     assert asks.when(recorded(phase="creating")).first(fx.Answer).problem == "busy"

@@ -1,0 +1,17 @@
+title: A drop is under way when a list with one more member turns up (R8, P2)
+story: |
+  n1 has written a list with n4 as a fourth member, and is cut off before anybody else has stored
+  it. n2 and n3 are a majority of three, and begin a drop. Then n2 learns the longer list. Its epoch
+  stays its own, and the drop ends when a majority of the four has withdrawn the database.
+seed: 94358427
+lasts: 20s
+nodes: {count: 4, replication_factor: 3, health_interval: 2s, hibernation_timeout: 1s, replace_after: 2s}
+workload:
+  - {database: shop/orders, at: 7485ms, node: n1}
+faults:
+  - {drain: node, at: 7657ms, node: n1, source: n2}
+  - {partition: in, at: {event: RemoveVoters, after: 50ms}, node: n1, for: 3686ms, side: [n1]}
+  - {pause: node, at: {event: VotersRemoved}, node: n1}
+  - {drop: database, at: {event: "new member", after: 50ms}, node: n4, database: shop/orders}
+expect:
+  - {seen: database dropped, node: n2, at: 20s}
