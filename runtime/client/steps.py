@@ -49,21 +49,21 @@ class Steps:
     """A commit may have happened, whatever error a later one meets."""
 
     def run(self, statements: Iterable[Statement]) -> Talk[Results]:
-        """A first step that fails begins no transaction. But a program may go on because of a
-        violated constraint, so that one has to fail within the transaction (F313)."""
+        """A first step that fails begins no transaction. But a program may go on because of an
+        SQL error, so that one has to fail within the transaction (F313)."""
         given, first = list(statements), self.transaction is None
         try:
             return (yield from self._step(given))
-        except SQLError as error:
-            if not first or "constraint failed" not in error.detail:
+        except SQLError:
+            if not first:
                 raise
         yield from self._step(["SELECT 1"])
         return (yield from self._step(given))
 
     def _step(self, statements: list[Statement]) -> Talk[Results]:
         """If a step gets no answer, nobody knows whether its statements would commit (F313)."""
-        if self._lost is not None:
-            raise self._lost
+        if (error := self._doubt or self._lost) is not None:
+            raise error
         self._number += 1
         call = calls.step(
             self.database, self.transaction, self._number, statements, self.consistency

@@ -246,10 +246,10 @@ class GatewaySettings:
         "An export or import that takes longer fails.",
     )
     idempotency_ttl: float = setting(
-        duration(60.0, 30 * 86400.0),
+        duration(900.0, 30 * 86400.0),
         86400.0,
         "How long the idempotency key of a write is kept. If the write is repeated in this time, "
-        "it does not happen again.",
+        "it does not happen again. The outcome of a transaction is told for half of this time.",
     )
     wake_timeout: float = setting(
         duration(0.5, 600.0),

@@ -92,6 +92,9 @@ async def test_F313_a_commit_that_has_failed_can_be_repeated(
         with monkeypatch.context() as cut, pytest.raises(kind):  # noqa: PT012
             cut.setattr(client, "carry_out", failing(client, kind(Problem("", "")), sent=sent))
             await transaction.commit()
+        if sent:  # "run it again" would do it twice
+            with pytest.raises(MayHaveCommitted):
+                await transaction.execute(ADD)
         with monkeypatch.context() as cut, pytest.raises(kind):  # noqa: PT012
             nowhere = failing(client, Unreachable(Problem("", "")), sent=False)
             cut.setattr(client, "carry_out", nowhere)
@@ -109,6 +112,21 @@ async def test_F313_a_constraint_that_the_first_statement_violates_counts(tmp_pa
         await transaction.execute("INSERT INTO t VALUES ('since k is there', 1)")
         with pytest.raises(Conflict):
             await transaction.commit()
+
+
+async def test_F313_what_a_trigger_raises_in_the_first_statement_counts(tmp_path: Path) -> None:
+    async with counter(tmp_path) as (_, database):
+        await database.execute(
+            "CREATE TRIGGER g BEFORE DELETE ON t BEGIN SELECT RAISE(ABORT, 'kept'); END"
+        )
+        transaction = database.begin()
+        with pytest.raises(SQLError, match="kept"):
+            await transaction.execute("DELETE FROM t")
+        await database.execute(ADD)
+        assert (await transaction.query("SELECT n FROM t")).rows == ((0,),), (
+            "its state is as it was"
+        )
+        await transaction.rollback()
 
 
 async def test_F313_a_write_whose_rows_are_refused_does_not_commit(tmp_path: Path) -> None:

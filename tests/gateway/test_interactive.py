@@ -8,7 +8,11 @@ from pathlib import Path
 
 import httpx
 import pytest
+from attrs import evolve
 
+from runtime.gateway.interactive.open_ones import WHOLE_S, Token
+from runtime.settings.file import SettingsError
+from runtime.settings.load import load
 from tests.gateway.gateway_world import World, databases, kind_of, one_database, post
 from tests.gateway.transactions_world import Tx, rows
 
@@ -153,6 +157,17 @@ async def test_F196_who_has_heard_no_can_rely_on_it(served: World) -> None:
         assert (await tx.end("outcome")).json() == {"committed": False}
         assert kind_of(await tx.end("commit")) == "transaction-gone"
         assert await rows(client, "SELECT count(*) FROM log") == [[0]]
+
+
+async def test_F196_no_outcome_is_forgotten_while_its_transaction_can_commit(served: World) -> None:
+    with pytest.raises(SettingsError, match="idempotency_ttl"):
+        load(None, [f"gateway.idempotency_ttl={2 * WHOLE_S:g}s"])
+    async with served.client() as client:
+        tx = Tx(client)
+        await tx.do("SELECT 1")
+        old = Token.read(tx.token)
+        tx.token = str(evolve(old, id=f"{old.began - 86_400:x}-{24 * '0'}"))
+        assert (await tx.end("commit")).json()["may_have_committed"] is True
 
 
 async def test_R36_nobody_else_can_use_it(served: World) -> None:

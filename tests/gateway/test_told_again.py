@@ -55,10 +55,12 @@ SCHEMA = (
     ),
     "CREATE TABLE stock (n INT)",
     "CREATE TRIGGER s AFTER UPDATE ON stock WHEN new.n < 0 BEGIN UPDATE stock SET n = 0; END",
+    "CREATE TABLE sums (k UNIQUE, n, at DEFAULT CURRENT_TIMESTAMP)",
+    "CREATE TRIGGER z AFTER UPDATE ON sums WHEN new.n >= 10 BEGIN UPDATE sums SET n = 0; END",
     "CREATE TABLE queue (what)",
     "CREATE VIRTUAL TABLE docs USING fts5(body)",
 )
-TABLES = ("t", "jobs", "r", "log", "shop", "orders", "stock", "queue", "docs")
+TABLES = ("t", "jobs", "r", "log", "shop", "orders", "stock", "sums", "queue", "docs")
 FRESH = (
     *(f"DELETE FROM {table}" for table in TABLES),
     "INSERT INTO t(id, name, age) VALUES (1, 'Ada', 0), (2, 'Bob', 6)",
@@ -67,6 +69,7 @@ FRESH = (
     "INSERT INTO log VALUES (1e20)",
     "INSERT INTO shop VALUES (1)",
     "INSERT INTO stock VALUES (1)",
+    "INSERT INTO sums(k, n) VALUES ('x', 5)",
     "INSERT INTO queue VALUES ('first'), ('second')",
     "INSERT INTO docs(rowid, body) VALUES (1, 'cat one'), (2, 'cat two')",
 )
@@ -101,6 +104,18 @@ CASES = {
     "the last item is sold twice, and a trigger hides it": (
         ["UPDATE stock SET n = n - 1 RETURNING n"],
         "UPDATE stock SET n = n - 1",
+    ),
+    "an upsert returns another sum, and a trigger hides it": (
+        ["INSERT INTO sums(k) VALUES ('x') ON CONFLICT(k) DO UPDATE SET n = n + 5 RETURNING n"],
+        "UPDATE sums SET n = 9",
+    ),
+    "the first of two new ids is that of somebody else's row": (
+        ["INSERT INTO jobs VALUES (NULL, 'a'), (1000, 'b') RETURNING id"],
+        "INSERT INTO jobs(state) VALUES ('of somebody else')",
+    ),
+    "another one of two rows is ignored, so the last id is wrong": (
+        ["INSERT OR IGNORE INTO t(name) VALUES ('Eve'), ('Bob')"],
+        "UPDATE t SET name = 'Eve' WHERE name = 'Bob'",
     ),
     "the order of rows by a column that * does not show": (
         ["SELECT * FROM queue ORDER BY rowid", NOTE],
@@ -163,6 +178,9 @@ ALONE = {
         }
     ],
     "RETURNING beside an AFTER trigger": ["UPDATE d SET name = 'z' WHERE id = 1 RETURNING rev"],
+    "an upsert beside a trigger": [
+        "INSERT INTO d(id, name) VALUES (1, 'u'), (50, 'v') ON CONFLICT DO UPDATE SET name = 'w' RETURNING id"
+    ],
     "RETURNING of a row that two VALUES hit": [
         (
             "INSERT INTO t(name) VALUES ('x'), ('x') ON CONFLICT(name) DO UPDATE SET age = age + 1 "

@@ -206,7 +206,7 @@ class Interactive:
                     await self.ones.commit(call, one)
                     one.committed = _COMMITTED
                 except Refusal as refusal:
-                    one.committed = refusal
+                    one.committed = call.failure(refusal)
         if isinstance(one.committed, Refusal):
             raise one.committed
         return one.committed

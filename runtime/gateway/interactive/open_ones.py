@@ -20,7 +20,7 @@ from collections import OrderedDict
 from typing import Final
 
 import msgspec
-from attrs import define, field, frozen
+from attrs import define, evolve, field, frozen
 
 from runtime.gateway.calls import Call
 from runtime.gateway.interactive.commit import (
@@ -43,6 +43,7 @@ from runtime.gateway.worker_config import WorkerConfig
 
 IDLE_S: Final = 30.0
 WHOLE_S: Final = 300.0
+"""Less than half of the shortest ``gateway.idempotency_ttl``, so its outcome outlives it."""
 OPEN: Final = 200
 """The most open transactions of one worker."""
 OPEN_OF_ONE: Final = 32
@@ -222,7 +223,17 @@ class OpenOnes:
         """Whether a transaction has committed. From now on it has, or never will. Raises
         :class:`Refusal`."""
         if time.time() - token.began > self.config.idempotency_ttl_s / 2:
-            raise Refusal("transaction-gone", "it is too long ago: nobody knows any more")
+            raise Refusal(
+                "transaction-gone", "it is too long ago: nobody knows any more", call.writes
+            )
+        try:
+            return await self._settle(call, token)
+        except Refusal as refusal:
+            # Whoever asks by a commit may have sent one before.
+            doubt = refusal.may_have_committed or (call.writes and refusal.status >= 500)
+            raise evolve(refusal, may_have_committed=doubt) from None
+
+    async def _settle(self, call: Call, token: Token) -> bool | ForwardedAnswer:
         call = msgspec.structs.replace(call, writes=True, creates=False, idempotency_key=token.id)
         decided = await self.queries.write(call, token.database, Batch(self._key(token, GIVEN_UP)))
         if isinstance(decided, ForwardedAnswer):

@@ -216,11 +216,12 @@ class Transaction:
             text = f"{body} RETURNING {listed}, {quoted(ids.row)}"
             if not write.insert:
                 await self._chooses_again(shape, write, args, asked, ids, seconds)
+            elif ids.triggers and not shape.plain:
+                await self._updates_again(
+                    shape, write, Try(text, packed(_plain(args))), ids, seconds
+                )
         run = Run(text, packed(_plain(args)), math.ceil(seconds), self.rows, ids=write.returning)
-        ran = await self._ask(run, seconds)
-        if isinstance(ran, Failed) and present.NEEDED in ran.text:
-            self.tape.moment = self.tape.moment or datetime.now(UTC)
-            ran = await self._ask(evolve(run, setting=self._setting), seconds)
+        ran = await self._ask_in_time(run, seconds)
         if isinstance(ran, Failed):
             if not await self._fails_again(ran, write, shape, asked, body_args, seconds):
                 await self._note_failure(ran, write.sql, seconds)
@@ -234,7 +235,7 @@ class Transaction:
             self.tape.add(other_value(there, 0), None, write.sql, shape.table)
             for sql, values in taking(shape.table, first, end) if ids.counted else ():
                 self.tape.add(sql, values, write.sql, shape.table)
-        elif write.insert and write.returning and not shape.plain:
+        elif write.insert and write.returning:
             # Otherwise a new row of somebody else could pass for one of these (F312).
             fresh = ",".join(str(one) for one in ran.ids if one > ids.last) or "NULL"
             there = f"EXISTS(SELECT 1 FROM {quoted(shape.table)} WHERE {column} IN ({fresh}))"
@@ -246,7 +247,8 @@ class Transaction:
         self.tape.add(body, body_args, write.sql)
         self.tape.add(other_value("changes()", ran.affected), None, write.sql)
         if first and not shape.plain:
-            await self._comes_again(f"SELECT count(*) FROM {new}", None, write.sql, seconds)
+            inserted = f"SELECT count(*), max({column}) FROM {new}"
+            await self._comes_again(inserted, None, write.sql, seconds)
         if shape.verb != "DELETE" and query:
             await self._comes_again(query, listed_args, write.sql, seconds)
         last = self._last_of(write, shape, ran, ids, first)
@@ -283,6 +285,16 @@ class Transaction:
             end = len(args) - shape.returning_args
             args = [*args[: shape.begins_args], *args[end - shape.chosen_args : end]]
         await self._comes_again(query, args, write.sql, seconds)
+
+    async def _updates_again(
+        self, shape: Shape, write: Write, upsert: Try, ids: Ids, seconds: float
+    ) -> None:
+        """The same for an upsert. Only a trial shows which rows it will update."""
+        tried = await self._ask_in_time(upsert, seconds)
+        if isinstance(tried, Tried) and tried.ids:
+            chosen = f"{quoted(ids.row or '')} IN ({','.join(map(str, tried.ids))})"
+            query = f"SELECT * FROM {quoted(shape.table)} WHERE {chosen}"
+            await self._comes_again(query, None, write.sql, seconds)
 
     async def _comes_again(self, query: str, args: Arguments, of: str, seconds: float) -> None:
         """Make sure that this query has the same answer as now. ``of``: the client's statement that
@@ -374,6 +386,14 @@ class Transaction:
     async def _tried(self, text: str, args: Arguments, seconds: float) -> int | None:
         tried = await self._ask(Try(text, packed(_plain(args)), self._setting), seconds)
         return tried.affected if isinstance(tried, Tried) else None
+
+    async def _ask_in_time(self, question: Run | Try, seconds: float) -> Any:
+        """If a default or a trigger needs the present time, ask again with it."""
+        answer = await self._ask(question, seconds)
+        if isinstance(answer, Failed) and present.NEEDED in answer.text:
+            self.tape.moment = self.tape.moment or datetime.now(UTC)
+            return await self._ask(evolve(question, setting=self._setting), seconds)
+        return answer
 
     async def _ask(self, question: Run | Target | Try, seconds: float) -> Any:
         """Raises :class:`Over` when the transaction has ended by that."""

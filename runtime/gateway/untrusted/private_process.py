@@ -153,9 +153,11 @@ class Ids:
 
 @frozen
 class Tried:
-    """How many rows the statement would have changed; None: it fails."""
+    """How many rows the statement would have changed."""
 
-    affected: int | None
+    affected: int
+    ids: tuple[int, ...]
+    """The last column of what it returns, as with :attr:`Run.ids`."""
 
 
 Answer = Ran | Failed | Ids | Tried
@@ -219,8 +221,9 @@ class _Transaction:
         answer = self._run(asked) if isinstance(asked, Run) else self._try(asked)
         if asked.setting and not self._over:
             self._do(";".join(present.FORGETTING))
-        if isinstance(answer, Failed) and present.NEEDED in answer.text:
-            self._connection.set_last_insert_rowid(last_id)  # it is asked again, with the time
+        timeless = isinstance(answer, Failed) and present.NEEDED in answer.text
+        if timeless or isinstance(asked, Try):
+            self._connection.set_last_insert_rowid(last_id)  # the statement is asked again
         return answer
 
     def _run(self, run: Run) -> Ran | Failed:
@@ -346,17 +349,17 @@ class _Transaction:
             counted,
         )
 
-    def _try(self, asked: Try) -> Tried:
+    def _try(self, asked: Try) -> Tried | Failed:
         """Run a statement and undo it."""
         self._do(f"SAVEPOINT {_STEP}")
         changes = self._connection.total_changes()
         try:
             cursor: Any = self._connection.cursor()
-            cursor.execute(asked.sql, cbor2.loads(asked.args)).fetchall()
+            ids = tuple(row[-1] for row in cursor.execute(asked.sql, cbor2.loads(asked.args)))
             affected = self._connection.changes()
-            return Tried(affected if self._connection.total_changes() != changes else 0)
-        except (apsw.Error, *_BAD_ARGS):
-            return Tried(None)
+            return Tried(affected if self._connection.total_changes() != changes else 0, ids)
+        except (apsw.Error, *_BAD_ARGS) as error:
+            return Failed(_text(error), over=self._over)
         finally:
             if not self._over:
                 self._do(f"ROLLBACK TO {_STEP}")
