@@ -326,6 +326,7 @@ class Control:
     async def _check_newest(self, database: str, record: Record) -> None:
         """The database may have served until its name was closed. Then the last writes reach this
         copy a moment later (F320). If they do not, the name is opened again."""
+        newer: list[str] = []
         for _ in range(_LOOKS):
             ends = await self._monitor.log_ends(record.birth.internal, record.incarnation)
             own = ends.get(self._engine.state.config.peer, (0, 0))
