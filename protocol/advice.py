@@ -79,8 +79,10 @@ def of_node(turn: Turn, members: Mapping[Peer, int]) -> list[str]:
 def _listeners(turn: Turn, missing: list[Peer]) -> list[str]:
     """This node listens, or so many others that the rest is no majority (F321)."""
     state = turn.state
-    others = [peer for peer in state.known if peer in state.peers and state.peers[peer].listening]
-    others = [peer for peer in others if peer not in missing]
+    heard = [peer for peer in state.known if peer not in missing and peer != turn.me]
+    others = [peer for peer in heard if state.peers[peer].listening]
+    empty = [peer for peer in others if not state.peers[peer].whole]
+    empty += [] if state.whole else [turn.me]
     if state.listening:
         line = (
             "listens: it serves what it has, and promises nothing until a majority's "
@@ -92,12 +94,12 @@ def _listeners(turn: Turn, missing: list[Peer]) -> list[str]:
         return []
     if missing:
         return [f"{line}; if this lasts, start or retire the nodes that are silent"]
-    if state.whole and not others:
+    if not empty:
         return [line]
     way_out = (
-        "most nodes have lost their stores. On a node that has its store, retire one of them with "
-        "--force, and another one only if this line stays. Keep their data directories: their "
-        "copies may be the newest"
+        f"too many nodes have lost their stores: {', '.join(sorted(empty))}. On another node, "
+        "retire one of them with --force, and a further one only if this line stays. Keep their "
+        "data directories: their copies may be the newest"
     )
     return [f"{line}; if this lasts, {way_out}"]
 

@@ -40,5 +40,7 @@ class PeerView:
     """The process that this one named as another under the same peer id (P63)."""
     former: str = ""
     """The process that was heard under this peer id before this one (P63)."""
+    whole: bool = True
+    """Its store has all that the cluster knew: it is not new, and was not lost (P61)."""
     draining: bool = False
     """An operator takes it out of service for good (R68)."""

@@ -143,6 +143,7 @@ def on_heartbeat(turn: Turn, sender: Peer, beat: Heartbeat) -> bool:
         gateway=beat.gateway,
         fingerprint=beat.fingerprint,
         listening=beat.listening,
+        whole=beat.whole,
         known=frozenset(beat.known),
         process=beat.process,
         twin=beat.twin,

@@ -100,7 +100,7 @@ def test_F321_every_status_says_that_most_nodes_have_lost_their_stores() -> None
     lose_stores(world, "p2", "p3")
     assert "p2, p3 still listen" in said(world)
     for peer in ("p1", "p2"):
-        assert "retire one of them" in said(world, peer)
+        assert "stores: p2, p3. On another node, retire one of them" in said(world, peer)
     world.retire("p1", "p3")
     world.run(10 * SECOND)
     assert "listen" not in said(world) + said(world, "p2")
