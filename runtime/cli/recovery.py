@@ -26,7 +26,7 @@ from runtime.rqlited.raft_log import end_of
 
 _STOPPED_WITHIN_S: Final = 60.0
 _SERVES_WITHIN_S: Final = 10.0
-_SERVES: Final = "most of its copies are there, so it can serve; see torpor status"
+_SERVES: Final = "most of its copies are there, so it can serve; if not, see torpor status"
 
 
 @click.command("recover")
@@ -101,17 +101,28 @@ def _not_lost(it: Asker, where: Target, view: Mapping[str, Any]) -> str:
     nodes = {one["peer"]: one for one in it.ask("nodes")}
     copies = it.ask("copies", **named)["members"]
     lacking = {one["peer"] for one in copies if one["lacking"] or one["forgotten"]}
-    may_heal = lacking and not any(one["forgotten"] for one in copies)  # F320
+    forgotten = [one["name"] for one in copies if one["forgotten"]]
     members = [one["peer"] for one in view["members"] if one["raft"]]
     left = [nodes[peer] for peer in members if peer in nodes and peer not in lacking]
     ends = it.ask("log ends", internal=where.internal, incarnation=view["incarnation"])
     silent = [one["name"] for one in left if one["peer"] not in ends]
-    if 2 * (len(left) - len(silent)) > len(members) or (may_heal and _answers(where)):
+    if 2 * (len(left) - len(silent)) > len(members) or (
+        lacking and not forgotten and _answers(where)
+    ):
         return _SERVES
     if silent:
         return (
             f"{', '.join(silent)} may come back with more of it; if they are gone for good: "
             "torpor node retire PEER"
+        )
+    # It may still serve. Then no write must be possible without the copy here (F320).
+    others = [peer for peer in members if peer in nodes and not nodes[peer]["me"]]
+    writing = [peer for peer in others if peer not in ends or any(ends[peer])]
+    member = any(nodes[peer]["me"] for peer in members if peer in nodes)
+    if forgotten and member and 2 * len(writing) > len(members):
+        return (
+            "the other members could go on writing meanwhile. First retire one that has lost its "
+            f"store, on another node: torpor node retire {forgotten[-1]} --force"
         )
     # An incomplete copy has a vote, so its log may be the only one with the last writes (F311).
     having = [nodes[peer] for peer in members if peer in nodes and any(ends.get(peer, ()))]

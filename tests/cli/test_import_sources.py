@@ -104,6 +104,8 @@ async def test_F319_a_dump_of_rqlite_comes_whole_or_is_refused(tmp_path: Path) -
             with opened(dump) as source:
                 found = source.database.execute("SELECT * FROM t, sqlite_sequence").fetchall()
             assert found == [(1, "t", 7)]
+            await dump_after("DROP TABLE t", "CREATE TABLE t (a)")
+            assert rows(dump) == []
             for name, made in (
                 ("w", f"TABLE w ({wide})"),
                 ("[it's]", "TABLE [it's] (a)"),

@@ -152,19 +152,23 @@ async def test_F320_a_database_that_serves_and_cannot_be_repaired_comes_back_wit
     async with cluster(tmp_path, 5, database={"replication_factor": 3}) as nodes:
         await fill(nodes[0])
         view = await until_one(nodes[0], lambda one: one["phase"] == "active")
-        (one, forgetful, dead), _ = members(nodes, view)
+        (one, forgetful, third), _ = members(nodes, view)
         await answer(one, "set", NAME, "--sleep-after", "never")
-        await die(forgetful)
-        await lose(one, dead)
-        for file in forgetful.data.glob(f"{FILE}*"):
-            file.unlink()
-        await again(forgetful)
+        await die(forgetful, third)
+        for node in (forgetful, third):
+            for file in node.data.glob(f"{FILE}*"):
+                file.unlink()
+            await again(node)
         with trio.fail_after(60):
             while (
                 f"are not repaired; if this lasts: torpor recover {NAME}"
                 not in (await torpor(one, "status"))[1]
             ):
                 await trio.lowlevel.checkpoint()
+        while "it can serve" in (text := (await recover(one))[1]):
+            await trio.lowlevel.checkpoint()  # the third has not learnt its part yet
+        assert "could go on writing meanwhile" in text, text
+        await lose(one, third)
         written: list[int] = []
         writes = trio.Event()
 

@@ -39,6 +39,7 @@ _TABLES: Final = "SELECT name FROM pragma_table_list WHERE type = 'table' AND sc
 _NAMED: Final = 5
 """So many tables are named in an error."""
 _SEQUENCE: Final = re.compile(r'\s*(DELETE FROM|INSERT INTO) "?sqlite_sequence\b')
+_COUNTS: Final = "SELECT 1 FROM sqlite_schema WHERE name = 'sqlite_sequence'"
 _NOT_DUMPED: Final = """SELECT t.name FROM pragma_table_list t, pragma_table_info(t.name) c
     WHERE t.type = 'table' GROUP BY t.name
     HAVING count(*) >= 500 OR instr(t.name, char(39)) OR max(instr(c.name, char(34)))"""
@@ -189,6 +190,8 @@ def _carry_out(dump: Path, into: Path) -> None:
     ):
         database.limit(apsw.SQLITE_LIMIT_ATTACHED, 0)  # it shall write no other file
         for statement in _in_order(lines):
+            if _SEQUENCE.match(statement) and not database.execute(_COUNTS).fetchall():
+                continue  # the last table with AUTOINCREMENT was dropped
             try:
                 database.execute(statement).fetchall()
             except apsw.SQLError as error:
