@@ -165,9 +165,9 @@ async def test_F320_a_database_that_serves_and_cannot_be_repaired_comes_back_wit
                 not in (await torpor(one, "status"))[1]
             ):
                 await trio.lowlevel.checkpoint()
-        while "it can serve" in (text := (await recover(one))[1]):
-            await trio.lowlevel.checkpoint()  # the third has not learnt its part yet
-        assert "could go on writing meanwhile" in text, text
+        with trio.fail_after(60):  # until this node has heard from both how they stand
+            while "could go on writing meanwhile" not in (text := (await recover(one))[1]):
+                assert "it can serve" in text or "may come back" in text, text
         await lose(one, third)
         written: list[int] = []
         writes = trio.Event()
