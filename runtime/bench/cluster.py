@@ -38,6 +38,11 @@ class Measured:
     nodes: list[SpawnedNode]
     client: httpx.AsyncClient
 
+    @property
+    def by_key(self) -> str:
+        """The header with the key, for :class:`runtime.bench.load.Side`."""
+        return f"Authorization: {self.client.headers['Authorization']}\r\n"
+
     async def timed(self, node: int, what: str, database: str, sql: str) -> float:
         """One request to the gateway of a node: milliseconds until it was answered. A read
         waits until the database is awake. Raises :class:`BenchFailed`."""

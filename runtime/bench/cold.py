@@ -56,12 +56,11 @@ async def _turn(ours: Measured, database: str, *, hop_first: bool) -> dict[str, 
     await ours.put_to_sleep(database, ASLEEP_WITHIN, sealed=True)
     states = [view[0]["state"] for view in await ours.asked("inspect", app=APP, name=database)]
     nodes = {"member": states.index("hibernating"), "other": states.index("")}
-    key = f"Authorization: {ours.client.headers['Authorization']}\r\n"
 
     def side(node: int, name: str, *, wake: bool = False) -> Side:
         body = {"database": name, "sql": _READ, "consistency": "strong", "wake": wake}
         url = ours.nodes[node].gateway
-        return Side(url, "/v1/database/query", json.dumps(body), key, "a value")
+        return Side(url, "/v1/database/query", json.dumps(body), ours.by_key, "a value")
 
     sides = {f"to {name}": side(node, _AWAKE) for name, node in nodes.items()}
     sides |= {name: side(nodes[name], database) for name in sorted(nodes, reverse=hop_first)}

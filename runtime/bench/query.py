@@ -174,18 +174,18 @@ async def _sides(ours: Measured) -> tuple[dict[str, Side], dict[str, Side]]:
     other = next((number for number, one in enumerate(views) if not one["state"]), None)
     if other is None:
         raise BenchFailed(f"no node is without {DATABASE}")
-    key = ours.client.headers["Authorization"]
     gateways = {"member": ours.nodes[leader].gateway, "other": ours.nodes[other].gateway}
 
     def sides(
         raw_target: str, target: str, sql: str, argument: Any, expect: Mapping[str, str]
     ) -> dict[str, Side]:
         asked = {"database": DATABASE, "sql": sql, "args": [argument]}
-        by_key = f"Authorization: {key}\r\n"
         return {
             "raw": Side(raw, raw_target, json.dumps([[sql, argument]]), "", expect["raw"]),
             **{
-                name: Side(url, f"/v1/database/{target}", json.dumps(asked), by_key, expect["ours"])
+                name: Side(
+                    url, f"/v1/database/{target}", json.dumps(asked), ours.by_key, expect["ours"]
+                )
                 for name, url in gateways.items()
             },
         }

@@ -70,13 +70,12 @@ async def _sides(ours: Measured) -> tuple[dict[str, Side], dict[str, Side]]:
     """The same work, by transactions and by the raw rqlited: for one client, and for several."""
     leader, raw = await leader_of(ours, DATABASE)
     gateway = ours.nodes[leader].gateway
-    key = f"Authorization: {ours.client.headers['Authorization']}\r\n"
 
     def written(body: Any) -> str:
         return json.dumps(body).replace(f'"{OWN}"', OWN)
 
     def of_ours(endpoint: str, expect: str, **body: Any) -> Side:
-        return Side(gateway, f"/v1/transaction/{endpoint}", written(body), key, expect)
+        return Side(gateway, f"/v1/transaction/{endpoint}", written(body), ours.by_key, expect)
 
     values, changed = [f"value {FRESH}", OWN], '"rows_affected":1'
     begin = of_ours("step", "value", database=DATABASE, queries=[{"sql": _READ, "args": [OWN]}])
