@@ -12,6 +12,8 @@ the commit; ``stopping`` continues after the commit."""
 
 from __future__ import annotations
 
+from typing import Final
+
 from protocol import endings, limits
 from protocol.cluster import coordination, promises, standing
 from protocol.ids import Peer
@@ -31,6 +33,9 @@ from protocol.wire.messages import (
     StandingAsk,
 )
 from protocol.wire.records import enough
+
+OVERTAKEN: Final = "a newer epoch was promised while the door was closing"
+"""Why a member gives up a sleep for which its vote would be void (P32)."""
 
 # --- idleness -------------------------------------------------------------------------------------
 
@@ -212,9 +217,7 @@ def on_vote_sample(turn: Turn, hosted: Hosted, sample: Probed) -> None:
     if not doors.drained(turn, hosted):
         return
     if hosted.promise.epoch != hosted.closing:
-        # A vote would be void (P32).
-        veto(turn, hosted, "a newer epoch was promised while the door was closing")
-        fire(turn, hosted, "used")
+        _reopen(turn, hosted, OVERTAKEN)
     elif not sample.ok:
         veto(turn, hosted, f"its counters could not be read: {sample.detail}")
     elif sample.counter != hosted.counter:
@@ -241,13 +244,21 @@ def veto(turn: Turn, hosted: Hosted, because: str) -> None:
     _refuse(turn, hosted, holder or turn.me, epoch, because)
 
 
+def _reopen(turn: Turn, hosted: Hosted, because: str) -> None:
+    """Veto the sleep although no client has come. The database counts as idle again only after the
+    next look at it."""
+    veto(turn, hosted, because)
+    fire(turn, hosted, "used")
+
+
 def on_drain_deadline(turn: Turn, hosted: Hosted) -> None:
     because = "queries were still in flight when the drain ended"
     if hosted.following:
         stay(turn, hosted, because)
+    elif hosted.promise.epoch != hosted.closing:
+        _reopen(turn, hosted, OVERTAKEN)
     else:
-        veto(turn, hosted, "no commit came in time" if hosted.vote else because)
-        fire(turn, hosted, "used")
+        _reopen(turn, hosted, "no commit came in time" if hosted.vote else because)
 
 
 def on_vote(turn: Turn, sender: Peer, message: SleepVote) -> None:
@@ -324,10 +335,17 @@ def on_abort(turn: Turn, sender: Peer, message: SleepAbort) -> None:
         if message.odd:
             # The copy that differs may have to be made anew, for which the others stay awake.
             hosted.last_used = turn.now
-        veto(turn, hosted, message.reason)
-        fire(turn, hosted, "used")
+        _reopen(turn, hosted, message.reason)
     elif hosted is None or message.epoch < hosted.promise.epoch:
         standing.tell(turn, sender, message.incarnation)
+        if hosted is not None and _overtaken(hosted, message.epoch):
+            _reopen(turn, hosted, OVERTAKEN)
+
+
+def _overtaken(hosted: Hosted, epoch: int) -> bool:
+    """Whether the door is still closed for the sleep of this epoch, though a newer one is promised.
+    If the member waited for its deadline, it would hold up the next sleep for so long (F323)."""
+    return 0 < hosted.closing == epoch < hosted.promise.epoch
 
 
 # --- a sleep that was recorded without this member's vote -----------------------------------------

@@ -9,6 +9,7 @@ from __future__ import annotations
 from typing import Final
 
 from protocol.effects import Decision, Effects
+from protocol.lifecycle.sleep import OVERTAKEN
 from protocol.wire.messages import Heartbeat
 from sim.violation import Violation
 
@@ -44,10 +45,11 @@ OF_CLIENTS: Final = (
     "rqlite counted",
     "active here",
     "another epoch is promised",
+    OVERTAKEN,
     "since the leader was asked",
 )
 """Good reasons to give up a sleep: a client came, on this node or another; its entry reached a
-member last; or a wake was still being recorded."""
+member last; or a wake was still being recorded, or a repair began."""
 
 
 def judge(node: str, decision: Decision) -> None:

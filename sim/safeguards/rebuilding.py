@@ -20,6 +20,7 @@ from protocol.lifecycle import (
     repairs,
     replacement,
     seal,
+    sleep,
     surplus,
     vacancy,
 )
@@ -225,6 +226,12 @@ REPLACEMENT: Final[tuple[Safeguard, ...]] = (
         "a leader waits for ever for the news that a copy is complete",
         replaced(repairs, "_ask_absent", nothing),
         ("copy_complete_unheard",),
+    ),
+    Safeguard(
+        "F323",
+        "a door stays closed for a sleep that a repair has overtaken",
+        replaced(sleep, "_overtaken", never),
+        ("sleep_overtaken_by_a_repair",),
     ),
     Safeguard(
         "F305",

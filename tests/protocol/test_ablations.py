@@ -98,6 +98,9 @@ PROOFS: Final[dict[str, Callable[[], None]]] = {
     "F318 a leader waits for ever for the news that a copy is complete": story(
         "copy_complete_unheard"
     ),
+    "F323 a door stays closed for a sleep that a repair has overtaken": story(
+        "sleep_overtaken_by_a_repair"
+    ),
     "F305 a voter without a complete copy waits for a leader that needs its vote": story(
         "needed_before_its_copy_is_complete"
     ),

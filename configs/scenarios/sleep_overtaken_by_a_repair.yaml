@@ -1,0 +1,20 @@
+title: A repair begins just as the doors close for a sleep (F323)
+story: |
+  A database should have four copies, and the fourth machine is away. Soon after it is back, the
+  leader's node takes it in, at the very moment at which the others have voted for a sleep. The
+  repair has the newer epoch, so the sleep is given up. The members open their doors at once, and do
+  not wait for a commit that cannot come. So the database sleeps a moment after its repair.
+seed: 94468062
+lasts: 40s
+nodes: {count: 4, replication_factor: 3, health_interval: 2s, replace_after: 2s}
+workload:
+  - {database: shop/orders, at: 8502ms, node: n2}
+  - {database: shop/orders, at: 15377ms, node: n3}
+  - {database: shop/orders, at: 12827ms, node: n1}
+faults:
+  - {crash: machine, at: 9132ms, node: n1, back: 8586ms}
+  - {partition: in, at: {event: "copy begun"}, node: n4, for: 200us, side: [n4]}
+  - {resize: database, at: {event: "member replaced"}, node: n3, database: shop/orders, replicas: 4}
+expect:
+  - {seen: sleep vetoed, after: 30s, at: 31s}
+  - {state: hibernating, database: shop/orders, at: 38s}
