@@ -191,11 +191,13 @@ async def until_rows(node: World, rows: Iterable[int]) -> None:
 
 
 async def until_leader(nodes: list[World], database: str = "users") -> World:
-    """The node whose rqlited leads the group, as it says itself."""
+    """The node whose rqlited leads the group, as it says itself, once it serves. Other members may
+    answer clients before the leader's node has heard that the birth or the wake is over."""
     with trio.fail_after(20):
         while True:
             for node in nodes:
-                if (await inspected(node, database)).get("leader"):
+                view = await inspected(node, database)
+                if view.get("leader") and view["state"] in ("active", "idle"):
                     return node
             await trio.sleep(LOOK)
 

@@ -132,7 +132,8 @@ async def test_F110_a_member_whose_data_another_major_wrote_leaves_the_others_to
 async def test_F60_F61_an_rqlited_and_then_a_node_process_die_and_nothing_is_doubled(
     tmp_path: Path,
 ) -> None:
-    async with cluster(tmp_path) as nodes:
+    # A node looks four times in this time whether it leads.
+    async with cluster(tmp_path, hibernation_timeout="20s") as nodes:
         await nodes[0].execute("users", "CREATE TABLE t (n INT)")
         await nodes[0].execute("users", "INSERT INTO t VALUES (0)")
         leader = await until_leader(nodes)

@@ -8,6 +8,7 @@ import json
 import os
 import signal
 import socket
+import traceback
 from collections.abc import AsyncGenerator, Callable
 from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
@@ -143,13 +144,17 @@ class World:
     async def until(self, seen: Seen, *, since: int = 0, within: float = 20.0) -> Line:
         """The first such line after the first ``since`` ones."""
         at = since
-        with trio.fail_after(within):
+        with trio.move_on_after(within):
             while True:
                 while at < len(self.lines):
                     if seen(self.lines[at]):
                         return self.lines[at]
                     at += 1
                 await self._news.wait()
+        # In one line, since a report that is cut short may keep no more.
+        caller = traceback.extract_stack(limit=2)[0]
+        said = [line.get("event") for line in self.lines[since:] if line.get("level") != "debug"]
+        raise AssertionError(f"in vain: {caller.line} (line {caller.lineno}); it said {said[-12:]}")
 
     def count(self, seen: Seen, *, since: int = 0) -> int:
         return sum(1 for line in self.lines[since:] if seen(line))
