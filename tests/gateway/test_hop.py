@@ -185,8 +185,10 @@ async def test_F93_bytes_that_came_with_a_stranger_s_handshake_are_not_read() ->
         def write(self, data: Any) -> None:
             pass
 
-        def abort(self) -> None:
+        def close(self) -> None:
             pass
+
+        abort = close
 
         def is_closing(self) -> bool:
             return False

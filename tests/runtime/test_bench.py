@@ -97,6 +97,17 @@ async def test_F51_F93_R63_queries_beside_the_raw_rqlited_and_a_flood_that_wakes
     assert figures["wakes_by_a_flood"]["value"] == 1
 
 
+@pytest.mark.real
+@pytest.mark.slow
+async def test_R21_R63_open_transactions_beside_raw_writes(tmp_path: Path) -> None:
+    code, report = await bench(tmp_path, "transactions", "--runs", "10", "--seconds", "1")
+    assert code == 0, report
+    figures = report["figures"]
+    assert figures.keys() == {"begin", "step", "commit", "together"}
+    assert figures["commit"]["accepted_of"] == figures["together"]["accepted_of"] == "ratio"
+    assert figures["together"]["value"] > 0
+
+
 def test_R63_a_figure_is_told_with_what_is_accepted_of_it() -> None:
     free = Figure("files", 3, "")
     slow = Figure("wake", 300.0, "ms", beside=200.0, objective=Objective(most=1.3, of="ratio"))
