@@ -111,13 +111,14 @@ def lacking(state: State) -> set[str]:
 
 def troubles(state: State, now: int) -> list[str]:
     """What is wrong with the copies on this node. No other node knows it."""
-    said = [*_incomplete(state, now), *_outnumbered(state, now), *_roomless(Turn(state, None, now))]
+    turn = Turn(state, None, now)
+    said = [*_incomplete(turn), *_alone(state), *_outnumbered(state, now), *_roomless(turn)]
     said += [
         f"{one.internal}: {one.error}"
         for one in state.hosted.values()
         if one.error and one.state != "quarantined"
     ]
-    said += [*_leftover(state), *_voiceless(Turn(state, None, now))]
+    said += [*_leftover(state), *_voiceless(turn)]
     return said + [
         _differing(one.record) if one.conflict == "found" else _uncompared(one.record)
         for one in state.hosted.values()
@@ -125,7 +126,8 @@ def troubles(state: State, now: int) -> list[str]:
     ]
 
 
-def _incomplete(state: State, now: int) -> list[str]:
+def _incomplete(turn: Turn) -> list[str]:
+    state, now = turn.state, turn.now
     count = len(lacking(state))
     if not count:
         return []
@@ -134,12 +136,29 @@ def _incomplete(state: State, now: int) -> list[str]:
     if wait > 0:
         line += f"; those that sleep get theirs at their next wake, or in {roughly(wait)}"
     for record in filter(None, map(state.records.get, sorted(lacking(state)))):
-        if membership.beyond_agreement(state, record, (state.config.peer,)):
+        silent = sorted({*record.peers} - {*coordination.heard(turn, record.peers)} - state.retired)
+        if membership.beyond_agreement(state, record, (turn.me, *silent)):
             name = f"{record.birth.app}/{record.birth.name}"
-            return [
-                f"{line}; {name} has no majority without it; if it stands still: torpor recover"
-            ]
+            first = f"start {', '.join(silent)}, or retire what is gone, and " if silent else ""
+            then = f"if it stands still: {first}torpor recover {name}"
+            return [f"{line}; {name} has no majority without it; {then}"]
     return [f"{line}; let no further machine go until this is over"]
+
+
+def _alone(state: State) -> list[str]:
+    """Databases whose only member this node was before it lost its store. No other member could
+    take it in again (F326)."""
+    lost = [
+        one.birth
+        for one in state.records.values()
+        if one.incarnation not in state.hosted
+        and one.phase in ("active", "hibernating")
+        and one.peers == (state.config.peer,)
+    ]
+    if not lost or state.listening:
+        return []
+    line = f"this node has lost its store, and is the only member of {len(lost)} of the databases"
+    return [f"{line}: they stand still until, here, torpor recover {lost[0].app}/{lost[0].name}"]
 
 
 def _outnumbered(state: State, now: int) -> list[str]:

@@ -2,10 +2,17 @@
 
 from __future__ import annotations
 
+from itertools import islice
+from typing import Final
+
 import click
 
-from runtime.cli.asker import Asker, asker, json_too, new_table
+from runtime.cli import last_copies
+from runtime.cli.asker import Asker, NodeRefused, asker, json_too, new_table
 from runtime.node_names import with_names
+
+_NAMED: Final = 5
+"""The most databases that a refusal names."""
 
 
 @click.command()
@@ -90,17 +97,30 @@ def node() -> None:
 @click.argument("peer")
 @click.option("--yes", is_flag=True, help="Do not ask.")
 @click.option("--force", is_flag=True, help="Even if it runs, and has copies of databases.")
+@click.option("--lose-writes", is_flag=True, help="Even if no other node has its last writes.")
 @json_too
 @asker
-def retire(it: Asker, peer: str, *, yes: bool, force: bool) -> None:
+def retire(it: Asker, peer: str, *, yes: bool, force: bool, lose_writes: bool) -> None:
     """Stop counting a node, for good, because its machine will not come back (P64).
 
     PEER is its name, as `torpor nodes` shows it, or its peer id."""
     if not yes:
         question = f"{peer} will never be heard again under its id, and its copies are given up."
         click.confirm(f"{question} Retire it?", abort=True)
-    answer = it.ask("retire", peer=peer, force="yes" if force else None)
+    if force and not lose_writes:
+        _keep_last_writes(it, peer)
+    answer = it.ask("retire", peer=peer, force="yes" if force or lose_writes else None)
     it.show(answer, answer["detail"])
+
+
+def _keep_last_writes(it: Asker, name: str) -> None:
+    if first := list(islice(last_copies.only_on(it, it.ask("peer", peer=name)), _NAMED)):
+        raise NodeRefused(
+            f"{name} is not retired: it may have writes that no other member has, of "
+            f"{', '.join(first)}{' and perhaps more' if len(first) == _NAMED else ''}. Retire "
+            f"another node, or first run there: torpor recover {first[0]}; if that is not needed: "
+            f"torpor node drain {name}. --lose-writes gives them up"
+        )
 
 
 @node.command()

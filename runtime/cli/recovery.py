@@ -122,7 +122,8 @@ def _not_lost(it: Asker, where: Target, view: Mapping[str, Any]) -> str:
     if forgotten and member and 2 * len(writing) > len(members):
         return (
             "the other members could go on writing meanwhile. First retire one that has lost its "
-            f"store, on another node: torpor node retire {forgotten[-1]} --force"
+            f"store ({' or '.join(forgotten)}), on another node: "
+            f"torpor node retire {forgotten[-1]} --force"
         )
     # An incomplete copy has a vote, so its log may be the only one with the last writes (F311).
     having = [nodes[peer] for peer in members if peer in nodes and any(ends.get(peer, ()))]

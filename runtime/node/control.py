@@ -96,6 +96,7 @@ class Control:
             "status": self._status,
             "nodes": lambda _: self._node()["peers"],
             "names": lambda _: self._names(),
+            "peer": lambda request: self._peer(str(request.get("peer"))),
             "figures": self._figures,
             "overview": lambda _: monitor.overview(),
             "problems elsewhere": lambda _: monitor.problems_elsewhere(),
@@ -294,14 +295,23 @@ class Control:
 
     async def _drop(self, request: Mapping[str, Any]) -> Any:
         """Data that belongs to no database can be dropped too, by its incarnation (F80)."""
-        sent_at = request.get("sent_at")
-        if isinstance(sent_at, float) and (because := outdated(sent_at)):
-            raise Refused(because)
         if (name := f"{request.get('app')}/{request.get('name')}") in self._recoveries.names:
             raise Refused(f"{name} is being recovered; torpor status says where")
         named = str(request.get("incarnation"))
         chosen = named if named in self._engine.state.leftovers else self._chosen(request)
-        return await self._done(lambda number: DropDatabase(0, number, chosen))
+        lacking = await self._without_its_store(self._engine.state.records.get(chosen))
+        sent_at = request.get("sent_at")
+        if isinstance(sent_at, float) and (because := outdated(sent_at)):
+            raise Refused(because)
+        return await self._done(lambda number: DropDatabase(0, number, chosen, lacking))
+
+    async def _without_its_store(self, record: Record | None) -> tuple[str, ...]:
+        """The only member of a database, if it knows nothing of its part any more. It can neither
+        serve nor agree to a drop (F326)."""
+        if record is None or len(record.peers) > 1 or record.phase == "creating":
+            return ()
+        (one,) = (await self._monitor.copies(record))["members"]
+        return record.peers if one["lacking"] and not one["state"] else ()
 
     async def _begin_recovery(self, request: Mapping[str, Any]) -> Any:
         """Close the name, and drop the database. This may be repeated."""
@@ -321,6 +331,12 @@ class Control:
             # That of an earlier try may have lost its machines too.
             if record.incarnation == recovery.incarnation or beyond_agreement(state, record):
                 await self._give_up(record)
+        if (
+            recovery.incarnation
+            in state.leftovers.keys() - state.records.keys() - state.hosted.keys()
+        ):
+            # It has slept since this node lost its store, so no replica had this copy (F325).
+            await self._done(lambda number: DropDatabase(0, number, recovery.incarnation))
         return msgspec.to_builtins(recovery)
 
     async def _check_newest(self, database: str, record: Record) -> None:

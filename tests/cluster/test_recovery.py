@@ -25,6 +25,7 @@ from tests.cli.command import answer, torpor
 from tests.cluster.cluster_world import (
     cluster,
     die,
+    joining,
     lose_disk,
     members,
     merged,
@@ -37,6 +38,7 @@ from tests.node.node_world import APP, World, event, inspected, until_asleep, un
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 
 NAME = f"{APP}/users"
+WHICH = ("internal", "incarnation")
 
 
 async def recover(node: World, *more: str, key: str = "") -> tuple[int, str]:
@@ -154,11 +156,7 @@ async def test_F320_a_database_that_serves_and_cannot_be_repaired_comes_back_wit
         view = await until_one(nodes[0], lambda one: one["phase"] == "active")
         (one, forgetful, third), _ = members(nodes, view)
         await answer(one, "set", NAME, "--sleep-after", "never")
-        await die(forgetful, third)
-        for node in (forgetful, third):
-            for file in node.data.glob(f"{FILE}*"):
-                file.unlink()
-            await again(node)
+        await lose_stores(forgetful, third)
         with trio.fail_after(60):
             while (
                 f"are not repaired; if this lasts: torpor recover {NAME}"
@@ -169,6 +167,7 @@ async def test_F320_a_database_that_serves_and_cannot_be_repaired_comes_back_wit
             while "could go on writing meanwhile" not in (text := (await recover(one))[1]):
                 assert "it can serve" in text or "may come back" in text, text
         await lose(one, third)
+        await forgetful.until(event("node retired", peer=third.peer))
         written: list[int] = []
         writes = trio.Event()
 
@@ -188,6 +187,67 @@ async def test_F320_a_database_that_serves_and_cannot_be_repaired_comes_back_wit
             nursery.cancel_scope.cancel()
         assert (code, "back again" in text) == (0, True), text
         assert set(written) <= set(await rows_of(one))
+
+
+async def test_F324_F325_the_only_node_with_the_last_writes_is_not_retired_and_recovers(
+    tmp_path: Path,
+) -> None:
+    async with cluster(tmp_path, 5, database={"replication_factor": 3}) as nodes:
+        await fill(nodes[0], 0)
+        view = await until_one(nodes[0], lambda one: one["phase"] == "active")
+        (behind, first, last), _ = members(nodes, view)
+        await until_rows(behind, [0])
+        await die(behind)
+        await rows_of(first)  # the others have a leader
+        await first.execute("users", "INSERT INTO t VALUES (1)")
+        for node in (first, last):
+            await until_unheard(node, behind)
+        await answer(first, "sleep", NAME)
+        await until_asleep([first, last])
+        await again(behind)
+        await lose_stores(first, last)
+        ends = await ask(behind.node, "log ends", **{key: view[key] for key in WHICH})
+        first, last = sorted((first, last), key=lambda node: ends[node.peer])
+
+        await answer(behind, "node", "retire", first.peer, "--yes", "--force")
+        code, text = await torpor(behind, "node", "retire", last.peer, "--yes", "--force")
+        assert (code, f"first run there: torpor recover {NAME}" in text) == (1, True), text
+        await last.until(event("node retired", peer=first.peer))
+        code, text = await recover(last)
+        assert (code, "back again" in text) == (0, True), text
+        assert await rows_of(behind) == [0, 1]
+
+
+async def test_F324_F326_an_only_member_loses_its_store(tmp_path: Path) -> None:
+    async with cluster(tmp_path, database={"replication_factor": 1}) as nodes:
+        await fill(nodes[0], 1)
+        view = await until_one(nodes[0], lambda one: one["phase"] == "active")
+        (alone,), (other, _) = members(nodes, view)
+        alone.configure(discovery=joining(other)["discovery"])
+        await lose_stores(alone)
+        assert f"until, here, torpor recover {NAME}" in (await torpor(other, "status"))[1]
+        code, text = await torpor(other, "node", "retire", alone.peer, "--yes", "--force")
+        assert (code, "--lose-writes" in text) == (1, True), text
+        code, text = await recover(alone)
+        assert (code, "back again" in text) == (0, True), text
+        assert await rows_of(other) == [1]
+
+        view = await until_one(other, lambda one: one["phase"] == "active")
+        (alone,), (other, _) = members(nodes, view)
+        alone.configure(discovery=joining(other)["discovery"])
+        await again(alone, wiped=True)
+        await answer(other, "drop", NAME, "--yes")
+        await fill(other, 2)
+        (alone,), (other, _) = members(nodes, await until_one(other, lambda one: one["members"]))
+        await answer(other, "node", "retire", alone.peer, "--yes", "--lose-writes")
+
+
+async def lose_stores(*nodes: World) -> None:
+    await die(*nodes)
+    for node in nodes:
+        for file in node.data.glob(f"{FILE}*"):
+            file.unlink()
+        await again(node)
 
 
 async def again(node: World, *, wiped: bool = False) -> None:

@@ -112,3 +112,14 @@ def test_F320_the_status_names_a_database_whose_members_cannot_promise() -> None
     assert "never sleep" not in said(world, "p2")
     lose_stores(world, "p2", "p3")
     assert "are not repaired; if this lasts: torpor recover myapp/users" in said(world, "p2")
+
+
+def test_F327_the_status_says_that_a_sleeper_needs_a_member_that_is_silent() -> None:
+    world = created(5, hibernation_timeout=5 * SECOND, replace_after=600 * SECOND)
+    world.run(30 * SECOND)
+    lose_stores(world, "p2")
+    assert "no majority" not in said(world, "p2")
+    world.crash("p3")
+    world.run(20 * SECOND)
+    advised = "start p3, or retire what is gone, and torpor recover myapp/users"
+    assert advised in said(world, "p2")

@@ -1,0 +1,42 @@
+"""Finds the databases whose last writes are on one node alone, before that is retired (F324).
+
+A member that was away may have an older copy for long, since a database that sleeps is not woken to
+bring it up to date. An operator who retires a node for one database does not see that of another.
+So the ends of the Raft logs are compared, for each database of the node."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator, Mapping
+from typing import Any, Final
+
+from runtime.cli.asker import Asker
+
+_CATCHES_UP_S: Final = 2.0
+"""A follower has the leader's last entries within this time, if the database runs."""
+_LOOK_S: Final = 0.1
+_NOTHING: Final = [0, 0]
+
+
+def only_on(it: Asker, peer: str) -> Iterator[str]:
+    """Each as APP/NAME. There are none if the node does not answer: then it is gone."""
+    for view in it.ask("databases"):
+        members = {one["peer"] for one in view["members"]}
+        if peer not in members or view["phase"] == "creating":
+            continue
+        ends = _ends(it, view)
+        if peer not in ends:
+            return
+        last, others = ends[peer], members - {peer}
+        runs = others and view["phase"] == "active"
+        until = time.monotonic() + (_CATCHES_UP_S if runs else 0)
+        while max((ends.get(other, _NOTHING) for other in others), default=_NOTHING) < last:
+            if time.monotonic() >= until:
+                yield f"{view['app']}/{view['name']}"
+                break
+            time.sleep(_LOOK_S)
+            ends = _ends(it, view)
+
+
+def _ends(it: Asker, view: Mapping[str, Any]) -> dict[str, list[int]]:
+    return it.ask("log ends", internal=view["internal"], incarnation=view["incarnation"])
