@@ -165,7 +165,8 @@ def _outnumbered(state: State, now: int) -> list[str]:
     """A database with a copy here, of which most members have said that they have none (F298)."""
     since = now - 2 * limits.REBUILD_REPEAT_MAX
     for one in state.hosted.values():
-        without = (*one.absent, *(peer for peer, at in one.repair.asked_at.items() if at > since))
+        asking = {peer for peer, at in one.repair.asked_at.items() if at > since}
+        without = tuple((one.absent | asking) - {state.config.peer})
         born = one.record.phase != "creating" and not one.needs_copy
         if without and born and membership.beyond_agreement(state, one.record, without):
             name = f"{one.record.birth.app}/{one.record.birth.name}"

@@ -10,7 +10,7 @@ import time
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
-from runtime.cli.asker import Asker
+from runtime.cli.asker import Asker, NodeRefused
 
 _CATCHES_UP_S: Final = 2.0
 """A follower has the leader's last entries within this time, if the database runs."""
@@ -18,15 +18,20 @@ _LOOK_S: Final = 0.1
 _NOTHING: Final = [0, 0]
 
 
-def only_on(it: Asker, peer: str) -> Iterator[str]:
-    """Each as APP/NAME. There are none if the node does not answer: then it is gone."""
+def only_on(it: Asker, name: str) -> Iterator[str]:
+    """Each as APP/NAME. Raises :class:`NodeRefused` if the node does not answer: it may only stand
+    still for a moment."""
+    peer = it.ask("peer", peer=name)
     for view in it.ask("databases"):
         members = {one["peer"] for one in view["members"]}
         if peer not in members or view["phase"] == "creating":
             continue
         ends = _ends(it, view)
         if peer not in ends:
-            return
+            raise NodeRefused(
+                f"{name} is not retired: it does not say which writes it has. Try again; if it is "
+                "gone for good, leave out --force"
+            )
         last, others = ends[peer], members - {peer}
         runs = others and view["phase"] == "active"
         until = time.monotonic() + (_CATCHES_UP_S if runs else 0)

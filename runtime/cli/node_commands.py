@@ -109,17 +109,18 @@ def retire(it: Asker, peer: str, *, yes: bool, force: bool, lose_writes: bool) -
         click.confirm(f"{question} Retire it?", abort=True)
     if force and not lose_writes:
         _keep_last_writes(it, peer)
-    answer = it.ask("retire", peer=peer, force="yes" if force or lose_writes else None)
+    answer = it.ask("retire", peer=peer, force="all" if lose_writes else "yes" if force else None)
     it.show(answer, answer["detail"])
 
 
 def _keep_last_writes(it: Asker, name: str) -> None:
-    if first := list(islice(last_copies.only_on(it, it.ask("peer", peer=name)), _NAMED)):
+    if first := list(islice(last_copies.only_on(it, name), _NAMED)):
         raise NodeRefused(
             f"{name} is not retired: it may have writes that no other member has, of "
             f"{', '.join(first)}{' and perhaps more' if len(first) == _NAMED else ''}. Retire "
             f"another node, or first run there: torpor recover {first[0]}; if that is not needed: "
-            f"torpor node drain {name}. --lose-writes gives them up"
+            f"torpor node drain {name}. If none of this is possible, --lose-writes retires it; "
+            "keep its data directory then, since torpor import can read the copies there"
         )
 
 

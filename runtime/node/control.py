@@ -384,11 +384,17 @@ class Control:
         return meant[0]
 
     async def _retire(self, request: Mapping[str, Any]) -> Any:
-        """A node that runs, and has copies, is most likely named by mistake (F299)."""
+        """A node that runs, and has copies, is most likely named by mistake (F299). One that
+        recovers a database is no member of it any more, and has its rows in the trash (F324)."""
         peer, state = self._peer(str(request.get("peer"))), self._engine.state
         count = sum(one.member(peer) is not None for one in state.records.values())
-        careful = count and peer != state.config.peer and not request.get("force")
-        if careful and await self._monitor.answers(peer):
+        force, recovering = request.get("force"), min(self._recoveries.on(peer), default="")
+        if recovering and force != "all" and (force or await self._monitor.answers(peer)):
+            raise Refused(
+                f"{peer} is not retired: it has the rows of {recovering}. First finish there: "
+                f"torpor recover {recovering}; --lose-writes gives them up"
+            )
+        if count and peer != state.config.peer and not force and await self._monitor.answers(peer):
             name = self._names()[peer]
             raise Refused(
                 f"{name} is not retired: it runs, and is a member of {count} of the databases; "

@@ -80,7 +80,11 @@ class Recoveries:
     @property
     def own(self) -> dict[str, Recovery]:
         """The recoveries that were begun on this node, and have not ended."""
-        return self._closed().get(self._me, {})
+        return self.on(self._me)
+
+    def on(self, peer: str) -> dict[str, Recovery]:
+        """The same of any node."""
+        return self._closed().get(peer, {})
 
     @property
     def names(self) -> tuple[str, ...]:

@@ -222,6 +222,12 @@ async def until_unheard(node: World, other: World) -> None:
     await _until_nodes(node, unheard)
 
 
+async def until_heard(nodes: list[World]) -> None:
+    """Each of them hears all nodes that it knows."""
+    for node in nodes:
+        await _until_nodes(node, lambda views: all(one["heard"] for one in views))
+
+
 async def until_named(node: World, *names: str) -> None:
     """``node`` calls the nodes so."""
     await _until_nodes(node, lambda views: {one["name"] for one in views} == {*names})

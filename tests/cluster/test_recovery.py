@@ -29,6 +29,7 @@ from tests.cluster.cluster_world import (
     lose_disk,
     members,
     merged,
+    until_heard,
     until_leader,
     until_rows,
     until_unheard,
@@ -157,12 +158,7 @@ async def test_F320_a_database_that_serves_and_cannot_be_repaired_comes_back_wit
         (one, forgetful, third), _ = members(nodes, view)
         await answer(one, "set", NAME, "--sleep-after", "never")
         await lose_stores(forgetful, third)
-        with trio.fail_after(60):
-            while (
-                f"are not repaired; if this lasts: torpor recover {NAME}"
-                not in (await torpor(one, "status"))[1]
-            ):
-                await trio.lowlevel.checkpoint()
+        await until_advised(one, f"are not repaired; if this lasts: torpor recover {NAME}")
         with trio.fail_after(60):  # until this node has heard from both how they stand
             while "could go on writing meanwhile" not in (text := (await recover(one))[1]):
                 assert "it can serve" in text or "may come back" in text, text
@@ -206,7 +202,10 @@ async def test_F324_F325_the_only_node_with_the_last_writes_is_not_retired_and_r
         await until_asleep([first, last])
         await again(behind)
         await lose_stores(first, last)
-        ends = await ask(behind.node, "log ends", **{key: view[key] for key in WHICH})
+        ends: dict[str, list[int]] = {}
+        with trio.fail_after(20):  # until it has connections to both
+            while not {first.peer, last.peer} <= ends.keys():
+                ends = await ask(behind.node, "log ends", **{key: view[key] for key in WHICH})
         first, last = sorted((first, last), key=lambda node: ends[node.peer])
 
         await answer(behind, "node", "retire", first.peer, "--yes", "--force")
@@ -225,9 +224,21 @@ async def test_F324_F326_an_only_member_loses_its_store(tmp_path: Path) -> None:
         (alone,), (other, _) = members(nodes, view)
         alone.configure(discovery=joining(other)["discovery"])
         await lose_stores(alone)
-        assert f"until, here, torpor recover {NAME}" in (await torpor(other, "status"))[1]
+        await until_advised(other, f"until, here, torpor recover {NAME}")
         code, text = await torpor(other, "node", "retire", alone.peer, "--yes", "--force")
-        assert (code, "--lose-writes" in text) == (1, True), text
+        assert (code, "no other member has" in text) == (1, True), text
+        frozen = psutil.Process(alone.node.pid)
+        frozen.suspend()
+        try:
+            code, text = await torpor(other, "node", "retire", alone.peer, "--yes", "--force")
+        finally:
+            frozen.resume()
+        assert (code, "does not say which writes" in text) == (1, True), text
+        await until_heard(nodes)
+        await ask(alone.node, "recovery begin", app=APP, name="users")  # and is interrupted
+        for more in ((), ("--force",)):
+            code, text = await torpor(other, "node", "retire", alone.peer, "--yes", *more)
+            assert (code, "First finish there" in text) == (1, True), text
         code, text = await recover(alone)
         assert (code, "back again" in text) == (0, True), text
         assert await rows_of(other) == [1]
@@ -236,10 +247,24 @@ async def test_F324_F326_an_only_member_loses_its_store(tmp_path: Path) -> None:
         (alone,), (other, _) = members(nodes, view)
         alone.configure(discovery=joining(other)["discovery"])
         await again(alone, wiped=True)
+        await until_advised(other, "is the only member")
         await answer(other, "drop", NAME, "--yes")
         await fill(other, 2)
         (alone,), (other, _) = members(nodes, await until_one(other, lambda one: one["members"]))
         await answer(other, "node", "retire", alone.peer, "--yes", "--lose-writes")
+        await alone.node.process.wait()
+        (kept,) = (alone.data / f"{APP}_users").glob("*/rqlite")
+        await answer(other, "drop", NAME, "--yes")
+        keyed = ("--key", other.key, "--url", other.node.gateway)
+        code, text = await torpor(other, "import", str(kept), NAME, *keyed)
+        assert code == 0, text
+        assert await rows_of(other) == [2]
+
+
+async def until_advised(node: World, advice: str) -> None:
+    with trio.fail_after(60):
+        while advice not in (await torpor(node, "status"))[1]:
+            await trio.lowlevel.checkpoint()
 
 
 async def lose_stores(*nodes: World) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from attrs import evolve
 
 from protocol import advice, views
+from protocol.inputs import Drain
 from protocol.limits import SECOND
 from tests.protocol.lives import until
 from tests.protocol.replaced import created
@@ -123,3 +124,14 @@ def test_F327_the_status_says_that_a_sleeper_needs_a_member_that_is_silent() -> 
     world.run(20 * SECOND)
     advised = "start p3, or retire what is gone, and torpor recover myapp/users"
     assert advised in said(world, "p2")
+
+
+def test_R68_an_only_copy_that_has_moved_is_not_missed() -> None:
+    world = Several(2, 1, hibernation_timeout=0)
+    world.run(2 * SECOND)
+    world.ask("p1")
+    world.run(2 * SECOND)
+    world.command("p1", Drain, peer="p1")
+    until(world, "member left")
+    world.run(SECOND)
+    assert "recover" not in said(world, "p2")
