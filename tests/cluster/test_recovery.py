@@ -20,6 +20,7 @@ from runtime.gateway.routing.storage import RECOVERY
 from runtime.machine.directories import Directories
 from runtime.node.ask import Refused
 from runtime.node.store import FILE, Store
+from runtime.rqlited.raft_log import BATCH
 from runtime.spawned_cluster import ask
 from tests.cli.command import answer, torpor
 from tests.cluster.cluster_world import (
@@ -309,9 +310,12 @@ async def test_F301_of_two_copies_that_are_left_only_the_newer_one_is_taken(tmp_
         behind, *lost = [node for node in nodes if node is not ahead]
         await until_rows(behind, [0])
         await die(behind)
-        for n in range(1, 60):  # enough for a tree of several pages
+        # Enough for a tree of several pages. And more than one batch: an rqlited that leads no more
+        # still sends the one for which it has waited.
+        rows = range(BATCH + 10)
+        for n in rows[1:]:
             await ahead.execute("users", f"INSERT INTO t VALUES ({n}) /* {n * 'more '} */")
-        await until_rows(ahead, range(60))
+        await until_rows(ahead, rows)
         await lose(ahead, *lost)
         code, text = await recover(ahead)
         assert (code, "may come back with more" in text) == (1, True), text
