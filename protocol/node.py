@@ -181,6 +181,7 @@ def _on_create_request(turn: Turn, sender: str, message: CreateRequest) -> None:
 def _on_dropped(turn: Turn, sender: str, message: Dropped) -> None:
     record = turn.state.records.get(message.incarnation)
     waiters = dropping.dropped_here(turn, message.incarnation)
+    leftovers.on_dropped(turn, message.incarnation)
     offers.on_dropped(turn, sender, message)
     creation.on_birth_dropped(turn, message.incarnation)
     dropping.on_gone(turn, message.incarnation)

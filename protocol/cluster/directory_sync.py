@@ -77,9 +77,14 @@ def on_heartbeat(turn: Turn, sender: Peer, beat: Heartbeat) -> None:
     consider(turn)
     if beat.root == digest.root(state) and not (state.listening and sender not in state.synced):
         return
-    under_way = state.exchanges.get(sender)
+    begin(turn, sender)
+
+
+def begin(turn: Turn, peer: Peer) -> None:
+    """Begin an exchange with one peer, unless one is under way that may still end."""
+    under_way = turn.state.exchanges.get(peer)
     if under_way is None or turn.now - under_way.asked > limits.SYNC_PATIENCE:
-        ask(turn, sender)
+        ask(turn, peer)
 
 
 def ask(turn: Turn, peer: Peer) -> None:

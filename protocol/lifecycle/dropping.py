@@ -18,12 +18,15 @@ to nothing never takes effect later, when clients have written again (F165).
 
 If operators have retired so many members that the others are no majority, nobody can ever agree or
 write again. Then the word of the operator is enough: what is left goes to the trash, from where
-``torpor recover`` brings it back (F67)."""
+``torpor recover`` brings it back (F67).
+
+An only member that has lost its store runs no rqlited, and nobody else has a say. So it announces
+the drop by itself, once it is sure that it has the newest record (F328)."""
 
 from __future__ import annotations
 
 from protocol import endings, limits
-from protocol.cluster import coordination, membership, promises, standing
+from protocol.cluster import coordination, directory_sync, membership, promises, standing
 from protocol.ids import Peer
 from protocol.inputs import DropDatabase
 from protocol.leaving import STAYING, Leaving
@@ -58,10 +61,7 @@ def on_order(turn: Turn, order: DropDatabase) -> None:
             turn.state.dropping[order.incarnation] = dropping
         dropping.waiters.append(order.request)
         if membership.beyond_agreement(turn.state, record, order.lacking):
-            because = "an operator wants it, and most of its copies are lost"
-            name = record.birth.internal
-            turn.decide("database dropped", None, because, "F67", database=name)
-            turn.broadcast(Dropped(order.incarnation))
+            _give_up(turn, record, "an operator wants it, and most of its copies are lost")
         else:
             _ask(turn, record, dropping)
 
@@ -98,6 +98,9 @@ def on_timer(turn: Turn, incarnation: str) -> None:
             f"members agreed; this node hears {', '.join(heard) or 'none of them'}; "
             "only a drop that they have already begun may still be finished"
         )
+        silent = sorted({*turn.state.known} - {*coordination.heard(turn, turn.state.known)})
+        if heard and silent and len(record.peers) == 1:
+            detail += f"; if that one has lost its store, start or retire {', '.join(silent)}"
         for request in turn.state.dropping.pop(incarnation).waiters:
             turn.answer(request, "members-unheard", detail)
 
@@ -117,12 +120,15 @@ def on_gone(turn: Turn, incarnation: str) -> None:
 def on_ask(turn: Turn, sender: Peer, message: DropAsk) -> None:
     """It needs no process for that, so the database may sleep."""
     hosted = turn.state.hosted.get(message.incarnation)
-    if hosted is None:
+    record = turn.state.records.get(message.incarnation) if hosted is None else hosted.record
+    if record is None or (hosted is None and record.peers != (turn.me,)):
         standing.tell(turn, sender, message.incarnation)
-    elif turn.state.listening or hosted.discard or hosted.record.phase == "creating":
+    elif turn.state.listening or (hosted and hosted.discard) or record.phase == "creating":
         return
     elif _stale(turn, message):
         turn.send(sender, DropCheck(message.incarnation, turn.now + limits.DROP_FRESH))
+    elif hosted is None:
+        _drop_alone(turn, record)
     elif hosted.drop is not None:
         _ask_others(turn, hosted, hosted.drop)
     elif hosted.round is None:
@@ -134,6 +140,24 @@ def on_ask(turn: Turn, sender: Peer, message: DropAsk) -> None:
 def _stale(turn: Turn, message: DropAsk) -> bool:
     """The question may have waited for minutes, while this machine stood still (F264)."""
     return not turn.now < message.until <= turn.now + limits.DROP_FRESH
+
+
+def _drop_alone(turn: Turn, record: Record) -> None:
+    """The lost store may have known of further members, which serve. Any node could be one."""
+    if unmerged := _unmerged(turn):
+        for peer in coordination.heard(turn, unmerged):
+            directory_sync.begin(turn, peer)
+    else:
+        _give_up(turn, record, "an operator wants it, and its only member has lost its store")
+
+
+def _unmerged(turn: Turn) -> list[Peer]:
+    return [peer for peer in turn.state.known if peer != turn.me and peer not in turn.state.synced]
+
+
+def _give_up(turn: Turn, record: Record, because: str) -> None:
+    turn.decide("database dropped", None, because, "F67", database=record.birth.internal)
+    turn.broadcast(Dropped(record.incarnation))
 
 
 def drop(turn: Turn, hosted: Hosted, asked: PromiseRound) -> None:

@@ -9,8 +9,9 @@ hour.
     this node is a member         the data stays: the member is taken in again
     no node knows the database    the data stays, and the status says so: it may be the last copy
 
-Nothing is moved at the first look, nor while this node listens. A node that has joined again does
-not know what was dropped before. So it asks the others about databases that it does not know.
+Nothing is moved at the first look, nor while this node listens. But if a database is dropped of
+which this node has the record, its data goes at once (F325). A node that has joined again does not
+know what was dropped before. So it asks the others about databases that it does not know.
 
 The same look shows if the data of a database that sleeps here is gone. It is woken for a repair
 then. The look may be wrong, so only the start of its rqlited decides that the copy is lost."""
@@ -69,6 +70,13 @@ def _useless(turn: Turn, incarnation: str) -> str:
     if record.member(turn.me) is None and enough(coordination.heard(turn, record.peers), record):
         return f"{', '.join(record.peers)} are its members"
     return ""
+
+
+def on_dropped(turn: Turn, incarnation: str) -> None:
+    """``torpor undrop`` and ``torpor recover`` look for the copy in the trash."""
+    state = turn.state
+    if incarnation in state.records and incarnation not in state.hosted and not state.listening:
+        throw_away(turn, incarnation)
 
 
 def throw_away(turn: Turn, incarnation: str) -> None:

@@ -299,19 +299,10 @@ class Control:
             raise Refused(f"{name} is being recovered; torpor status says where")
         named = str(request.get("incarnation"))
         chosen = named if named in self._engine.state.leftovers else self._chosen(request)
-        lacking = await self._without_its_store(self._engine.state.records.get(chosen))
         sent_at = request.get("sent_at")
         if isinstance(sent_at, float) and (because := outdated(sent_at)):
             raise Refused(because)
-        return await self._done(lambda number: DropDatabase(0, number, chosen, lacking))
-
-    async def _without_its_store(self, record: Record | None) -> tuple[str, ...]:
-        """The only member of a database, if it knows nothing of its part any more. It can neither
-        serve nor agree to a drop (F326)."""
-        if record is None or len(record.peers) > 1 or record.phase == "creating":
-            return ()
-        (one,) = (await self._monitor.copies(record))["members"]
-        return record.peers if one["lacking"] and not one["state"] else ()
+        return await self._done(lambda number: DropDatabase(0, number, chosen))
 
     async def _begin_recovery(self, request: Mapping[str, Any]) -> Any:
         """Close the name, and drop the database. This may be repeated."""
@@ -335,7 +326,7 @@ class Control:
             recovery.incarnation
             in state.leftovers.keys() - state.records.keys() - state.hosted.keys()
         ):
-            # It has slept since this node lost its store, so no replica had this copy (F325).
+            # The node has ended between the drop of an earlier try and the move to the trash.
             await self._done(lambda number: DropDatabase(0, number, recovery.incarnation))
         return msgspec.to_builtins(recovery)
 

@@ -51,6 +51,12 @@ DROPPING: Final[tuple[Safeguard, ...]] = (
         lambda: patch.dict(MESSAGES, {DropAsk: whenever_it_comes}),
         ("drop_comes_late",),
     ),
+    Safeguard(
+        "F328",
+        "an only member that has lost its store never agrees to a drop",
+        replaced(dropping, "_drop_alone", never),
+        ("only_member_wiped_is_dropped",),
+    ),
 )
 
 DROPPING_BENEATH: Final[tuple[Safeguard, ...]] = (
@@ -59,5 +65,15 @@ DROPPING_BENEATH: Final[tuple[Safeguard, ...]] = (
         "data goes to the trash that no node knows",
         replaced(leftovers, "_useless", of_no_use),
     ),
+    Safeguard(
+        "F325",
+        "data of a dropped database waits for the next look",
+        replaced(leftovers, "on_dropped", never),
+    ),
+    Safeguard(
+        "F328",
+        "a member without its store believes an old record",
+        replaced(dropping, "_unmerged", nobody),
+    ),
 )
-"""No scenario has data that nobody knows."""
+"""No scenario has data that nobody knows, or most nodes with an old record."""

@@ -218,7 +218,7 @@ async def test_F324_F325_the_only_node_with_the_last_writes_is_not_retired_and_r
         assert await rows_of(behind) == [0, 1]
 
 
-async def test_F324_F326_an_only_member_loses_its_store(tmp_path: Path) -> None:
+async def test_F324_F326_F328_an_only_member_loses_its_store(tmp_path: Path) -> None:
     async with cluster(tmp_path, database={"replication_factor": 1}) as nodes:
         await fill(nodes[0], 1)
         view = await until_one(nodes[0], lambda one: one["phase"] == "active")
@@ -240,6 +240,11 @@ async def test_F324_F326_an_only_member_loses_its_store(tmp_path: Path) -> None:
         for more in ((), ("--force",)):
             code, text = await torpor(other, "node", "retire", alone.peer, "--yes", *more)
             assert (code, "First finish there" in text) == (1, True), text
+        await until_trashed(alone)
+        await die(alone)
+        (copy,) = Directories(alone.data).in_trash()  # as if it had ended before this move
+        shutil.move(copy.path, Directories(alone.data).instance(copy.name, copy.incarnation).path)
+        await again(alone)
         code, text = await recover(alone)
         assert (code, "back again" in text) == (0, True), text
         assert await rows_of(other) == [1]
@@ -249,7 +254,9 @@ async def test_F324_F326_an_only_member_loses_its_store(tmp_path: Path) -> None:
         alone.configure(discovery=joining(other)["discovery"])
         await again(alone, wiped=True)
         await until_advised(other, "is the only member")
-        await answer(other, "drop", NAME, "--yes")
+        async with other.client() as client:
+            reply = await client.post("/v1/database/drop", json={"database": "users"})
+        assert reply.is_success, reply.text
         await fill(other, 2)
         (alone,), (other, _) = members(nodes, await until_one(other, lambda one: one["members"]))
         await answer(other, "node", "retire", alone.peer, "--yes", "--lose-writes")
@@ -266,6 +273,12 @@ async def until_advised(node: World, advice: str) -> None:
     with trio.fail_after(60):
         while advice not in (await torpor(node, "status"))[1]:
             await trio.lowlevel.checkpoint()
+
+
+async def until_trashed(node: World) -> None:
+    with trio.fail_after(60):
+        while not Directories(node.data).in_trash():  # noqa: ASYNC110 (another process moves it)
+            await trio.sleep(0.05)
 
 
 async def lose_stores(*nodes: World) -> None:

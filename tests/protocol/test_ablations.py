@@ -378,6 +378,15 @@ PROOFS: Final[dict[str, Callable[[], None]]] = {
     "F165 a drop that came to nothing takes effect later": story("drop_half_way"),
     "F165 nobody looks after a drop whose coordinator is gone": story("drop_carried_on"),
     "F264 a drop begins although its operator has long given up": story("drop_comes_late"),
+    "F325 data of a dropped database waits for the next look": (
+        test_leftovers.test_F325_data_goes_to_the_trash_at_once_when_its_database_is_dropped
+    ),
+    "F328 an only member that has lost its store never agrees to a drop": story(
+        "only_member_wiped_is_dropped"
+    ),
+    "F328 a member without its store believes an old record": (
+        test_dropping.test_F328_a_member_that_only_seems_to_be_alone_drops_nothing
+    ),
     "F294 a database falls asleep before its new member has joined": story("order_to_join_is_late"),
     "F80 data goes to the trash that no node knows": (
         test_leftovers.test_F80_what_no_node_knows_stays_until_an_operator_drops_it

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+from protocol import inputs as ip
 from protocol import limits, views
 from protocol.limits import SECOND
-from protocol.wire.messages import Dropped, Withdraw, Withdrawn
-from tests.protocol.lives import agreed, asleep, created, drop, nothing, order, record
-from tests.protocol.several import only
+from protocol.wire.messages import Dropped, Heartbeat, Withdraw, Withdrawn
+from tests.protocol.lives import agreed, asleep, created, drop, formed, nothing, order, record
+from tests.protocol.several import Several, only
 
 
 def test_R8_F10_a_dropped_database_is_gone_everywhere_and_its_name_is_free() -> None:
@@ -55,6 +56,49 @@ def test_F67_what_no_majority_can_agree_on_any_more_is_dropped_by_the_operator()
     world.run(SECOND)
     assert not world.incarnations()
     assert {peer for peer, _ in world.trash} == {"p3"}
+
+
+def wiped(world: Several, peer: str) -> None:
+    world.crash(peer)
+    world.machines[peer].rows.clear()
+    world.boot(peer)
+    world.run(5 * SECOND)
+    assert peer not in world.listening()
+
+
+def test_F328_an_only_member_without_its_store_agrees_once_it_has_asked_every_node() -> None:
+    world = created(5, rf=1)
+    (alone,) = record(world).peers
+    asked, away, *_ = sorted(world.machines.keys() - {alone})
+    world.crash(away)
+    wiped(world, alone)
+    assert drop(world, asked) == "members-unheard"
+    refusal = world.answers[-world.requests]
+    assert f"has lost its store, start or retire {away}" in str(refusal)
+    world.boot(away)
+    assert drop(world, asked) == ""
+    world.run(SECOND)
+    assert not world.incarnations()
+
+
+def test_F328_a_member_that_only_seems_to_be_alone_drops_nothing() -> None:
+    world = formed(7, rf=1)
+    world.ask("p1")
+    world.run(2 * SECOND)
+    old = record(world)
+    (first,) = old.peers
+    unaware = sorted(world.machines.keys() - {first})[:4]
+    world.lose = lambda _from, to, message: to in unaware and not isinstance(message, Heartbeat)
+    more = {"incarnation": old.incarnation, "sleep_after": 0, "replicas": 3}
+    assert world.command(first, ip.SetPreference, **more).problem is None
+    world.run(30 * SECOND)
+    members = world.state(first).records[old.incarnation].peers
+    assert len(members) == 3
+    world.partition(first, *unaware)
+    world.lose = nothing
+    wiped(world, first)
+    assert world.state(first).records[old.incarnation].peers == (first,)
+    assert drop(world, first) == "members-unheard", "the two other members go on serving"
 
 
 def test_R8_who_missed_the_drop_learns_of_it() -> None:

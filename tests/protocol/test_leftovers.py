@@ -11,7 +11,7 @@ from protocol import limits, views
 from protocol.limits import SECOND
 from protocol.wire import codec
 from protocol.wire.rows import Known
-from tests.protocol.lives import created, drop, record
+from tests.protocol.lives import asleep, created, drop, record
 from tests.protocol.several import Several
 
 INTERNAL = "myapp_users"
@@ -44,6 +44,17 @@ def test_F80_R51_data_of_a_dropped_database_goes_to_the_trash_at_the_second_look
     look(world, "p3", incarnation)
     assert ("p3", incarnation) not in world.trash, "the first look moves nothing"
     look(world, "p3", incarnation)
+    assert ("p3", incarnation) in world.trash
+
+
+def test_F325_data_goes_to_the_trash_at_once_when_its_database_is_dropped() -> None:
+    world = asleep()
+    incarnation = record(world).incarnation
+    forgetful(world, "p3")
+    look(world, "p3", incarnation)
+    assert incarnation in world.state("p3").leftovers
+    assert drop(world, "p1") == ""
+    world.run(SECOND)
     assert ("p3", incarnation) in world.trash
 
 

@@ -459,6 +459,7 @@ class Queries:
         except Refusal as refusal:
             if refusal.type != "no-such-database":
                 raise
+            self.admit(call, name)  # a recovery may have dropped it meanwhile
             if wanted:
                 self._storage.check_new(call)
             how = "its first write, or `torpor create`," if by_write else "`torpor create`"

@@ -1,0 +1,18 @@
+title: A database whose only member has lost its disk can be dropped (F328)
+story: |
+  The database has one replica, on n1. Its machine comes back with an empty disk, so the database
+  stands still for good. An operator of another node drops it. n1 knows nothing of its part, but it
+  is all the members that there are, and agrees. The next client gets a new database.
+seed: 1
+lasts: 50s
+nodes: {count: 3, replication_factor: 1, health_interval: 1s, hibernation_timeout: 5s}
+workload:
+  - {database: myapp/users, node: n1, at: 4s, queries: 3}
+  - {database: myapp/users, node: n2, at: 35s, queries: 3}
+faults:
+  - {wipe: disk, node: n1, at: 15s, back: 1s}
+  - {drop: database, database: myapp/users, node: n2, at: 25s}
+expect:
+  - {seen: database dropped, after: 25s, at: 27s}
+  - {seen: database created, times: 2}
+  - acknowledged: 5
