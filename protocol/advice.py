@@ -8,8 +8,8 @@ from protocol import limits
 from protocol.cluster import coordination, maintenance, membership
 from protocol.cluster.suspicion import hears, majority
 from protocol.ids import DatabaseName, InvalidName, Peer
-from protocol.lifecycle import leftovers, replacement, vacancy
-from protocol.state import State
+from protocol.lifecycle import leftovers, rebuild, replacement, vacancy
+from protocol.state import Hosted, State
 from protocol.turn import Turn
 from protocol.wire.records import Record, enough
 
@@ -113,6 +113,7 @@ def troubles(state: State, now: int) -> list[str]:
     """What is wrong with the copies on this node. No other node knows it."""
     turn = Turn(state, None, now)
     said = [*_incomplete(turn), *_alone(state), *_outnumbered(state, now), *_roomless(turn)]
+    said += [*_too_large(turn), *_damaged(state)]
     said += [
         f"{one.internal}: {one.error}"
         for one in state.hosted.values()
@@ -197,20 +198,49 @@ def _voiceless(turn: Turn) -> list[str]:
 
 def _roomless(turn: Turn) -> list[str]:
     """Other nodes were asked for a new copy a moment ago, and none had room."""
-    count = sum(
-        turn.now < one.repair.offers.until
-        and bool(one.repair.offers.heard)
-        and not vacancy.settled(turn, one.record)
+    waiting = [
+        one
         for one in turn.state.hosted.values()
-    )
-    if not count:
-        return []
-    return [
-        (
-            f"no other node has offered room for a new copy of {count} of the databases here: "
-            "torpor status on those nodes says why; make room there, or let another machine join"
-        )
+        if turn.now < one.repair.offers.until
+        and one.repair.offers.heard
+        and not vacancy.settled(turn, one.record)
     ]
+    if not waiting:
+        return []
+    line = f"no other node has offered room for a new copy of {len(waiting)} of the databases here"
+    why = f"{_needs(waiting)}, and torpor status on those nodes shows other causes"
+    return [f"{line}: {why}; make room there, or let another machine join"]
+
+
+def _too_large(turn: Turn) -> list[str]:
+    """Copies that this node does not begin (F329)."""
+    lacked = [turn.state.hosted[one] for one in turn.state.lacking]
+    waiting = [one for one in lacked if rebuild.too_large(turn, one)]
+    if not waiting:
+        return []
+    line = f"{len(waiting)} of the copies that this node lacks wait for room on its disk"
+    return [f"{line}: {_needs(waiting)}; make room, or let another machine join"]
+
+
+def _needs(waiting: list[Hosted]) -> str:
+    largest = max(waiting, key=lambda one: (one.repair.size, one.internal))
+    birth, size = largest.record.birth, max(1, largest.repair.size >> 20)
+    return f"a copy of {birth.app}/{birth.name} needs {size} MiB beyond node.disk_reserve"
+
+
+def _damaged(state: State) -> list[str]:
+    """With one or two members, no copy is given up by itself, since no majority is left (F330)."""
+    for one in state.hosted.values():
+        if "crashed: " in one.error and one.failures > 1 and len(one.record.joined) <= 2:
+            name = f"{one.record.birth.app}/{one.record.birth.name}"
+            then = f"torpor drop {name}, and torpor undrop it, or import a backup"
+            for other in {member.peer for member in one.record.joined} - {state.config.peer}:
+                then = (
+                    f"move {one.internal} out of this node's data directory, and run on {other}: "
+                    f"torpor recover {name}"
+                )
+            return [f"the rqlited of {name} dies again and again; if its files are damaged: {then}"]
+    return []
 
 
 def _uncompared(record: Record) -> str:
@@ -256,7 +286,8 @@ def _short(turn: Turn, missing: set[Peer]) -> list[str]:
                 f"is left, torpor recover {left.app}/{left.name}"
             )
     elif len(state.known) - len(missing) < largest:
-        then = "they wait for a machine: start the silent one, or let another one join"
+        start = "start the silent one, or " if missing else ""
+        then = f"they wait for a machine: {start}let another one join"
     elif not any(enough(coordination.heard(turn, one.peers), one) for one in short):
         then = "most members are silent, so no copy can be made: start them, or retire them"
     elif missing and len(replacement.able(turn)) < majority(len(state.known)):
@@ -301,9 +332,13 @@ def _lost(state: State) -> list[str]:
             f"the creation of {name} has lost most machines for good: torpor drop {name}"
             for name in (f"{one.birth.app}/{one.birth.name}" for one in beyond)
         ]
-    birth, left = lost[0].birth, sorted({*lost[0].peers} - state.retired)
+    first = max(lost, key=lambda one: not state.retired.issuperset(one.peers))
+    name, left = f"{first.birth.app}/{first.birth.name}", sorted({*first.peers} - state.retired)
     count = "1 database has" if len(lost) == 1 else f"{len(lost)} databases have"
-    command = f"torpor recover {birth.app}/{birth.name}, on {' or '.join(left) or 'no node'}"
+    if not left:
+        then = f"torpor drop {name} frees its name, for the import of a backup"
+        return [f"{count} lost all machines for good; {then}"]
+    command = f"torpor recover {name}, on {' or '.join(left)}"
     return [f"{count} lost most machines for good; to go on with what is left: {command}"]
 
 

@@ -12,6 +12,7 @@ from typing import Literal
 
 from attrs import frozen
 
+from protocol import limits
 from protocol.wire.messages import Message
 from protocol.wire.records import Scope
 
@@ -121,10 +122,12 @@ class Drain:
 
 @frozen
 class DiskChanged:
-    """The disk has less room than the node wants to keep free, or has enough again (P37)."""
+    """The disk has less room than the node wants to keep free, or has enough again (P37). Or
+    ``spare``, the bytes that are free beyond that, has changed by much (F329)."""
 
     now: int
     short: bool
+    spare: int = limits.BOUNDLESS
 
 
 @frozen
@@ -359,6 +362,8 @@ class Probed:
     leader: bool = False
     voters: tuple[str, ...] = ()
     detail: str = ""
+    size: int = 0
+    """Bytes of the disk that another member needs while it makes a copy of this one."""
 
 
 @frozen

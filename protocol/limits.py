@@ -223,6 +223,8 @@ new copy."""
 SET_ASIDE_PAUSE: Final = 3600 * SECOND
 """When two copies in a row have come to differ from the others' (P38), the next one is only made
 after this time. Otherwise a machine with bad memory would copy for ever."""
+BOUNDLESS: Final = 1 << 62
+"""Bytes of room on a disk at which nobody has looked yet."""
 DAMAGED: Final = 5
 """After this many deaths of an rqlited in a row, the last one before it was ready, its data counts
 as damaged."""

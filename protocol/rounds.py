@@ -167,6 +167,8 @@ class Repair:
     """Newcomer → when it last asked to be taken in, or when it was noticed."""
     partial_since: int = 0
     """As the Raft leader's node: since when a member that has joined has no vote. 0: all do."""
+    size: int = 0
+    """Bytes of the disk that a new copy needs, by the last look or the last order to join."""
 
 
 @define

@@ -343,6 +343,7 @@ class State:
     """Databases that sleep here, and whose data the last look at the disk has not found (F300)."""
     disk_short: bool = False
     """There is no room for more data here (F303)."""
+    disk_spare: int = limits.BOUNDLESS
     strangers: set[Peer] = Factory(set[Peer])
     """Nodes of other clusters that were heard. Each is logged once."""
     listening: bool = False

@@ -137,13 +137,20 @@ def refusal_of_more(turn: Turn, app: str = "") -> tuple[Shortage, str] | None:
 
 
 def on_disk(turn: Turn, changed: DiskChanged) -> None:
-    turn.state.disk_short = changed.short
+    turn.state.disk_short, turn.state.disk_spare = changed.short, changed.spare
 
 
 def disk_short(turn: Turn) -> bool:
     """While the disk is short, this node offers no room. So it gets no lost member's place, and a
     new database only if there are too few other nodes (F303)."""
     return turn.state.disk_short
+
+
+def fits(state: State, size: int) -> bool:
+    """Whether the disk has room for a copy that needs so many bytes, beside those that are being
+    made. A copy that filled the disk would stop all other databases of this node (F329)."""
+    begun = [state.hosted[one] for one in state.lacking if state.hosted[one].joining]
+    return not size or size + sum(one.repair.size for one in begun) <= state.disk_spare
 
 
 def admit(turn: Turn) -> None:

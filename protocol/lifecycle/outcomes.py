@@ -133,6 +133,8 @@ def on_probed(turn: Turn, probed: Probed) -> None:
     elected = probed.ok and probed.leader and not hosted.leader
     if probed.ok:
         hosted.voters, hosted.leader = probed.voters, probed.leader
+        if probed.leader:
+            hosted.repair.size = probed.size
     match hosted.probe[1]:
         case "idle":
             if hosted.state in ("active", "idle") and not hosted.closing:

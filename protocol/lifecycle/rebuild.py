@@ -31,7 +31,16 @@ from protocol.effects import RemoveVoters, Trash
 from protocol.ids import Peer
 from protocol.inputs import InstanceExited, Probed, VotersRemoved
 from protocol.leaving import STAYING
-from protocol.lifecycle import doors, indispensable, offers, process, sleep, vacancy, wake
+from protocol.lifecycle import (
+    admission,
+    doors,
+    indispensable,
+    offers,
+    process,
+    sleep,
+    vacancy,
+    wake,
+)
 from protocol.rounds import PromiseRound, RebuildRound, Vain
 from protocol.state import Hosted
 from protocol.turn import Turn
@@ -88,6 +97,7 @@ def on_listened(turn: Turn) -> None:
 def on_ports(turn: Turn, hosted: Hosted, http: int, raft: int) -> None:
     """This member has its ports. It can only start when the others take it in, so ask them."""
     hosted.http, hosted.raft, hosted.asks = http, raft, 0
+    hosted.repair.size = 0  # the database may have shrunk since the last order
     _ask(turn, hosted)
 
 
@@ -98,15 +108,21 @@ def _asking(turn: Turn, hosted: Hosted) -> str:
 def _ask(turn: Turn, hosted: Hosted) -> None:
     """Ask every other member, since this node cannot know which one leads. Do not ask while this
     node makes as many copies as it may. Do not ask for a while, either, after several copies in a
-    row had to be set aside: whatever made them differ is probably still there."""
+    row had to be set aside: whatever made them differ is probably still there. Nor while
+    the disk has no room for what the last order named."""
     pause = min(limits.REBUILD_REPEAT << min(hosted.asks, 16), limits.REBUILD_REPEAT_MAX)
     turn.after("rebuild", hosted.incarnation, pause)
     resume = hosted.set_aside_at + limits.SET_ASIDE_PAUSE
     pauses = hosted.copies_set_aside > 1 and turn.now < resume
-    if pauses or _copies(turn) + _asked(turn, hosted) >= limits.REBUILDS:
+    if pauses or too_large(turn, hosted) or _copies(turn) + _asked(turn, hosted) >= limits.REBUILDS:
         return
     hosted.asks += 1
     _send_ask(turn, hosted)
+
+
+def too_large(turn: Turn, hosted: Hosted) -> bool:
+    """Whether this member waits for room on its disk. A copy that was begun goes on (F329)."""
+    return not hosted.joining and not admission.fits(turn.state, hosted.repair.size)
 
 
 def _send_ask(turn: Turn, hosted: Hosted) -> None:
@@ -150,7 +166,8 @@ def on_order(turn: Turn, _sender: Peer, message: JoinOrder) -> None:
         or own != message.record.member(turn.me)
     ):
         return
-    if _copies(turn) >= limits.REBUILDS:
+    hosted.repair.size = message.size
+    if _copies(turn) >= limits.REBUILDS or too_large(turn, hosted):
         return  # the order will be repeated
     incarnation, anew = hosted.incarnation, own.join != hosted.joining
     turn.cancel("rebuild", incarnation)
@@ -435,7 +452,7 @@ def on_members_stored(turn: Turn, sender: Peer, message: MembersStored) -> None:
 
 def _order(turn: Turn, hosted: Hosted, work: RebuildRound) -> None:
     assert work.record is not None
-    work.order = JoinOrder(work.record, work.asking, work.applied)
+    work.order = JoinOrder(work.record, work.asking, work.applied, hosted.repair.size)
     turn.after("rebuild", hosted.incarnation, limits.JOIN_LEASE)
     turn.send(work.offer.peer, work.order)
 
@@ -443,6 +460,8 @@ def _order(turn: Turn, hosted: Hosted, work: RebuildRound) -> None:
 def on_joined(turn: Turn, hosted: Hosted, sender: Peer, promised: int) -> None:
     """This member has its copy. If it is the one that was ordered to join, the next change of the
     members need not wait for the end of that order's lease (P52)."""
+    if hosted.record.counts(sender):
+        hosted.repair.asked_at.pop(sender, None)
     work = hosted.rebuilding
     if work is not None and work.order is not None and work.offer.peer == sender:
         if promised >= work.epoch:

@@ -165,7 +165,7 @@ def _seek_offers(turn: Turn, hosted: Hosted, missing: int) -> None:
     if leaving := [one for one in record.peers if vacancy.leaves(turn, one)]:
         because = f"{', '.join(leaving)} is gone, or out of service"
     turn.decide("replacement needed", hosted, because, "R44")
-    turn.broadcast(ReplacementNeeded(hosted.incarnation))
+    turn.broadcast(ReplacementNeeded(hosted.incarnation, hosted.repair.size))
 
 
 def tidy(turn: Turn, hosted: Hosted) -> None:
@@ -292,7 +292,8 @@ def on_needed(turn: Turn, sender: Peer, message: ReplacementNeeded) -> None:
     if record.member(turn.me) is not None:
         return
     free = max(1, state.config.max_databases - state.load())
-    room = 0 if admission.disk_short(turn) or admission.refusal_of_more(turn) else free
+    small = admission.disk_short(turn) or not admission.fits(state, message.size)
+    room = 0 if small or admission.refusal_of_more(turn) else free
     turn.send(sender, ReplacementOffer(message.incarnation, state.config.host, room))
 
 

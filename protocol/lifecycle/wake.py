@@ -185,7 +185,8 @@ def give_up(turn: Turn, hosted: Hosted) -> None:
 def on_ready(turn: Turn, hosted: Hosted) -> None:
     """A strong read passed: serve. Then the coordinator writes the record under the next promised
     epoch (P41)."""
-    took = (turn.now - hosted.woken_at) // limits.MILLISECOND
+    began = hosted.woken_at or turn.now  # a member that had lost its store has seen no wake
+    took = (turn.now - began) // limits.MILLISECOND
     if not fire(turn, hosted, "served"):
         return
     turn.decide(

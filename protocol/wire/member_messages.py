@@ -82,11 +82,13 @@ class JoinOrder:
     P53).
 
     It is sent only after the receiver's former node id has left the Raft configuration. ``index``:
-    what the Raft leader had applied by then. The copy is complete once it has applied that much."""
+    what the Raft leader had applied by then. The copy is complete once it has applied that much.
+    ``size``: bytes of the disk that the copy needs."""
 
     record: Record
     asking: str
     index: int
+    size: int = 0
 
 
 @frozen
@@ -112,9 +114,10 @@ class CurrentAnswer:
 @frozen
 class ReplacementNeeded:
     """Broadcast by the Raft leader's node: a member of this database is gone. Which node takes its
-    place (R44)?"""
+    place (R44)? ``size``: bytes of the disk that a new copy needs."""
 
     incarnation: str
+    size: int = 0
 
 
 @frozen

@@ -76,6 +76,8 @@ def recover(
         copy = _in_trash(it, where, recovery["incarnation"])
         restore(where, copy, replace=recovery["importing"], begun=importing, keys=RECOVERY)
     except Failed as failure:
+        if it.ask("recovery", database=database) is None:
+            raise Failed(f"another command has ended the recovery of {database}") from None
         raise type(failure)(
             f"{failure.message.removesuffix(sending.REPLACE)}\n{database} stays closed, and the "
             "same command goes on. Or --abandon gives clients the database as it is, and "
@@ -103,8 +105,9 @@ def _not_lost(it: Asker, where: Target, view: Mapping[str, Any]) -> str:
     lacking = {one["peer"] for one in copies if one["lacking"] or one["forgotten"]}
     forgotten = [one["name"] for one in copies if one["forgotten"]]
     members = [one["peer"] for one in view["members"] if one["raft"]]
-    left = [nodes[peer] for peer in members if peer in nodes and peer not in lacking]
     ends = it.ask("log ends", internal=where.internal, incarnation=view["incarnation"])
+    lacking |= {peer for peer in members if peer in ends and not any(ends[peer])}  # F330
+    left = [nodes[peer] for peer in members if peer in nodes and peer not in lacking]
     silent = [one["name"] for one in left if one["peer"] not in ends]
     if 2 * (len(left) - len(silent)) > len(members) or (
         lacking and not forgotten and _answers(where)

@@ -113,6 +113,13 @@ class Instance:
         """One half of what makes a stopped database sealed (P34)."""
         return self.wal_bytes == 0
 
+    @property
+    def bytes_to_copy(self) -> int:
+        """How much of its disk another member may need for a copy. It may be sent Raft's whole log.
+        At its first snapshot it then has each page three times: in the write-ahead log, in the
+        database, and in the snapshot."""
+        return self.raft_log_bytes + 3 * (_size(self.database) + self.wal_bytes)
+
     def drop_database(self) -> None:
         """After a kill: delete what rqlited deletes itself at its next start, when it makes the
         database anew from its snapshot and its log. Until then it could fill the disk (F146)."""

@@ -28,6 +28,10 @@ class Reserve:
         found = os.statvfs(self.path)
         return found.f_bavail * found.f_frsize
 
+    def spare(self) -> int:
+        """Bytes that are free beyond the reserve. Raises OSError."""
+        return max(0, self.free() - self.wanted)
+
     def shortage(self) -> str:
         """Why no new writes are allowed here, or empty."""
         return self._below(self.wanted)

@@ -246,10 +246,6 @@ async def assemble(means: Prerequisites, instances: trio.Nursery) -> Parts:
     )
     hosted = engine.state.hosted
 
-    def disk_changed(shortage: str) -> None:
-        gateway.take_writes(not shortage)
-        feed(DiskChanged(0, bool(shortage)))
-
     def size_of(app: str) -> int:
         return applications.size(app)
 
@@ -260,7 +256,13 @@ async def assemble(means: Prerequisites, instances: trio.Nursery) -> Parts:
         StuckWatch(supervisor),
         StandstillWatch(supervisor),
         LogWatch(supervisor, gateway.folds.announced),
-        BoundsWatch(supervisor, reserve, settings.rqlite.max_memory, disk_changed),
+        BoundsWatch(
+            supervisor,
+            reserve,
+            settings.rqlite.max_memory,
+            lambda shortage: gateway.take_writes(not shortage),
+            lambda short, spare: feed(DiskChanged(0, short, spare)),
+        ),
         DeletedWatch(supervisor),
         RunawayWatch(
             supervisor, max(settings.gateway.query_timeout, settings.gateway.transaction_timeout)

@@ -300,6 +300,7 @@ class Executor:
                 seen.leader,
                 seen.voters,
                 seen.error,
+                seen.bytes_to_copy,
             )
         )
 

@@ -38,6 +38,7 @@ class Probe:
     leader: bool = False
     voters: tuple[str, ...] = ()
     error: str = ""
+    bytes_to_copy: int = 0
 
 
 @frozen

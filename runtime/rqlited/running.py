@@ -88,7 +88,8 @@ class Run:
             return Probe(ok=False, error=f"an earlier probe still waits after {within:g} s")
         except RqliteError as error:
             return Probe(ok=False, error=str(error))
-        return Probe(True, counted - self.own, store.fsm_index, store.leads, store.voters)
+        size = self.place.bytes_to_copy
+        return Probe(True, counted - self.own, store.fsm_index, store.leads, store.voters, "", size)
 
     async def snapshot(self, within: float) -> Snapshot:
         """Fold the WAL into the database file, and read the applied index."""

@@ -333,6 +333,10 @@ REBUILDING_BENEATH: Final[tuple[Safeguard, ...]] = (
         "one copy after the other is made and set aside",
         replaced(limits, "SET_ASIDE_PAUSE", 0),
     ),
+    Safeguard(
+        "F329", "a node offers room for a copy of any size", replaced(admission, "fits", always)
+    ),
+    Safeguard("F329", "a member begins a copy of any size", replaced(rebuild, "too_large", never)),
 )
 """Second lines of defence. No scenario gets to them, but a test of the engine alone notices
 each."""

@@ -3,8 +3,10 @@ clients go on, and has every row again."""
 
 from __future__ import annotations
 
+import os
 import shutil
 from collections.abc import Callable
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
@@ -153,3 +155,18 @@ async def test_F300_a_sleeping_database_whose_directory_is_gone_gets_a_new_copy(
         await lost.start()
         await lost.until(event("copy complete"), since=at, within=60)
         await until_rows(lost, [7])
+
+
+async def test_F329_a_copy_is_not_begun_on_a_disk_without_room(tmp_path: Path) -> None:
+    async with cluster(tmp_path) as (*others, small):
+        await others[0].execute("users", "CREATE TABLE t (n INT)")
+        await die(small)
+        lose_disk(small)
+        logs = [log for node in others for log in node.data.glob("shop_users/*/rqlite/raft.db")]
+        with ExitStack() as back:
+            for log in logs:  # a hole at its end makes it larger than the disk
+                back.callback(os.truncate, log, log.stat().st_size + (1 << 20))
+                os.truncate(log, shutil.disk_usage(tmp_path).total)
+            await small.start()
+            await _until_shown(small, "status", "for room on its disk: a copy of shop/users needs")
+        assert not small.rqliteds("shop_users")

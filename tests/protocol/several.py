@@ -24,6 +24,10 @@ ELECTION = 300 * MILLISECOND
 LAG = 50 * MILLISECOND
 
 
+COPY_BYTES = 100 << 20
+"""What a copy of any database needs of the disk."""
+
+
 def only(kind: type, to: str = "") -> Callable[[str, str, Any], bool]:
     """Messages of this kind are lost, to this peer."""
     return lambda _sender, receiver, message: isinstance(message, kind) and to in ("", receiver)
@@ -425,6 +429,7 @@ class Several:
             "applied": group.applied_by(me, self.now) if me is not None else 0,
             "leader": ok and group.leader == me,
             "voters": tuple(sorted(group.voters)),
+            "size": COPY_BYTES,
         }
 
     def up(self, machine: Machine, node: Any, start: fx.Start) -> None:

@@ -387,6 +387,12 @@ PROOFS: Final[dict[str, Callable[[], None]]] = {
     "F328 a member without its store believes an old record": (
         test_dropping.test_F328_a_member_that_only_seems_to_be_alone_drops_nothing
     ),
+    "F329 a node offers room for a copy of any size": (
+        test_replacement.test_F329_a_node_offers_no_room_for_a_copy_that_would_fill_its_disk
+    ),
+    "F329 a member begins a copy of any size": (
+        test_replacement.test_F329_a_member_whose_new_disk_is_too_small_waits_for_room
+    ),
     "F294 a database falls asleep before its new member has joined": story("order_to_join_is_late"),
     "F80 data goes to the trash that no node knows": (
         test_leftovers.test_F80_what_no_node_knows_stays_until_an_operator_drops_it

@@ -7,9 +7,10 @@ from attrs import evolve
 from protocol import advice, views
 from protocol.inputs import Drain
 from protocol.limits import SECOND
-from tests.protocol.lives import until
+from tests.protocol.lives import record, until
 from tests.protocol.replaced import created
 from tests.protocol.several import Several
+from tests.protocol.test_replicas import born, want
 
 
 def said(world: Several, peer: str = "p1") -> str:
@@ -135,3 +136,27 @@ def test_R68_an_only_copy_that_has_moved_is_not_missed() -> None:
     until(world, "member left")
     world.run(SECOND)
     assert "recover" not in said(world, "p2")
+
+
+def test_R9_a_second_copy_that_is_complete_is_not_missed() -> None:
+    world = born(2, 1)
+    want(world, 2)
+    until(world, "copy complete")
+    world.run(SECOND)
+    assert not said(world)
+
+
+def test_F67_the_status_names_first_what_can_be_recovered() -> None:
+    world = Several(5, 1, hibernation_timeout=0)
+    world.run(2 * SECOND)
+    world.ask("p1")
+    world.run(2 * SECOND)
+    (alone,) = record(world).peers
+    other = min(world.machines.keys() - {alone})
+    world.crash(alone)
+    world.retire(other, alone)
+    assert "lost all machines for good; torpor drop myapp/users frees" in said(world, other)
+    state, lost = world.state(other), record(world)
+    members = (*lost.members, evolve(lost.members[0], peer=other))
+    state.records["later"] = evolve(lost.of(members), birth=evolve(lost.birth, name="two"))
+    assert f"torpor recover myapp/two, on {other}" in said(world, other)

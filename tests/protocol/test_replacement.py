@@ -4,15 +4,17 @@ from __future__ import annotations
 
 from unittest.mock import patch
 
+import pytest
 from attrs import evolve
 
 from protocol import inputs as ip
+from protocol import limits, views
 from protocol.limits import SECOND
 from protocol.wire.messages import DropAsk, JoinOrder, PromiseAsk, ReplacementOffer, StoreMembers
 from protocol.wire.records import Version
-from tests.protocol.lives import agreed, all_asleep, nothing, record, until
+from tests.protocol.lives import agreed, all_asleep, lose, nothing, record, until
 from tests.protocol.replaced import PATIENCE, created, voters
-from tests.protocol.several import Group, Several, only
+from tests.protocol.several import COPY_BYTES, Group, Several, only
 
 
 def test_R44_P51_who_is_silent_for_too_long_is_replaced() -> None:
@@ -31,6 +33,41 @@ def test_R44_P51_who_is_silent_for_too_long_is_replaced() -> None:
     world.run(60 * SECOND)
     assert len(world.events("member replaced")) == 1
     agreed(world)
+
+
+def test_F329_a_node_offers_no_room_for_a_copy_that_would_fill_its_disk() -> None:
+    world = created()
+    world.step("p4", ip.DiskChanged, short=False, spare=COPY_BYTES - 1)
+    world.crash("p3")
+    world.run(2 * PATIENCE)
+    assert not world.events("newcomer named")
+    advice = "".join(views.node(world.state("p1"), world.now).advice)
+    assert "a copy of myapp/users needs 100 MiB" in advice
+    world.step("p4", ip.DiskChanged, short=False, spare=COPY_BYTES)
+    world.run(limits.ROOMLESS)
+    until(world, "copy complete")
+
+
+def test_F329_a_member_whose_new_disk_is_too_small_waits_for_room() -> None:
+    world = created(3)
+    world.step("p3", ip.DiskChanged, short=False, spare=COPY_BYTES - 1)
+    lose(world, "p3")
+    world.run(60 * SECOND)
+    assert not world.events("copy begun")
+    assert len(world.events("member taken in anew")) == 1, "it asks no more"
+    advice = "".join(views.node(world.state("p3"), world.now).advice)
+    assert "wait for room on its disk: a copy of myapp/users needs 100 MiB" in advice
+    world.step("p3", ip.DiskChanged, short=False, spare=COPY_BYTES)
+    until(world, "copy complete")
+
+
+@pytest.mark.parametrize("timeout", [0, 5 * SECOND], ids=["awake", "asleep"])
+def test_F329_another_node_takes_the_place_of_a_member_without_room(timeout: int) -> None:
+    world = created(hibernation_timeout=timeout)
+    world.step("p3", ip.DiskChanged, short=False, spare=0)
+    lose(world, "p3")
+    world.run(3 * limits.COPY_WINDOW)
+    assert record(world).peers == ("p1", "p2", "p4")
 
 
 def test_R44_nobody_is_replaced_where_that_is_switched_off() -> None:

@@ -31,6 +31,8 @@ LOOK_S: Final = 0.25
 copy as much of the disk, so the reserve has to be larger."""
 GROWTH: Final = 1.5
 """A process may always have this many times the memory that it has when it is ready."""
+MUCH: Final = 1 / 32
+"""By this part the room on the disk has to change before the engine is told."""
 
 log = structlog.stdlib.get_logger("rqlited")
 
@@ -38,7 +40,8 @@ log = structlog.stdlib.get_logger("rqlited")
 class BoundsWatch:
     """Watches all processes of a supervisor. ``max_memory`` is in bytes for one process.
     ``on_shortage`` gets the reason why no writes are taken here, or an empty text, whenever that
-    changes."""
+    changes. ``on_room`` gets whether there is one, and the bytes that are free beyond the reserve,
+    also when these have changed by much."""
 
     def __init__(
         self,
@@ -46,11 +49,14 @@ class BoundsWatch:
         reserve: Reserve,
         max_memory: int,
         on_shortage: Callable[[str], None],
+        on_room: Callable[[bool, int], None] = lambda _short, _spare: None,
     ) -> None:
         self._supervisor = supervisor
         self._reserve = reserve
         self._max_memory = max_memory
         self._on_shortage = on_shortage
+        self._on_room = on_room
+        self._told: tuple[bool, int] | None = None
         self.shortage = ""
         """Why no writes were taken at the last look, or empty."""
 
@@ -72,12 +78,19 @@ class BoundsWatch:
                 log.info("writes are taken again")
             self._on_shortage(shortage)
         self.shortage = shortage
+        self._tell_room(bool(shortage), self._reserve.spare())
         need = self._reserve.need()
         for run in self._supervisor.running():
             if need and run.spec.replicated:
                 run.give_up("disk", need)
             elif run.ready:
                 self._bound(run)
+
+    def _tell_room(self, short: bool, spare: int) -> None:
+        told = self._told
+        if told is None or short != told[0] or abs(spare - told[1]) > spare * MUCH:
+            self._told = short, spare
+            self._on_room(short, spare)
 
     def _end_greedy(self, shortage: str) -> bool:
         """End the processes that hold so much that it may be why the disk runs short. Returns
