@@ -233,7 +233,10 @@ def _damaged(state: State) -> list[str]:
     for one in state.hosted.values():
         if "crashed: " in one.error and one.failures > 1 and len(one.record.joined) <= 2:
             name = f"{one.record.birth.app}/{one.record.birth.name}"
-            then = f"torpor drop {name}, and torpor undrop it, or import a backup"
+            then = (
+                f"keep the data directory's {one.internal}/{one.incarnation}/rqlite/db.sqlite* "
+                f"elsewhere, torpor drop {name}, and import that db.sqlite or a backup"
+            )
             for other in {member.peer for member in one.record.joined} - {state.config.peer}:
                 then = (
                     f"move {one.internal} out of this node's data directory, and run on {other}: "

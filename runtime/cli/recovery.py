@@ -131,7 +131,11 @@ def _not_lost(it: Asker, where: Target, view: Mapping[str, Any]) -> str:
     # An incomplete copy has a vote, so its log may be the only one with the last writes (F311).
     having = [nodes[peer] for peer in members if peer in nodes and any(ends.get(peer, ()))]
     if not having:
-        return "no node has a copy; `torpor drop` frees its name, for the import of a backup"
+        return (
+            "no node has a copy with Raft's log; `torpor drop` frees its name, for the import of a "
+            f"backup, or of a member's {where.internal}/{view['incarnation']}/rqlite/db.sqlite: if "
+            "one is left, first keep it elsewhere, with its -wal"
+        )
     best = max(having, key=lambda one: (ends[one["peer"]], one["me"]))
     if not best["me"]:
         own = "an older" if any(one["me"] for one in having) else "no"

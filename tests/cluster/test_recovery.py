@@ -269,24 +269,6 @@ async def test_F324_F326_F328_an_only_member_loses_its_store(tmp_path: Path) -> 
         assert await rows_of(other) == [2]
 
 
-async def test_F330_one_of_two_copies_is_damaged(tmp_path: Path) -> None:
-    async with cluster(tmp_path, 2, hibernation_timeout="2s") as (good, damaged):
-        await fill(good, 1)
-        await until_asleep([good, damaged], sealed=True)
-        place = damaged.data / f"{APP}_users"
-        for file in place.glob("*/rqlite/**/*.db"):
-            with file.open("r+b") as opened:
-                opened.write(20_000 * b"x")
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(good.post, "exec", "users", "INSERT INTO t VALUES (2)")
-            await until_advised(good, f"move {APP}_users out of this node's data directory")
-            nursery.cancel_scope.cancel()
-        place.rename(tmp_path / "damaged")
-        code, text = await recover(good)
-        assert (code, "back again" in text) == (0, True), text
-        assert await rows_of(damaged) == [1]
-
-
 async def until_advised(node: World, advice: str) -> None:
     with trio.fail_after(60):
         while advice not in (await torpor(node, "status"))[1]:

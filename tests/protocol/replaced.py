@@ -1,9 +1,10 @@
-"""A database on three of several nodes, where a silent machine is soon replaced."""
+"""A database on some of several nodes, where a silent machine is soon replaced."""
 
 from __future__ import annotations
 
 from typing import Any
 
+from protocol import inputs as ip
 from protocol.limits import SECOND
 from tests.protocol.lives import record
 from tests.protocol.several import Several
@@ -24,3 +25,19 @@ def created(count: int = 4, **settings: Any) -> Several:
 def voters(world: Several) -> set[str]:
     (group,) = world.groups.values()
     return group.voters
+
+
+def born(count: int, replicas: int, hibernation_timeout: int = 0) -> Several:
+    settings = {"replace_after": PATIENCE, "hibernation_timeout": hibernation_timeout}
+    world = Several(count, replicas, **settings)
+    world.run(2 * SECOND)
+    world.ask("p1")
+    world.run(2 * SECOND)
+    assert len(record(world).peers) == replicas
+    return world
+
+
+def want(world: Several, replicas: int) -> str | None:
+    incarnation = record(world).incarnation
+    order = {"incarnation": incarnation, "sleep_after": -1, "replicas": replicas}
+    return world.command("p1", ip.SetPreference, **order).problem

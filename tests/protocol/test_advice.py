@@ -8,9 +8,8 @@ from protocol import advice, views
 from protocol.inputs import Drain
 from protocol.limits import SECOND
 from tests.protocol.lives import record, until
-from tests.protocol.replaced import created
+from tests.protocol.replaced import born, created, want
 from tests.protocol.several import Several
-from tests.protocol.test_replicas import born, want
 
 
 def said(world: Several, peer: str = "p1") -> str:

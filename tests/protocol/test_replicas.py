@@ -8,24 +8,8 @@ import pytest
 from protocol import inputs as ip
 from protocol.limits import SECOND
 from tests.protocol.lives import agreed, record, until
-from tests.protocol.replaced import PATIENCE, voters
+from tests.protocol.replaced import born, voters, want
 from tests.protocol.several import Several
-
-
-def born(count: int, replicas: int, hibernation_timeout: int = 0) -> Several:
-    settings = {"replace_after": PATIENCE, "hibernation_timeout": hibernation_timeout}
-    world = Several(count, replicas, **settings)
-    world.run(2 * SECOND)
-    world.ask("p1")
-    world.run(2 * SECOND)
-    assert len(record(world).peers) == replicas
-    return world
-
-
-def want(world: Several, replicas: int) -> str | None:
-    incarnation = record(world).incarnation
-    order = {"incarnation": incarnation, "sleep_after": -1, "replicas": replicas}
-    return world.command("p1", ip.SetPreference, **order).problem
 
 
 def has(world: Several, replicas: int) -> None:

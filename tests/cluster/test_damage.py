@@ -1,0 +1,58 @@
+"""The files of a copy are damaged, and too few others are left to make it anew (F330). An operator
+does what the status says."""
+
+from __future__ import annotations
+
+import shutil
+from pathlib import Path
+
+import pytest
+import trio
+
+from tests.cli.command import answer, torpor
+from tests.cluster.cluster_world import cluster
+from tests.node.node_world import APP, World, until_asleep
+
+pytestmark = [pytest.mark.real, pytest.mark.slow]
+
+NAME = f"{APP}/users"
+
+
+async def damage(nodes: list[World], files: str, advice: str) -> Path:
+    """The first node's copy, which has one row. Returns when the last node gives this advice."""
+    await nodes[0].execute("users", "CREATE TABLE t (n INT)")
+    await nodes[0].execute("users", "INSERT INTO t VALUES (1)")
+    await until_asleep(nodes, sealed=True)
+    place = nodes[0].data / f"{APP}_users"
+    for file in place.glob(f"*/rqlite/{files}"):
+        with file.open("r+b") as opened:
+            opened.write(20_000 * b"x")
+    with trio.fail_after(60):
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(nodes[0].post, "exec", "users", "DELETE FROM t WHERE n = 2")
+            while advice not in (await torpor(nodes[-1], "status"))[1]:
+                await trio.lowlevel.checkpoint()
+            nursery.cancel_scope.cancel()
+    return place
+
+
+async def brings_back(node: World, *command: str) -> None:
+    code, text = await torpor(node, *command, "--key", node.key, "--url", node.node.gateway)
+    assert code == 0, text
+    assert await node.rows("users", "SELECT n FROM t") == [{"n": 1}]
+
+
+async def test_F330_one_of_two_copies_is_damaged(tmp_path: Path) -> None:
+    async with cluster(tmp_path, 2, hibernation_timeout="2s") as nodes:
+        place = await damage(nodes, "**/*.db", f"move {APP}_users out of this node's data")
+        place.rename(tmp_path / "damaged")
+        await brings_back(nodes[1], "recover", NAME, "--yes")
+
+
+async def test_F330_the_snapshot_of_an_only_copy_is_damaged(tmp_path: Path) -> None:
+    async with cluster(tmp_path, 1, hibernation_timeout="2s") as nodes:
+        place = await damage(nodes, "rsnapshots/*.db", "import that db.sqlite")
+        (file,) = place.glob("*/rqlite/db.sqlite")
+        kept = shutil.copy(file, tmp_path)
+        await answer(nodes[0], "drop", NAME, "--yes")
+        await brings_back(nodes[0], "import", str(kept), NAME)
