@@ -133,9 +133,6 @@ def _incomplete(turn: Turn) -> list[str]:
     if not count:
         return []
     line = f"this node has no complete copy yet of {count} of its databases"
-    wait = min((one.until for one in state.uncopied.values()), default=now) - now
-    if wait > 0:
-        line += f"; those that sleep get theirs at their next wake, or in {roughly(wait)}"
     for record in filter(None, map(state.records.get, sorted(lacking(state)))):
         silent = sorted({*record.peers} - {*coordination.heard(turn, record.peers)} - state.retired)
         if membership.beyond_agreement(state, record, (turn.me, *silent)):
@@ -143,6 +140,9 @@ def _incomplete(turn: Turn) -> list[str]:
             first = f"start {', '.join(silent)}, or retire what is gone, and " if silent else ""
             then = f"if it stands still: {first}torpor recover {name}"
             return [f"{line}; {name} has no majority without it; {then}"]
+    wait = min((one.until for one in state.uncopied.values()), default=now) - now
+    if wait > 0:
+        line += f"; those that sleep get theirs at their next wake, or in {roughly(wait)}"
     return [f"{line}; let no further machine go until this is over"]
 
 

@@ -76,6 +76,9 @@ class WorkerConfig:
     """How many exports, and how many imports, one worker runs at the same time; beyond it,
     `busy`."""
     import_bytes: int = 64 << 20
+    step_bytes: int = 64 << 20
+    """Of one step of an import. A blob is twice as long there, so no limit of a database's size
+    holds for it."""
     rows: int = 100_000
     result_bytes: int = 32 << 20
     lease_s: float = 5.0

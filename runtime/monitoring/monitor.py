@@ -16,12 +16,13 @@ import trio
 
 from protocol import advice
 from protocol.node import Node
-from protocol.wire.records import Record
+from protocol.wire.records import Member, Record
 from runtime.machine.directories import Directories
 from runtime.monitoring import health, notes, plain
 from runtime.monitoring.health import Consumption
 from runtime.monitoring.others import Question
 from runtime.monitoring.pace import Pace
+from runtime.monitoring.raft_ports import RaftPorts
 from runtime.monitoring.usage import HOURS, STEP, STEPS, Usage, Use
 from runtime.node_names import NAME, Names, with_names
 from runtime.rqlited import raft_log
@@ -103,6 +104,7 @@ class Monitor:
         """The last one of each node, so that counts do not shrink while a node is away."""
         self._awake = deque([0] * STEPS, STEPS)
         self._pace = Pace()
+        self.raft_ports = RaftPorts(self._fellows, self.answers)
 
     async def run(self) -> None:
         """Until cancelled. Then the counts are saved once more."""
@@ -110,6 +112,7 @@ class Monitor:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._learn_names)
                 nursery.start_soon(self._sample)
+                nursery.start_soon(self.raft_ports.run)
                 while True:
                     await trio.sleep(SAVE_S)
                     self.usage.forget()
@@ -149,6 +152,11 @@ class Monitor:
                 if NAME.fullmatch(name) and self.names.given.get(peer) != name:
                     self.names.given[peer] = name
                     await notes.write(self._directory / NAMES, self.names.given)
+
+    def _fellows(self) -> list[Member]:
+        state = self._state
+        members = (one for key in state.awake for one in state.hosted[key].record.joined)
+        return [one for one in members if one.peer != state.config.peer]
 
     def heard(self) -> set[str]:
         return health.heard(self._state, self._clock())
@@ -274,7 +282,8 @@ class Monitor:
 
     def _own_problems(self, _subject: str = "") -> list[str]:
         troubles = advice.troubles(self._state, self._clock())
-        return [*plain.found_by_watches(self._about()), *troubles][:PROBLEMS]
+        found = plain.found_by_watches(self._about())
+        return [*found, *self.raft_ports.problems(), *troubles][:PROBLEMS]
 
     def _own_copy(self, incarnation: str) -> Copy:
         hosted, now = self._state.hosted.get(incarnation), self._clock()

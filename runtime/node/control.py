@@ -209,6 +209,7 @@ class Control:
         problems = [
             *status["advice"],
             *self._monitor.forecast(),
+            *self._monitor.raft_ports.problems(),
             *self._recoveries.problems(),
             *self._applications.problems(),
             *plain.found_by_watches(status),

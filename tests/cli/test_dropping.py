@@ -87,3 +87,16 @@ async def test_F264_a_node_that_has_stood_still_begins_no_old_drop(tmp_path: Pat
         await torpor(w, "sleep", f"{APP}/orders")
         await until_asleep([w], "orders")
         assert not w.count(event("database dropped"))
+
+
+async def test_F332_a_blob_of_more_than_half_the_limit_of_its_database_comes_back(
+    tmp_path: Path,
+) -> None:
+    async with world(tmp_path, hibernation_timeout="1h", database={"max_size": "2MiB"}) as w:
+        await w.execute("orders", "CREATE TABLE t (b BLOB)")
+        await w.execute("orders", "INSERT INTO t VALUES (zeroblob(1200000))")
+        name = f"{APP}/orders"
+        assert (await torpor(w, "drop", name, "--yes"))[0] == 0
+        code, text = await torpor(w, "undrop", name, "--key", w.key, "--url", w.node.gateway)
+        assert code == 0, text
+        assert await w.rows("orders", "SELECT length(b) AS n FROM t") == [{"n": 1_200_000}]

@@ -22,6 +22,10 @@ from runtime.client import Client, TorporError, calls
 from runtime.gateway.untrusted.file_statements import columns_of, values_of
 
 REPLACE: Final = "; --replace drops its tables"
+_ADVICE: Final = {
+    "not-empty": REPLACE,
+    "body-too-large": "; gateway.max_import of all nodes has to be twice the largest row",
+}
 _TIDY_S: Final = 20.0
 """How long an import that has failed tries to remove its rows."""
 
@@ -64,7 +68,7 @@ def send(
                 raise
             _finish(client, step("finish", counts=contents.counts, **whole), step("abandon"))
     except TorporError as error:
-        advice = REPLACE if error.type == "not-empty" else ""
+        advice = _ADVICE.get(error.type, "")
         raise type(failed(error))(
             f"nothing was imported: {error.type}: {error.detail}{advice}"
         ) from None

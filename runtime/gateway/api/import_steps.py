@@ -156,7 +156,7 @@ class ImportSteps:
 
     @property
     def _most(self) -> int:
-        return max(self.config.import_bytes, self.config.body_bytes)
+        return max(self.config.step_bytes, self.config.body_bytes)
 
     async def _run(self, call: Call) -> bytes:
         large = decode(call.body, _Large)

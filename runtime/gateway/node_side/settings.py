@@ -38,6 +38,7 @@ def worker_config(settings: Settings) -> WorkerConfig:
         transfer_timeout_s=gateway.transfer_timeout,
         transfers=gateway.max_transfers,
         import_bytes=min(gateway.max_import, settings.database.max_size or gateway.max_import),
+        step_bytes=gateway.max_import,
         idempotency_ttl_s=gateway.idempotency_ttl,
         waiting_per_database=gateway.max_waiting,
         in_flight=gateway.max_in_flight,
