@@ -113,7 +113,7 @@ def troubles(state: State, now: int) -> list[str]:
     """What is wrong with the copies on this node. No other node knows it."""
     turn = Turn(state, None, now)
     said = [*_incomplete(turn), *_alone(state), *_outnumbered(state, now), *_roomless(turn)]
-    said += [*_too_large(turn), *_damaged(state)]
+    said += [*_too_large(turn), *_damaged(state), *_displaced(turn)]
     said += [
         f"{one.internal}: {one.error}"
         for one in state.hosted.values()
@@ -226,6 +226,22 @@ def _needs(waiting: list[Hosted]) -> str:
     largest = max(waiting, key=lambda one: (one.repair.size, one.internal))
     birth, size = largest.record.birth, max(1, largest.repair.size >> 20)
     return f"a copy of {birth.app}/{birth.name} needs {size} MiB beyond node.disk_reserve"
+
+
+def _displaced(turn: Turn) -> list[str]:
+    """Databases whose members know this node by an earlier address (F333)."""
+    records = [one.record for one in turn.state.hosted.values()]
+    records = [one for one in records if vacancy.displaced(turn, one)]
+    if not records:
+        return []
+    old = next(one.host for one in records[0].members if one.peer == turn.me)
+    name = f"{records[0].birth.app}/{records[0].birth.name}"
+    line = f"{len(records)} of the databases look for this node at {old}, its earlier address"
+    then = (
+        "if that does not lead here, they lack this copy. Give the address back; or, while their "
+        f"other members are a majority, have each make it anew: torpor wake {name}"
+    )
+    return [f"{line}; {then}"]
 
 
 def _damaged(state: State) -> list[str]:

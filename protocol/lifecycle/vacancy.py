@@ -50,6 +50,14 @@ def leaves(turn: Turn, peer: Peer) -> bool:
     return gone(turn, peer) or maintenance.drains(turn, peer)
 
 
+def displaced(turn: Turn, record: Record) -> bool:
+    """Whether the other members look for this one at an address that is not this node's any more.
+    That may be another name of the same machine, so only a start in vain shows that they cannot
+    reach it (F333)."""
+    own = record.member(turn.me)
+    return own is not None and own.host != turn.state.config.host and len(record.joined) > 1
+
+
 def _grows(turn: Turn, record: Record) -> bool:
     """Whether one more member could join beside the others. Until it has its copy, the others have
     to be a majority without it, or clients would wait. Beside an only member, it has no vote until

@@ -26,6 +26,7 @@ from runtime.rqlited.raft_log import end_of
 
 _STOPPED_WITHIN_S: Final = 60.0
 _SERVES_WITHIN_S: Final = 10.0
+_CATCHES_UP_S: Final = 1.0
 _SERVES: Final = "most of its copies are there, so it can serve; if not, see torpor status"
 
 
@@ -137,10 +138,21 @@ def _not_lost(it: Asker, where: Target, view: Mapping[str, Any]) -> str:
             "one is left, first keep it elsewhere, with its -wal"
         )
     best = max(having, key=lambda one: (ends[one["peer"]], one["me"]))
-    if not best["me"]:
-        own = "an older" if any(one["me"] for one in having) else "no"
+    me = next((one["peer"] for one in having if one["me"]), "")
+    if not best["me"] and not (me and _catches_up(it, where, view, me, ends[best["peer"]])):
+        own = "an older" if me else "no"
         return f"this node has {own} copy; run the command on {best['name']}"
     return ""
+
+
+def _catches_up(
+    it: Asker, where: Target, view: Mapping[str, Any], peer: str, end: list[int]
+) -> bool:
+    """While clients write, another node is ahead at every look. Once the name is closed, the node
+    compares again."""
+    time.sleep(_CATCHES_UP_S)
+    ends = it.ask("log ends", internal=where.internal, incarnation=view["incarnation"])
+    return ends.get(peer, []) >= end
 
 
 def _answers(where: Target) -> bool:

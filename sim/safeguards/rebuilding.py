@@ -336,6 +336,9 @@ REBUILDING_BENEATH: Final[tuple[Safeguard, ...]] = (
     Safeguard(
         "F329", "a node offers room for a copy of any size", replaced(admission, "fits", always)
     ),
+    Safeguard(
+        "F333", "a member at a new address waits for ever", replaced(vacancy, "displaced", never)
+    ),
     Safeguard("F329", "a member begins a copy of any size", replaced(rebuild, "too_large", never)),
 )
 """Second lines of defence. No scenario gets to them, but a test of the engine alone notices

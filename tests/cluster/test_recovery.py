@@ -177,7 +177,7 @@ async def test_F320_a_database_that_serves_and_cannot_be_repaired_comes_back_wit
         async with trio.open_nursery() as nursery:
             nursery.start_soon(write)
             await writes.wait()
-            for node in cycle((one, forgetful)):  # the one that follows may be a write behind
+            for node in cycle((one, forgetful)):  # on a busy machine, one may be far behind
                 code, text = await recover(node)
                 if "run the command on" not in text:
                     break

@@ -393,6 +393,9 @@ PROOFS: Final[dict[str, Callable[[], None]]] = {
     "F329 a member begins a copy of any size": (
         test_replacement.test_F329_a_member_whose_new_disk_is_too_small_waits_for_room
     ),
+    "F333 a member at a new address waits for ever": (
+        test_replacement.test_F333_a_member_that_is_not_reached_at_its_address_gets_a_new_copy
+    ),
     "F294 a database falls asleep before its new member has joined": story("order_to_join_is_late"),
     "F80 data goes to the trash that no node knows": (
         test_leftovers.test_F80_what_no_node_knows_stays_until_an_operator_drops_it
