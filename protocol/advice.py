@@ -92,6 +92,8 @@ def _listeners(turn: Turn, missing: list[Peer]) -> list[str]:
         line = f"{', '.join(others)} still listen after a start, so nothing is created or repaired"
     else:
         return []
+    if len(state.known) == 1:
+        return [f"{line}; it has reached no other node: see discovery.bootstrap_peers"]
     if missing:
         return [f"{line}; if this lasts, start or retire the nodes that are silent"]
     if not empty:
@@ -234,14 +236,14 @@ def _displaced(turn: Turn) -> list[str]:
     records = [one for one in records if vacancy.displaced(turn, one)]
     if not records:
         return []
-    old = next(one.host for one in records[0].members if one.peer == turn.me)
-    name = f"{records[0].birth.app}/{records[0].birth.name}"
+    first = max(records, key=lambda one: len(one.joined) > 2)
+    old = next(one.host for one in first.members if one.peer == turn.me)
+    name = f"{first.birth.app}/{first.birth.name}"
     line = f"{len(records)} of the databases look for this node at {old}, its earlier address"
-    then = (
-        "if that does not lead here, they lack this copy. Give the address back; or, while their "
-        f"other members are a majority, have each make it anew: torpor wake {name}"
-    )
-    return [f"{line}; {then}"]
+    then = f"or have the copy here made anew, unless it happens to lead: torpor wake {name}"
+    if len(first.joined) == 2:
+        then = f"since the two members of {name} cannot make a copy anew"
+    return [f"{line}; if that does not lead here any more, give it back, {then}"]
 
 
 def _damaged(state: State) -> list[str]:

@@ -249,7 +249,7 @@ def on_exit(turn: Turn, hosted: Hosted, exited: InstanceExited, *, starting: boo
         _forget_copy(turn, hosted)
         hosted.failures = 0
         turn.state.lose(hosted, "damaged")
-    elif hosted.hung and len(hosted.record.joined) > 2 and vacancy.displaced(turn, hosted.record):
+    elif vacancy.unreached(turn, hosted):
         because = "its start got no quorum, and its group knows another address of this machine"
         turn.decide("copy of no use", hosted, because, "F333")
         turn.state.lose(hosted, "damaged")

@@ -58,6 +58,15 @@ def displaced(turn: Turn, record: Record) -> bool:
     return own is not None and own.host != turn.state.config.host and len(record.joined) > 1
 
 
+def unreached(turn: Turn, hosted: Hosted) -> bool:
+    """Whether its start was in vain at a new address, although the others seem to serve without it.
+    If they do not, they may need this copy."""
+    record = hosted.record
+    others = {*coordination.heard(turn, record.peers)} - hosted.absent - {turn.me}
+    serve = record.phase == "active" and enough(others, record)
+    return hosted.hung > 0 and serve and displaced(turn, record)
+
+
 def _grows(turn: Turn, record: Record) -> bool:
     """Whether one more member could join beside the others. Until it has its copy, the others have
     to be a majority without it, or clients would wait. Beside an only member, it has no vote until

@@ -12,12 +12,15 @@ import socket
 from collections.abc import Iterable
 from typing import Final, NamedTuple
 
+import trio
+
 from runtime.machine.ports import cause_of, free_port, probe
 from runtime.transport import bounds
 
 _FORM: Final = re.compile(
     r"/(ip4|ip6|dns|dns4|dns6)/([^/\s]{1,255})/tcp/(\d{1,5})(?:/p2p/([1-9A-HJ-NP-Za-km-z]{40,64}))?"
 )
+_ASKED: Final = {"dns": socket.AF_UNSPEC, "dns4": socket.AF_INET, "dns6": socket.AF_INET6}
 _PRIMARY: Final = {socket.AF_INET: "192.0.2.1", socket.AF_INET6: "2001:db8::1"}
 """Documentation addresses (RFC 5737, RFC 3849). Connecting a datagram socket sends nothing: it only
 asks the system for the route."""
@@ -76,6 +79,22 @@ def dialable(texts: Iterable[str], peer: str) -> tuple[str, ...]:
         if len(good) == bounds.ADDRESSES_PER_PEER:
             break
     return tuple(good)
+
+
+async def numeric(text: str) -> list[str]:
+    """The addresses for which a multiaddr stands, as the system resolves its name. libp2p would ask
+    only DNS, and never find a name of ``/etc/hosts``. Raises OSError."""
+    address = parse(text)
+    if address is None or address.family not in _ASKED:
+        return [text]
+    try:
+        found = await trio.socket.getaddrinfo(
+            address.host, address.port, _ASKED[address.family], socket.SOCK_STREAM
+        )
+    except ValueError as error:
+        raise OSError(f"{address.host} is no name: {error}") from None
+    hosts = dict.fromkeys(str(one[4][0]) for one in found[: bounds.ADDRESSES_PER_PEER])
+    return [str(address._replace(family=_family(host), host=host)) for host in hosts]
 
 
 def settle(listen: Iterable[str]) -> tuple[PeerAddress, ...]:

@@ -24,7 +24,7 @@ from multiaddr import Multiaddr
 from protocol.wire import codec
 from runtime.rates import Rates
 from runtime.transport import asking, bounds, direct
-from runtime.transport.addresses import ListenTaken, PeerAddress
+from runtime.transport.addresses import ListenTaken, PeerAddress, numeric
 from runtime.transport.admission import Places
 from runtime.transport.asking import Asking
 from runtime.transport.book import AddressBook
@@ -199,7 +199,7 @@ class Session:
     async def _dial(self, peer: str, pause: _Pause) -> None:
         try:
             async with self._dials:
-                for address in self._book.addresses(peer):
+                for address in await self._resolved(peer):
                     if self._host.connections(peer):
                         return
                     with trio.move_on_after(bounds.DIAL_TIMEOUT):
@@ -217,6 +217,16 @@ class Session:
             # would otherwise go on so for ever.
             pause.until = trio.current_time() + pause.length * random.uniform(0.5, 1.0)
             pause.length = min(self._patience, 2 * pause.length)
+
+    async def _resolved(self, peer: str) -> list[str]:
+        found: list[str] = []
+        for address in self._book.addresses(peer):
+            with trio.move_on_after(bounds.DIAL_TIMEOUT):
+                try:
+                    found += await numeric(address)
+                except OSError as error:
+                    log.debug("dial failed", peer=peer, address=address, because=str(error)[:200])
+        return found
 
 
 class _Notifee(INotifee):

@@ -159,3 +159,9 @@ def test_F67_the_status_names_first_what_can_be_recovered() -> None:
     members = (*lost.members, evolve(lost.members[0], peer=other))
     state.records["later"] = evolve(lost.of(members), birth=evolve(lost.birth, name="two"))
     assert f"torpor recover myapp/two, on {other}" in said(world, other)
+
+
+def test_F33_a_node_that_has_reached_nobody_blames_no_store() -> None:
+    world = Several(2, up=("p2",))
+    world.run(10 * SECOND)
+    assert "reached no other node: see discovery.bootstrap_peers" in said(world, "p2")

@@ -94,6 +94,16 @@ def test_F333_a_member_that_is_reached_under_another_name_keeps_its_copy() -> No
     assert not readdressed(reached=True).events("copy begun")
 
 
+def test_F333_a_member_under_another_name_keeps_its_copy_while_the_others_are_away() -> None:
+    world = readdressed(reached=True)
+    for peer in ("p1", "p2", "p3"):
+        world.crash(peer)
+    world.boot("p3")
+    world.run(90 * SECOND)
+    assert world.events("started again")
+    assert not world.events("copy of no use")
+
+
 def test_R44_nobody_is_replaced_where_that_is_switched_off() -> None:
     world = created(replace_after=0)
     world.crash("p3")

@@ -132,3 +132,17 @@ async def test_P37_the_only_copy_goes_on_to_be_read(tmp_path: Path) -> None:
         assert await run.rows() == [[1]]
         await run.stop()
         assert await (await w.start("restart")).rows() == [[1]]
+
+
+async def test_F329_room_that_the_next_snapshot_needs_is_not_spare(tmp_path: Path) -> None:
+    Disk.left = RESERVE + (1 << 20)
+    disk, told = Disk(tmp_path, RESERVE), list[int]()
+    async with world(tmp_path, reserve=disk) as w:
+        watch = BoundsWatch(w.supervisor, disk, 1 << 40, print, lambda _, spare: told.append(spare))
+        watch.look()
+        watch.look()
+        run = await w.start("found", sources=("QmOther",))
+        for n in range(10):
+            await run.insert(n)
+        watch.look()
+        assert told == [1 << 20, (1 << 20) - 2 * run.place.wal_bytes]

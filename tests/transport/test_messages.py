@@ -176,3 +176,14 @@ async def test_F92_what_the_engine_cannot_take_is_dropped_and_counted(tmp_path: 
         a.network.send(b.peer, beat("taken"))
         await b.until(lambda: b.heard("taken"))
         assert not b.heard("lost")
+
+
+async def test_R7_a_peer_is_dialled_by_a_name_that_only_the_system_knows(tmp_path: Path) -> None:
+    """``localhost`` is in ``/etc/hosts``. The other one is no name at all."""
+    async with stations(tmp_path, 1) as (a,), trio.open_nursery() as nursery:
+        b = station(tmp_path, "b")
+        port = a.listen[0].port
+        b.bootstrap = tuple(f"/dns/{one}/tcp/{port}/p2p/{a.peer}" for one in ("a..b", "localhost"))
+        await b.start(nursery)
+        await b.meets(a)
+        await b.stop()

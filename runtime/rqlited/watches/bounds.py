@@ -78,7 +78,7 @@ class BoundsWatch:
                 log.info("writes are taken again")
             self._on_shortage(shortage)
         self.shortage = shortage
-        self._tell_room(bool(shortage), self._reserve.spare())
+        self._tell_room(bool(shortage))
         need = self._reserve.need()
         for run in self._supervisor.running():
             if need and run.spec.replicated:
@@ -86,7 +86,10 @@ class BoundsWatch:
             elif run.ready:
                 self._bound(run)
 
-    def _tell_room(self, short: bool, spare: int) -> None:
+    def _tell_room(self, short: bool) -> None:
+        """The next snapshot writes what is in a write-ahead log twice more."""
+        due = 2 * sum(run.place.wal_bytes for run in self._supervisor.running())
+        spare = max(0, self._reserve.spare() - due)
         told = self._told
         if told is None or short != told[0] or abs(spare - told[1]) > spare * MUCH:
             self._told = short, spare
