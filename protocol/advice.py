@@ -131,11 +131,12 @@ def troubles(state: State, now: int) -> list[str]:
 
 def _incomplete(turn: Turn) -> list[str]:
     state, now = turn.state, turn.now
-    count = len(lacking(state))
-    if not count:
+    lacked = map(state.records.get, sorted(lacking(state)))
+    records = [one for one in lacked if one is not None and len(one.members) > 1]
+    if not records:
         return []
-    line = f"this node has no complete copy yet of {count} of its databases"
-    for record in filter(None, map(state.records.get, sorted(lacking(state)))):
+    line = f"this node has no complete copy yet of {len(records)} of its databases"
+    for record in records:
         silent = sorted({*record.peers} - {*coordination.heard(turn, record.peers)} - state.retired)
         if membership.beyond_agreement(state, record, (turn.me, *silent)):
             name = f"{record.birth.app}/{record.birth.name}"
@@ -249,7 +250,9 @@ def _displaced(turn: Turn) -> list[str]:
 def _damaged(state: State) -> list[str]:
     """With one or two members, no copy is given up by itself, since no majority is left (F330)."""
     for one in state.hosted.values():
-        if "crashed: " in one.error and one.failures > 1 and len(one.record.joined) <= 2:
+        dies = "crashed: " in one.error and one.failures > 1 and len(one.record.joined) <= 2
+        lost = one.lost == "missing" or one.incarnation in state.vanished
+        if dies or (lost and len(one.record.members) == 1):
             name = f"{one.record.birth.app}/{one.record.birth.name}"
             then = (
                 f"keep the data directory's {one.internal}/{one.incarnation}/rqlite/db.sqlite* "
@@ -260,7 +263,7 @@ def _damaged(state: State) -> list[str]:
                     f"move {one.internal} out of this node's data directory, and run on {other}: "
                     f"torpor recover {name}"
                 )
-            return [f"the rqlited of {name} dies again and again; if its files are damaged: {then}"]
+            return [f"{name} cannot start here; if its files are damaged or gone: {then}"]
     return []
 
 

@@ -96,6 +96,7 @@ class Monitor:
         self.names = Names(lambda: state.known, given)
         self.usage = Usage(engine, notes.read(directory / USAGE, dict[str, Use]), time.time)
         self._name = Question(network, me, "name", str, lambda _: name)
+        self._host = Question(network, me, "host", str, lambda _: state.config.host)
         self._report = Question(network, me, "report", Report, self._own_report)
         self._problems = Question(network, me, "problems", list[str], self._own_problems)
         self._copy = Question(network, me, "copy", Copy, self._own_copy)
@@ -104,7 +105,7 @@ class Monitor:
         """The last one of each node, so that counts do not shrink while a node is away."""
         self._awake = deque([0] * STEPS, STEPS)
         self._pace = Pace()
-        self.raft_ports = RaftPorts(self._fellows, self.answers)
+        self.raft_ports = RaftPorts(self._fellows, self._is_at)
 
     async def run(self) -> None:
         """Until cancelled. Then the counts are saved once more."""
@@ -157,6 +158,10 @@ class Monitor:
         state = self._state
         members = (one for key in state.awake for one in state.hosted[key].record.joined)
         return [one for one in members if one.peer != state.config.peer]
+
+    async def _is_at(self, member: Member) -> bool:
+        """A node at a new address says so in its own status (F333)."""
+        return member.host in (await self._host.ask(self.heard() & {member.peer})).values()
 
     def heard(self) -> set[str]:
         return health.heard(self._state, self._clock())

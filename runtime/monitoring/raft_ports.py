@@ -37,10 +37,10 @@ async def answers(host: str, port: int) -> bool:
 
 class RaftPorts:
     """``members`` returns the other members of the databases that are awake here. ``there`` tells
-    whether a node answers just now."""
+    whether the node of one answers just now, and still has that address."""
 
     def __init__(
-        self, members: Callable[[], Iterable[Member]], there: Callable[[str], Awaitable[bool]]
+        self, members: Callable[[], Iterable[Member]], there: Callable[[Member], Awaitable[bool]]
     ) -> None:
         self._members = members
         self._there = there
@@ -64,7 +64,7 @@ class RaftPorts:
 
     async def _try(self, member: Member) -> None:
         for _ in range(TRIES):
-            if await answers(member.host, member.raft) or not await self._there(member.peer):
+            if await answers(member.host, member.raft) or not await self._there(member):
                 self._blocked.pop(member.peer, None)
                 self._due[member.peer] = trio.current_time() + AGAIN_S
                 return

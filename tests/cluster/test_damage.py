@@ -16,17 +16,17 @@ from tests.node.node_world import APP, World, until_asleep
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 
 NAME = f"{APP}/users"
+GARBAGE = 20_000 * b"x"
 
 
-async def damage(nodes: list[World], files: str, advice: str) -> Path:
+async def damage(nodes: list[World], files: str, content: bytes, advice: str) -> Path:
     """The first node's copy, which has one row. Returns when the last node gives this advice."""
     await nodes[0].execute("users", "CREATE TABLE t (n INT)")
     await nodes[0].execute("users", "INSERT INTO t VALUES (1)")
     await until_asleep(nodes, sealed=True)
     place = nodes[0].data / f"{APP}_users"
     for file in place.glob(f"*/rqlite/{files}"):
-        with file.open("r+b") as opened:
-            opened.write(20_000 * b"x")
+        file.write_bytes(content)
     with trio.fail_after(60):
         async with trio.open_nursery() as nursery:
             nursery.start_soon(nodes[0].post, "exec", "users", "DELETE FROM t WHERE n = 2")
@@ -44,14 +44,17 @@ async def brings_back(node: World, *command: str) -> None:
 
 async def test_F330_one_of_two_copies_is_damaged(tmp_path: Path) -> None:
     async with cluster(tmp_path, 2, hibernation_timeout="2s") as nodes:
-        place = await damage(nodes, "**/*.db", f"move {APP}_users out of this node's data")
+        place = await damage(nodes, "**/*.db", GARBAGE, f"move {APP}_users out of this node's data")
         place.rename(tmp_path / "damaged")
         await brings_back(nodes[1], "recover", NAME, "--yes")
 
 
-async def test_F330_the_snapshot_of_an_only_copy_is_damaged(tmp_path: Path) -> None:
+@pytest.mark.parametrize(
+    ("files", "content"), [("rsnapshots/*.db", GARBAGE), ("raft.db", b"")], ids=["snapshot", "log"]
+)
+async def test_F330_an_only_copy_is_damaged(tmp_path: Path, files: str, content: bytes) -> None:
     async with cluster(tmp_path, 1, hibernation_timeout="2s") as nodes:
-        place = await damage(nodes, "rsnapshots/*.db", "import that db.sqlite")
+        place = await damage(nodes, files, content, "import that db.sqlite")
         (file,) = place.glob("*/rqlite/db.sqlite")
         kept = shutil.copy(file, tmp_path)
         await answer(nodes[0], "drop", NAME, "--yes")

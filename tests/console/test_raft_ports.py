@@ -27,7 +27,7 @@ def swallowing() -> Iterator[Member]:
 async def test_F331_a_port_without_an_answer_is_named_while_its_node_is_there(
     monkeypatch: pytest.MonkeyPatch, heard: bool
 ) -> None:
-    async def there(_peer: str) -> bool:
+    async def there(_member: Member) -> bool:
         return heard
 
     with swallowing() as member, monkeypatch.context() as hurried:
