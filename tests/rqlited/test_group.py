@@ -245,9 +245,9 @@ async def test_F305_a_voter_with_a_blank_log_gives_its_vote_and_gets_the_data(
         await g.create()
         await g.insert(1)
         await lose(g, 2)  # under its node id it is a voter, as if it had been killed in its join
-        await blank(g, 2)
         await lose(g, 1)
         await g.stop(0)
+        await blank(g, 2)  # only now: a leader would send it entries
         g.launch(0)
         await g.launch(2, incomplete=True).until_ready()
         await g.insert(2)
