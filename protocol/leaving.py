@@ -23,6 +23,9 @@ class Leaving:
 
     stage: Stage
     epoch: int = 0
+    index: int = -1
+    """The index at which it was asked to read its copy (P34), or -1. The question belongs to this
+    vote, so nothing that was begun for it is taken for an answer in the next one (F334)."""
 
 
 STAYING = Leaving("staying")

@@ -139,8 +139,7 @@ class Hosted:
     """When the exit for its last sleep was observed. 0: it fell asleep before this process of the
     node began."""
     awaited: int = -1
-    """The index that this member must have applied: the seal's (P34), or, when it is rebuilt, the
-    index that the leader had applied before (P54)."""
+    """The index that a new copy must have applied: the leader had applied it before (P54)."""
     thorough: bool = False
     """Whether the last reading of its copy had to be thorough (see
     :class:`protocol.effects.Contents`)."""

@@ -21,6 +21,8 @@ from __future__ import annotations
 
 from collections import Counter
 
+from attrs import evolve
+
 from protocol import limits
 from protocol.cluster import standing
 from protocol.effects import Contents
@@ -39,7 +41,8 @@ from protocol.wire.messages import SealAnswer, SealAsk
 def on_ask(turn: Turn, sender: Peer, message: SealAsk) -> None:
     hosted = turn.state.hosted.get(message.incarnation)
     if hosted is not None and hosted.vote == message.epoch and holds(hosted, message.epoch, sender):
-        hosted.awaited, hosted.thorough = message.index, message.thorough
+        hosted.leaving = evolve(hosted.leaving, index=message.index)
+        hosted.thorough = message.thorough
         turn.after("drain", hosted.incarnation, limits.VOTE_WINDOW)  # the coordinator is at work
         process.probe(turn, hosted, "seal" if message.index < 0 else "reach")
     else:
@@ -62,23 +65,29 @@ def _insist_on_votes(turn: Turn, hosted: Hosted) -> None:
         sleep.used(turn, hosted, "a member has no vote in the Raft group")
 
 
+def _compares(hosted: Hosted) -> bool:
+    """Whether this member was asked what its copy holds, since its last vote (F334)."""
+    return hosted.leaving.index >= 0
+
+
 def on_reach_sample(turn: Turn, hosted: Hosted, sample: Probed) -> None:
     """A follower applies what the leader has read one commit timeout later. Look again until it
     has."""
-    if not hosted.vote:
+    if not _compares(hosted):
         return
-    if sample.ok and sample.applied >= hosted.awaited:
+    if sample.ok and sample.applied >= hosted.leaving.index:
         turn.act(Contents(hosted.internal, hosted.incarnation, hosted.run, hosted.thorough))
     else:
         turn.after("reach", hosted.incarnation, limits.REPROBE)
 
 
 def on_reach_timer(turn: Turn, hosted: Hosted) -> None:
-    process.probe(turn, hosted, "reach")
+    if _compares(hosted):
+        process.probe(turn, hosted, "reach")
 
 
 def on_contents(turn: Turn, hosted: Hosted, read: ContentsRead) -> None:
-    if hosted.vote and read.thorough == hosted.thorough:
+    if _compares(hosted) and read.thorough == hosted.thorough:
         index = read.applied if read.digest else -1
         turn.send(
             hosted.promise.holder,
@@ -101,7 +110,7 @@ def on_answer(turn: Turn, sender: Peer, message: SealAnswer) -> None:
     ):
         return
     attempt = hosted.sleep
-    if sender not in attempt.votes:
+    if not _asked(attempt, sender):
         return
     everyone = len(attempt.votes) == len(hosted.record.members)
     if attempt.index < 0 and message.index < 0 and not everyone:
@@ -122,6 +131,12 @@ def on_answer(turn: Turn, sender: Peer, message: SealAnswer) -> None:
         attempt.contents[sender] = message.digest
         if attempt.contents.keys() >= attempt.votes.keys():
             _compare(turn, hosted, attempt)
+
+
+def _asked(attempt: SleepRound, member: Peer) -> bool:
+    """Whether this member may have been asked. Nobody is before the votes are enough, so an answer
+    that comes earlier must not commit the sleep (P31, F334)."""
+    return attempt.sealing and member in attempt.votes
 
 
 def _ask_all(turn: Turn, hosted: Hosted, attempt: SleepRound) -> None:

@@ -82,6 +82,13 @@ async def floor_write(floor: Floor, sql: str, *, deadline: float = 30.0) -> None
     await _until(floor, 0, b"POST /db/execute", body, b"", time.perf_counter() + deadline)
 
 
+async def floor_snapshot(floor: Floor, *, deadline: float = 120.0) -> None:
+    """Each member takes a snapshot and forgets its log, so a new one will be sent the snapshot."""
+    until = time.perf_counter() + deadline
+    for member in range(len(floor.addresses)):
+        await _until(floor, member, b"POST /snapshot?trailing_logs=1", b"", b"", until)
+
+
 async def floor_join(floor: Floor, ports: Ports, rows: int, *, deadline: float = 120.0) -> float:
     """One more member joins the running floor: the seconds until it gave a strong answer, and has
     so many rows itself."""

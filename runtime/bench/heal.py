@@ -4,7 +4,10 @@ machine is gone for good. Four nodes, three replicas of each database.
 A node is killed. Once the others have missed it, it is retired, and counts as dead. From then on
 three things are measured. A database that is awake gets its third copy, beside a member that joins
 an rqlite cluster that was started by hand. Many databases that sleep get theirs. Meanwhile a client
-wakes one of them again and again, beside the same before the machine was gone."""
+wakes one of them again and again, beside the same before the machine was gone.
+
+rqlited sends a new member either its whole log or a snapshot, which takes about three times as
+long. The member that joins by hand gets its data in the same way as ours did."""
 
 from __future__ import annotations
 
@@ -16,14 +19,18 @@ from pathlib import Path
 from typing import Any, Final
 
 import trio
+from attrs import frozen
 from rich.console import Console
 
+from protocol.ids import DatabaseName
 from runtime.bench.cluster import APP, CREATE, Measured, eventually, measured
 from runtime.bench.figures import Figure, Objective
-from runtime.bench.floor import floor_create, floor_join, floor_stop, floor_write
+from runtime.bench.floor import floor_create, floor_join, floor_snapshot, floor_stop, floor_write
+from runtime.machine.directories import Directories
 from runtime.machine.ports import Ports
 from runtime.rqlited.binary import find_binary
 from runtime.rqlited.preparation import Timers
+from runtime.rqlited.snapshot_files import snapshot_index
 from runtime.settings.load import load
 from runtime.spawned import port_blocks
 from runtime.spawned_cluster import ask
@@ -46,6 +53,20 @@ WAKE: Final = Objective(most=2, of="ratio")
 """What is accepted, of the figures for 1,000 databases."""
 
 
+@frozen
+class Healed:
+    """What was measured after the loss of the machine."""
+
+    one: float
+    """Seconds until the database that is awake had three copies again."""
+    by_snapshot: bool
+    """Its new member was sent a snapshot."""
+    many: float
+    """Seconds until all databases had."""
+    wakes: list[float]
+    """Milliseconds of each wake meanwhile."""
+
+
 async def heal(directory: Path, databases: int, megabytes: int, console: Console) -> list[Figure]:
     """``megabytes``: the size of the database that is awake. Raises :class:`BenchFailed`."""
     rows = megabytes * 10**6 // ROW_BYTES
@@ -63,32 +84,35 @@ async def heal(directory: Path, databases: int, megabytes: int, console: Console
             await ours.timed(0, "exec", busy, sql)
         lost = await _member_elsewhere(ours, busy)
         with console.status("a machine is gone"):
-            one, many, meanwhile = await _lose(ours, lost, busy)
+            healed = await _lose(ours, lost, busy)
     floor, _ = await floor_create(
         find_binary(), directory / "raw", timers, Ports(raw.http, raw.raft), n=REPLICAS - 1
     )
     try:
         for sql in _inserts(rows):
             await floor_write(floor, sql)
+        if healed.by_snapshot:
+            await floor_snapshot(floor)
         joined = await floor_join(floor, Ports(raw.http, raw.raft), rows)
     finally:
         await floor_stop(floor)
+    way = f"{megabytes} MB, {'as a snapshot' if healed.by_snapshot else 'from the log'}"
     return [
-        Figure("third_copy_of_one_awake", one * 1e3, "ms", joined * 1e3, JOIN, f"{megabytes} MB"),
+        Figure("third_copy_of_one_awake", healed.one * 1e3, "ms", joined * 1e3, JOIN, way),
         Figure(
             "copies_of_all_that_sleep",
-            many,
+            healed.many,
             "s",
             objective=SLEEPING,
             note=f"{databases} databases",
         ),
         Figure(
             "wake_meanwhile",
-            statistics.median(meanwhile),
+            statistics.median(healed.wakes),
             "ms",
             statistics.median(quiet),
             WAKE,
-            f"{len(meanwhile)} wakes, {max(meanwhile):.0f} ms at most",
+            f"{len(healed.wakes)} wakes, {max(healed.wakes):.0f} ms at most",
         ),
     ]
 
@@ -129,9 +153,8 @@ async def _member_elsewhere(ours: Measured, database: str) -> int:
     return next(number for number in range(NODES - 1, 0, -1) if peers[number] in members)
 
 
-async def _lose(ours: Measured, number: int, busy: str) -> tuple[float, float, list[float]]:
-    """Seconds until the busy database, and then all others, have three copies again; and
-    milliseconds of the wakes meanwhile."""
+async def _lose(ours: Measured, number: int, busy: str) -> Healed:
+    """Kill this node, and wait until the busy database, and then all others, are whole again."""
     node = ours.nodes.pop(number)
     peer = node.status()["node_id"]
     wakes: list[float] = []
@@ -156,13 +179,21 @@ async def _lose(ours: Measured, number: int, busy: str) -> tuple[float, float, l
         await ask(ours.nodes[0], "retire", peer=peer)
         await _until_whole(ours, peer, busy)
         one = time.perf_counter() - began
+        by_snapshot = _all_have_a_snapshot(ours, busy)
         nursery.start_soon(wake)
         await _until_whole(ours, peer, "")
         many = time.perf_counter() - began
         while not wakes:  # noqa: ASYNC110 (a client of its own, which calls nobody back)
             await trio.sleep(_LOOK)
         nursery.cancel_scope.cancel()
-    return one, many, wakes
+    return Healed(one, by_snapshot, many, wakes)
+
+
+def _all_have_a_snapshot(ours: Measured, database: str) -> bool:
+    """A member that has only just joined has one if it was sent one."""
+    name = DatabaseName.internal_of(APP, database)
+    places = [place for node in ours.nodes for place in Directories(node.data).instances()]
+    return all(snapshot_index(place) > 0 for place in places if place.name == name)
 
 
 async def _until_missed(ours: Measured) -> None:

@@ -28,6 +28,8 @@ from protocol.wire.messages import (
     PromiseAnswer,
     RecordNews,
     Report,
+    SealAnswer,
+    SealAsk,
     SleepCommit,
     SleepProposal,
     SleepReport,
@@ -72,7 +74,8 @@ class Quorums:
         self._votes: Owners = defaultdict(set)
         self._absent: Owners = defaultdict(set)
         self._stopped: Owners = defaultdict(set)
-        """All three: (incarnation, epoch) of a sleep → peers."""
+        self._questioned: Owners = defaultdict(set)
+        """All four: (incarnation, epoch) of a sleep → peers."""
         self._asked: dict[tuple[str, int], set[str]] = {}
         """(incarnation, epoch) of a sleep → the members that its coordinator could hear when it
         proposed it."""
@@ -102,6 +105,7 @@ class Quorums:
         self._to_one: Final[Looks] = {
             SleepVote: self._vote,
             SleepProposal: self._propose,
+            SealAnswer: self._answer,
             SleepCommit: self._commit,
             SleepReport: self._report_stop,
             Report: self._report_ready,
@@ -182,6 +186,8 @@ class Quorums:
     def said(self, machine: Site, state: State, wanted: Effects) -> None:
         """Raise Violation when a decision has no majority behind it."""
         for send in wanted.sends:
+            if isinstance(send.message, SealAsk):
+                self._questioned[send.message.incarnation, send.message.epoch].add(send.to)
             if (look := self._to_one.get(type(send.message))) is not None:
                 look(machine, state, send.message)
         for message in wanted.broadcasts:
@@ -237,6 +243,13 @@ class Quorums:
             turn = Turn(state, None, machine.clock())
             peers = self._record(state, proposal.incarnation).peers
             self._asked[key] = {peer for peer in peers if suspicion.hears(turn, peer)}
+
+    def _answer(self, _machine: Site, state: State, answer: SealAnswer) -> None:
+        me = state.config.peer
+        if me not in self._questioned[answer.incarnation, answer.epoch]:
+            raise Violation(
+                "F334", f"{me} answers for the seal of epoch {answer.epoch}, and was not asked"
+            )
 
     def _commit(self, machine: Site, state: State, commit: SleepCommit) -> None:
         """A sleep is committed with the votes of a majority, and of all members that were heard

@@ -37,7 +37,6 @@ from protocol.lifecycle import (
     process,
     rebuild,
     routing,
-    seal,
     sealed,
     shortage,
     sleep,
@@ -60,7 +59,7 @@ from sim.safeguards.dropping import DROPPING
 from sim.safeguards.overload import OVERLOAD
 from sim.safeguards.rebuilding import REBUILDING, REPLACEMENT
 from sim.safeguards.safeguard import Safeguard, Twin
-from sim.safeguards.seal_switches import seal_at_once, seal_whatever_it_holds
+from sim.safeguards.sealing import SEALING
 from sim.world.execute import Executor
 
 
@@ -289,12 +288,6 @@ SAFEGUARDS: Final[tuple[Safeguard, ...]] = (
     ),
     Safeguard(
         "P34",
-        "the commit does not wait for the followers",
-        off.replaced(seal, "on_reach_sample", seal_at_once),
-        ("sealed_sleep",),
-    ),
-    Safeguard(
-        "P34",
         "a start does not wait for readers of the copy",
         off.replaced(sealed, "revoked", off.always),
         ("stale_read_while_waking", "reader_in_a_stopped_worker"),
@@ -363,12 +356,7 @@ SAFEGUARDS: Final[tuple[Safeguard, ...]] = (
         off.replaced(Executor, "distrust", off.nothing),
         ("report_across_a_snapshot",),
     ),
-    Safeguard(
-        "P38",
-        "a copy that differs is sealed with the others",
-        off.replaced(seal, "_compare", seal_whatever_it_holds),
-        ("statement_refused_on_one_member", "copy_set_aside"),
-    ),
+    *SEALING,
     Safeguard(
         "P38",
         "a copy that its log does not mend is used on",

@@ -101,6 +101,9 @@ PROOFS: Final[dict[str, Callable[[], None]]] = {
     "F323 a door stays closed for a sleep that a repair has overtaken": story(
         "sleep_overtaken_by_a_repair"
     ),
+    "F334 a member answers the question of an earlier sleep in the next one": story(
+        "asked_in_an_earlier_sleep"
+    ),
     "F305 a voter without a complete copy waits for a leader that needs its vote": story(
         "needed_before_its_copy_is_complete"
     ),

@@ -7,7 +7,7 @@ import pytest
 from protocol import effects as fx
 from protocol import inputs as ip
 from protocol import limits
-from protocol.leaving import STAYING
+from protocol.leaving import STAYING, Leaving
 from protocol.wire import messages as ms
 from tests.protocol.rules import stories
 from tests.protocol.rules.circumstances import (
@@ -98,6 +98,7 @@ def test_P31_a_member_answers_only_the_holder_of_its_promise() -> None:
     assert (refusal.granted, refusal.standing.promised) == (False, SLEEP), "P4"
     trial = voted(says("p3", ms.SealAsk, SLEEP, -1), third)
     assert trial.take(sample(leader=True)).told(ms.SealAnswer) == ["p3"]
+    trial = voted(says("p3", ms.SealAsk, SLEEP, 6), third)
     assert trial.take(outcome(ip.ContentsRead, thorough=False)).told(ms.SealAnswer) == ["p3"]
 
 
@@ -179,6 +180,20 @@ def test_P34_a_member_reports_the_index_at_which_it_has_really_read_its_copy() -
         assert (answer.index, answer.digest, answer.thorough) == (7, b"a", thorough)
         assert trial.take(given(digest=b"")).first(ms.SealAnswer).index == -1
         assert not trial.take(given(run=plus(-1))).deeds
+
+
+def test_F334_what_was_begun_for_an_earlier_sleep_ends_with_it() -> None:
+    next_vote = database(leaving=Leaving("voted", SLEEP + 1))
+    asked = says("p1", ms.SealAsk, SLEEP, 6)
+    assert not voted(asked).take(sample(applied=7), next_vote).deeds
+    assert not voted(asked).take(sample(applied=5)).take(passes("reach"), next_vote).deeds
+    read = outcome(ip.ContentsRead, thorough=False, applied=7, digest=b"a")
+    assert not voted(asked).take(sample(applied=7)).take(read, next_vote).deeds
+
+
+def test_F334_P31_an_answer_that_comes_before_the_votes_are_enough_commits_nothing() -> None:
+    for index in (-1, 6):
+        assert not two_votes(says("p2", ms.SealAnswer, SLEEP, index, b"a")).deeds
 
 
 def compared(digests: str, *changes: Change) -> Trial:

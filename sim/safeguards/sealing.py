@@ -1,0 +1,50 @@
+"""Safeguards of a seal, each with a switch."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from protocol.inputs import Probed
+from protocol.lifecycle import seal, sleep
+from protocol.rounds import SleepRound
+from protocol.state import Hosted
+from protocol.turn import Turn
+from protocol.wire.messages import SealAnswer
+from sim.safeguards.safeguard import Safeguard
+from sim.safeguards.switches import replaced
+
+
+def seal_whatever_it_holds(turn: Turn, hosted: Hosted, attempt: SleepRound) -> None:
+    sleep.commit(turn, hosted, attempt.index)
+
+
+def seal_at_once(turn: Turn, hosted: Hosted, _sample: Probed) -> None:
+    index = hosted.leaving.index
+    answer = SealAnswer(hosted.incarnation, hosted.vote, index, b"alike", hosted.thorough)
+    turn.send(hosted.promise.holder, answer)
+
+
+def has_voted(hosted: Hosted) -> bool:
+    return hosted.vote > 0
+
+
+SEALING: Final[tuple[Safeguard, ...]] = (
+    Safeguard(
+        "P34",
+        "the commit does not wait for the followers",
+        replaced(seal, "on_reach_sample", seal_at_once),
+        ("sealed_sleep",),
+    ),
+    Safeguard(
+        "P38",
+        "a copy that differs is sealed with the others",
+        replaced(seal, "_compare", seal_whatever_it_holds),
+        ("statement_refused_on_one_member", "copy_set_aside"),
+    ),
+    Safeguard(
+        "F334",
+        "a member answers the question of an earlier sleep in the next one",
+        replaced(seal, "_compares", has_voted),
+        ("asked_in_an_earlier_sleep",),
+    ),
+)
