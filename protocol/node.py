@@ -20,7 +20,6 @@ from protocol.cluster import (
     keys,
     maintenance,
     rollback,
-    standing,
     suspicion,
     twins,
 )
@@ -69,6 +68,7 @@ from protocol.lifecycle import (
     doors,
     dropping,
     fate,
+    intake,
     learning,
     leftovers,
     lookup,
@@ -146,6 +146,7 @@ from protocol.wire.messages import (
     Twin,
     WakeIntent,
     Withdraw,
+    WithdrawCheck,
     Withdrawn,
 )
 
@@ -157,7 +158,7 @@ _WON: Final[dict[Purpose, Callable[[Turn, Hosted, PromiseRound], None]]] = {
     "sleep": sleep.propose,
     "wake": wake.write_active,
     "address": process.start_elsewhere,
-    "rebuild": rebuild.take_in,
+    "rebuild": intake.take_in,
     "replace": replacement.replace,
     "rest": stopping.record_rest,
     "drop": dropping.drop,
@@ -216,7 +217,7 @@ def _on_promise_ask(turn: Turn, sender: str, message: PromiseAsk) -> None:
     if rollback.may_promise(turn, message.incarnation):
         coordination.on_promise_ask(turn, sender, message)
     elif hosted is not None and hosted.lost:
-        standing.tell(turn, sender, message.incarnation)  # the others go on without it (P54)
+        coordination.abstain(turn, sender, message)
 
 
 def _on_promise_answer(turn: Turn, sender: str, message: PromiseAnswer) -> None:
@@ -234,7 +235,7 @@ def _on_members_stored(turn: Turn, sender: str, message: MembersStored) -> None:
     if message.standing is not None:
         learning.on_standing(turn, sender, message.standing)
     process.on_members_stored(turn, sender, message)
-    rebuild.on_members_stored(turn, sender, message)
+    intake.on_members_stored(turn, sender, message)
     surplus.on_members_stored(turn, sender, message)
 
 
@@ -262,6 +263,7 @@ _MESSAGES: Final[dict[type, Callable[[Turn, str, Any], None]]] = {
     NameUnknown: lookup.on_unknown,
     DropAsk: dropping.on_ask,
     DropCheck: dropping.on_check,
+    WithdrawCheck: dropping.on_withdraw_check,
     Withdraw: _on_withdraw,
     Withdrawn: dropping.on_withdrawn,
     Dropped: _on_dropped,
@@ -277,7 +279,7 @@ _MESSAGES: Final[dict[type, Callable[[Turn, str, Any], None]]] = {
     StoreOutcome: _on_store_outcome,
     OutcomeStored: fate.on_stored,
     PromiseAnswer: _on_promise_answer,
-    RebuildAsk: rebuild.on_ask,
+    RebuildAsk: intake.on_ask,
     ReplacementNeeded: replacement.on_needed,
     ReplacementOffer: replacement.on_offer,
     JoinOrder: _on_join_order,

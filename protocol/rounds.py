@@ -55,7 +55,9 @@ class PromiseRound:
     granted: set[Peer] = Factory(set[Peer])
     refused: set[Peer] = Factory(set[Peer])
     standings: dict[Peer, Standing] = Factory(dict[Peer, Standing])
-    """How each member stands that has answered."""
+    """How each of these stands."""
+    abstaining: set[Peer] = Factory(set[Peer])
+    """Members that have answered this very question that their store is lost."""
 
 
 @define

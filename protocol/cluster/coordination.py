@@ -93,7 +93,10 @@ def on_promise_ask(turn: Turn, sender: Peer, message: PromiseAsk) -> None:
     hosted = turn.state.hosted.get(message.incarnation)
     if turn.state.listening:
         return
-    if hosted is None or hosted.record.member(sender) is None:
+    if hosted is None:
+        abstain(turn, sender, message)
+        return
+    if hosted.record.member(sender) is None:
         standing.tell(turn, sender, message.incarnation)
         return
     current = message.stamp >= hosted.record.stamp
@@ -101,6 +104,16 @@ def on_promise_ask(turn: Turn, sender: Peer, message: PromiseAsk) -> None:
     turn.send(
         sender, PromiseAnswer(message.incarnation, message.epoch, granted, standing.of(hosted))
     )
+
+
+def abstain(turn: Turn, sender: Peer, message: PromiseAsk) -> None:
+    """This node has lost its store, so the others go on without it (P54)."""
+    own = standing.known(turn, message.incarnation)
+    if own is None:
+        standing.tell(turn, sender, message.incarnation)
+    else:
+        answer = PromiseAnswer(message.incarnation, message.epoch, False, own, abstains=True)
+        turn.send(sender, answer)
 
 
 def on_promise_answer(
@@ -118,8 +131,11 @@ def on_promise_answer(
     asked = hosted.round
     if asked is None or asked.epoch != message.epoch:
         return
-    (asked.granted if message.granted else asked.refused).add(sender)
-    asked.standings[sender] = message.standing
+    if message.abstains:
+        asked.abstaining.add(sender)
+    else:
+        (asked.granted if message.granted else asked.refused).add(sender)
+        asked.standings[sender] = message.standing
     known = _others_serve(hosted, asked) and _drop_known(turn, hosted, asked)
     if enough(asked.granted, hosted.record) and known:
         end(turn, hosted)
@@ -173,12 +189,18 @@ def _others_serve(hosted: Hosted, asked: PromiseRound) -> bool:
 def _withdrawn(hosted: Hosted, asked: PromiseRound) -> set[Peer]:
     """The members that have withdrawn the database, because an operator drops it (R8). A record of
     a later epoch has ended that drop."""
-    epoch = hosted.record.version.epoch
+    epoch = _recorded(hosted, asked)
     return {
         peer
         for peer, one in asked.standings.items()
         if one.state == standing.WITHDRAWN and one.slept > epoch
     }
+
+
+def _recorded(hosted: Hosted, asked: PromiseRound) -> int:
+    """The epoch of the newest record. One that came with an answer is not stored yet (F336)."""
+    records = [hosted.record, *(one.record for one in asked.standings.values())]
+    return max(record.version.epoch for record in records if record is not None)
 
 
 def spared(hosted: Hosted, asked: PromiseRound) -> bool:
@@ -199,8 +221,14 @@ def _drop_known(turn: Turn, hosted: Hosted, asked: PromiseRound) -> bool:
     return (
         spared(hosted, asked)
         or enough(withdrawn, hosted.record)
-        or silent <= turn.state.retired | hosted.absent
+        or silent <= _mute(turn, hosted, asked)
     )
+
+
+def _mute(turn: Turn, _hosted: Hosted, asked: PromiseRound) -> set[Peer]:
+    """The nodes that will never say whether they have withdrawn the database. One that once had no
+    copy is none of them: it may have served ever since (F336)."""
+    return turn.state.retired | asked.abstaining
 
 
 def _lose(

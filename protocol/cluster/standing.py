@@ -40,17 +40,23 @@ def of(hosted: Hosted) -> Standing:
     )
 
 
+def known(turn: Turn, incarnation: str) -> Standing | None:
+    """How this node stands with a database, also if it has only its record."""
+    hosted = turn.state.hosted.get(incarnation)
+    if hosted is not None:
+        return of(hosted)
+    record = turn.state.records.get(incarnation)
+    if record is None or turn.state.listening:
+        return None
+    return Standing(incarnation, 0, ABSENT, record=record)
+
+
 def tell(turn: Turn, to: Peer, incarnation: str) -> None:
     """Answer ``to``, whose message is out of date. A node does not answer itself, nor about a
     database of which it knows nothing. If it knows that the database was dropped, it says so."""
     if to == turn.me:
         return
-    hosted = turn.state.hosted.get(incarnation)
-    if hosted is not None:
-        turn.send(to, of(hosted))
-        return
-    record = turn.state.records.get(incarnation)
-    if record is not None and not turn.state.listening:
-        turn.send(to, Standing(incarnation, 0, ABSENT, record=record))
+    if (own := known(turn, incarnation)) is not None:
+        turn.send(to, own)
     elif directory.dropped(turn.state, incarnation):
         turn.send(to, Dropped(incarnation))

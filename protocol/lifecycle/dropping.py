@@ -3,7 +3,8 @@
     the node that was asked   asks one member after the other, until the database is gone
     that member               makes sure that the operator still waits (F264), gets an epoch,
                               and asks all members to withdraw the database
-    every member              stores that, ends its rqlited, and starts it no more
+    every member              makes sure that this is not long over (F335), stores it, ends its
+                              rqlited, and starts it no more
     the one that asked them   once a majority has: tells every node that it was dropped
     every node                forgets the record; the members move their copy to the trash (F80)
 
@@ -35,7 +36,15 @@ from protocol.lifecycle.orders import Subject, complain, fire
 from protocol.rounds import Dropping, DropRound, PromiseRound
 from protocol.state import Hosted
 from protocol.turn import Turn
-from protocol.wire.messages import DropAsk, DropCheck, Dropped, RecordNews, Withdraw, Withdrawn
+from protocol.wire.messages import (
+    DropAsk,
+    DropCheck,
+    Dropped,
+    RecordNews,
+    Withdraw,
+    WithdrawCheck,
+    Withdrawn,
+)
 from protocol.wire.records import Record, enough
 from protocol.wire.rows import Withdrawal
 
@@ -137,8 +146,8 @@ def on_ask(turn: Turn, sender: Peer, message: DropAsk) -> None:
             turn.after("promise", hosted.incarnation, message.until - turn.now)
 
 
-def _stale(turn: Turn, message: DropAsk) -> bool:
-    """The question may have waited for minutes, while this machine stood still (F264)."""
+def _stale(turn: Turn, message: DropAsk | Withdraw) -> bool:
+    """The question may have waited for minutes, while this machine stood still (F264, F335)."""
     return not turn.now < message.until <= turn.now + limits.DROP_FRESH
 
 
@@ -193,6 +202,12 @@ def _ask_others(turn: Turn, hosted: Hosted, asked: DropRound) -> None:
             turn.send(peer, Withdraw(hosted.incarnation, asked.epoch))
 
 
+def on_withdraw_check(turn: Turn, sender: Peer, message: WithdrawCheck) -> None:
+    hosted = turn.state.hosted.get(message.incarnation)
+    if hosted is not None and hosted.drop is not None and hosted.drop.epoch == message.epoch:
+        turn.send(sender, Withdraw(message.incarnation, message.epoch, message.until))
+
+
 def on_withdrawn(turn: Turn, sender: Peer, message: Withdrawn) -> None:
     """If not all members have withdrawn the database, one of them may still lead its Raft group for
     a moment, and answer reads."""
@@ -218,7 +233,8 @@ def _announce(turn: Turn, hosted: Hosted) -> None:
 
 
 def on_withdraw(turn: Turn, sender: Peer, message: Withdraw) -> None:
-    """Withdraw the database, unless a newer epoch is promised, or this one to another node."""
+    """Withdraw the database, unless a newer epoch is promised, or this one to another node. Ask
+    back first: the drop may have failed long ago, and clients may have written since (F335)."""
     hosted = turn.state.hosted.get(message.incarnation)
     if turn.state.listening:
         return
@@ -231,9 +247,12 @@ def on_withdraw(turn: Turn, sender: Peer, message: Withdraw) -> None:
         or not promises.promise(turn, hosted, message.epoch, sender)
     ):
         standing.tell(turn, sender, message.incarnation)
-        return
-    _withdraw(turn, hosted, message.epoch)
-    _report(turn, hosted)
+    elif hosted.withdrawn != message.epoch and _stale(turn, message):
+        until = turn.now + limits.DROP_FRESH
+        turn.send(sender, WithdrawCheck(message.incarnation, message.epoch, until))
+    else:
+        _withdraw(turn, hosted, message.epoch)
+        _report(turn, hosted)
 
 
 def _withdraw(turn: Turn, hosted: Hosted, epoch: int) -> None:

@@ -17,6 +17,7 @@ from protocol.lifecycle import (
     doors,
     dropping,
     fate,
+    intake,
     offers,
     process,
     quarantine,
@@ -180,7 +181,7 @@ def on_standing(turn: Turn, sender: Peer, message: Standing) -> None:
         sleep.on_absent(turn, hosted, sender)
         return
     hosted.absent.discard(sender)
-    rebuild.on_joined(turn, hosted, sender, message.promised)
+    intake.on_joined(turn, hosted, sender, message.promised)
     asleep = message.slept and message.state != standing.WITHDRAWN
     if hosted.state == "hibernating" and message.state in standing.RUNNING:
         doubted = hosted.doubt != "" and hosted.sleep is None and stopping.unrecorded(hosted)

@@ -20,6 +20,7 @@ from protocol.inputs import (
 )
 from protocol.lifecycle import (
     dropping,
+    intake,
     offers,
     process,
     rebuild,
@@ -31,6 +32,7 @@ from protocol.lifecycle import (
     sleep,
     stopping,
     surplus,
+    vacancy,
     wake,
 )
 from protocol.lifecycle.orders import Subject, complain, fire
@@ -135,6 +137,7 @@ def on_probed(turn: Turn, probed: Probed) -> None:
         hosted.voters, hosted.leader = probed.voters, probed.leader
         if probed.leader:
             hosted.repair.size = probed.size
+        vacancy.note_votes(hosted)
     match hosted.probe[1]:
         case "idle":
             if hosted.state in ("active", "idle") and not hosted.closing:
@@ -147,7 +150,7 @@ def on_probed(turn: Turn, probed: Probed) -> None:
         case "reach":
             seal.on_reach_sample(turn, hosted, probed)
         case "rebuild":
-            rebuild.on_sample(turn, hosted, probed)
+            (rebuild if hosted.joining else intake).on_sample(turn, hosted, probed)
         case "replace":
             replacement.on_sample(turn, hosted, probed)
         case "voters" | "serve":
@@ -178,7 +181,7 @@ def on_contents(turn: Turn, read: ContentsRead) -> None:
 def on_removed(turn: Turn, removed: VotersRemoved) -> None:
     hosted = _current(turn, removed)
     if hosted is not None:
-        rebuild.on_removed(turn, hosted, removed)
+        intake.on_removed(turn, hosted, removed)
         surplus.on_removed(turn, hosted, removed)
 
 

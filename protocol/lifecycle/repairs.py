@@ -10,7 +10,7 @@ from collections.abc import Iterator
 
 from protocol import limits
 from protocol.cluster import coordination, maintenance, suspicion
-from protocol.lifecycle import admission, process, rebuild, replacement, surplus, vacancy
+from protocol.lifecycle import admission, intake, process, replacement, surplus, vacancy
 from protocol.state import Hosted
 from protocol.turn import Turn
 from protocol.wire.messages import SleepWish, StandingAsk, WakeIntent
@@ -116,7 +116,7 @@ def _find_leaders(turn: Turn) -> None:
     been the leader, and a new one may have got its vote since."""
     for hosted in _awake(turn):
         known = hosted.leader and _all_vote(hosted)
-        if known or hosted.rebuilding is not None or not rebuild.steady(hosted):
+        if known or hosted.rebuilding is not None or not intake.steady(hosted):
             continue
         if not vacancy.settled(turn, hosted.record):
             process.probe(turn, hosted, "idle")
@@ -127,7 +127,7 @@ def _ask_absent(turn: Turn) -> None:
     is complete, and that message may be lost. So the Raft leader's node asks (F318)."""
     for hosted in _awake(turn):
         record = hosted.record
-        if hosted.leader and rebuild.steady(hosted) and len(record.joined) > record.wanted:
+        if hosted.leader and intake.steady(hosted) and len(record.joined) > record.wanted:
             for peer in coordination.heard(turn, sorted(hosted.absent)):
                 turn.send(peer, StandingAsk(hosted.incarnation))
 

@@ -38,7 +38,7 @@ from protocol.cluster import coordination, maintenance, promises, suspicion
 from protocol.effects import RemoveVoters
 from protocol.ids import Peer, derived
 from protocol.inputs import Probed
-from protocol.lifecycle import admission, rebuild, sleep, surplus, vacancy
+from protocol.lifecycle import admission, intake, sleep, surplus, vacancy
 from protocol.lifecycle.orders import fire
 from protocol.rounds import PromiseRound, ReplacementRound, Vain
 from protocol.state import Hosted
@@ -56,7 +56,7 @@ from protocol.wire.records import Member
 def at_rest(hosted: Hosted) -> bool:
     """Whether this node serves the database, and changes nothing about its members."""
     under_way = hosted.replacement or hosted.rebuilding or hosted.round
-    return under_way is None and rebuild.steady(hosted)
+    return under_way is None and intake.steady(hosted)
 
 
 def able(turn: Turn) -> tuple[Peer, ...]:
@@ -77,7 +77,7 @@ def needs(turn: Turn, hosted: Hosted) -> bool:
     record = hosted.record
     if hosted.needs_copy or hosted.replacement is not None:
         return False
-    free = rebuild.steady(hosted) and hosted.rebuilding is None
+    free = intake.steady(hosted) and hosted.rebuilding is None
     if not hosted.leader or not free:
         return False
     newcomers, missing = _newcomers(turn, hosted)
@@ -175,7 +175,7 @@ def tidy(turn: Turn, hosted: Hosted) -> None:
     that knows their newest list (P52)."""
     if not (hosted.leader and at_rest(hosted)):
         return
-    if rebuild.strays_of(hosted, hosted.record.members):
+    if intake.strays_of(hosted, hosted.record.members):
         hosted.replacement = ReplacementRound(deciding=True)
         turn.after("replace", hosted.incarnation, limits.REBUILD_WINDOW)
         coordination.seek_epoch(turn, hosted, "replace")
@@ -230,7 +230,7 @@ def _take_back(turn: Turn, hosted: Hosted) -> None:
         if member is None or member.node_id(hosted.incarnation) in hosted.voters:
             continue
         if suspicion.hears(turn, peer) and peer not in absent:
-            rebuild.begin(turn, hosted, evolve(member, join=0), "")
+            intake.begin(turn, hosted, evolve(member, join=0), "")
             return
 
 
@@ -244,13 +244,13 @@ def replace(turn: Turn, hosted: Hosted, asked: PromiseRound) -> None:
     if work.leaver:
         surplus.remove(turn, hosted, work, asked)
         return
-    if strays := rebuild.strays_of(hosted, hosted.record.members):
+    if strays := intake.strays_of(hosted, hosted.record.members):
         turn.act(RemoveVoters(hosted.incarnation, hosted.run, asked.epoch, strays))
         return
     endings.end_replacement(turn, hosted)
     record = promises.next_record(turn, hosted, asked.epoch, "active")
     members = _changed(turn, hosted, work, asked.epoch)
-    if record is None or not rebuild.steady(hosted) or members == record.members:
+    if record is None or not intake.steady(hosted) or members == record.members:
         return
     for one in members:
         if one not in record.members:

@@ -17,7 +17,7 @@ from protocol.cluster import coordination, maintenance, promises
 from protocol.effects import RemoveVoters
 from protocol.ids import Peer
 from protocol.inputs import VotersRemoved
-from protocol.lifecycle import doors, process, rebuild, vacancy
+from protocol.lifecycle import doors, intake, process, vacancy
 from protocol.rounds import PromiseRound, ReplacementRound
 from protocol.state import Hosted
 from protocol.turn import Turn
@@ -92,7 +92,7 @@ def remove(turn: Turn, hosted: Hosted, work: ReplacementRound, asked: PromiseRou
 def _give_up_lead(turn: Turn, hosted: Hosted) -> None:
     """An rqlited cannot be told to step down: it is started again, and then leaves the lead to
     others."""
-    if rebuild.steady(hosted):
+    if intake.steady(hosted):
         turn.decide("lead given up", hosted, "this node will not be a member for long", "R68")
         doors.swing(turn, hosted, False)
         process.stop(turn, hosted)

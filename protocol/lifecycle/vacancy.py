@@ -166,12 +166,19 @@ def lost(turn: Turn, hosted: Hosted) -> tuple[Peer, ...]:
 
 
 def _waited(turn: Turn, hosted: Hosted) -> int:
-    """For how long a member has been without a vote. The time begins when this is first asked."""
-    if not voteless(hosted):
-        hosted.repair.partial_since = 0
+    """For how long a member has been without a vote. The time begins when the Raft leader's node
+    first asks this. Another node may never see that it is over (F338)."""
+    note_votes(hosted)
+    if not voteless(hosted) or not hosted.leader:
         return 0
     hosted.repair.partial_since = hosted.repair.partial_since or turn.now
     return turn.now - hosted.repair.partial_since
+
+
+def note_votes(hosted: Hosted) -> None:
+    """When all members vote, that time is over: the next member without a vote gets its own."""
+    if hosted.repair.partial_since and not voteless(hosted):
+        hosted.repair.partial_since = 0
 
 
 def _patience(hosted: Hosted, peer: Peer) -> int:

@@ -78,6 +78,7 @@ TAGS: Final[dict[int, type]] = {
     133: messages.NameUnknown,
     134: messages.DropAsk,
     135: messages.DropCheck,
+    136: messages.WithdrawCheck,
     # Durable rows are never on the wire. They have the same encoding, so that tools that read
     # messages can read a store too.
     65: rows.NamePromise,

@@ -74,6 +74,8 @@ class RebuildAsk:
     incarnation: str
     asking: str
     offer: Member
+    stamp: int = 0
+    """The join stamp that the sender has in its own list of members (F337)."""
 
 
 @frozen

@@ -164,6 +164,18 @@ class Withdraw:
 
     incarnation: str
     epoch: int
+    until: int = 0
+    """From that member's :class:`WithdrawCheck`; 0 before it."""
+
+
+@frozen
+class WithdrawCheck:
+    """Direct, in answer to a :class:`Withdraw`: is this drop still under way? (F335)"""
+
+    incarnation: str
+    epoch: int
+    until: int
+    """By the sender's own clock, the answer counts until then."""
 
 
 @frozen
@@ -230,6 +242,8 @@ class PromiseAnswer:
     epoch: int
     granted: bool
     standing: Standing
+    abstains: bool = False
+    """The sender has neither a copy nor its earlier promises, so it cannot promise or refuse."""
 
 
 # --- sleep ----------------------------------------------------------------------------------------
@@ -362,6 +376,7 @@ Message = (
     | NameUnknown
     | DropAsk
     | DropCheck
+    | WithdrawCheck
     | Withdraw
     | Withdrawn
     | Dropped

@@ -5,11 +5,15 @@ from __future__ import annotations
 from typing import Final
 from unittest.mock import patch
 
+from attrs import evolve
+
 from protocol import limits
 from protocol.cluster import coordination
 from protocol.lifecycle import dropping, leftovers
+from protocol.rounds import PromiseRound
+from protocol.state import Hosted
 from protocol.turn import Turn
-from protocol.wire.messages import DropAsk
+from protocol.wire.messages import DropAsk, Withdraw
 from sim.safeguards.safeguard import Safeguard
 from sim.safeguards.switches import MESSAGES, never, replaced
 
@@ -24,6 +28,14 @@ def of_no_use(*_: object) -> str:
 
 def whenever_it_comes(turn: Turn, sender: str, message: DropAsk) -> None:
     dropping.on_ask(turn, sender, DropAsk(message.incarnation, turn.now + limits.DROP_FRESH))
+
+
+def however_late(turn: Turn, sender: str, message: Withdraw) -> None:
+    dropping.on_withdraw(turn, sender, evolve(message, until=turn.now + limits.DROP_FRESH))
+
+
+def ever_absent(turn: Turn, hosted: Hosted, _asked: PromiseRound) -> set[str]:
+    return turn.state.retired | hosted.absent
 
 
 DROPPING: Final[tuple[Safeguard, ...]] = (
@@ -50,6 +62,18 @@ DROPPING: Final[tuple[Safeguard, ...]] = (
         "a drop begins although its operator has long given up",
         lambda: patch.dict(MESSAGES, {DropAsk: whenever_it_comes}),
         ("drop_comes_late",),
+    ),
+    Safeguard(
+        "F335",
+        "a member withdraws a database long after its drop has failed",
+        lambda: patch.dict(MESSAGES, {Withdraw: however_late}),
+        ("withdrawal_comes_late",),
+    ),
+    Safeguard(
+        "F336",
+        "a member that once had no copy is not asked how a drop has ended",
+        replaced(coordination, "_mute", ever_absent),
+        ("drop_with_a_full_disk",),
     ),
     Safeguard(
         "F328",

@@ -15,6 +15,7 @@ from protocol.inputs import VotersRemoved
 from protocol.lifecycle import (
     admission,
     indispensable,
+    intake,
     leftovers,
     rebuild,
     repairs,
@@ -43,7 +44,7 @@ from sim.safeguards.switches import (
 
 def remove_nobody(turn: Turn, hosted: Hosted, work: RebuildRound, _voters: set[str]) -> None:
     removed = VotersRemoved(turn.now, hosted.incarnation, hosted.run, work.epoch, ok=True)
-    rebuild.on_removed(turn, hosted, removed)
+    intake.on_removed(turn, hosted, removed)
 
 
 def complete_at_once() -> Switch:
@@ -89,7 +90,7 @@ REBUILDING: Final[tuple[Safeguard, ...]] = (
     Safeguard(
         "P51",
         "who is rebuilt joins beside its former self",
-        replaced(rebuild, "_remove", remove_nobody),
+        replaced(intake, "_remove", remove_nobody),
         ("copy_set_aside", "disk_lost_and_rebuilt"),
     ),
     Safeguard(
@@ -228,6 +229,12 @@ REPLACEMENT: Final[tuple[Safeguard, ...]] = (
         ("copy_complete_unheard",),
     ),
     Safeguard(
+        "F337",
+        "a late request for a copy throws a complete one away",
+        replaced(intake, "_outdated", never),
+        ("request_for_a_copy_comes_late",),
+    ),
+    Safeguard(
         "F323",
         "a door stays closed for a sleep that a repair has overtaken",
         replaced(sleep, "_overtaken", never),
@@ -278,7 +285,7 @@ REPLACEMENT: Final[tuple[Safeguard, ...]] = (
     Safeguard(
         "F185",
         "the second member has a vote before it has a copy",
-        replaced(rebuild, "_copies_first", never),
+        replaced(intake, "_copies_first", never),
         ("second_copy_fails",),
     ),
     Safeguard(
@@ -325,7 +332,7 @@ REBUILDING_BENEATH: Final[tuple[Safeguard, ...]] = (
     Safeguard(
         "P6",
         "a member joins before a majority has stored the new list",
-        replaced(rebuild, "enough", always),
+        replaced(intake, "enough", always),
     ),
     Safeguard("P54", "a copy serves before it has what the leader had", complete_at_once),
     Safeguard(

@@ -20,6 +20,7 @@ from sim.families import (
     births,
     calm,
     cluster,
+    drops,
     durability,
     generate,
     healing,
@@ -44,6 +45,7 @@ SHOWN_EVERY: Final = 2.0
 FAMILIES: Final[dict[str, Callable[[int], Scenario]]] = {
     "durability": durability.scenario,
     "members": members.scenario,
+    "drops": drops.scenario,
     "late": late.scenario,
     "lives": lives.scenario,
     "healing": healing.scenario,

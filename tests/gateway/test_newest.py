@@ -20,6 +20,7 @@ from runtime.gateway.sql.arguments import Bound
 from runtime.gateway.untrusted.sealed_process import Question
 from runtime.gateway.untrusted.sealed_readers import SealedReaders
 from runtime.gateway.worker_config import WorkerConfig
+from runtime.machine import clock as since_boot
 
 COPY = SealedCopy("one", "users", "one-users", 1, True, "the copy", proven=True)
 
@@ -54,6 +55,11 @@ def copies(node: Node) -> sealed.Copies:
     return sealed.Copies(config, doors, Routes(clock), node.frames.append, Readers(node))
 
 
+async def read(here: sealed.Copies, max_stale_s: float | None = None) -> object:
+    call = Call(Caller("one"), "", "query", b"", 1e6, asyncio.get_running_loop().time() + 1e6)
+    return await here.read(call, "users", Bound("SELECT 1", []), 1, max_stale_s)
+
+
 async def turns() -> None:
     for _ in range(10):
         await asyncio.sleep(0)
@@ -65,16 +71,10 @@ def test_F172_a_late_answer_does_not_count_for_a_client_that_came_later(
     async def story() -> None:
         node = Node()
         here = copies(node)
-        deadline = asyncio.get_running_loop().time() + 1e6
-
-        async def ask() -> object:
-            call = Call(Caller("one"), "", "query", b"", 1e6, deadline)
-            return await here.read(call, "users", Bound("SELECT 1", []), 1, None)
-
         monkeypatch.setattr(sealed, "NEWEST_S", 0)
-        assert await ask() is None, "the node is too slow"
+        assert await read(here) is None, "the node is too slow"
         monkeypatch.setattr(sealed, "NEWEST_S", 1e6)
-        later = asyncio.create_task(ask())
+        later = asyncio.create_task(read(here))
         await turns()
         here.learn(COPY)
         await turns()
@@ -83,5 +83,21 @@ def test_F172_a_late_answer_does_not_count_for_a_client_that_came_later(
         here.learn(evolve(COPY, path="the same copy, later"))
         assert await later is not None
         assert node.read == ["the same copy, later"]
+
+    asyncio.run(story())
+
+
+def test_F51_many_who_ask_at_once_are_one_question(monkeypatch: pytest.MonkeyPatch) -> None:
+    """They accept old rows, so one answer of the node serves all of them."""
+    monkeypatch.setattr(sealed, "PATIENCE_S", 1e6)
+
+    async def story() -> None:
+        node = Node()
+        here = copies(node)
+        asking = [asyncio.create_task(read(here, max_stale_s=3600)) for _ in range(20)]
+        await turns()
+        here.learn(evolve(COPY, current_at=since_boot.microseconds()))
+        assert None not in await asyncio.gather(*asking)
+        assert (node.questions(), len(node.read)) == (1, 20)
 
     asyncio.run(story())

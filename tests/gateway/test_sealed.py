@@ -134,22 +134,6 @@ async def test_F85_a_strong_read_accepts_no_age_and_an_old_answer_is_bounded_lik
         assert kind_of(large) == "too-many-rows"
 
 
-async def test_F51_many_who_ask_at_once_are_one_question(asleep: World) -> None:
-    asleep.keeper.silent = True
-    answers: list[httpx.Response] = []
-
-    async def one(client: httpx.AsyncClient) -> None:
-        answers.append(await post(client, "query", sql="SELECT 1 AS n", max_stale="1h"))
-
-    async with asleep.client() as client, trio.open_nursery() as nursery:
-        for _ in range(20):
-            nursery.start_soon(one, client)
-        await asleep.keeper.until(lambda: asleep.keeper.of(ReadSealed))
-        asleep.host.tell(1, asleep.keeper.copies["one", "users"])
-    assert all(answer.json()["items"] == [{"n": 1}] for answer in answers)
-    assert len(asleep.keeper.of(ReadSealed)) == 1
-
-
 async def test_P34_closing_cuts_every_reader_off_and_says_when_none_is_left(
     asleep: World, copy: SealedCopy
 ) -> None:

@@ -104,6 +104,15 @@ PROOFS: Final[dict[str, Callable[[], None]]] = {
     "F334 a member answers the question of an earlier sleep in the next one": story(
         "asked_in_an_earlier_sleep"
     ),
+    "F335 a member withdraws a database long after its drop has failed": story(
+        "withdrawal_comes_late"
+    ),
+    "F336 a member that once had no copy is not asked how a drop has ended": story(
+        "drop_with_a_full_disk"
+    ),
+    "F337 a late request for a copy throws a complete one away": story(
+        "request_for_a_copy_comes_late"
+    ),
     "F305 a voter without a complete copy waits for a leader that needs its vote": story(
         "needed_before_its_copy_is_complete"
     ),

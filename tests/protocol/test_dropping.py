@@ -172,6 +172,22 @@ def test_F165_a_drop_that_others_may_know_of_is_carried_on() -> None:
     assert client in world.answers
 
 
+def test_F336_a_member_that_has_lost_its_store_holds_no_drop_up() -> None:
+    """p1 has withdrawn it, p2 has not, and p3 will never know whether it had."""
+    world = asleep()
+    world.lose = only(Withdraw)
+    order(world, "p1")
+    world.run(SECOND)
+    world.crash("p3")
+    world.partition("p1")
+    world.run(12 * SECOND)  # the operator's node has given up
+    world.lose = nothing
+    world.cut.clear()
+    wiped(world, "p3")
+    world.run(20 * SECOND)
+    assert not world.incarnations()
+
+
 def test_F165_what_a_silent_member_may_know_is_waited_for_or_ordered_again() -> None:
     """p1 has withdrawn it, p2 has not, and p3 is silent: perhaps p1 and p3 were a majority."""
     world = created()

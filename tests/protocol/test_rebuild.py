@@ -14,10 +14,10 @@ from protocol import inputs as ip
 from protocol import limits
 from protocol.chart import TABLE
 from protocol.leaving import Leaving, Stage
-from protocol.lifecycle import rebuild
+from protocol.lifecycle import intake, rebuild
 from protocol.limits import SECOND
 from protocol.turn import Turn
-from protocol.wire.messages import JoinOrder, RebuildAsk, RecordNews, StoreMembers
+from protocol.wire.messages import JoinOrder, RebuildAsk, RecordNews, SealAsk, StoreMembers
 from protocol.wire.records import Stamp
 from tests.protocol.lives import created, die, formed, lose, record, until
 from tests.protocol.several import Group, Several, only
@@ -238,5 +238,17 @@ def test_F70_P30_nobody_is_taken_in_while_a_sleep_is_being_prepared(stage: Stage
     own = hosted.record.member("p3")
     assert own is not None
     turn = Turn(world.state("p1"), TABLE, world.now)
-    rebuild.on_ask(turn, "p3", RebuildAsk(hosted.incarnation, "once", own))
+    intake.on_ask(turn, "p3", RebuildAsk(hosted.incarnation, "once", own))
     assert (hosted.rebuilding is not None) == (stage == "staying")
+
+
+def test_P7_a_member_that_has_joined_in_vain_keeps_no_deadline_of_its_vote() -> None:
+    world = created()
+    world.lose = only(SealAsk)
+    (hosted,) = world.state("p3").hosted.values()
+    while not hosted.vote:
+        world.run(limits.MILLISECOND)
+    hosted.runs_as += 1
+    turn = Turn(world.state("p3"), TABLE, world.now)
+    rebuild.follow(turn, hosted)
+    assert not turn.state.timers.is_set("drain", hosted.incarnation)

@@ -9,7 +9,9 @@ from attrs import evolve
 
 from protocol import inputs as ip
 from protocol import limits, views
+from protocol.lifecycle import process, vacancy
 from protocol.limits import SECOND
+from protocol.turn import Turn
 from protocol.wire.messages import DropAsk, JoinOrder, PromiseAsk, ReplacementOffer, StoreMembers
 from protocol.wire.records import Version
 from tests.protocol.lives import agreed, all_asleep, lose, nothing, record, until
@@ -386,3 +388,20 @@ def test_F190_a_database_sleeps_soon_after_its_repair() -> None:
     until(world, "copy complete")
     world.run(6 * SECOND)
     all_asleep(world)
+
+
+@pytest.mark.parametrize("leads", [False, True])
+def test_F338_the_time_without_a_vote_begins_anew_for_each_repair(leads: bool) -> None:
+    """A follower does not count that time. A leader stops when it sees that all members vote."""
+    world = created()
+    (hosted,) = world.state("p1").hosted.values()
+    voters, hosted.leader = hosted.voters, leads
+    hosted.voters = voters[:2]
+    vacancy.lost(Turn(world.state("p1"), None, world.now), hosted)
+    if leads:
+        process.probe(Turn(world.state("p1"), None, world.now), hosted, "vote")
+        who = {"incarnation": hosted.incarnation, "run": hosted.run, "token": hosted.probe[0]}
+        world.step("p1", ip.Probed, **who, ok=True, leader=True, voters=voters)
+    hosted.voters, hosted.leader = voters[:2], True
+    later = Turn(world.state("p1"), None, world.now + 2 * limits.JOIN_LEASE)
+    assert vacancy.lost(later, hosted) == ()

@@ -122,11 +122,15 @@ class Group:
                         await trio.lowlevel.checkpoint()
 
     async def remove(self, node_id: str) -> None:
-        """Take a server out of the Raft configuration."""
-        async with self.runs[await self.leader()].client() as client:
-            reply = await client.request(
-                "DELETE", "/remove", 5, json.dumps({"id": node_id}).encode()
-            )
+        """Take a server out of the Raft configuration. On a busy machine the leader may have lost
+        its lease by the time it is asked: then the next one is."""
+        body = json.dumps({"id": node_id}).encode()
+        with trio.fail_after(WITHIN):
+            while True:
+                async with self.runs[await self.leader()].client() as client:
+                    reply = await client.request("DELETE", "/remove", 5, body)
+                if reply.status != 503:
+                    break
         assert reply.status == 200, reply
 
     async def configuration(self, member: int = 0) -> dict[str, str]:

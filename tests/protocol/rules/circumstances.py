@@ -10,6 +10,7 @@ from protocol import inputs as ip
 from protocol.leaving import Leaving
 from protocol.limits import SECOND
 from protocol.rounds import PromiseRound, RebuildRound, ReplacementRound, SleepRound
+from protocol.wire.messages import Withdraw
 from protocol.wire.records import Member, Preference
 from tests.protocol.rules.moments import Change, Trial, ago, but, database, node, peer, plus, said
 
@@ -85,6 +86,15 @@ def instead(kind: type, **fields: Any) -> Change:
 
     def change(trial: Trial) -> None:
         trial.given = kind(now=trial.now, incarnation=trial.hosted.incarnation, **fields)
+
+    return change
+
+
+def withdrawal(sender: str, epoch: int) -> Change:
+    """The order to withdraw the database comes, and its sender has just confirmed it."""
+
+    def change(trial: Trial) -> None:
+        comes(sender, Withdraw(trial.hosted.incarnation, epoch, trial.now + 1))(trial)
 
     return change
 

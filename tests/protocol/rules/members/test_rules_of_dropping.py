@@ -138,3 +138,13 @@ def test_R8_joined_members_are_asked_until_the_deadline_and_then_all_operators_a
     trial.take(given(now=plus(1)), passes("drop"))
     answers = [one.problem for one in trial.effects.actions if isinstance(one, fx.Answer)]
     assert answers == ["members-unheard"] * 2
+
+
+def test_F335_a_member_withdraws_only_while_the_drop_is_under_way() -> None:
+    stops = Moment(stories.dropped, "p2", "Terminate", ms.Withdraw)
+    for late in (said(until=ago(0)), said(until=ago(-1 - limits.DROP_FRESH))):
+        trial = stops.when(late)
+        assert trial.deeds == {"WithdrawCheck"}
+        assert trial.first(ms.WithdrawCheck).until == trial.now + limits.DROP_FRESH
+    confirms = Moment(stories.dropped, "p1", "Withdraw", ms.WithdrawCheck)
+    confirms.unless(*OTHER_EPOCHS, UNKNOWN, database(drop=None))

@@ -198,8 +198,11 @@ def test_P52_while_an_order_holds_only_its_member_is_answered() -> None:
         sender="p3", message=Moment(stories.rebuilt, "p3", "RebuildAsk").when().first(ms.RebuildAsk)
     )
     assert orders.when().take(again).deeds == {"JoinOrder"}
+    stamp = orders.when().first(ms.JoinOrder).record.member("p3").join
     for asking in ("", "~"):
-        assert orders.when().take(again, said(asking=asking)).deeds == {"Probe"}
+        assert orders.when().take(again, said(asking=asking, stamp=stamp)).deeds == {"Probe"}
+        earlier = said(asking=asking, stamp=stamp - 1)
+        assert orders.when().take(again, earlier).deeds == {"Standing"}, "F337"
     other = both(given(sender="p2"), said(asking="other", offer=but(peer="p2")))
     assert not orders.when().take(again, other).deeds
 

@@ -80,7 +80,8 @@ def turn_of(trial: Trial) -> Turn:
 def asked_by(name: str, *changes: Change, raft: int = 7001, join: int = 0) -> Trial:
     """This member wants to be taken in, and p1 asks for the epoch 9."""
     trial = leading(*changes, database(reported_epoch=8))
-    ask = ms.RebuildAsk(trial.hosted.incarnation, "a", Member(name, f"h{name}", raft, join))
+    offer, stamp = Member(name, f"h{name}", raft, join), trial.hosted.record.member(name).join
+    ask = ms.RebuildAsk(trial.hosted.incarnation, "a", offer, stamp)
     return trial.take(comes(name, ask)).take(sampled())
 
 

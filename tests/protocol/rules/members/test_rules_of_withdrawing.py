@@ -12,7 +12,7 @@ from protocol.rounds import DropRound
 from protocol.wire import messages as ms
 from protocol.wire.records import Seal
 from tests.protocol.rules import stories
-from tests.protocol.rules.circumstances import comes, exits, recorded, silent
+from tests.protocol.rules.circumstances import comes, exits, recorded, silent, withdrawal
 from tests.protocol.rules.members.births import NAME, OTHER, OTHER_DROPPED
 from tests.protocol.rules.members.steps import (
     answers,
@@ -39,7 +39,7 @@ def test_R8_all_operators_that_wait_for_a_drop_are_told_of_it() -> None:
 
 def test_F164_a_member_without_a_process_stores_each_withdrawal_and_reports_at_once() -> None:
     trial = withdrawn()
-    trial.take(comes("p3", ms.Withdraw(trial.hosted.incarnation, 9)))
+    trial.take(withdrawal("p3", 9))
     assert rows(trial)["withdrawn"].epoch == trial.first(ms.Withdrawn).epoch == 9
     assert trial.take().told(ms.Withdrawn) == ["p3"]
 
@@ -47,7 +47,7 @@ def test_F164_a_member_without_a_process_stores_each_withdrawal_and_reports_at_o
 def test_F164_a_withdrawal_ends_a_sleep_that_was_prepared_and_its_deadlines() -> None:
     trial = at(stories.falls_asleep, "p2", on=ms.SleepProposal).when()
     incarnation = trial.hosted.incarnation
-    trial.take(comes("p3", ms.Withdraw(incarnation, 9)))
+    trial.take(withdrawal("p3", 9))
     assert not trial.hosted.closing
     assert [kind for kind, key in trial.state.timers.names() if key == incarnation] == ["withdrawn"]
 
@@ -104,7 +104,7 @@ def test_F10_clients_that_wait_for_a_dropped_database_get_a_new_one() -> None:
 def test_F164_a_withdrawn_replica_is_not_started_for_doubt_of_its_sleep() -> None:
     trial = at(stories.falls_asleep, "p2", on=ip.InstanceExited).when()
     assert trial.due("doubt")
-    trial.take(comes("p3", ms.Withdraw(trial.hosted.incarnation, 9)))
+    trial.take(withdrawal("p3", 9))
     assert trial.due("doubt") is None
 
 

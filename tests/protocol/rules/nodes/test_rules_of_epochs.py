@@ -50,8 +50,14 @@ ANSWERS = {
     "w": (True, ms.Standing(ID, NEXT, "withdrawn", NEXT)),
     "x": (False, ms.Standing(ID, NEXT, "withdrawn", NEXT)),
     "o": (True, ms.Standing(ID, NEXT, "withdrawn", EPOCH - 1)),
+    "a": (False, ms.Standing(ID, 0, "absent"), True),
+    "l": (
+        True,
+        ms.Standing(ID, NEXT, "active", record=record(version=Version(0, NEXT + 1, 0, ""))),
+    ),
 }
-"""Yes; no; yes and ready; yes but withdrawn; no and withdrawn; withdrawn for a drop that is over."""
+"""Yes; no; yes and ready; yes but withdrawn; no and withdrawn; withdrawn for a drop that is over;
+abstains; yes, with a record that is later than the drop."""
 
 
 def asking(digits: str, purpose: Any, left: str = "") -> Bench:
@@ -142,13 +148,15 @@ def test_F187_a_repair_asks_again_with_the_same_members_in_mind(purpose: str) ->
         ("123", "yxy", both(), "lost drop", True),
         ("123", "ww", both(), "lost drop", False),
         ("123", "yw", node(retired={"p3"}), "lost drop", False),
-        ("123+4", "yw", database(absent={"p3"}), "lost drop", False),
+        ("123+4", "ywa", both(), "lost drop", False),
+        ("123", "yw", database(absent={"p3"}), "", False),
+        ("123", "wl", node(retired={"p3"}), "won", True),
         ("1234", "yyw", both(), "lost drop", True),
         ("123+45", "ywy", both(), "lost drop", True),
         ("12345", "yyw", node(retired={"p4"}), "", False),
     ],
 )
-def test_R8_F165_an_interrupted_drop_is_settled_first_and_only_when_its_end_is_known(
+def test_R8_F165_F336_an_interrupted_drop_is_settled_first_and_only_when_its_end_is_known(
     digits: str, answers: str, change: Change, result: str, spared: bool
 ) -> None:
     bench = asking(digits, "wake").having(change)
@@ -156,6 +164,11 @@ def test_R8_F165_an_interrupted_drop_is_settled_first_and_only_when_its_end_is_k
     assert outcome(bench, answers) == result
     assert coordination.spared(bench.hosted, asked) == spared
     assert bench.hosted.promise.holder == "p1"
+
+
+def test_P54_who_abstains_neither_promises_nor_refuses() -> None:
+    assert outcome(asking("123", "wake").having(silent("p3")), "ya") == ""
+    assert outcome(asking("123", "wake"), "yay") == "won"
 
 
 def test_R8_an_operator_may_drop_again_while_a_member_is_silent() -> None:

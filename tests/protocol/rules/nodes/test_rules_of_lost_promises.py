@@ -25,6 +25,7 @@ from tests.protocol.rules.moments import (
 )
 from tests.protocol.rules.nodes.bench import (
     ALL,
+    BOOTED,
     EPOCH,
     ID,
     IDENTITY,
@@ -78,7 +79,7 @@ def test_P62_a_store_that_only_others_have_named_is_not_behind(store: str) -> No
     [
         (promise_ask(10), 1),
         (promise_ask(9), 0),
-        (ms.Withdraw(ID, 9), 1),
+        (ms.Withdraw(ID, 9, BOOTED + limits.DROP_FRESH), 1),
         (ms.CreateRequest(Attempt(1, "p2"), "myapp", "other", 3), 1),
     ],
 )
@@ -135,7 +136,8 @@ def test_P6_P62_who_has_forgotten_its_promises_agrees_to_nothing_of_that_databas
 
 def test_P54_who_has_lost_both_promises_and_copy_says_that_it_is_absent() -> None:
     bench = Bench(*replica(), FORGOTTEN, rows.Joining(ID, 4)).listened()
-    assert bench.gets(promise_ask(9)).first(ms.Standing).state == "absent"
+    answer = bench.gets(promise_ask(9)).first(ms.PromiseAnswer)
+    assert (answer.granted, answer.abstains, answer.standing.state) == (False, True, "absent")
 
 
 @pytest.mark.parametrize(
@@ -157,7 +159,8 @@ def test_P62_F170_all_others_with_a_say_report_or_half_of_an_even_number(
     bench = Bench(*replica(digits), FORGOTTEN).listened()
     for name in peers(reports):
         bench.gets(recalled(7), name)
-    assert ("PromiseAnswer" in bench.gets(promise_ask(9)).deeds) == again
+    answers = bench.gets(promise_ask(9)).sent(ms.PromiseAnswer)
+    assert any(not one.abstains for one in answers) == again
 
 
 @pytest.mark.parametrize(

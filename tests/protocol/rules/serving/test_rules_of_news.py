@@ -18,6 +18,7 @@ from tests.protocol.rules.circumstances import (
     passes,
     recorded,
     wanted,
+    withdrawal,
     without,
 )
 from tests.protocol.rules.moments import (
@@ -225,7 +226,7 @@ def test_P62_a_record_that_this_store_has_written_and_forgotten_makes_it_listen(
 
 
 def test_R8_a_record_of_a_later_epoch_calls_a_drop_off() -> None:
-    trial = asleep(says("p1", ms.Withdraw, 5), promised(5, "p1"))
+    trial = asleep(withdrawal("p1", 5), promised(5, "p1"))
     assert rows(trial.take(news("hibernating", 9)))["withdrawn"] is None
 
 

@@ -21,6 +21,7 @@ from tests.protocol.rules.circumstances import (
     member,
     passes,
     recorded,
+    withdrawal,
     without,
 )
 from tests.protocol.rules.moments import (
@@ -346,7 +347,7 @@ def test_F185_a_second_copy_starts_without_a_vote() -> None:
 def test_R8_a_drop_ends_the_process_whatever_it_does_and_a_wake_that_waits_for_it() -> None:
     for situation in (starting, active, snapshotting):
         assert "Terminate" in situation(says("p1", ms.Dropped)).deeds
-    trial = stopping(asks()).take(says("p1", ms.Withdraw, 9), promised(9, "p1"))
+    trial = stopping(asks()).take(withdrawal("p1", 9), promised(9, "p1"))
     assert not trial.hosted.wanted
     assert trial.take(exits("stopped")).told(ms.Withdrawn) == ["p1"]
 
