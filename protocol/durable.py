@@ -59,5 +59,5 @@ def _of_replica(hosted: Hosted) -> Iterator[tuple[str, Any]]:
         yield f"joining/{incarnation}", Joining(incarnation, hosted.joining)
     if hosted.outcome is not None:
         yield f"outcome/{incarnation}", hosted.outcome
-    if hosted.withdrawn:
+    if hosted.withdrawal_stored:
         yield f"withdrawn/{incarnation}", Withdrawal(incarnation, hosted.withdrawn)

@@ -56,8 +56,8 @@ class PromiseRound:
     refused: set[Peer] = Factory(set[Peer])
     standings: dict[Peer, Standing] = Factory(dict[Peer, Standing])
     """How each of these stands."""
-    abstaining: set[Peer] = Factory(set[Peer])
-    """Members that have answered this very question that their store is lost."""
+    abstaining: dict[Peer, Standing] = Factory(dict[Peer, Standing])
+    """The same of members that have answered this very question that their store is lost."""
 
 
 @define

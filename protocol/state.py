@@ -251,6 +251,11 @@ class Hosted:
         return self.process != "none" or not asleep
 
     @property
+    def withdrawal_stored(self) -> bool:
+        """Only once its rqlited has ended: that would serve on if the node died before (F339)."""
+        return self.withdrawn > 0 and self.process == "none"
+
+    @property
     def needs_copy(self) -> bool:
         """This member has no usable copy of a born database, and others may have one. So it starts
         nothing by itself: the others must take it in again (P54). If there is only one other, that

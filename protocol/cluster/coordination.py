@@ -132,7 +132,7 @@ def on_promise_answer(
     if asked is None or asked.epoch != message.epoch:
         return
     if message.abstains:
-        asked.abstaining.add(sender)
+        asked.abstaining[sender] = message.standing
     else:
         (asked.granted if message.granted else asked.refused).add(sender)
         asked.standings[sender] = message.standing
@@ -199,7 +199,10 @@ def _withdrawn(hosted: Hosted, asked: PromiseRound) -> set[Peer]:
 
 def _recorded(hosted: Hosted, asked: PromiseRound) -> int:
     """The epoch of the newest record. One that came with an answer is not stored yet (F336)."""
-    records = [hosted.record, *(one.record for one in asked.standings.values())]
+    records = [
+        hosted.record,
+        *(one.record for one in (asked.standings | asked.abstaining).values()),
+    ]
     return max(record.version.epoch for record in records if record is not None)
 
 
@@ -228,7 +231,7 @@ def _drop_known(turn: Turn, hosted: Hosted, asked: PromiseRound) -> bool:
 def _mute(turn: Turn, _hosted: Hosted, asked: PromiseRound) -> set[Peer]:
     """The nodes that will never say whether they have withdrawn the database. One that once had no
     copy is none of them: it may have served ever since (F336)."""
-    return turn.state.retired | asked.abstaining
+    return turn.state.retired | asked.abstaining.keys()
 
 
 def _lose(

@@ -3,8 +3,8 @@
     the node that was asked   asks one member after the other, until the database is gone
     that member               makes sure that the operator still waits (F264), gets an epoch,
                               and asks all members to withdraw the database
-    every member              makes sure that this is not long over (F335), stores it, ends its
-                              rqlited, and starts it no more
+    every member              makes sure that this is not long over (F335), ends its rqlited,
+                              stores that, and starts it no more
     the one that asked them   once a majority has: tells every node that it was dropped
     every node                forgets the record; the members move their copy to the trash (F80)
 
@@ -25,6 +25,8 @@ An only member that has lost its store runs no rqlited, and nobody else has a sa
 the drop by itself, once it is sure that it has the newest record (F328)."""
 
 from __future__ import annotations
+
+from typing import Final
 
 from protocol import endings, limits
 from protocol.cluster import coordination, directory_sync, membership, promises, standing
@@ -51,6 +53,8 @@ from protocol.wire.rows import Withdrawal
 GONE = (
     "it is dropped, and its name is free; its data stays in the trash of its nodes for up to 7 days"
 )
+MANY: Final = 5
+"""Of fewer members, every majority has one without whom no Raft group of theirs serves."""
 
 # --- as the node that the operator asked ----------------------------------------------------------
 
@@ -108,7 +112,7 @@ def on_timer(turn: Turn, incarnation: str) -> None:
             "only a drop that they have already begun may still be finished"
         )
         silent = sorted({*turn.state.known} - {*coordination.heard(turn, turn.state.known)})
-        if heard and silent and len(record.peers) == 1:
+        if heard and silent and len(record.joined) == 1:
             detail += f"; if that one has lost its store, start or retire {', '.join(silent)}"
         for request in turn.state.dropping.pop(incarnation).waiters:
             turn.answer(request, "members-unheard", detail)
@@ -130,7 +134,7 @@ def on_ask(turn: Turn, sender: Peer, message: DropAsk) -> None:
     """It needs no process for that, so the database may sleep."""
     hosted = turn.state.hosted.get(message.incarnation)
     record = turn.state.records.get(message.incarnation) if hosted is None else hosted.record
-    if record is None or (hosted is None and record.peers != (turn.me,)):
+    if record is None or not (_alone(turn, record) if hosted is None else _counts(hosted)):
         standing.tell(turn, sender, message.incarnation)
     elif turn.state.listening or (hosted and hosted.discard) or record.phase == "creating":
         return
@@ -144,6 +148,18 @@ def on_ask(turn: Turn, sender: Peer, message: DropAsk) -> None:
         coordination.seek_epoch(turn, hosted, "drop")
         if message.until < turn.now + coordination.patience(hosted):
             turn.after("promise", hosted.incarnation, message.until - turn.now)
+
+
+def _alone(turn: Turn, record: Record) -> bool:
+    """A newcomer beside the only member has no say."""
+    return [one.peer for one in record.joined] == [turn.me]
+
+
+def _counts(hosted: Hosted) -> bool:
+    """Whether this member takes part in a drop. One without a copy may have no vote in the Raft
+    group. Of five members, two such could drop the database with a third one, while the other two
+    are most of the voters, and serve on (F340)."""
+    return not hosted.needs_copy or len(hosted.record.joined) < MANY
 
 
 def _stale(turn: Turn, message: DropAsk | Withdraw) -> bool:
@@ -175,11 +191,11 @@ def drop(turn: Turn, hosted: Hosted, asked: PromiseRound) -> None:
     withdrawn it."""
     if asked.purpose != "drop" and coordination.spared(hosted, asked):
         _spare(turn, hosted, asked)
-        return
-    _withdraw(turn, hosted, asked.epoch)
-    hosted.drop = DropRound(asked.epoch)
-    _ask_others(turn, hosted, hosted.drop)
-    _report(turn, hosted)
+    elif _counts(hosted):
+        _withdraw(turn, hosted, asked.epoch)
+        hosted.drop = DropRound(asked.epoch)
+        _ask_others(turn, hosted, hosted.drop)
+        _report(turn, hosted)
 
 
 def _spare(turn: Turn, hosted: Hosted, asked: PromiseRound) -> None:
@@ -234,20 +250,22 @@ def _announce(turn: Turn, hosted: Hosted) -> None:
 
 def on_withdraw(turn: Turn, sender: Peer, message: Withdraw) -> None:
     """Withdraw the database, unless a newer epoch is promised, or this one to another node. Ask
-    back first: the drop may have failed long ago, and clients may have written since (F335)."""
+    back first: the drop may have failed long ago, and clients may have written since (F335).
+    A member that has withdrawn it already need not: it has served nobody since."""
     hosted = turn.state.hosted.get(message.incarnation)
     if turn.state.listening:
         return
     if (
         hosted is None
         or hosted.discard
+        or not _counts(hosted)
         or hosted.record.phase == "creating"
         or hosted.record.member(sender) is None
         or message.epoch <= hosted.record.version.epoch
         or not promises.promise(turn, hosted, message.epoch, sender)
     ):
         standing.tell(turn, sender, message.incarnation)
-    elif hosted.withdrawn != message.epoch and _stale(turn, message):
+    elif hosted.withdrawn <= hosted.record.version.epoch and _stale(turn, message):
         until = turn.now + limits.DROP_FRESH
         turn.send(sender, WithdrawCheck(message.incarnation, message.epoch, until))
     else:
@@ -258,17 +276,22 @@ def on_withdraw(turn: Turn, sender: Peer, message: Withdraw) -> None:
 def _withdraw(turn: Turn, hosted: Hosted, epoch: int) -> None:
     """End the process soon, whatever it does: nothing that was acknowledged is lost by that. A
     quarantined database has none."""
-    incarnation = hosted.incarnation
-    if hosted.withdrawn != epoch:
-        hosted.withdrawn = epoch
-        turn.write(f"withdrawn/{incarnation}", Withdrawal(incarnation, epoch))
+    incarnation, before, hosted.withdrawn = hosted.incarnation, hosted.withdrawn, epoch
     if fire(turn, hosted, "withdraw"):
         for kind in process.TIMERS:
             turn.cancel(kind, incarnation)
         endings.end_all(turn, hosted)
         hosted.leaving, hosted.failures = STAYING, 0
         process.hurry(turn, hosted)
+    if before != epoch:
+        _store(turn, hosted)
     _await(turn, hosted)
+
+
+def _store(turn: Turn, hosted: Hosted) -> None:
+    if hosted.withdrawal_stored:
+        row = Withdrawal(hosted.incarnation, hosted.withdrawn)
+        turn.write(f"withdrawn/{hosted.incarnation}", row)
 
 
 def _await(turn: Turn, hosted: Hosted) -> None:
@@ -287,6 +310,7 @@ def _report(turn: Turn, hosted: Hosted) -> None:
 def on_exit(turn: Turn, hosted: Hosted) -> None:
     """Its rqlited has ended."""
     process.free_port(turn, hosted)
+    _store(turn, hosted)
     _report(turn, hosted)
     follow(turn, hosted)
 

@@ -104,7 +104,8 @@ def take_in(turn: Turn, hosted: Hosted, asked: PromiseRound) -> None:
     if work is None or own is None or record is None or not steady(hosted):
         endings.end_rebuild(turn, hosted)
         return
-    begun = work.offer.join and work.offer in (own, evolve(own, raft=own.raft or work.offer.raft))
+    # A newcomer may have another address by now: the group has no voter at its old one (F341).
+    begun = work.offer.join == own.join != 0 and (work.offer == own or not own.raft)
     joining = work.offer if begun else evolve(work.offer, join=asked.epoch)
     work.epoch, work.members = asked.epoch, vacancy.seated(turn, hosted, joining)
     if joining not in work.members:

@@ -111,10 +111,17 @@ def _ask(turn: Turn, hosted: Hosted) -> None:
     turn.after("rebuild", hosted.incarnation, pause)
     resume = hosted.set_aside_at + limits.SET_ASIDE_PAUSE
     pauses = hosted.copies_set_aside > 1 and turn.now < resume
-    if pauses or too_large(turn, hosted) or _copies(turn) + _asked(turn, hosted) >= limits.REBUILDS:
-        return
-    hosted.asks += 1
-    _send_ask(turn, hosted)
+    if too_large(turn, hosted):
+        # Whoever leads next has to know it, so that another node gets the place (F342).
+        _tell_all(turn, hosted)
+    elif not pauses and _copies(turn) + _asked(turn, hosted) < limits.REBUILDS:
+        hosted.asks += 1
+        _send_ask(turn, hosted)
+
+
+def _tell_all(turn: Turn, hosted: Hosted) -> None:
+    for peer in hosted.record.peers:
+        standing.tell(turn, peer, hosted.incarnation)
 
 
 def too_large(turn: Turn, hosted: Hosted) -> bool:
@@ -212,9 +219,7 @@ def complete(turn: Turn, hosted: Hosted, applied: int) -> bool:
             "copy complete", hosted, f"it has applied entry {applied}", "P54", join=hosted.joining
         )
         _forget_copy(turn, hosted)
-        for peer in hosted.record.peers:
-            # Until now they count it as one without a copy.
-            standing.tell(turn, peer, hosted.incarnation)
+        _tell_all(turn, hosted)  # until now they count it as one without a copy
     return True
 
 

@@ -350,7 +350,8 @@ class Quorums:
         withdrawn = [
             peers for key, peers in self._withdrawn.items() if key[0] == record.incarnation
         ]
-        alone = record.peers == (state.config.peer,)  # it withdraws and drops it in one step
+        # An only member withdraws and drops it in one step.
+        alone = [one.peer for one in record.joined] == [state.config.peer]
         agreed = alone or any(_decide(peers, record) for peers in withdrawn)
         agreed |= any(
             incarnation == record.incarnation and _more_than_half(peers, members)

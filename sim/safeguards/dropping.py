@@ -15,7 +15,7 @@ from protocol.state import Hosted
 from protocol.turn import Turn
 from protocol.wire.messages import DropAsk, Withdraw
 from sim.safeguards.safeguard import Safeguard
-from sim.safeguards.switches import MESSAGES, never, replaced
+from sim.safeguards.switches import MESSAGES, always, never, replaced
 
 
 def nobody(*_: object) -> set[str]:
@@ -36,6 +36,10 @@ def however_late(turn: Turn, sender: str, message: Withdraw) -> None:
 
 def ever_absent(turn: Turn, hosted: Hosted, _asked: PromiseRound) -> set[str]:
     return turn.state.retired | hosted.absent
+
+
+def has_withdrawn(hosted: Hosted) -> bool:
+    return hosted.withdrawn > 0
 
 
 DROPPING: Final[tuple[Safeguard, ...]] = (
@@ -74,6 +78,18 @@ DROPPING: Final[tuple[Safeguard, ...]] = (
         "a member that once had no copy is not asked how a drop has ended",
         replaced(coordination, "_mute", ever_absent),
         ("drop_with_a_full_disk",),
+    ),
+    Safeguard(
+        "F339",
+        "a withdrawal is stored before its rqlited has ended",
+        replaced(Hosted, "withdrawal_stored", property(has_withdrawn)),
+        ("killed_while_it_withdraws",),
+    ),
+    Safeguard(
+        "F340",
+        "members without a vote drop a database that the others serve",
+        replaced(dropping, "_counts", always),
+        ("drop_among_members_without_votes",),
     ),
     Safeguard(
         "F328",

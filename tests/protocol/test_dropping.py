@@ -5,8 +5,18 @@ from __future__ import annotations
 from protocol import inputs as ip
 from protocol import limits, views
 from protocol.limits import SECOND
-from protocol.wire.messages import Dropped, Heartbeat, Withdraw, Withdrawn
-from tests.protocol.lives import agreed, asleep, created, drop, formed, nothing, order, record
+from protocol.wire.messages import Dropped, Heartbeat, RebuildAsk, Withdraw, Withdrawn
+from tests.protocol.lives import (
+    agreed,
+    asleep,
+    created,
+    drop,
+    formed,
+    nothing,
+    order,
+    record,
+    until,
+)
 from tests.protocol.several import Several, only
 
 
@@ -222,3 +232,26 @@ def test_R8_R1_who_waits_for_a_database_that_is_dropped_gets_a_new_one() -> None
     assert world.problem(client) is None
     assert before not in world.incarnations()
     assert len(world.incarnations()) == 1
+
+
+def test_F335_F179_a_drop_that_has_begun_ends_although_messages_are_slow() -> None:
+    world = created()
+    order(world, "p1")
+    while world.states()["p1"] != "withdrawn":
+        world.run(limits.MILLISECOND // 2)
+    world.delays = lambda: (1400 * limits.MILLISECOND,)
+    world.run(60 * SECOND)
+    assert "withdrawn" not in world.states().values()
+
+
+def test_F328_a_newcomer_beside_an_only_member_without_its_store_holds_no_drop_up() -> None:
+    world = created(3, rf=1)
+    (alone,) = record(world).peers
+    world.lose = only(RebuildAsk)
+    wish = {"incarnation": record(world).incarnation, "sleep_after": -1, "replicas": 2}
+    world.command(alone, ip.SetPreference, **wish)
+    until(world, "newcomer named")
+    while record(world).phase != "hibernating":
+        world.run(SECOND // 100)
+    wiped(world, alone)
+    assert drop(world, alone) == ""

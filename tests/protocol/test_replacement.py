@@ -405,3 +405,34 @@ def test_F338_the_time_without_a_vote_begins_anew_for_each_repair(leads: bool) -
     hosted.voters, hosted.leader = voters[:2], True
     later = Turn(world.state("p1"), None, world.now + 2 * limits.JOIN_LEASE)
     assert vacancy.lost(later, hosted) == ()
+
+
+def test_F341_a_second_member_that_gets_another_address_while_it_copies_gets_its_vote() -> None:
+    world = Several(3, 1, hibernation_timeout=0)
+    world.run(2 * SECOND)
+    world.ask("p1")
+    world.run(2 * SECOND)
+    wish = {"incarnation": record(world).incarnation, "sleep_after": 0, "replicas": 2}
+    world.command("p1", ip.SetPreference, **wish)
+    until(world, "copy begun")
+    (new,) = [one.peer for one in record(world).members if not one.raft]
+    world.crash(new)
+    world.machines[new].config = evolve(world.machines[new].config, host="elsewhere")
+    world.run(SECOND)
+    world.boot(new)
+    world.run(10 * SECOND)
+    assert (len(voters(world)), record(world).member(new).host) == (2, "elsewhere")
+
+
+def test_F342_a_member_without_room_is_replaced_although_another_one_leads_by_now() -> None:
+    world = Several(4, 3, hibernation_timeout=0)
+    world.run(2 * SECOND)
+    world.ask("p1")
+    world.run(2 * SECOND)
+    world.step("p3", ip.DiskChanged, short=False, spare=COPY_BYTES - 1)
+    lose(world, "p3")
+    world.run(30 * SECOND)
+    (group,) = world.groups.values()
+    group.yields.add(group.leader)
+    world.run(limits.COPY_WINDOW + 30 * SECOND)
+    assert (record(world).peers, len(voters(world))) == (("p1", "p2", "p4"), 3)

@@ -1,0 +1,16 @@
+title: A node is killed just before it ends its rqlited for a drop (F339, F165)
+story: |
+  An operator drops a database on n1, which withdraws it and loses n3. The node n2 is killed as it is
+  about to end its rqlited. That lives on, and serves the clients of n3 long after the operator was
+  told that the drop has failed. When n2 is back, it has stored no withdrawal. So the database stays.
+lasts: 70s
+nodes: {count: 3, replication_factor: 3, health_interval: 1s}
+workload:
+  - {database: shop/orders, at: 2s, writes: 1.0}
+  - {database: shop/orders, node: n3, at: 3s, every: 500ms, until: 65s, writes: 0.5}
+faults:
+  - {drop: database, database: shop/orders, node: n1, at: 10s}
+  - {partition: both, node: n1, source: n3, at: {event: Terminate}, for: 45s}
+  - {kill: node, node: n2, at: {event: Terminate}, back: 40s}
+expect:
+  - {never: database dropped}
