@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+from functools import partial
 from pathlib import Path
+from typing import Any
 
 import pytest
 import trio
 
 from runtime.spawned_cluster import ask
-from tests.cluster.cluster_world import cluster, die, until_rows
-from tests.node.node_world import event, until_asleep, until_one
+from tests.cluster.cluster_world import cluster, die, members, until_rows
+from tests.node.node_world import LOOK, World, event, until_asleep, until_one
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 
@@ -44,3 +46,51 @@ async def test_R44_P51_P53_a_dead_machine_is_replaced_and_its_old_copy_is_set_as
         rows = await dead.rows("users", "SELECT DISTINCT n FROM t ORDER BY n")
         assert [row["n"] for row in rows] == [7, 8]
         assert (await ask(dead.node, "status"))["advice"] == []
+
+
+@pytest.mark.parametrize("step", ["new member", "copy complete"])
+async def test_F71_a_replacement_that_dies_is_replaced_in_its_turn(
+    tmp_path: Path, step: str
+) -> None:
+    """It dies for good as soon as it is named, or as soon as it has joined. Six nodes, so that the
+    four that are left are most of them."""
+    replaced = {"replication_factor": 3, "replace_after": "3s"}
+    async with cluster(tmp_path, 6, database=replaced) as nodes:
+        await nodes[0].execute("users", "CREATE TABLE t (n INT)")
+        await nodes[0].execute("users", "INSERT INTO t VALUES (7)")
+        view = await until_one(nodes[0], lambda one: one["phase"] == "active")
+        (*left, dead), others = members(nodes, view)
+        chosen: list[World] = []
+        for node in others:
+            node.trap(event(step), partial(kill_the_first, node, chosen))
+        await die(dead)
+        others.remove(await first_to(others, step))
+        await first_to(others, "copy complete")
+        await left[0].execute("users", "INSERT INTO t VALUES (8)")
+
+        def without_the_dead(one: dict[str, Any]) -> bool:
+            peers = {member["peer"] for member in one["members"]}
+            return len(peers) == 3 and not peers & {dead.peer, chosen[0].peer}
+
+        for member in members(nodes, await until_one(left[0], without_the_dead))[0]:
+            await until_rows(member, [7, 8])
+
+
+def kill_the_first(node: World, dead: list[World]) -> None:
+    """Its machine dies, unless another one has."""
+    if not dead:
+        dead.append(node)
+        its = node.rqliteds()
+        node.kill()
+        for process in its:
+            process.kill()
+
+
+async def first_to(nodes: list[World], step: str) -> World:
+    """The first of these nodes that takes this step."""
+    with trio.fail_after(90):
+        while True:
+            for node in nodes:
+                if node.count(event(step)):
+                    return node
+            await trio.sleep(LOOK)

@@ -4,11 +4,13 @@ serves, and the rest says what to do."""
 from __future__ import annotations
 
 import sys
+from collections import Counter
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
 import httpx
+import psutil
 import pytest
 import trio
 
@@ -58,6 +60,45 @@ async def test_F33_three_machines_lose_their_power_at_once_and_serve_all_that_wa
         assert await nodes[2].rows("sleepy", "SELECT n FROM t") == [{"n": 1}]
         await until_asleep(nodes)
         await until_asleep(nodes, "sleepy")
+
+
+@pytest.mark.long
+async def test_F69_ten_nodes_restart_at_once_and_each_replica_runs_once(tmp_path: Path) -> None:
+    """Only the nodes are killed, so each of them finds its rqlited still running."""
+    names = [f"d{number}" for number in range(6)]
+    slower = [{"discovery": {"health_check_interval": "5s"}}] * 10  # they share one machine
+    async with cluster(tmp_path, 10, each=slower, database={"replication_factor": 3}) as nodes:
+        for name, node in zip(names, nodes, strict=False):
+            await node.execute(name, "CREATE TABLE t (name TEXT)")
+            await node.execute(name, f"INSERT INTO t VALUES ('{name}')")
+        since = [len(node.lines) for node in nodes]
+        for node in nodes:
+            node.kill()
+        for node in nodes:
+            await node.node.process.wait()
+        async with trio.open_nursery() as nursery:
+            for node in nodes:
+                nursery.start_soon(node.start)
+        for node, seen in zip(nodes, since, strict=True):
+            await node.until(merged, since=seen, within=120)
+        for name, node in zip(names, reversed(nodes), strict=False):
+            with trio.fail_after(120):
+                while (reply := await node.post("query", name, "SELECT name FROM t")).is_error:
+                    await trio.sleep(1)
+            assert reply.json()["items"] == [{"name": name}]
+        assert max(running(tmp_path).values()) == 1
+        for node, seen in zip(nodes, since, strict=True):
+            assert node.count(event("replacement needed"), since=seen) == 0
+
+
+def running(directory: Path) -> Counter[str]:
+    """How many rqlited run on each replica below this directory, whoever has started them."""
+    found = (one.info["cmdline"] for one in psutil.process_iter(["cmdline"]))
+    return Counter(
+        line[-1]
+        for line in found
+        if line and line[0].endswith("rqlited") and line[-1].startswith(f"{directory}/")
+    )
 
 
 async def readiness(node: World, kind: str) -> dict[str, Any]:
