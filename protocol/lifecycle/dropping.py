@@ -26,8 +26,6 @@ the drop by itself, once it is sure that it has the newest record (F328)."""
 
 from __future__ import annotations
 
-from typing import Final
-
 from protocol import endings, limits
 from protocol.cluster import coordination, directory_sync, membership, promises, standing
 from protocol.ids import Peer
@@ -53,8 +51,6 @@ from protocol.wire.rows import Withdrawal
 GONE = (
     "it is dropped, and its name is free; its data stays in the trash of its nodes for up to 7 days"
 )
-MANY: Final = 5
-"""Of fewer members, every majority has one without whom no Raft group of theirs serves."""
 
 # --- as the node that the operator asked ----------------------------------------------------------
 
@@ -134,7 +130,7 @@ def on_ask(turn: Turn, sender: Peer, message: DropAsk) -> None:
     """It needs no process for that, so the database may sleep."""
     hosted = turn.state.hosted.get(message.incarnation)
     record = turn.state.records.get(message.incarnation) if hosted is None else hosted.record
-    if record is None or not (_alone(turn, record) if hosted is None else _counts(hosted)):
+    if record is None or (hosted is None and not _alone(turn, record)):
         standing.tell(turn, sender, message.incarnation)
     elif turn.state.listening or (hosted and hosted.discard) or record.phase == "creating":
         return
@@ -153,13 +149,6 @@ def on_ask(turn: Turn, sender: Peer, message: DropAsk) -> None:
 def _alone(turn: Turn, record: Record) -> bool:
     """A newcomer beside the only member has no say."""
     return [one.peer for one in record.joined] == [turn.me]
-
-
-def _counts(hosted: Hosted) -> bool:
-    """Whether this member takes part in a drop. One without a copy may have no vote in the Raft
-    group. Of five members, two such could drop the database with a third one, while the other two
-    are most of the voters, and serve on (F340)."""
-    return not hosted.needs_copy or len(hosted.record.joined) < MANY
 
 
 def _stale(turn: Turn, message: DropAsk | Withdraw) -> bool:
@@ -191,11 +180,11 @@ def drop(turn: Turn, hosted: Hosted, asked: PromiseRound) -> None:
     withdrawn it."""
     if asked.purpose != "drop" and coordination.spared(hosted, asked):
         _spare(turn, hosted, asked)
-    elif _counts(hosted):
-        _withdraw(turn, hosted, asked.epoch)
-        hosted.drop = DropRound(asked.epoch)
-        _ask_others(turn, hosted, hosted.drop)
-        _report(turn, hosted)
+        return
+    _withdraw(turn, hosted, asked.epoch)
+    hosted.drop = DropRound(asked.epoch)
+    _ask_others(turn, hosted, hosted.drop)
+    _report(turn, hosted)
 
 
 def _spare(turn: Turn, hosted: Hosted, asked: PromiseRound) -> None:
@@ -258,7 +247,6 @@ def on_withdraw(turn: Turn, sender: Peer, message: Withdraw) -> None:
     if (
         hosted is None
         or hosted.discard
-        or not _counts(hosted)
         or hosted.record.phase == "creating"
         or hosted.record.member(sender) is None
         or message.epoch <= hosted.record.version.epoch

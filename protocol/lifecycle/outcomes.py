@@ -212,7 +212,7 @@ def on_exited(turn: Turn, exited: InstanceExited) -> None:
             wake.on_exit(turn, hosted, exited, asked)
         case "hibernating":
             stopping.on_exit(turn, hosted, exited)
-        case "withdrawn":
+        case "withdrawn" | "quarantined" if hosted.withdrawn:
             dropping.on_exit(turn, hosted)
         case "active" | "idle" | "replacing":
             _crashed(turn, hosted, exited, lived)

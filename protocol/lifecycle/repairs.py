@@ -118,7 +118,8 @@ def _find_leaders(turn: Turn) -> None:
         known = hosted.leader and _all_vote(hosted)
         if known or hosted.rebuilding is not None or not intake.steady(hosted):
             continue
-        if hosted.absent or not vacancy.settled(turn, hosted.record):
+        lacking = not hosted.absent.isdisjoint(hosted.record.peers)
+        if lacking or not vacancy.settled(turn, hosted.record):
             process.probe(turn, hosted, "idle")
 
 

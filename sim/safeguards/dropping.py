@@ -15,7 +15,7 @@ from protocol.state import Hosted
 from protocol.turn import Turn
 from protocol.wire.messages import DropAsk, Withdraw
 from sim.safeguards.safeguard import Safeguard
-from sim.safeguards.switches import MESSAGES, always, never, replaced
+from sim.safeguards.switches import MESSAGES, never, replaced
 
 
 def nobody(*_: object) -> set[str]:
@@ -84,12 +84,6 @@ DROPPING: Final[tuple[Safeguard, ...]] = (
         "a withdrawal is stored before its rqlited has ended",
         replaced(Hosted, "withdrawal_stored", property(has_withdrawn)),
         ("killed_while_it_withdraws",),
-    ),
-    Safeguard(
-        "F340",
-        "members without a vote drop a database that the others serve",
-        replaced(dropping, "_counts", always),
-        ("drop_among_members_without_votes",),
     ),
     Safeguard(
         "F328",

@@ -111,9 +111,6 @@ PROOFS: Final[dict[str, Callable[[], None]]] = {
         "drop_with_a_full_disk"
     ),
     "F339 a withdrawal is stored before its rqlited has ended": story("killed_while_it_withdraws"),
-    "F340 members without a vote drop a database that the others serve": story(
-        "drop_among_members_without_votes"
-    ),
     "F337 a late request for a copy throws a complete one away": story(
         "request_for_a_copy_comes_late"
     ),

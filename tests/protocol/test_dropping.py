@@ -2,22 +2,25 @@
 
 from __future__ import annotations
 
+import pytest
+
 from protocol import inputs as ip
 from protocol import limits, views
 from protocol.limits import SECOND
-from protocol.wire.messages import Dropped, Heartbeat, RebuildAsk, Withdraw, Withdrawn
+from protocol.wire.messages import Dropped, Heartbeat, RebuildAsk, RecordNews, Withdraw, Withdrawn
 from tests.protocol.lives import (
     agreed,
     asleep,
     created,
     drop,
     formed,
+    lose,
     nothing,
     order,
     record,
     until,
 )
-from tests.protocol.several import Several, only
+from tests.protocol.several import COPY_BYTES, Several, only
 
 
 def test_R8_F10_a_dropped_database_is_gone_everywhere_and_its_name_is_free() -> None:
@@ -255,3 +258,55 @@ def test_F328_a_newcomer_beside_an_only_member_without_its_store_holds_no_drop_u
         world.run(SECOND // 100)
     wiped(world, alone)
     assert drop(world, alone) == ""
+
+
+def test_F339_a_member_that_was_stopping_for_a_quarantine_stores_its_withdrawal() -> None:
+    world = created()
+    old = record(world)
+    news = RecordNews(old.at(old.version._replace(epoch=9), "quarantined", None))
+    for peer in world.machines:
+        world.step(peer, ip.Received, sender="p2" if peer == "p1" else "p1", message=news)
+    assert drop(world, "p1") == ""
+
+
+def of_five() -> Several:
+    world = Several(5, 5, hibernation_timeout=0)
+    world.run(2 * SECOND)
+    world.ask("p1")
+    world.run(3 * SECOND)
+    return world
+
+
+def without_room(world: Several, *peers: str) -> None:
+    """These members lose their copies and their votes, and cannot begin new copies."""
+    for peer in peers:
+        world.step(peer, ip.DiskChanged, short=False, spare=COPY_BYTES - 1)
+        lose(world, peer)
+        world.run(20 * SECOND)
+
+
+def test_R8_a_database_of_which_most_copies_are_lost_can_be_dropped() -> None:
+    world = of_five()
+    for peer in ("p3", "p4", "p5"):
+        lose(world, peer)
+    world.run(10 * SECOND)
+    assert drop(world, "p1") == ""
+
+
+def test_R8_a_drop_that_needs_members_without_a_copy_ends() -> None:
+    world = of_five()
+    without_room(world, "p4", "p5")
+    world.crash("p3")
+    world.retire("p1", "p3")
+    world.run(10 * SECOND)
+    assert drop(world, "p1") == ""
+
+
+@pytest.mark.xfail(strict=True, reason="a known fault: see decision 0036")
+def test_F340_nobody_hears_of_a_drop_while_most_voters_serve() -> None:
+    world = of_five()
+    without_room(world, "p4", "p5")
+    world.partition("p1", "p2")
+    world.run(5 * SECOND)
+    (group,) = world.groups.values()
+    assert drop(world, "p3") != "" or not group.leader

@@ -436,3 +436,6 @@ def test_F342_a_member_without_room_is_replaced_although_another_one_leads_by_no
     group.yields.add(group.leader)
     world.run(limits.COPY_WINDOW + 30 * SECOND)
     assert (record(world).peers, len(voters(world))) == (("p1", "p2", "p4"), 3)
+    before = world.state("p1").probes
+    world.run(100 * SECOND)
+    assert world.state("p1").probes - before < 10, "nobody is absent any more"
