@@ -206,9 +206,15 @@ def _recorded(hosted: Hosted, asked: PromiseRound) -> int:
     return max(record.version.epoch for record in records if record is not None)
 
 
+def _bound(asked: PromiseRound) -> set[Peer]:
+    """The members that will do nothing under an earlier epoch any more. So is one that has refused
+    because it has promised this epoch to another node, or a later one (F343)."""
+    return {peer for peer, one in asked.standings.items() if one.promised >= asked.epoch}
+
+
 def spared(hosted: Hosted, asked: PromiseRound) -> bool:
     """Whether no majority has withdrawn the database, nor ever will under an earlier epoch."""
-    others = asked.granted - _withdrawn(hosted, asked)
+    others = _bound(asked) - _withdrawn(hosted, asked)
     members = len(hosted.record.joined)
     return sum(hosted.record.counts(peer) for peer in others) > members - hosted.record.quorum
 
@@ -220,11 +226,11 @@ def _drop_known(turn: Turn, hosted: Hosted, asked: PromiseRound) -> bool:
     withdrawn = _withdrawn(hosted, asked)
     if not withdrawn or asked.purpose == "drop":
         return True
-    silent = {one.peer for one in hosted.record.joined} - asked.standings.keys()
+    unknown = {one.peer for one in hosted.record.joined} - _bound(asked) - withdrawn
     return (
         spared(hosted, asked)
         or enough(withdrawn, hosted.record)
-        or silent <= _mute(turn, hosted, asked)
+        or unknown <= _mute(turn, hosted, asked)
     )
 
 

@@ -42,6 +42,14 @@ def has_withdrawn(hosted: Hosted) -> bool:
     return hosted.withdrawn > 0
 
 
+def only_granted(asked: PromiseRound) -> set[str]:
+    return asked.granted
+
+
+def all_that_answered(turn: Turn, _hosted: Hosted, asked: PromiseRound) -> set[str]:
+    return turn.state.retired | asked.refused
+
+
 DROPPING: Final[tuple[Safeguard, ...]] = (
     Safeguard(
         "F164",
@@ -84,6 +92,12 @@ DROPPING: Final[tuple[Safeguard, ...]] = (
         "a withdrawal is stored before its rqlited has ended",
         replaced(Hosted, "withdrawal_stored", property(has_withdrawn)),
         ("killed_while_it_withdraws",),
+    ),
+    Safeguard(
+        "F343",
+        "a member that refuses an epoch counts as one that may have withdrawn the database",
+        lambda: patch.multiple(coordination, _bound=only_granted, _mute=all_that_answered),
+        ("drop_settled_despite_a_refusal",),
     ),
     Safeguard(
         "F328",

@@ -83,7 +83,7 @@ async def test_F69_ten_nodes_restart_at_once_and_each_replica_runs_once(tmp_path
             await node.until(merged, since=seen, within=120)
         for name, node in zip(names, reversed(nodes), strict=False):
             with trio.fail_after(120):
-                while (reply := await node.post("query", name, "SELECT name FROM t")).is_error:
+                while (reply := await node.post("query", name, "SELECT name FROM t")).is_error:  # noqa: ASYNC110 (a client that tries again)
                     await trio.sleep(1)
             assert reply.json()["items"] == [{"name": name}]
         assert max(running(tmp_path).values()) == 1

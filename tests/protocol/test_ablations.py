@@ -111,6 +111,9 @@ PROOFS: Final[dict[str, Callable[[], None]]] = {
         "drop_with_a_full_disk"
     ),
     "F339 a withdrawal is stored before its rqlited has ended": story("killed_while_it_withdraws"),
+    "F343 a member that refuses an epoch counts as one that may have withdrawn the database": story(
+        "drop_settled_despite_a_refusal"
+    ),
     "F337 a late request for a copy throws a complete one away": story(
         "request_for_a_copy_comes_late"
     ),

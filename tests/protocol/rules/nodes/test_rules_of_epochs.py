@@ -50,6 +50,7 @@ ANSWERS = {
     "w": (True, ms.Standing(ID, NEXT, "withdrawn", NEXT)),
     "x": (False, ms.Standing(ID, NEXT, "withdrawn", NEXT)),
     "o": (True, ms.Standing(ID, NEXT, "withdrawn", EPOCH - 1)),
+    "s": (False, ms.Standing(ID, NEXT - 1, "active")),
     "a": (False, ms.Standing(ID, 0, "absent"), True),
     "l": (
         True,
@@ -57,7 +58,7 @@ ANSWERS = {
     ),
 }
 """Yes; no; yes and ready; yes but withdrawn; no and withdrawn; withdrawn for a drop that is over;
-abstains; yes, with a record that is later than the drop."""
+no, without a promise of its own; abstains; yes, with a record that is later than the drop."""
 
 
 def asking(digits: str, purpose: Any, left: str = "") -> Bench:
@@ -144,7 +145,8 @@ def test_F187_a_repair_asks_again_with_the_same_members_in_mind(purpose: str) ->
         ("123", "yo", both(), "won", True),
         ("123", "yw", silent("p3"), "", False),
         ("123", "ywy", both(), "lost drop", True),
-        ("123", "ywn", both(), "lost drop", False),
+        ("123", "ywn", both(), "lost drop", True),
+        ("123", "yws", both(), "lost", False),
         ("123", "yxy", both(), "lost drop", True),
         ("123", "ww", both(), "lost drop", False),
         ("123", "yw", node(retired={"p3"}), "lost drop", False),
@@ -156,14 +158,14 @@ def test_F187_a_repair_asks_again_with_the_same_members_in_mind(purpose: str) ->
         ("12345", "yyw", node(retired={"p4"}), "", False),
     ],
 )
-def test_R8_F165_F336_an_interrupted_drop_is_settled_first_and_only_when_its_end_is_known(
+def test_R8_F165_F336_F343_an_interrupted_drop_is_settled_first_and_only_when_its_end_is_known(
     digits: str, answers: str, change: Change, result: str, spared: bool
 ) -> None:
     bench = asking(digits, "wake").having(change)
     asked = bench.hosted.round
     assert outcome(bench, answers) == result
     assert coordination.spared(bench.hosted, asked) == spared
-    assert bench.hosted.promise.holder == "p1"
+    assert bench.hosted.promise.holder == ("" if result == "lost" else "p1")
 
 
 def test_P54_who_abstains_neither_promises_nor_refuses() -> None:

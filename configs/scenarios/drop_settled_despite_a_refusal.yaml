@@ -1,0 +1,17 @@
+title: A member refuses the epoch in which a failed drop is settled (F343, F165)
+story: |
+  n1 withdraws a database, and stands still before anybody hears of that. The operator asks n2,
+  which promises itself some epochs in vain. Clients write on. When n1 goes on, n3 promises it the
+  next epoch, and n2 refuses it. Neither has withdrawn the database, so it is not dropped.
+seed: 94800762
+lasts: 60s
+nodes: {count: 3, replication_factor: 3, health_interval: 2s, hibernation_timeout: 20s, stop_timeout: 1s}
+workload:
+  - {database: shop/orders, at: 4s, node: n2, until: 60s, every: 1500ms, writes: 1.0}
+faults:
+  - {drop: database, at: 10s, node: n2, database: shop/orders}
+  - {pause: node, at: {event: Terminate}, node: n1, for: 35s}
+  - {partition: both, at: 10803ms, node: n2, for: 8s, side: [n2]}
+expect:
+  - {seen: not dropped after all, after: 44s, at: 50s}
+  - {never: database dropped}
