@@ -263,10 +263,13 @@ def test_F328_a_newcomer_beside_an_only_member_without_its_store_holds_no_drop_u
 def test_F339_a_member_that_was_stopping_for_a_quarantine_stores_its_withdrawal() -> None:
     world = created()
     old = record(world)
-    news = RecordNews(old.at(old.version._replace(epoch=9), "quarantined", None))
+    news = RecordNews(old.at(old.version._replace(sequence=9), "quarantined", None))
     for peer in world.machines:
         world.step(peer, ip.Received, sender="p2" if peer == "p1" else "p1", message=news)
-    assert drop(world, "p1") == ""
+    order(world, "p1")
+    for _ in range(30):
+        world.run(limits.MILLISECOND)  # each run ends with a look at what is on the disks
+    assert not world.incarnations()
 
 
 def of_five() -> Several:
