@@ -36,6 +36,8 @@ from protocol.wire.records import enough
 
 OVERTAKEN: Final = "a newer epoch was promised while the door was closing"
 """Why a member gives up a sleep for which its vote would be void (P32)."""
+COPYING: Final = "its copy is being made"
+"""Why a member that has just joined refuses a sleep."""
 
 # --- idleness -------------------------------------------------------------------------------------
 
@@ -167,7 +169,7 @@ def on_proposal(turn: Turn, sender: Peer, message: SleepProposal) -> None:
     hosted = turn.state.hosted.get(message.incarnation)
     copying = hosted is not None and hosted.joining != 0 and hosted.process in ("starting", "ready")
     if hosted is not None and copying and turn.now < hosted.woken_at + limits.COPY_HOLD:
-        _refuse(turn, hosted, sender, message.epoch, "its copy is being made")
+        _refuse(turn, hosted, sender, message.epoch, COPYING)
         return
     if hosted is None or hosted.lost:
         # This member has no copy, so nobody uses one here and nothing will start. Its answer counts

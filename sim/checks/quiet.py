@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import Final
 
 from protocol.effects import Decision, Effects
-from protocol.lifecycle.sleep import OVERTAKEN
+from protocol.lifecycle.sleep import COPYING, OVERTAKEN
 from protocol.wire.messages import Heartbeat
 from sim.violation import Violation
 
@@ -46,6 +46,7 @@ OF_CLIENTS: Final = (
     "active here",
     "another epoch is promised",
     OVERTAKEN,
+    COPYING,
     "since the leader was asked",
 )
 """Good reasons to give up a sleep: a client came, on this node or another; its entry reached a
