@@ -325,7 +325,7 @@ class Quorums:
                 "P10", f"{me} confirms {record.incarnation} beside another one: {sorted(living)}"
             )
 
-    def _drop(self, _machine: Site, state: State, message: Dropped) -> None:
+    def _drop(self, machine: Site, state: State, message: Dropped) -> None:
         record = self._records.get(message.incarnation)
         # The birth may be confirmed and dropped in one step: then no record of it was ever durable.
         self._dropped.add(message.incarnation)
@@ -333,6 +333,7 @@ class Quorums:
             return
         me, internal = state.config.peer, record.birth.internal
         if message.incarnation in self._born:
+            self._withdrawn_last(machine, state, record)
             self._drop_born(state, self._newest[message.incarnation])
             return
         stored = [
@@ -342,6 +343,15 @@ class Quorums:
         ]
         if not any(_decide(peers, record) for peers in stored):
             raise Violation("P12", f"{me} drops {internal}, and no majority has stored that")
+
+    def _withdrawn_last(self, machine: Site, state: State, record: Record) -> None:
+        """If the rqlited of the member that sees to a drop is the last one to end, that member
+        withdraws and drops the database in one step. It stores only the drop (F339)."""
+        me, incarnation = state.config.peer, record.incarnation
+        if machine.running(record.birth.internal) is None and incarnation not in state.records:
+            for begun, epoch, holder in self._drops:
+                if (begun, holder) == (incarnation, me):
+                    self._withdrawn[incarnation, epoch].add(me)
 
     def _drop_born(self, state: State, record: Record) -> None:
         """An operator drops a database. A majority of its members has withdrawn it before, or can
