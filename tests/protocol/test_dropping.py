@@ -185,17 +185,22 @@ def test_F165_a_drop_that_others_may_know_of_is_carried_on() -> None:
     assert client in world.answers
 
 
-def test_F336_a_member_that_has_lost_its_store_holds_no_drop_up() -> None:
-    """p1 has withdrawn it, p2 has not, and p3 will never know whether it had."""
-    world = asleep()
+def only_p1_withdraws(world: Several) -> None:
+    """An operator's drop fails, since its orders are lost. Meanwhile p3 has crashed."""
     world.lose = only(Withdraw)
     order(world, "p1")
     world.run(SECOND)
     world.crash("p3")
+    world.lose = nothing
     world.partition("p1")
     world.run(12 * SECOND)  # the operator's node has given up
-    world.lose = nothing
     world.cut.clear()
+
+
+def test_F336_a_member_that_has_lost_its_store_holds_no_drop_up() -> None:
+    """p1 has withdrawn it, p2 has not, and p3 will never know whether it had."""
+    world = asleep()
+    only_p1_withdraws(world)
     wiped(world, "p3")
     world.run(20 * SECOND)
     assert not world.incarnations()
@@ -204,14 +209,7 @@ def test_F336_a_member_that_has_lost_its_store_holds_no_drop_up() -> None:
 def test_F165_what_a_silent_member_may_know_is_waited_for_or_ordered_again() -> None:
     """p1 has withdrawn it, p2 has not, and p3 is silent: perhaps p1 and p3 were a majority."""
     world = created()
-    world.lose = only(Withdraw)
-    order(world, "p1")
-    world.run(SECOND)
-    world.crash("p3")
-    world.lose = nothing
-    world.partition("p1")
-    world.run(12 * SECOND)  # the operator's node has given up
-    world.cut.clear()
+    only_p1_withdraws(world)
     world.run(20 * SECOND)
     assert len(world.incarnations()) == 1
     assert world.states()["p1"] == "withdrawn"
