@@ -157,7 +157,7 @@ def _alone(state: State) -> list[str]:
         for one in state.records.values()
         if one.incarnation not in state.hosted
         and one.phase in ("active", "hibernating")
-        and one.peers == (state.config.peer,)
+        and one.only(state.config.peer)
     ]
     if not lost or state.listening:
         return []

@@ -55,6 +55,7 @@ ONLY: Final[dict[str, Waits]] = {
     "start": lambda hosted: hosted.process == "starting",
     "behind": lambda hosted: hosted.state == "hibernating",
     "activate": lambda hosted: hosted.state in ("active", "idle"),
+    "unsettled": lambda hosted: hosted.unsettled != 0,
     "rebuild": lambda hosted: (
         hosted.rebuilding is not None
         or hosted.asks_for_copy

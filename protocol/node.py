@@ -216,6 +216,7 @@ def _on_promise_ask(turn: Turn, sender: str, message: PromiseAsk) -> None:
     hosted = turn.state.hosted.get(message.incarnation)
     if rollback.may_promise(turn, message.incarnation):
         coordination.on_promise_ask(turn, sender, message)
+        dropping.on_promised(turn, sender, message)
     elif hosted is not None and hosted.lost:
         coordination.abstain(turn, sender, message)
 
@@ -406,6 +407,7 @@ _TIMERS: Final[dict[str, Callable[[Turn, str], None]]] = {
     "current": _of_database(current.on_timer),
     "behind": _of_database(current.on_behind),
     "withdrawn": _of_database(dropping.on_patience),
+    "unsettled": _of_database(dropping.on_unsettled),
     "backoff": _of_database(process.on_backoff),
     "reprobe": _of_database(outcomes.on_reprobe),
     "start": admission.on_started,

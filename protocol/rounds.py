@@ -189,6 +189,8 @@ class DropRound:
     successor asks for an epoch of its own."""
 
     epoch: int
+    mute: set[Peer]
+    """Nodes that cannot withdraw it and need not: they are retired, or have lost their store."""
     withdrawn: set[Peer] = Factory(set[Peer])
     """Those that have, and whose rqlited has ended."""
 

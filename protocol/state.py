@@ -203,6 +203,8 @@ class Hosted:
     starts nothing until it knows whether the drop is final. 0: it has not. Durable, as a row of its
     own."""
     drop: DropRound | None = None
+    unsettled: int = 0
+    """The last epoch that this member may have promised to another one for a drop (F344)."""
 
     waiters: list[int] = Factory(list[int])
     discard: bool = False

@@ -10,8 +10,8 @@ workload:
   - {database: shop/orders, at: 4s, node: n2, until: 60s, every: 1500ms, writes: 1.0}
 faults:
   - {drop: database, at: 10s, node: n2, database: shop/orders}
-  - {pause: node, at: {event: Terminate}, node: n1, for: 35s}
+  - {pause: node, at: {event: Terminate}, node: n1, for: 9500ms}
   - {partition: both, at: 10803ms, node: n2, for: 8s, side: [n2]}
 expect:
-  - {seen: not dropped after all, after: 44s, at: 50s}
+  - {seen: not dropped after all, after: 19s, at: 25s}
   - {never: database dropped}

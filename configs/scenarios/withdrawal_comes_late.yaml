@@ -15,4 +15,4 @@ faults:
   - {partition: both, node: n1, source: n3, at: {event: Terminate}, for: 45s}
 expect:
   - {never: database dropped}
-  - {seen: not dropped after all, after: 49s, at: 65s}
+  - {seen: woken, node: n1, after: 49s, at: 65s}

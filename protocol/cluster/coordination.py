@@ -222,22 +222,29 @@ def spared(hosted: Hosted, asked: PromiseRound) -> bool:
 def _drop_known(turn: Turn, hosted: Hosted, asked: PromiseRound) -> bool:
     """Whether the answers show how a drop has ended that was interrupted. If members are silent
     that could know it, nothing is decided before they are heard again. But an operator may drop the
-    database once more."""
-    withdrawn = _withdrawn(hosted, asked)
-    if not withdrawn or asked.purpose == "drop":
+    database once more. No drop begins or goes on while the silent ones could serve (F340)."""
+    withdrawn, ordered = _withdrawn(hosted, asked), asked.purpose == "drop"
+    if not ordered and (not withdrawn or spared(hosted, asked)):
         return True
+    gone = mute(turn, asked)
     unknown = {one.peer for one in hosted.record.joined} - _bound(asked) - withdrawn
-    return (
-        spared(hosted, asked)
-        or enough(withdrawn, hosted.record)
-        or unknown <= _mute(turn, hosted, asked)
-    )
+    goes_on = ordered or enough(withdrawn, hosted.record) or unknown <= gone
+    return goes_on and none_could_serve(hosted.record, asked.granted | gone)
 
 
-def _mute(turn: Turn, _hosted: Hosted, asked: PromiseRound) -> set[Peer]:
-    """The nodes that will never say whether they have withdrawn the database. One that once had no
-    copy is none of them: it may have served ever since (F336)."""
+def mute(turn: Turn, asked: PromiseRound) -> set[Peer]:
+    """The nodes that run no rqlited, and will never say whether they have withdrawn the database.
+    One that once had no copy is none of them: it may have served ever since (F336)."""
     return turn.state.retired | asked.abstaining.keys()
+
+
+def none_could_serve(record: Record, without: set[Peer]) -> bool:
+    """Whether Raft has no quorum without these members. A member that waits for a copy may have no
+    vote, but at least half of the members have one (P51). So the rest must be no majority of that
+    half. With up to four members, any majority of them is enough for this (F340)."""
+    rest = sum(one.peer not in without for one in record.joined)
+    fewest_voters = (len(record.joined) + 1) // 2
+    return rest <= fewest_voters // 2
 
 
 def _lose(

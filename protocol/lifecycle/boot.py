@@ -14,7 +14,7 @@ from protocol.effects import HoldPort, Trash
 from protocol.ids import derived
 from protocol.inputs import Boot
 from protocol.leaving import Leaving
-from protocol.lifecycle import offers, process, quarantine
+from protocol.lifecycle import dropping, offers, process, quarantine
 from protocol.lifecycle.orders import fire
 from protocol.state import Hosted
 from protocol.turn import Turn
@@ -141,6 +141,7 @@ def _resume(
     # Only once every port is held: a start must not take the port of another database (F84).
     for hosted in found:
         _take_up(turn, hosted)
+        dropping.watch(turn, hosted)  # what an epoch was promised for is not stored
     for incarnation, instance in instances.items():
         counts["dropped"] += 1
         turn.act(Trash(instance.internal, incarnation))

@@ -9,13 +9,15 @@
     every node                forgets the record; the members move their copy to the trash (F80)
 
 So before anybody can know that the database was dropped, nobody can read or write it any more
-(F164). The name is free at once (F10).
+(F164). The name is free at once (F10). With five or more members that takes more than a majority,
+because some of them may have no vote in Raft (F340).
 
 The member that asks may be cut off half-way. Whoever is promised a later epoch then learns that
 members have withdrawn the database. If a majority may have, others may know already that it was
 dropped, so the drop goes on. If no majority can have, the record is written in this later epoch.
 That ends the drop: the members that had withdrawn the database start it again. So a drop that came
-to nothing never takes effect later, when clients have written again (F165).
+to nothing never takes effect later, when clients have written again (F165). Members that go on
+serving write such a record soon, while they still know that they have not withdrawn it (F344).
 
 If operators have retired so many members that the others are no majority, nobody can ever agree or
 write again. Then the word of the operator is enough: what is left goes to the trash, from where
@@ -31,7 +33,7 @@ from protocol.cluster import coordination, directory_sync, membership, promises,
 from protocol.ids import Peer
 from protocol.inputs import DropDatabase
 from protocol.leaving import STAYING, Leaving
-from protocol.lifecycle import leftovers, process, wake
+from protocol.lifecycle import intake, leftovers, process, wake
 from protocol.lifecycle.orders import Subject, complain, fire
 from protocol.rounds import Dropping, DropRound, PromiseRound
 from protocol.state import Hosted
@@ -40,6 +42,7 @@ from protocol.wire.messages import (
     DropAsk,
     DropCheck,
     Dropped,
+    PromiseAsk,
     RecordNews,
     Withdraw,
     WithdrawCheck,
@@ -103,7 +106,7 @@ def on_timer(turn: Turn, incarnation: str) -> None:
     else:
         heard = coordination.heard(turn, record.peers)
         detail = (
-            f"{record.birth.internal} is not dropped yet: no majority of its {len(record.peers)} "
+            f"{record.birth.internal} is not dropped yet: too few of its {len(record.peers)} "
             f"members agreed; this node hears {', '.join(heard) or 'none of them'}; "
             "only a drop that they have already begun may still be finished"
         )
@@ -130,7 +133,7 @@ def on_ask(turn: Turn, sender: Peer, message: DropAsk) -> None:
     """It needs no process for that, so the database may sleep."""
     hosted = turn.state.hosted.get(message.incarnation)
     record = turn.state.records.get(message.incarnation) if hosted is None else hosted.record
-    if record is None or (hosted is None and not _alone(turn, record)):
+    if record is None or (hosted is None and not record.only(turn.me)):
         standing.tell(turn, sender, message.incarnation)
     elif turn.state.listening or (hosted and hosted.discard) or record.phase == "creating":
         return
@@ -144,11 +147,6 @@ def on_ask(turn: Turn, sender: Peer, message: DropAsk) -> None:
         coordination.seek_epoch(turn, hosted, "drop")
         if message.until < turn.now + coordination.patience(hosted):
             turn.after("promise", hosted.incarnation, message.until - turn.now)
-
-
-def _alone(turn: Turn, record: Record) -> bool:
-    """A newcomer beside the only member has no say."""
-    return [one.peer for one in record.joined] == [turn.me]
 
 
 def _stale(turn: Turn, message: DropAsk | Withdraw) -> bool:
@@ -182,7 +180,7 @@ def drop(turn: Turn, hosted: Hosted, asked: PromiseRound) -> None:
         _spare(turn, hosted, asked)
         return
     _withdraw(turn, hosted, asked.epoch)
-    hosted.drop = DropRound(asked.epoch)
+    hosted.drop = DropRound(asked.epoch, coordination.mute(turn, asked))
     _ask_others(turn, hosted, hosted.drop)
     _report(turn, hosted)
 
@@ -220,12 +218,18 @@ def on_withdrawn(turn: Turn, sender: Peer, message: Withdrawn) -> None:
     asked = hosted.drop if hosted is not None else None
     if hosted is None or asked is None or asked.epoch != message.epoch:
         return
-    before = enough(asked.withdrawn, hosted.record)
+    before = _stopped(hosted, asked)
     asked.withdrawn.add(sender)
     if asked.withdrawn >= {one.peer for one in hosted.record.joined}:
         _announce(turn, hosted)
-    elif not before and enough(asked.withdrawn, hosted.record):
+    elif not before and _stopped(hosted, asked):
         turn.after("withdrawn", hosted.incarnation, limits.LEASE)
+
+
+def _stopped(hosted: Hosted, asked: DropRound) -> bool:
+    """Whether the drop is decided, and nobody can write to the database any more."""
+    decided = enough(asked.withdrawn, hosted.record)
+    return decided and coordination.none_could_serve(hosted.record, asked.withdrawn | asked.mute)
 
 
 def _announce(turn: Turn, hosted: Hosted) -> None:
@@ -235,6 +239,42 @@ def _announce(turn: Turn, hosted: Hosted) -> None:
 
 
 # --- as a member ----------------------------------------------------------------------------------
+
+
+def on_promised(turn: Turn, sender: Peer, message: PromiseAsk) -> None:
+    """Another member has asked for an epoch, and this one has answered."""
+    hosted = turn.state.hosted.get(message.incarnation)
+    if hosted is not None and message.purpose == "drop" and hosted.promise.holder == sender:
+        watch(turn, hosted)
+
+
+def watch(turn: Turn, hosted: Hosted) -> None:
+    """The holder of this member's promise may withdraw the database, and then be cut off. Look at
+    that when the operator has stopped waiting."""
+    if hosted.promise.holder not in (promises.NOBODY, turn.me):
+        hosted.unsettled = hosted.promise.epoch
+        _look_later(turn, hosted)
+
+
+def _unsettled(hosted: Hosted) -> bool:
+    """A database that sleeps gets a new record anyway when it wakes."""
+    record = hosted.record
+    return record.phase == "active" and record.version.epoch < hosted.unsettled
+
+
+def _look_later(turn: Turn, hosted: Hosted) -> None:
+    if _unsettled(hosted):
+        pause = limits.DROP_DEADLINE + coordination.rank(turn, hosted) * limits.ACTIVATE_PATIENCE
+        turn.after("unsettled", hosted.incarnation, pause)
+
+
+def on_unsettled(turn: Turn, hosted: Hosted) -> None:
+    """Have a record written that ends the drop. Otherwise nobody could tell how it has ended, once
+    this member has lost its store. Then it would go on, however much was written since (F344)."""
+    if _unsettled(hosted):
+        _look_later(turn, hosted)
+        if intake.steady(hosted):
+            coordination.seek_epoch(turn, hosted, "wake")
 
 
 def on_withdraw(turn: Turn, sender: Peer, message: Withdraw) -> None:
@@ -307,7 +347,7 @@ def on_patience(turn: Turn, hosted: Hosted) -> None:
     """As the member that sees to the drop: a majority has withdrawn the database, and so long ago
     that no other member leads its Raft group any more. As another one: nobody has said how the drop
     ended, so look after it. The answers to the question for an epoch show it."""
-    if hosted.drop is not None and enough(hosted.drop.withdrawn, hosted.record):
+    if hosted.drop is not None and _stopped(hosted, hosted.drop):
         _announce(turn, hosted)
         return
     hosted.drop = None
@@ -316,8 +356,9 @@ def on_patience(turn: Turn, hosted: Hosted) -> None:
         return
     hosted.failures += 1
     if hosted.failures > 1:
-        detail = "an operator drops it, and whether most members have withdrawn it is not known"
-        complain(hosted, "members-unheard", f"{detail}: start the silent ones, or drop it again")
+        detail = "an operator drops it, and whether enough members have withdrawn it is not known"
+        then = "start or retire the silent ones, or drop it again"
+        complain(hosted, "members-unheard", f"{detail}: {then}")
         Subject(turn, hosted).refuse_waiters()
     coordination.seek_epoch(turn, hosted, "wake")
 

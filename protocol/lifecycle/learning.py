@@ -105,7 +105,7 @@ def _follow(turn: Turn, hosted: Hosted, before: Record) -> None:
     elif record.phase == "hibernating" and hosted.state == "waking":
         behind = hosted.needs_copy or nothing_newer_promised(Subject(turn, hosted))
         # An only member that moves has written this record itself, in order to wake (F270).
-        own = [one.peer for one in record.joined] == [turn.me]
+        own = record.only(turn.me)
         if not hosted.waiters and behind and not own and fire(turn, hosted, "given_up"):
             turn.decide(
                 "asleep after the others",

@@ -40,6 +40,7 @@ TIMERS = (
         "promise",
         "members",
         "reprobe",
+        "unsettled",
     ),
     *("takeover", "activate", "rebuild", "replace", "start", "current", "behind", "withdrawn"),
 )

@@ -155,6 +155,10 @@ class Record:
         member = self.member(peer)
         return member is not None and member.raft != 0
 
+    def only(self, peer: Peer) -> bool:
+        """Whether nobody but this peer has a say. There may be a newcomer beside it."""
+        return [one.peer for one in self.joined] == [peer]
+
     @property
     def joined(self) -> tuple[Member, ...]:
         """The members that have a say."""

@@ -361,7 +361,7 @@ class Quorums:
             peers for key, peers in self._withdrawn.items() if key[0] == record.incarnation
         ]
         # An only member withdraws and drops it in one step.
-        alone = [one.peer for one in record.joined] == [state.config.peer]
+        alone = record.only(state.config.peer)
         agreed = alone or any(_decide(peers, record) for peers in withdrawn)
         agreed |= any(
             incarnation == record.incarnation and _more_than_half(peers, members)

@@ -34,8 +34,8 @@ def however_late(turn: Turn, sender: str, message: Withdraw) -> None:
     dropping.on_withdraw(turn, sender, evolve(message, until=turn.now + limits.DROP_FRESH))
 
 
-def ever_absent(turn: Turn, hosted: Hosted, _asked: PromiseRound) -> set[str]:
-    return turn.state.retired | hosted.absent
+def ever_absent(turn: Turn, _asked: PromiseRound) -> set[str]:
+    return turn.state.retired.union(*(one.absent for one in turn.state.hosted.values()))
 
 
 def has_withdrawn(hosted: Hosted) -> bool:
@@ -46,7 +46,11 @@ def only_granted(asked: PromiseRound) -> set[str]:
     return asked.granted
 
 
-def all_that_answered(turn: Turn, _hosted: Hosted, asked: PromiseRound) -> set[str]:
+def surely(*_: object) -> bool:
+    return True
+
+
+def all_that_answered(turn: Turn, asked: PromiseRound) -> set[str]:
     return turn.state.retired | asked.refused
 
 
@@ -84,7 +88,7 @@ DROPPING: Final[tuple[Safeguard, ...]] = (
     Safeguard(
         "F336",
         "a member that once had no copy is not asked how a drop has ended",
-        replaced(coordination, "_mute", ever_absent),
+        replaced(coordination, "mute", ever_absent),
         ("drop_with_a_full_disk",),
     ),
     Safeguard(
@@ -96,8 +100,14 @@ DROPPING: Final[tuple[Safeguard, ...]] = (
     Safeguard(
         "F343",
         "a member that refuses an epoch counts as one that may have withdrawn the database",
-        lambda: patch.multiple(coordination, _bound=only_granted, _mute=all_that_answered),
+        lambda: patch.multiple(coordination, _bound=only_granted, mute=all_that_answered),
         ("drop_settled_despite_a_refusal",),
+    ),
+    Safeguard(
+        "F344",
+        "members that serve on leave a failed drop open",
+        replaced(dropping, "watch", never),
+        ("drop_fails_then_a_member_dies",),
     ),
     Safeguard(
         "F328",
@@ -114,6 +124,11 @@ DROPPING_BENEATH: Final[tuple[Safeguard, ...]] = (
         replaced(leftovers, "_useless", of_no_use),
     ),
     Safeguard(
+        "F340",
+        "members without a vote drop what the others still serve",
+        replaced(coordination, "none_could_serve", surely),
+    ),
+    Safeguard(
         "F325",
         "data of a dropped database waits for the next look",
         replaced(leftovers, "on_dropped", never),
@@ -124,4 +139,4 @@ DROPPING_BENEATH: Final[tuple[Safeguard, ...]] = (
         replaced(dropping, "_unmerged", nobody),
     ),
 )
-"""No scenario has data that nobody knows, or most nodes with an old record."""
+"""No scenario has data that nobody knows, disks of a size, or most nodes with an old record."""

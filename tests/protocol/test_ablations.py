@@ -391,6 +391,10 @@ PROOFS: Final[dict[str, Callable[[], None]]] = {
     "F164 a drop does not wait until the last leader has lost its lease": (
         test_dropping.test_F164_nobody_hears_of_a_drop_before_most_members_have_ended_their_rqlited
     ),
+    "F340 members without a vote drop what the others still serve": (
+        test_dropping.test_F340_no_drop_begins_while_the_silent_members_could_serve
+    ),
+    "F344 members that serve on leave a failed drop open": story("drop_fails_then_a_member_dies"),
     "F165 a drop that came to nothing takes effect later": story("drop_half_way"),
     "F165 nobody looks after a drop whose coordinator is gone": story("drop_carried_on"),
     "F264 a drop begins although its operator has long given up": story("drop_comes_late"),

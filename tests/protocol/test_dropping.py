@@ -2,12 +2,18 @@
 
 from __future__ import annotations
 
-import pytest
-
 from protocol import inputs as ip
 from protocol import limits, views
 from protocol.limits import SECOND
-from protocol.wire.messages import Dropped, Heartbeat, RebuildAsk, RecordNews, Withdraw, Withdrawn
+from protocol.wire.messages import (
+    DropAsk,
+    Dropped,
+    Heartbeat,
+    RebuildAsk,
+    RecordNews,
+    Withdraw,
+    Withdrawn,
+)
 from tests.protocol.lives import (
     agreed,
     asleep,
@@ -303,11 +309,61 @@ def test_R8_a_drop_that_needs_members_without_a_copy_ends() -> None:
     assert drop(world, "p1") == ""
 
 
-@pytest.mark.xfail(strict=True, reason="a known fault: see decision 0036")
-def test_F340_nobody_hears_of_a_drop_while_most_voters_serve() -> None:
+def test_F340_no_drop_begins_while_the_silent_members_could_serve() -> None:
     world = of_five()
     without_room(world, "p4", "p5")
     world.partition("p1", "p2")
     world.run(5 * SECOND)
     (group,) = world.groups.values()
-    assert drop(world, "p3") != "" or not group.leader
+    assert drop(world, "p3") == "members-unheard"
+    assert group.leader
+    world.cut.clear()
+    world.run(30 * SECOND)
+    assert len(world.incarnations()) == 1
+    assert "withdrawn" not in world.states().values()
+
+
+def test_F340_a_drop_that_has_begun_is_not_called_done_while_others_could_serve() -> None:
+    world = of_five()
+    without_room(world, "p4", "p5")
+    world.lose = lambda _from, to, message: (
+        to in ("p1", "p2") and isinstance(message, DropAsk | Withdraw)
+    )
+    order(world, "p3")
+    while world.states()["p5"] != "withdrawn":
+        world.run(SECOND // 10)
+    world.partition("p1", "p2")
+    world.run(30 * SECOND)
+    assert not world.events("database dropped")
+    advice = views.node(world.state("p3"), world.now).advice
+    assert any("retire the silent ones" in line for line in advice), advice
+    for peer in ("p1", "p2"):
+        world.crash(peer)
+        world.retire("p3", peer)
+    world.run(20 * SECOND)
+    assert world.events("database dropped")
+
+
+def test_F340_a_drop_does_without_one_of_five_members() -> None:
+    world = of_five()
+    world.crash("p5")
+    assert drop(world, "p1") == ""
+
+
+def test_F344_a_failed_drop_is_ended_by_members_that_were_restarted_meanwhile() -> None:
+    world = created()
+    before = record(world)
+    world.lose = only(Withdraw)
+    order(world, "p1")
+    world.run(SECOND)
+    world.partition("p1")
+    world.lose = nothing
+    for peer in ("p2", "p3"):
+        world.crash(peer)
+        world.boot(peer)
+    for _ in range(30):
+        world.ask("p2")
+        world.run(SECOND)
+    after = world.state("p2").records[before.incarnation]
+    assert after.phase == "active"
+    assert after.version.epoch > world.state("p1").hosted[before.incarnation].withdrawn

@@ -88,7 +88,7 @@ def test_F165_a_spared_database_stays_as_it_was_unless_a_member_has_woken(
 
 
 def test_F165_nothing_is_left_of_a_drop_that_came_to_nothing() -> None:
-    trial = withdrawn().take(news(), database(drop=DropRound(2), error="dropped?"))
+    trial = withdrawn().take(news(), database(drop=DropRound(2, set()), error="dropped?"))
     assert (rows(trial)["withdrawn"], trial.due("withdrawn")) == (None, None)
     assert (trial.hosted.withdrawn, trial.hosted.drop, trial.hosted.error) == (0, None, "")
     for why in (database(process="stopping"), database(discard=True)):

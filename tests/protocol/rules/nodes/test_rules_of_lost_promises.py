@@ -202,7 +202,7 @@ def test_P62_F111_F157_nothing_that_a_node_coordinates_outlives_its_store() -> N
         "round": rounds.PromiseRound(6, "wake"),
         "sleep": rounds.SleepRound(6),
         "moving": rounds.MembersRound(record()),
-        "drop": rounds.DropRound(6),
+        "drop": rounds.DropRound(6, set()),
         "deciding": rounds.OutcomeRound(rows.Outcome(ID, 6, True), ""),
         "rebuilding": rounds.RebuildRound(*members("2"), ""),
         "replacement": rounds.ReplacementRound(),

@@ -1,0 +1,21 @@
+title: A drop has failed, and much later a member is gone for good (F344, F165)
+story: |
+  n1 withdraws a database, and is cut off before anybody hears of that. The operator is told that
+  it is not dropped. n2 and n3 serve on, and write a record that ends the drop. Then n3 dies, and
+  is retired. Only it knew that it has never withdrawn the database. But when n1 is back, the record
+  tells it how the drop has ended.
+lasts: 80s
+nodes: {count: 3, replication_factor: 3, health_interval: 1s}
+workload:
+  - {database: shop/orders, at: 2s, writes: 1.0}
+  - {database: shop/orders, node: n2, at: 3s, every: 200ms, until: 38s, writes: 0.5}
+  - {database: shop/orders, node: n2, at: 75s}
+faults:
+  - {drop: database, database: shop/orders, node: n1, at: 10s}
+  - {partition: both, node: n1, side: [n1], at: {event: Terminate}, for: 35s}
+  - {crash: machine, node: n3, at: 40s, back: never}
+  - {retire: node, node: n2, source: n3, at: 50s}
+expect:
+  - {state: withdrawn, database: shop/orders, node: n1, at: 42s}
+  - {state: active, database: shop/orders, node: n1, at: 76s}
+  - {never: database dropped}
