@@ -386,12 +386,14 @@ def _leftover(state: State) -> list[str]:
 
 
 def parted(record: Record) -> str:
-    internal, incarnation = record.birth.internal, record.incarnation
+    birth, incarnation = record.birth, record.incarnation
+    name = f"{birth.app}/{birth.name}"
     return (
-        f"CONFLICT: the name {internal} had two databases; {incarnation} is "
-        "quarantined: nobody serves, changes or deletes it; "
-        f"its data is in <data_dir>/{internal}/{incarnation} on "
-        f"{', '.join(record.peers)}; copy what is needed from there"
+        f"CONFLICT: the name {name} had two databases; {incarnation} is quarantined: nobody "
+        f"serves, changes or deletes it; its data is in <data_dir>/{birth.internal}/{incarnation} "
+        f"on {' or '.join(record.peers)}; torpor drop {name} --incarnation {incarnation} moves it "
+        f"to their trash; there, torpor undrop {name} gives you its rows with --file, or puts them "
+        "in place of the other one's with --replace"
     )
 
 

@@ -303,6 +303,9 @@ class Control:
         sent_at = request.get("sent_at")
         if isinstance(sent_at, float) and (because := outdated(sent_at)):
             raise Refused(because)
+        record = self._engine.state.records.get(chosen)
+        if record is not None and record.phase == "quarantined":
+            return await self._give_up(record)  # nobody would ever repair it (F11)
         return await self._done(lambda number: DropDatabase(0, number, chosen))
 
     async def _begin_recovery(self, request: Mapping[str, Any]) -> Any:
@@ -345,10 +348,11 @@ class Control:
         await self._recoveries.end(database)
         raise Refused(f"{database} is not recovered: run the command on {newer[0]}, which has more")
 
-    async def _give_up(self, record: Record) -> None:
+    async def _give_up(self, record: Record) -> Any:
+        """Drop a database, also if too few of its members have a copy to agree on that."""
         members = (await self._monitor.copies(record))["members"]
         lacking = tuple(one["peer"] for one in members if one["lacking"] or one["forgotten"])
-        await self._done(lambda number: DropDatabase(0, number, record.incarnation, lacking))
+        return await self._done(lambda number: DropDatabase(0, number, record.incarnation, lacking))
 
     def _record(self, request: Mapping[str, Any]) -> Record:
         return self._engine.state.records[self._chosen(request)]

@@ -261,6 +261,8 @@ def test_F328_a_newcomer_beside_an_only_member_without_its_store_holds_no_drop_u
     while record(world).phase != "hibernating":
         world.run(SECOND // 100)
     wiped(world, alone)
+    advice = views.node(world.state(alone), world.now).advice
+    assert any("is the only member" in line for line in advice), advice
     assert drop(world, alone) == ""
 
 

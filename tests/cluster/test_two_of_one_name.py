@@ -1,0 +1,69 @@
+"""Disks are put back, a name gets two databases, and an operator chooses one of them (F11, P15)."""
+
+from __future__ import annotations
+
+import shutil
+from pathlib import Path
+
+import pytest
+
+from tests.cli.command import answer, torpor
+from tests.cluster.cluster_world import cluster, die, members, merged, until_rows
+from tests.node.node_world import APP, World, event, until_all, until_one
+
+pytestmark = [pytest.mark.real, pytest.mark.slow]
+
+NAME = f"{APP}/users"
+
+
+async def back_up(*nodes: World) -> None:
+    """All at one moment, so none of them will know that another one was put back."""
+    await die(*nodes)
+    for node in nodes:
+        sockets = shutil.ignore_patterns("*.sock*")
+        shutil.copytree(node.data, node.directory / "backup", ignore=sockets)
+        await node.start()
+
+
+async def put_back(*nodes: World) -> None:
+    for node in nodes:
+        shutil.rmtree(node.data)
+        (node.directory / "backup").rename(node.data)
+        await node.start()
+
+
+async def test_F11_P15_an_operator_gets_the_rows_of_a_quarantined_database_and_chooses_it(
+    tmp_path: Path,
+) -> None:
+    async with cluster(tmp_path, 3, database={"replication_factor": 1}) as nodes:
+        kept, *others = nodes
+        await back_up(*others)
+        await kept.execute("first", "CREATE TABLE t (n)")  # its number will be used again (F32)
+        await kept.execute("users", "CREATE TABLE t AS SELECT 1 AS n")
+        await answer(kept, "set", NAME, "--replicas", "3")
+        old, *_ = await until_all(nodes, lambda one: one["open"])
+        await until_rows(kept, [1])
+        await die(*nodes)
+        await put_back(*others)
+        await others[0].execute("users", "CREATE TABLE t (n)")
+        await answer(others[0], "drop", NAME, "--yes")  # so the next birth has the higher attempt
+        await others[0].execute("users", "CREATE TABLE t AS SELECT 2 AS n")
+        new = await until_one(others[0], lambda one: one["phase"] == "active")
+        _, (spare,) = members(others, new)
+
+        since = len(kept.lines)
+        await kept.start()
+        await kept.until(event("conflict"), since=since)
+        await answer(kept, "node", "retire", spare.peer, "--force", "--yes")  # as the status says
+        await kept.until(merged, since=since)
+        assert await kept.rows("users", "SELECT n FROM t") == [{"n": 2}]
+        advised = ("drop", NAME, "--incarnation", old["incarnation"])
+        assert " ".join(advised) in (await torpor(kept, "status"))[1]
+
+        await answer(kept, *advised, "--yes")
+        assert await kept.rows("users", "SELECT n FROM t") == [{"n": 2}]
+        keyed = ("--key", kept.key, "--url", kept.node.gateway)
+        code, text = await torpor(kept, "undrop", NAME, "--copy", "1", "--replace", *keyed)
+        assert code == 0, text
+        assert await kept.rows("users", "SELECT n FROM t") == [{"n": 1}]
+        assert "CONFLICT" not in (await torpor(kept, "status"))[1]
