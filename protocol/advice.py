@@ -184,14 +184,21 @@ def _voiceless(turn: Turn) -> list[str]:
     can promise are no majority (F320). A member that is heard, and could tell, does so at once."""
     state = turn.state
     stuck: list[Record] = []
+    fellows: set[Peer] = set()
     for incarnation, told in sorted(state.forgotten.items()):
         hosted = state.hosted.get(incarnation)
         if hosted is not None and not hosted.needs_copy and not state.listening:
             mute = [peer for peer in replacement.able(turn) if peer not in told]
             if membership.beyond_agreement(state, hosted.record, tuple(mute)):
                 stuck.append(hosted.record)
+            fellows.update(peer for peer in mute if peer != turn.me and hosted.record.counts(peer))
     if not stuck:
-        return []
+        return [
+            f"this node and {peer} have lost their stores, and wait for each other: databases on "
+            "both serve, but cannot be dropped, and bear fewer failures; if this lasts: "
+            f"torpor node retire {peer} --force, or this node instead"
+            for peer in sorted(fellows)[:1]
+        ]
     line = (
         f"most members of {len(stuck)} of the databases here are retired, or have lost their "
         "stores: those may serve, but never sleep, and are not repaired"

@@ -182,8 +182,16 @@ def _others_serve(hosted: Hosted, asked: PromiseRound) -> bool:
     if len(hosted.record.joined) == 1 or hosted.raft == hosted.moved_from:
         return True
     # The member in question is not ready: it has no process, or no copy.
-    ready = [peer for peer in asked.granted if asked.standings[peer].ready]
+    ready = {peer for peer in asked.granted if asked.standings[peer].ready}
+    if asked.left is not None:  # one whose voter has left runs on until a list omits it (F346)
+        ready.difference_update(voteless(hosted))
     return enough(ready, asked.left or hosted.record)
+
+
+def voteless(hosted: Hosted) -> list[Peer]:
+    """The members that have a place in the list, and no vote in the Raft group."""
+    voters, incarnation = hosted.voters, hosted.incarnation
+    return [one.peer for one in hosted.record.joined if one.node_id(incarnation) not in voters]
 
 
 def _withdrawn(hosted: Hosted, asked: PromiseRound) -> set[Peer]:
@@ -214,9 +222,16 @@ def _bound(asked: PromiseRound) -> set[Peer]:
 
 def spared(hosted: Hosted, asked: PromiseRound) -> bool:
     """Whether no majority has withdrawn the database, nor ever will under an earlier epoch."""
-    others = _bound(asked) - _withdrawn(hosted, asked)
-    members = len(hosted.record.joined)
-    return sum(hosted.record.counts(peer) for peer in others) > members - hosted.record.quorum
+    others, record = _bound(asked) - _withdrawn(hosted, asked), hosted.record
+    if _just_changed(record):
+        return enough(others, record)
+    return sum(record.counts(peer) for peer in others) > len(record.joined) - record.quorum
+
+
+def _just_changed(record: Record) -> bool:
+    """Whether the list of members may never have counted (P6). Then a majority of the former list
+    may have withdrawn the database, and only a majority of this one surely meets it (F345)."""
+    return record.stamp.epoch == record.version.epoch
 
 
 def _drop_known(turn: Turn, hosted: Hosted, asked: PromiseRound) -> bool:

@@ -244,16 +244,15 @@ def _announce(turn: Turn, hosted: Hosted) -> None:
 def on_promised(turn: Turn, sender: Peer, message: PromiseAsk) -> None:
     """Another member has asked for an epoch, and this one has answered."""
     hosted = turn.state.hosted.get(message.incarnation)
-    if hosted is not None and message.purpose == "drop" and hosted.promise.holder == sender:
+    if hosted is not None and message.purpose == "drop" and sender != turn.me:
         watch(turn, hosted)
 
 
 def watch(turn: Turn, hosted: Hosted) -> None:
-    """The holder of this member's promise may withdraw the database, and then be cut off. Look at
+    """Whoever has got an epoch from this member may withdraw the database, and be cut off. Look at
     that when the operator has stopped waiting."""
-    if hosted.promise.holder not in (promises.NOBODY, turn.me):
-        hosted.unsettled = hosted.promise.epoch
-        _look_later(turn, hosted)
+    hosted.unsettled = hosted.promise.epoch
+    look_later(turn, hosted)
 
 
 def _unsettled(hosted: Hosted) -> bool:
@@ -262,7 +261,8 @@ def _unsettled(hosted: Hosted) -> bool:
     return record.phase == "active" and record.version.epoch < hosted.unsettled
 
 
-def _look_later(turn: Turn, hosted: Hosted) -> None:
+def look_later(turn: Turn, hosted: Hosted) -> None:
+    """Also when the phase has changed: the record of an earlier wake may come after the promise."""
     if _unsettled(hosted):
         pause = limits.DROP_DEADLINE + coordination.rank(turn, hosted) * limits.ACTIVATE_PATIENCE
         turn.after("unsettled", hosted.incarnation, pause)
@@ -272,7 +272,7 @@ def on_unsettled(turn: Turn, hosted: Hosted) -> None:
     """Have a record written that ends the drop. Otherwise nobody could tell how it has ended, once
     this member has lost its store. Then it would go on, however much was written since (F344)."""
     if _unsettled(hosted):
-        _look_later(turn, hosted)
+        look_later(turn, hosted)
         if intake.steady(hosted):
             coordination.seek_epoch(turn, hosted, "wake")
 
@@ -357,7 +357,10 @@ def on_patience(turn: Turn, hosted: Hosted) -> None:
     hosted.failures += 1
     if hosted.failures > 1:
         detail = "an operator drops it, and whether enough members have withdrawn it is not known"
-        then = "start or retire the silent ones, or drop it again"
+        then = "start or retire the silent ones"
+        heard = {*coordination.heard(turn, hosted.record.peers), *turn.state.retired}
+        if coordination.none_could_serve(hosted.record, heard):
+            then += ", or drop it again"
         complain(hosted, "members-unheard", f"{detail}: {then}")
         Subject(turn, hosted).refuse_waiters()
     coordination.seek_epoch(turn, hosted, "wake")

@@ -74,6 +74,7 @@ def on_record(turn: Turn, sender: Peer, message: RecordNews) -> None:
             doors.watch(turn, hosted)
         if before is None or (before.phase, before.wanted) != (record.phase, record.wanted):
             repairs.on_awake(turn, hosted)
+            dropping.look_later(turn, hosted)
     elif record.phase == "creating":
         if record.member(turn.me) is not None:
             offers.on_confirm(

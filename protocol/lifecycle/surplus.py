@@ -63,7 +63,7 @@ def of(turn: Turn, hosted: Hosted) -> Peer:
 def _copying(hosted: Hosted, leaving: tuple[Peer, ...]) -> bool:
     """Whether another member has no vote yet, or has not reported that its copy is complete."""
     staying = {one.peer for one in hosted.record.joined}.difference(leaving)
-    return not staying.isdisjoint([*vacancy.voteless(hosted), *hosted.absent])
+    return not staying.isdisjoint([*coordination.voteless(hosted), *hosted.absent])
 
 
 def begin(turn: Turn, hosted: Hosted, leaving: Peer) -> None:

@@ -16,6 +16,7 @@ from collections.abc import Collection
 
 from protocol import limits
 from protocol.cluster import coordination, maintenance, suspicion
+from protocol.cluster.coordination import voteless
 from protocol.ids import Peer
 from protocol.state import Hosted
 from protocol.turn import Turn
@@ -128,12 +129,6 @@ def outvoted(turn: Turn, hosted: Hosted) -> bool:
         for peer in voteless(hosted)
         if peer not in hosted.absent and suspicion.hears(turn, peer)
     )
-
-
-def voteless(hosted: Hosted) -> list[Peer]:
-    """The members that have a place in the list, and no vote in the Raft group."""
-    voters, incarnation = hosted.voters, hosted.incarnation
-    return [one.peer for one in hosted.record.joined if one.node_id(incarnation) not in voters]
 
 
 def pause(turn: Turn) -> int:

@@ -110,6 +110,12 @@ DROPPING: Final[tuple[Safeguard, ...]] = (
         ("drop_fails_then_a_member_dies",),
     ),
     Safeguard(
+        "F345",
+        "a list that has never counted spares a dropped database",
+        replaced(coordination, "_just_changed", never),
+        ("drop_while_it_grows",),
+    ),
+    Safeguard(
         "F328",
         "an only member that has lost its store never agrees to a drop",
         replaced(dropping, "_drop_alone", never),
@@ -127,6 +133,11 @@ DROPPING_BENEATH: Final[tuple[Safeguard, ...]] = (
         "F340",
         "members without a vote drop what the others still serve",
         replaced(coordination, "none_could_serve", surely),
+    ),
+    Safeguard(
+        "F346",
+        "a member that runs without a vote counts as a voter",
+        replaced(coordination, "voteless", nobody),
     ),
     Safeguard(
         "F325",

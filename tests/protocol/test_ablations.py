@@ -24,6 +24,7 @@ from tests.protocol import (
     test_births,
     test_directory,
     test_dropping,
+    test_dropping_half_way,
     test_endings,
     test_fate,
     test_keys,
@@ -392,7 +393,11 @@ PROOFS: Final[dict[str, Callable[[], None]]] = {
         test_dropping.test_F164_nobody_hears_of_a_drop_before_most_members_have_ended_their_rqlited
     ),
     "F340 members without a vote drop what the others still serve": (
-        test_dropping.test_F340_no_drop_begins_while_the_silent_members_could_serve
+        test_dropping_half_way.test_F340_no_drop_begins_while_the_silent_members_could_serve
+    ),
+    "F345 a list that has never counted spares a dropped database": story("drop_while_it_grows"),
+    "F346 a member that runs without a vote counts as a voter": (
+        test_dropping_half_way.test_F346_a_member_that_runs_without_a_vote_is_not_relied_on_when_a_voter_leaves
     ),
     "F344 members that serve on leave a failed drop open": story("drop_fails_then_a_member_dies"),
     "F165 a drop that came to nothing takes effect later": story("drop_half_way"),

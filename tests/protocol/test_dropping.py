@@ -6,7 +6,6 @@ from protocol import inputs as ip
 from protocol import limits, views
 from protocol.limits import SECOND
 from protocol.wire.messages import (
-    DropAsk,
     Dropped,
     Heartbeat,
     RebuildAsk,
@@ -20,13 +19,12 @@ from tests.protocol.lives import (
     created,
     drop,
     formed,
-    lose,
     nothing,
     order,
     record,
     until,
 )
-from tests.protocol.several import COPY_BYTES, Several, only
+from tests.protocol.several import Several, only
 
 
 def test_R8_F10_a_dropped_database_is_gone_everywhere_and_its_name_is_free() -> None:
@@ -276,96 +274,3 @@ def test_F339_a_member_that_was_stopping_for_a_quarantine_stores_its_withdrawal(
     for _ in range(30):
         world.run(limits.MILLISECOND)  # each run ends with a look at what is on the disks
     assert not world.incarnations()
-
-
-def of_five() -> Several:
-    world = Several(5, 5, hibernation_timeout=0)
-    world.run(2 * SECOND)
-    world.ask("p1")
-    world.run(3 * SECOND)
-    return world
-
-
-def without_room(world: Several, *peers: str) -> None:
-    """These members lose their copies and their votes, and cannot begin new copies."""
-    for peer in peers:
-        world.step(peer, ip.DiskChanged, short=False, spare=COPY_BYTES - 1)
-        lose(world, peer)
-        world.run(20 * SECOND)
-
-
-def test_R8_a_database_of_which_most_copies_are_lost_can_be_dropped() -> None:
-    world = of_five()
-    for peer in ("p3", "p4", "p5"):
-        lose(world, peer)
-    world.run(10 * SECOND)
-    assert drop(world, "p1") == ""
-
-
-def test_R8_a_drop_that_needs_members_without_a_copy_ends() -> None:
-    world = of_five()
-    without_room(world, "p4", "p5")
-    world.crash("p3")
-    world.retire("p1", "p3")
-    world.run(10 * SECOND)
-    assert drop(world, "p1") == ""
-
-
-def test_F340_no_drop_begins_while_the_silent_members_could_serve() -> None:
-    world = of_five()
-    without_room(world, "p4", "p5")
-    world.partition("p1", "p2")
-    world.run(5 * SECOND)
-    (group,) = world.groups.values()
-    assert drop(world, "p3") == "members-unheard"
-    assert group.leader
-    world.cut.clear()
-    world.run(30 * SECOND)
-    assert len(world.incarnations()) == 1
-    assert "withdrawn" not in world.states().values()
-
-
-def test_F340_a_drop_that_has_begun_is_not_called_done_while_others_could_serve() -> None:
-    world = of_five()
-    without_room(world, "p4", "p5")
-    world.lose = lambda _from, to, message: (
-        to in ("p1", "p2") and isinstance(message, DropAsk | Withdraw)
-    )
-    order(world, "p3")
-    while world.states()["p5"] != "withdrawn":
-        world.run(SECOND // 10)
-    world.partition("p1", "p2")
-    world.run(30 * SECOND)
-    assert not world.events("database dropped")
-    advice = views.node(world.state("p3"), world.now).advice
-    assert any("retire the silent ones" in line for line in advice), advice
-    for peer in ("p1", "p2"):
-        world.crash(peer)
-        world.retire("p3", peer)
-    world.run(20 * SECOND)
-    assert world.events("database dropped")
-
-
-def test_F340_a_drop_does_without_one_of_five_members() -> None:
-    world = of_five()
-    world.crash("p5")
-    assert drop(world, "p1") == ""
-
-
-def test_F344_a_failed_drop_is_ended_by_members_that_were_restarted_meanwhile() -> None:
-    world = created()
-    before = record(world)
-    world.lose = only(Withdraw)
-    order(world, "p1")
-    world.run(SECOND)
-    world.partition("p1")
-    world.lose = nothing
-    for peer in ("p2", "p3"):
-        world.crash(peer)
-        world.boot(peer)
-    for _ in range(30):
-        world.ask("p2")
-        world.run(SECOND)
-    after = world.state("p2").records[before.incarnation]
-    assert after.phase == "active"
-    assert after.version.epoch > world.state("p1").hosted[before.incarnation].withdrawn

@@ -1,0 +1,19 @@
+title: A drop under the old list of members meets a new list that has never counted (F345, F164)
+story: |
+  n1 leads, and stores a list with a fourth member. It is cut off with that one before the others
+  have the list. They drop the database, and n2, which has told the operator, is cut off in turn.
+  Now two of the four members that n1 knows have not withdrawn the database. That is no reason to
+  serve it again.
+seed: 1
+lasts: 45s
+nodes: {count: 4, replication_factor: 3, health_interval: 1s, hibernation_timeout: 20s}
+workload:
+  - {database: shop/orders, at: 2s, node: n1, until: 44s, every: 500ms, writes: 1.0}
+faults:
+  - {resize: database, at: 6s, node: n1, database: shop/orders, replicas: 4}
+  - {partition: both, at: 6020200us, node: n1, for: 7479800us, side: [n1, n4]}
+  - {drop: database, at: 11s, node: n2, database: shop/orders}
+  - {partition: both, at: 11800ms, node: n2, for: 30s, side: [n2]}
+expect:
+  - {seen: database dropped, node: n2}
+  - {never: not dropped after all}

@@ -1,0 +1,183 @@
+"""A drop meets a partition, and members that lack a vote or lose what they knew (F340, F344)."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from protocol import inputs as ip
+from protocol import limits, views
+from protocol.limits import SECOND
+from protocol.wire.messages import DropAsk, PromiseAsk, RecordNews, Withdraw
+from tests.protocol.lives import (
+    asleep,
+    created,
+    drop,
+    lose,
+    nothing,
+    order,
+    record,
+    slept_and_woken,
+)
+from tests.protocol.several import COPY_BYTES, Several, only
+
+
+def sleepless(members: int) -> Several:
+    world = Several(members, members, hibernation_timeout=0)
+    world.run(2 * SECOND)
+    world.ask("p1")
+    world.run(3 * SECOND)
+    return world
+
+
+def run_until(world: Several, so: Callable[[], object]) -> None:
+    for _ in range(60_000):
+        if so():
+            return
+        world.run(limits.MILLISECOND)
+    raise AssertionError("it is not so within a minute")
+
+
+def advice(world: Several, peer: str) -> str:
+    return "\n".join(views.node(world.state(peer), world.now).advice)
+
+
+def without_room(world: Several, *peers: str, then: int = 20 * SECOND) -> None:
+    """These members lose their copies and their votes, and cannot begin new copies."""
+    for peer in peers:
+        world.step(peer, ip.DiskChanged, short=False, spare=COPY_BYTES - 1)
+        lose(world, peer)
+        world.run(then)
+
+
+def test_R8_a_database_of_which_most_copies_are_lost_can_be_dropped() -> None:
+    world = sleepless(5)
+    for peer in ("p3", "p4", "p5"):
+        lose(world, peer)
+    world.run(10 * SECOND)
+    assert drop(world, "p1") == ""
+
+
+def test_R8_a_drop_that_needs_members_without_a_copy_ends() -> None:
+    world = sleepless(5)
+    without_room(world, "p4", "p5")
+    world.crash("p3")
+    world.retire("p1", "p3")
+    world.run(10 * SECOND)
+    assert drop(world, "p1") == ""
+
+
+def test_F340_no_drop_begins_while_the_silent_members_could_serve() -> None:
+    world = sleepless(5)
+    without_room(world, "p4", "p5")
+    world.partition("p1", "p2")
+    world.run(5 * SECOND)
+    (group,) = world.groups.values()
+    assert drop(world, "p3") == "members-unheard"
+    assert group.leader
+    world.cut.clear()
+    world.run(30 * SECOND)
+    assert len(world.incarnations()) == 1
+    assert "withdrawn" not in world.states().values()
+
+
+def test_F340_a_drop_that_has_begun_is_not_called_done_while_others_could_serve() -> None:
+    world = sleepless(5)
+    without_room(world, "p4", "p5")
+    world.lose = lambda _from, to, message: (
+        to in ("p1", "p2") and isinstance(message, DropAsk | Withdraw)
+    )
+    order(world, "p3")
+    run_until(world, lambda: world.states()["p5"] == "withdrawn")
+    world.partition("p1", "p2")
+    world.run(30 * SECOND)
+    assert not world.events("database dropped")
+    assert "retire the silent ones" in advice(world, "p3")
+    assert "drop it again" not in advice(world, "p3"), "that would be refused"
+    for peer in ("p1", "p2"):
+        world.crash(peer)
+        world.retire("p3", peer)
+    world.run(20 * SECOND)
+    assert world.events("database dropped")
+
+
+def test_F340_a_drop_does_without_one_of_five_members() -> None:
+    world = sleepless(5)
+    world.crash("p5")
+    assert drop(world, "p1") == ""
+
+
+def test_F340_two_of_five_that_have_lost_their_promises_hold_a_drop_up_and_say_so() -> None:
+    world = created(5, rf=5)
+    earlier = {peer: dict(world.machines[peer].rows) for peer in ("p4", "p5")}
+    slept_and_woken(world)
+    for peer, rows in earlier.items():
+        world.crash(peer)
+        world.machines[peer].rows = rows
+    for peer in earlier:
+        world.boot(peer)
+    world.run(10 * SECOND)
+    assert drop(world, "p1") == "members-unheard"
+    assert "torpor node retire p5 --force" in advice(world, "p4")
+    world.retire("p1", "p5")
+    assert drop(world, "p1") == ""
+
+
+def test_F346_a_member_that_runs_without_a_vote_is_not_relied_on_when_a_voter_leaves() -> None:
+    world = sleepless(7)
+    (group,) = world.groups.values()
+    fewer = {"incarnation": record(world).incarnation, "sleep_after": -1, "replicas": 6}
+    world.command("p1", ip.SetPreference, **fewer)
+    run_until(world, lambda: len(group.voters) == 6)
+    world.lose = lambda _from, _to, ask: isinstance(ask, PromiseAsk) and ask.purpose == "replace"
+    for peer in sorted(one.partition(".")[0] for one in group.voters)[3:]:
+        world.crash("p1")  # it forgets for how long the one that leaves has had no vote
+        world.boot("p1")
+        without_room(world, peer, then=3 * SECOND)
+    assert (len(record(world).joined), len(group.voters)) == (7, 4)
+
+
+def p1_withdraws(world: Several) -> None:
+    order(world, "p1")
+    run_until(world, lambda: world.states()["p1"] == "withdrawn")
+
+
+def is_ended_while_p2_serves(world: Several) -> bool:
+    """Whether the others write a record that ends the drop, while p1 is cut off."""
+    world.partition("p1")
+    world.lose = nothing
+    for _ in range(30):
+        world.ask("p2")
+        world.run(SECOND)
+    (withdrawn,), (serving,) = (world.state(peer).hosted.values() for peer in ("p1", "p2"))
+    assert serving.record.phase == "active"
+    return serving.record.version.epoch > withdrawn.withdrawn
+
+
+def test_F344_a_failed_drop_is_ended_by_members_that_were_restarted_after_a_vain_try() -> None:
+    world = sleepless(3)
+    world.lose = only(Withdraw)
+    p1_withdraws(world)
+    world.lose = lambda _from, _to, message: isinstance(message, PromiseAsk | Withdraw)
+    world.run(20 * SECOND)
+    for peer in ("p2", "p3"):
+        world.crash(peer)
+        world.boot(peer)
+    assert is_ended_while_p2_serves(world)
+
+
+def test_F344_a_failed_drop_is_ended_if_it_has_overtaken_the_record_of_a_wake() -> None:
+    world = asleep()
+    held: list[tuple[str, str, RecordNews]] = []
+
+    def hold(sender: str, to: str, message: object) -> bool:
+        if isinstance(message, RecordNews):
+            held.append((sender, to, message))
+        return isinstance(message, RecordNews | Withdraw)
+
+    world.lose = hold
+    world.ask("p2")
+    run_until(world, lambda: held)
+    p1_withdraws(world)
+    for sender, to, news in held.copy():
+        world.step(to, ip.Received, sender=sender, message=news)
+    assert is_ended_while_p2_serves(world)
