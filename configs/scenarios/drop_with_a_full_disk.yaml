@@ -17,4 +17,4 @@ faults:
   - {partition: both, node: n3, side: [n3], at: 18s, for: 8s}
 expect:
   - {never: database dropped}
-  - {seen: not dropped after all, after: 26s, at: 38s}
+  - {seen: woken, node: n1, after: 26s, at: 38s}

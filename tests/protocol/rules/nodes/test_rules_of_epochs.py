@@ -64,6 +64,7 @@ no, without a promise of its own; abstains; yes, with a record that is later tha
 def asking(digits: str, purpose: Any, left: str = "") -> Bench:
     bench = Bench(*replica(digits), rows.EpochPromise(ID, NEXT, "p1")).hears("2345")
     bench.hosted.round = rounds.PromiseRound(NEXT, purpose, record(left) if left else None)
+    bench.hosted.voters = tuple(one.node_id(ID) for one in bench.hosted.record.joined)
     return bench
 
 
