@@ -76,7 +76,7 @@ def test_R8_what_is_left_of_a_dropped_database_is_noticed(monkeypatch: pytest.Mo
     monkeypatch.setitem(CARRY_OUT, effects.Trash, lambda *_: None)
     assert "still has data of" in broken(scenario)
     monkeypatch.undo()
-    monkeypatch.setattr(dropping, "enough", lambda *_: True)
+    monkeypatch.setattr(dropping, "_stopped", lambda *_: True)
     monkeypatch.setattr(dropping, "on_withdrawn", lambda *_: None)
     monkeypatch.setattr(dropping, "_ask_others", lambda *_: None)
     assert "R8" in broken(scenario)
