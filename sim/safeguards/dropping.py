@@ -15,7 +15,7 @@ from protocol.state import Hosted
 from protocol.turn import Turn
 from protocol.wire.messages import DropAsk, Withdraw
 from sim.safeguards.safeguard import Safeguard
-from sim.safeguards.switches import MESSAGES, never, replaced
+from sim.safeguards.switches import MESSAGES, always, never, replaced
 
 
 def nobody(*_: object) -> set[str]:
@@ -44,10 +44,6 @@ def has_withdrawn(hosted: Hosted) -> bool:
 
 def only_granted(asked: PromiseRound) -> set[str]:
     return asked.granted
-
-
-def surely(*_: object) -> bool:
-    return True
 
 
 def all_that_answered(turn: Turn, asked: PromiseRound) -> set[str]:
@@ -132,7 +128,7 @@ DROPPING_BENEATH: Final[tuple[Safeguard, ...]] = (
     Safeguard(
         "F340",
         "members without a vote drop what the others still serve",
-        replaced(coordination, "none_could_serve", surely),
+        replaced(coordination, "none_could_serve", always),
     ),
     Safeguard(
         "F346",
