@@ -21,11 +21,22 @@ from protocol.turn import Turn
 from protocol.wire.records import enough
 
 
+def _votes(turn: Turn, hosted: Hosted) -> bool:
+    """Whether this member may have a vote, under the node id of its incomplete copy."""
+    own = hosted.record.member(turn.me)
+    return own is not None and own.raft != 0 and 0 < hosted.joining == own.join
+
+
+def may_start(turn: Turn, hosted: Hosted) -> bool:
+    """Whether this member starts by itself if nobody takes it in: on a copy that is incomplete, or
+    on one that seemed to be damaged (F119)."""
+    return hosted.lost == "damaged" or _votes(turn, hosted)
+
+
 def holds(turn: Turn, hosted: Hosted) -> bool:
     """Whether this member may have a vote, and the others seem to be no quorum: too few are heard
     that have their copies, or nobody has taken it in for long."""
-    own = hosted.record.member(turn.me)
-    if own is None or not own.raft or not 0 < hosted.joining == own.join or turn.state.listening:
+    if not _votes(turn, hosted) or turn.state.listening:
         return False
     heard = {*coordination.heard(turn, hosted.record.peers)}
     few = not enough(heard - hosted.absent - {turn.me}, hosted.record)

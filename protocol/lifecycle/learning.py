@@ -17,6 +17,7 @@ from protocol.lifecycle import (
     doors,
     dropping,
     fate,
+    indispensable,
     intake,
     offers,
     process,
@@ -104,7 +105,10 @@ def _follow(turn: Turn, hosted: Hosted, before: Record) -> None:
             hosted.leaving, hosted.resting = STAYING, False
             turn.cancel("doubt", hosted.incarnation)
     elif record.phase == "hibernating" and hosted.state == "waking":
-        behind = hosted.needs_copy or nothing_newer_promised(Subject(turn, hosted))
+        # The sleep that this wake ends is no news. It may not end without this member (F347).
+        needed = before.version == record.version and indispensable.may_start(turn, hosted)
+        useless = hosted.needs_copy and not needed
+        behind = useless or nothing_newer_promised(Subject(turn, hosted))
         # An only member that moves has written this record itself, in order to wake (F270).
         own = record.only(turn.me)
         if not hosted.waiters and behind and not own and fire(turn, hosted, "given_up"):
@@ -180,10 +184,10 @@ def on_standing(turn: Turn, sender: Peer, message: Standing) -> None:
     hosted.reported_epoch = max(hosted.reported_epoch, message.promised)
     if message.state == standing.ABSENT:
         sleep.on_absent(turn, hosted, sender)
+        _call(turn, hosted, sender, message.slept)  # it may still have a vote (F348)
         return
     hosted.absent.discard(sender)
     intake.on_joined(turn, hosted, sender, message.promised)
-    asleep = message.slept and message.state != standing.WITHDRAWN
     if hosted.state == "hibernating" and message.state in standing.RUNNING:
         doubted = hosted.doubt != "" and hosted.sleep is None and stopping.unrecorded(hosted)
         if doubted or message.promised > hosted.sleep_epoch:
@@ -192,8 +196,12 @@ def on_standing(turn: Turn, sender: Peer, message: Standing) -> None:
             )
     elif stopping.unrecorded(hosted):
         hosted.doubt = "shared" if hosted.doubt else ""
-    elif hosted.state == "waking" and hosted.process in ("starting", "ready") and asleep:
-        turn.decide(
-            "others called", hosted, f"{sender} has slept since epoch {message.slept}", "P33"
-        )
-        turn.send(sender, WakeIntent(hosted.incarnation, message.slept))
+    elif message.state != standing.WITHDRAWN:
+        _call(turn, hosted, sender, message.slept)
+
+
+def _call(turn: Turn, hosted: Hosted, peer: Peer, slept: int) -> None:
+    """If ``peer`` sleeps while this member runs and waits for a quorum, wake it (P33)."""
+    if slept and hosted.state == "waking" and hosted.process in ("starting", "ready"):
+        turn.decide("others called", hosted, f"{peer} has slept since epoch {slept}", "P33")
+        turn.send(peer, WakeIntent(hosted.incarnation, slept))

@@ -16,6 +16,7 @@ from protocol.lifecycle import (
     admission,
     indispensable,
     intake,
+    learning,
     leftovers,
     rebuild,
     repairs,
@@ -54,6 +55,16 @@ def complete_at_once() -> Switch:
         return complete(turn, hosted, hosted.awaited)
 
     return patch.object(rebuild, "complete", hasty)
+
+
+def absent_not_called() -> Switch:
+    call = learning._call
+
+    def choosy(turn: Turn, hosted: Hosted, peer: Peer, slept: int) -> None:
+        if peer not in hosted.absent:
+            call(turn, hosted, peer, slept)
+
+    return patch.object(learning, "_call", choosy)
 
 
 def silent_here(turn: Turn, _record: Record, peer: Peer) -> bool:
@@ -251,6 +262,18 @@ REPLACEMENT: Final[tuple[Safeguard, ...]] = (
         "who has started by itself in vain waits for the end of that start",
         replaced(indispensable, "waits", never),
         ("started_by_itself_in_vain",),
+    ),
+    Safeguard(
+        "F347",
+        "a member that the others need goes back to the sleep from which it was woken",
+        replaced(indispensable, "may_start", never),
+        ("damaged_copy_needed_for_a_wake", "incomplete_copy_needed_for_a_wake"),
+    ),
+    Safeguard(
+        "F348",
+        "a member that cannot serve is not called to a wake",
+        absent_not_called,
+        ("damaged_copy_misses_the_wake",),
     ),
     Safeguard(
         "F307",

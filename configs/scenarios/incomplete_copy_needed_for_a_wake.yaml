@@ -1,0 +1,20 @@
+title: A sleeping database needs a copy that is not complete (F347)
+story: |
+  n3 joins anew, and is killed when it has its vote. The others go to sleep, and n1 dies. Then clients
+  come to n3, which goes on with its copy. Its disk is slow, so that takes some seconds. Meanwhile it
+  hears that the database still sleeps, and does not give up for that.
+seed: 305
+lasts: 70s
+nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 5s}
+workload:
+  - {database: myapp/users, node: n2, at: 4s, until: 12s, every: 500ms, writes: 0.8}
+  - {database: myapp/users, node: n3, at: 45s, until: 60s, every: 500ms, writes: 0.8}
+faults:
+  - {wipe: disk, node: n3, at: 9s, back: 1s}
+  - {kill: node, node: n3, at: {event: copy begun, after: 30ms}, back: 30s}
+  - {crash: machine, node: n1, at: 36s, back: never}
+  - {slow: disk, node: n3, at: 44s, factor: 100, for: 20s}
+expect:
+  - {seen: copy goes on, node: n3, times: 1}
+  - {seen: copy complete, node: n3, after: 45s, at: 55s}
+  - {answered: all}
