@@ -41,7 +41,6 @@ from protocol.wire.messages import (
     Standing,
     StandingAsk,
     StoreMembers,
-    WakeIntent,
 )
 from protocol.wire.records import Record
 
@@ -184,7 +183,7 @@ def on_standing(turn: Turn, sender: Peer, message: Standing) -> None:
     hosted.reported_epoch = max(hosted.reported_epoch, message.promised)
     if message.state == standing.ABSENT:
         sleep.on_absent(turn, hosted, sender)
-        _call(turn, hosted, sender, message.slept)  # it may still have a vote (F348)
+        wake.call_sleeper(turn, hosted, sender, message.slept)  # it may still have a vote (F348)
         return
     hosted.absent.discard(sender)
     intake.on_joined(turn, hosted, sender, message.promised)
@@ -197,11 +196,4 @@ def on_standing(turn: Turn, sender: Peer, message: Standing) -> None:
     elif stopping.unrecorded(hosted):
         hosted.doubt = "shared" if hosted.doubt else ""
     elif message.state != standing.WITHDRAWN:
-        _call(turn, hosted, sender, message.slept)
-
-
-def _call(turn: Turn, hosted: Hosted, peer: Peer, slept: int) -> None:
-    """If ``peer`` sleeps while this member runs and waits for a quorum, wake it (P33)."""
-    if slept and hosted.state == "waking" and hosted.process in ("starting", "ready"):
-        turn.decide("others called", hosted, f"{peer} has slept since epoch {slept}", "P33")
-        turn.send(peer, WakeIntent(hosted.incarnation, slept))
+        wake.call_sleeper(turn, hosted, sender, message.slept)

@@ -49,8 +49,5 @@ def explain(turn: Turn, hosted: Hosted) -> None:
         else "no other one lives by now"
     )
     where = f"{hosted.internal}/{hosted.incarnation}"
-    complain(
-        hosted,
-        "instance-failed",
-        f"quarantined by facts of birth: {of}; data kept in {where}, to be copied from there",
-    )
+    detail = f"quarantined by facts of birth: {of}; data kept in {where}"
+    complain(hosted, "instance-failed", detail)

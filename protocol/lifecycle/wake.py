@@ -112,6 +112,13 @@ def call(turn: Turn, hosted: Hosted, epoch: int) -> None:
             turn.send(peer, WakeIntent(hosted.incarnation, epoch))
 
 
+def call_sleeper(turn: Turn, hosted: Hosted, peer: Peer, slept: int) -> None:
+    """If ``peer`` sleeps while this member runs and waits for a quorum, wake it (P33)."""
+    if slept and hosted.state == "waking" and hosted.process in ("starting", "ready"):
+        turn.decide("others called", hosted, f"{peer} has slept since epoch {slept}", "P33")
+        turn.send(peer, WakeIntent(hosted.incarnation, slept))
+
+
 def on_quorum_patience(turn: Turn, hosted: Hosted) -> None:
     """This member has started, but no strong read passes: the others may be asleep. Ask them how
     they stand, and act on the answers (P33)."""

@@ -16,7 +16,6 @@ from protocol.lifecycle import (
     admission,
     indispensable,
     intake,
-    learning,
     leftovers,
     rebuild,
     repairs,
@@ -25,6 +24,7 @@ from protocol.lifecycle import (
     sleep,
     surplus,
     vacancy,
+    wake,
 )
 from protocol.rounds import PromiseRound, RebuildRound
 from protocol.state import Hosted
@@ -58,13 +58,13 @@ def complete_at_once() -> Switch:
 
 
 def absent_not_called() -> Switch:
-    call = learning._call
+    call = wake.call_sleeper
 
     def choosy(turn: Turn, hosted: Hosted, peer: Peer, slept: int) -> None:
         if peer not in hosted.absent:
             call(turn, hosted, peer, slept)
 
-    return patch.object(learning, "_call", choosy)
+    return patch.object(wake, "call_sleeper", choosy)
 
 
 def silent_here(turn: Turn, _record: Record, peer: Peer) -> bool:

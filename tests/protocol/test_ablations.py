@@ -124,6 +124,12 @@ PROOFS: Final[dict[str, Callable[[], None]]] = {
     "F305 who has started by itself in vain waits for the end of that start": story(
         "started_by_itself_in_vain"
     ),
+    "F347 a member that the others need goes back to the sleep from which it was woken": story(
+        "damaged_copy_needed_for_a_wake"
+    ),
+    "F348 a member that cannot serve is not called to a wake": story(
+        "damaged_copy_misses_the_wake"
+    ),
     "F307 newcomers keep out the member without whose vote they cannot join": story(
         "newcomers_before_their_turn"
     ),

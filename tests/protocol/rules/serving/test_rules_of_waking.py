@@ -172,6 +172,7 @@ def test_P33_of_two_members_the_one_that_is_behind_follows() -> None:
     starting = Moment(stories.woken, "p2", on=ip.InstanceReady)
     sleeps = both(runs, said(state="hibernating", slept=intent.epoch))
     assert starting.when(sleeps).told(ms.WakeIntent) == ["p1"]
+    assert starting.when(sleeps, said(state="absent")).told(ms.WakeIntent) == ["p1"]
     for other in (
         said(slept=0),
         said(state="withdrawn"),
