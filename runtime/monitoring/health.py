@@ -41,6 +41,16 @@ def copies(record: Record, peers: Container[str]) -> tuple[int, Health]:
     return count, "short" if count >= record.quorum else "stuck"
 
 
+def forgotten(state: State) -> set[str]:
+    """The quarantined databases that name this node, and of which it has nothing. They never wake,
+    so it gets no new copy."""
+    return {
+        incarnation
+        for incarnation, record in state.records.items()
+        if record.phase == "quarantined" and state.config.peer in record.peers
+    } - state.hosted.keys()
+
+
 def _healths(state: State, peers: set[str]) -> dict[str, Health]:
     """By incarnation, as far as this node knows by itself."""
     lacking, others = advice.lacking(state), peers - {state.config.peer}

@@ -270,7 +270,7 @@ class Monitor:
         return await trio.to_thread.run_sync(look, abandon_on_cancel=True)
 
     def _own_report(self, _subject: str) -> Report:
-        lacking = advice.lacking(self._state)
+        lacking = advice.lacking(self._state) | health.forgotten(self._state)
         uses = dict.fromkeys([*self.sizes, *lacking], Use()) | self.usage.databases
         last = sorted(uses.items(), key=lambda item: (item[0] not in lacking, -item[1].last_used))
         return Report(

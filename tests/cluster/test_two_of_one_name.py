@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import shutil
+import sqlite3
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -59,8 +61,15 @@ async def test_F11_P15_an_operator_gets_the_rows_of_a_quarantined_database_and_c
         assert await kept.rows("users", "SELECT n FROM t") == [{"n": 2}]
         advised = ("drop", NAME, "--incarnation", old["incarnation"])
         assert " ".join(advised) in (await torpor(kept, "status"))[1]
+        listed = {one["incarnation"]: one["copies"] for one in await answer(kept, "databases")}
+        assert listed[old["incarnation"]] == 1
 
         await answer(kept, *advised, "--yes")
+        file = tmp_path / "rows.sqlite"
+        code, text = await torpor(kept, "undrop", NAME, "--copy", "1", "--file", str(file))
+        assert code == 0, text
+        with closing(sqlite3.connect(file)) as copy:
+            assert copy.execute("SELECT n FROM t").fetchall() == [(1,)]
         assert await kept.rows("users", "SELECT n FROM t") == [{"n": 2}]
         keyed = ("--key", kept.key, "--url", kept.node.gateway)
         code, text = await torpor(kept, "undrop", NAME, "--copy", "1", "--replace", *keyed)

@@ -3,9 +3,11 @@ member that has lost something."""
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any
 
 from protocol import inputs as ip
+from protocol import views
 from protocol.limits import SECOND
 from protocol.state import Hosted
 from protocol.wire.messages import (
@@ -44,13 +46,23 @@ def nothing(_sender: str, _to: str, _message: Any) -> bool:
     return False
 
 
-def until(world: Several, event: str, times: int = 1) -> None:
-    """Run until a decision was taken so often, a millisecond at a time."""
+def run_until(world: Several, so: Callable[[], object], what: str = "that") -> None:
+    """Run for at most a minute, a millisecond at a time."""
     for _ in range(60_000):
-        if len(world.events(event)) >= times:
+        if so():
             return
         world.run(SECOND // 1000)
-    raise AssertionError(f"{event} never came: {world.story()}")
+    raise AssertionError(f"{what} never came: {world.story()}")
+
+
+def until(world: Several, event: str, times: int = 1) -> None:
+    """Run until a decision was taken so often."""
+    run_until(world, lambda: len(world.events(event)) >= times, event)
+
+
+def said(world: Several, peer: str = "p1") -> str:
+    """What a node tells an operator."""
+    return "\n".join(views.node(world.state(peer), world.now).advice)
 
 
 def all_asleep(world: Several) -> None:

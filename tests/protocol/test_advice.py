@@ -4,16 +4,12 @@ from __future__ import annotations
 
 from attrs import evolve
 
-from protocol import advice, views
+from protocol import advice
 from protocol.inputs import Drain
 from protocol.limits import SECOND
-from tests.protocol.lives import record, until
+from tests.protocol.lives import record, said, until
 from tests.protocol.replaced import born, created, want
 from tests.protocol.several import Several
-
-
-def said(world: Several, peer: str = "p1") -> str:
-    return "\n".join(views.node(world.state(peer), world.now).advice)
 
 
 def test_R44_the_status_counts_down_to_the_replacement() -> None:

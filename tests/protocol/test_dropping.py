@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from protocol import inputs as ip
-from protocol import limits, views
+from protocol import limits
 from protocol.limits import SECOND
 from protocol.wire.messages import (
     Dropped,
@@ -22,6 +22,7 @@ from tests.protocol.lives import (
     nothing,
     order,
     record,
+    said,
     until,
 )
 from tests.protocol.several import Several, only
@@ -67,8 +68,7 @@ def test_F67_what_no_majority_can_agree_on_any_more_is_dropped_by_the_operator()
     assert drop(world, "p3") == "members-unheard", "they may come back"
     world.retire("p3", "p1")
     world.retire("p3", "p2")
-    advice = views.node(world.state("p3"), world.now).advice
-    assert any("torpor recover myapp/users, on p3" in line for line in advice), advice
+    assert "torpor recover myapp/users, on p3" in said(world, "p3")
     assert drop(world, "p3") == ""
     world.run(SECOND)
     assert not world.incarnations()
@@ -217,8 +217,7 @@ def test_F165_what_a_silent_member_may_know_is_waited_for_or_ordered_again() -> 
     world.run(20 * SECOND)
     assert len(world.incarnations()) == 1
     assert world.states()["p1"] == "withdrawn"
-    advice = views.node(world.state("p1"), world.now).advice
-    assert any("drop it again" in line for line in advice), advice
+    assert "drop it again" in said(world, "p1")
     assert drop(world, "p2") == ""
     world.run(SECOND)
     assert not world.incarnations()
@@ -259,8 +258,7 @@ def test_F328_a_newcomer_beside_an_only_member_without_its_store_holds_no_drop_u
     while record(world).phase != "hibernating":
         world.run(SECOND // 100)
     wiped(world, alone)
-    advice = views.node(world.state(alone), world.now).advice
-    assert any("is the only member" in line for line in advice), advice
+    assert "is the only member" in said(world, alone)
     assert drop(world, alone) == ""
 
 

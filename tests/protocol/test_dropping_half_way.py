@@ -2,10 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-
 from protocol import inputs as ip
-from protocol import limits, views
 from protocol.limits import SECOND
 from protocol.wire.messages import DropAsk, PromiseAsk, RecordNews, Withdraw
 from tests.protocol.lives import (
@@ -16,6 +13,8 @@ from tests.protocol.lives import (
     nothing,
     order,
     record,
+    run_until,
+    said,
     slept_and_woken,
 )
 from tests.protocol.several import COPY_BYTES, Several, only
@@ -27,18 +26,6 @@ def sleepless(members: int) -> Several:
     world.ask("p1")
     world.run(3 * SECOND)
     return world
-
-
-def run_until(world: Several, so: Callable[[], object]) -> None:
-    for _ in range(60_000):
-        if so():
-            return
-        world.run(limits.MILLISECOND)
-    raise AssertionError("it is not so within a minute")
-
-
-def advice(world: Several, peer: str) -> str:
-    return "\n".join(views.node(world.state(peer), world.now).advice)
 
 
 def without_room(world: Several, *peers: str, then: int = 20 * SECOND) -> None:
@@ -91,8 +78,8 @@ def test_F340_a_drop_that_has_begun_is_not_called_done_while_others_could_serve(
     world.partition("p1", "p2")
     world.run(30 * SECOND)
     assert not world.events("database dropped")
-    assert "retire the silent ones" in advice(world, "p3")
-    assert "drop it again" not in advice(world, "p3"), "that would be refused"
+    assert "retire the silent ones" in said(world, "p3")
+    assert "drop it again" not in said(world, "p3"), "that would be refused"
     for peer in ("p1", "p2"):
         world.crash(peer)
         world.retire("p3", peer)
@@ -117,7 +104,7 @@ def test_F340_two_of_five_that_have_lost_their_promises_hold_a_drop_up_and_say_s
         world.boot(peer)
     world.run(10 * SECOND)
     assert drop(world, "p1") == "members-unheard"
-    assert "torpor node retire p5 --force" in advice(world, "p4")
+    assert "torpor node retire p5 --force" in said(world, "p4")
     world.retire("p1", "p5")
     assert drop(world, "p1") == ""
 
