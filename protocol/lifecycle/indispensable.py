@@ -30,7 +30,9 @@ def _votes(turn: Turn, hosted: Hosted) -> bool:
 def may_start(turn: Turn, hosted: Hosted) -> bool:
     """Whether this member starts by itself if nobody takes it in: on a copy that is incomplete, or
     on one that seemed to be damaged (F119)."""
-    return hosted.lost == "damaged" or _votes(turn, hosted)
+    own = hosted.record.member(turn.me)
+    at_home = own is not None and own.raft == hosted.raft
+    return hosted.lost == "damaged" or (at_home and _votes(turn, hosted))
 
 
 def holds(turn: Turn, hosted: Hosted) -> bool:

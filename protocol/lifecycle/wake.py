@@ -15,7 +15,7 @@ from protocol import endings, limits
 from protocol.cluster import coordination, directory, promises, standing
 from protocol.ids import Peer
 from protocol.inputs import InstanceExited
-from protocol.lifecycle import admission, process, sealed
+from protocol.lifecycle import admission, indispensable, process, sealed
 from protocol.lifecycle.orders import Subject, complain, fire
 from protocol.rounds import PromiseRound
 from protocol.state import Hosted
@@ -114,9 +114,17 @@ def call(turn: Turn, hosted: Hosted, epoch: int) -> None:
 
 def call_sleeper(turn: Turn, hosted: Hosted, peer: Peer, slept: int) -> None:
     """If ``peer`` sleeps while this member runs and waits for a quorum, wake it (P33)."""
-    if slept and hosted.state == "waking" and hosted.process in ("starting", "ready"):
+    runs = hosted.state == "waking" and hosted.process in ("starting", "ready")
+    if slept and runs and not _in_vain(hosted, slept):
         turn.decide("others called", hosted, f"{peer} has slept since epoch {slept}", "P33")
         turn.send(peer, WakeIntent(hosted.incarnation, slept))
+
+
+def _in_vain(hosted: Hosted, slept: int) -> bool:
+    """Whether a start has got no quorum before, and no client waits for the end of this sleep. Two
+    members that give up by turns would call each other for ever (F350)."""
+    recorded = hosted.record.phase == "hibernating" and hosted.record.version.epoch == slept
+    return recorded and hosted.hung > 0 and not hosted.waiters
 
 
 def on_quorum_patience(turn: Turn, hosted: Hosted) -> None:
@@ -142,8 +150,8 @@ def on_deadline(turn: Turn, hosted: Hosted) -> None:
         elif hosted.process == "starting":
             process.stop(turn, hosted)
         return
-    if hosted.asks_for_copy:  # it asks as long as the others are awake
-        turn.after("wake", hosted.incarnation, turn.state.config.wake_deadline)
+    if hosted.asks_for_copy:
+        _ask_on(turn, hosted)
         return
     if hosted.held is not None and sealed.revoked(hosted):
         complain(hosted, "busy", f"{len(turn.state.held)} {admission.CROWDED}")
@@ -154,6 +162,20 @@ def on_deadline(turn: Turn, hosted: Hosted) -> None:
     detail = reason if reason.startswith(LATE) else f"{LATE} {seconds:g} s: {reason}"
     complain(hosted, hosted.problem if hosted.error else "wake-timeout", detail)
     give_up(turn, hosted)
+
+
+def _ask_on(turn: Turn, hosted: Hosted) -> None:
+    """A member without a copy asks for one as long as the others are awake. If they have not woken,
+    it goes back to sleep, so that its repair is begun again later (F349)."""
+    if _nobody_woke(turn, hosted) and fire(turn, hosted, "given_up"):
+        turn.decide("asleep after the others", hosted, "they have not woken in time", "F349")
+    else:
+        turn.after("wake", hosted.incarnation, turn.state.config.wake_deadline)
+
+
+def _nobody_woke(turn: Turn, hosted: Hosted) -> bool:
+    """Whether the database still sleeps, and this member can do nothing about that."""
+    return hosted.record.phase == "hibernating" and not indispensable.may_start(turn, hosted)
 
 
 def _still_due(turn: Turn, hosted: Hosted) -> bool:

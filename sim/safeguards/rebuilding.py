@@ -276,6 +276,18 @@ REPLACEMENT: Final[tuple[Safeguard, ...]] = (
         ("damaged_copy_misses_the_wake",),
     ),
     Safeguard(
+        "F349",
+        "a member without a copy waits for ever for others that sleep",
+        replaced(wake, "_nobody_woke", never),
+        ("wake_for_a_repair_is_lost",),
+    ),
+    Safeguard(
+        "F350",
+        "members without a quorum wake each other for ever",
+        replaced(wake, "_in_vain", never),
+        ("two_wake_in_vain",),
+    ),
+    Safeguard(
         "F307",
         "newcomers keep out the member without whose vote they cannot join",
         replaced(vacancy, "too_early", never),

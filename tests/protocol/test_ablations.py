@@ -130,6 +130,10 @@ PROOFS: Final[dict[str, Callable[[], None]]] = {
     "F348 a member that cannot serve is not called to a wake": story(
         "damaged_copy_misses_the_wake"
     ),
+    "F349 a member without a copy waits for ever for others that sleep": story(
+        "wake_for_a_repair_is_lost"
+    ),
+    "F350 members without a quorum wake each other for ever": story("two_wake_in_vain"),
     "F307 newcomers keep out the member without whose vote they cannot join": story(
         "newcomers_before_their_turn"
     ),
