@@ -189,11 +189,18 @@ def test_F46_each_deadline_of_a_start_is_the_one_of_the_settings() -> None:
         asleep(asks(), patient),
         starting(late, database(hung=1)),
         starting(late, AWAKE_BY_RECORD),
-        reserving(late, NO_COPY),
+        reserving(late, NO_COPY, AWAKE_BY_RECORD),
     ):
         assert (trial.hosted.state, trial.due("wake")) == ("waking", HOUR)
     assert reserving(passes("quorum")).due("quorum") == limits.QUORUM_PATIENCE
     assert snapshotting(asks()).take(passes("quorum")).told(ms.StandingAsk) == ["p1", "p3"]
+
+
+def test_F349_at_the_deadline_a_member_without_a_copy_sleeps_unless_it_can_start() -> None:
+    late = passes("wake")
+    hosted = reserving(late, NO_COPY).hosted
+    assert (hosted.state, hosted.process) == ("hibernating", "none")
+    assert reserving(late, NO_COPY, database(lost="damaged")).hosted.state == "waking"
 
 
 def test_F46_at_the_deadline_clients_learn_the_cause() -> None:
