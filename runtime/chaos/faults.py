@@ -12,6 +12,7 @@ from typing import Final
 
 import psutil
 import trio
+from attrs import evolve
 
 from runtime.chaos.journal import Journal
 from runtime.chaos.machines import Machine, send
@@ -57,6 +58,8 @@ class Faults:
     ) -> None:
         self._machines, self._journal, self._block = machines, journal, block
         self._join, self._whole = join, whole
+        self._stayed: list[int] = []
+        self._stand_ins: dict[int, int] = {}
         self._kinds: dict[Kind, Callable[[Machine, Fault], Awaitable[None]]] = {
             "kill": self._kill,
             "freeze": self._freeze,
@@ -72,15 +75,23 @@ class Faults:
         """Until the last fault has ended."""
         began = trio.current_time()
         async with trio.open_nursery() as nursery:
-            for fault in schedule:
-                await trio.sleep_until(began + fault.at)
-                (number, *_) = fault.machines
-                if fault.kind == "join":
+            for planned in schedule:
+                await trio.sleep_until(began + planned.at)
+                machines, others = self._present(planned.machines), self._present(planned.others)
+                fault, number = evolve(planned, machines=machines, others=others), machines[0]
+                if fault.kind == "join" and self._stayed:
+                    self._stand_ins[number] = stayed = self._stayed.pop(0)
+                    self._journal.say(f"node {number} does not come: node {stayed} has stayed")
+                elif fault.kind == "join":
                     self._journal.counts["fault: join"] += 1
                     self._journal.say(f"node {number} joins")
                     self._join(number)
                 elif not self._machines[number].gone:
                     nursery.start_soon(self._kinds[fault.kind], self._machines[number], fault)
+
+    def _present(self, numbers: tuple[int, ...]) -> tuple[int, ...]:
+        """A machine that had to stay takes the part of the next one that would have come."""
+        return tuple(self._stand_ins.get(number, number) for number in numbers)
 
     def _say(self, machine: Machine, fault: Fault, what: str) -> None:
         self._journal.counts[f"fault: {fault.kind}"] += 1
@@ -164,14 +175,14 @@ class Faults:
                 await process.wait()
 
     async def _gone(self, machine: Machine, fault: Fault) -> None:
-        """It waits for a moment in which no repair is under way. If it stayed instead, the cluster
-        would grow with each machine that comes in its place. The machine that went before it was
-        replaced with nobody's help. Now an operator retires it, or the dead would be the majority
-        one day (P64)."""
+        """It waits for a moment in which no repair is under way. If none comes, it stays. The
+        machine that went before it was replaced with nobody's help. Now an operator retires it, or
+        the dead would be the majority one day (P64)."""
         assert machine.cable is not None
         await until(self._retire, WHOLE_WITHIN)
         if await until(self._whole, WHOLE_WITHIN) is None:
             self._journal.say(f"node {machine.number} stays: some database lacks a copy")
+            self._stayed.append(machine.number)
             return
         self._say(machine, fault, "is gone for good")
         machine.gone = True

@@ -67,6 +67,10 @@ STRANGER_RATE: Final = 20.0
 STRANGER_BURST: Final = 200.0
 """Broadcasts of unknown authors that one peer passes on. The authors are new nodes, or names that
 were made up."""
+REORDERED: Final = 1024
+"""A broadcast is refused once its author has made so many later ones."""
+SERIES: Final = 64
+"""For so many starts of each author, a node remembers which broadcasts it has had."""
 FLOOD: Final = 500
 """So many refused broadcasts within :data:`BAN` seconds are a flood. The peer is disconnected for
 that long, and twice as long the next time."""
@@ -125,4 +129,5 @@ assert 2 * CONNECTIONS_PER_PEER + SERVED_PER_PEER < STREAMS_PER_PEER, (
     "requests leave room for the two standing streams"
 )
 assert REQUEST_BYTES + 4096 < 4 << 20
+assert AUTHOR_BURST < REORDERED, "a burst may arrive in any order"
 assert BAN < BAN_MAX

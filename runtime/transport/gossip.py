@@ -11,7 +11,6 @@ a thread.
 from __future__ import annotations
 
 import functools
-import time
 from typing import Any, Final
 
 import structlog
@@ -30,6 +29,7 @@ from protocol.wire import codec
 from runtime.rates import Rates
 from runtime.transport import bounds
 from runtime.transport.inbox import Hearing
+from runtime.transport.repeats import Repeats, new_series
 
 TOPIC: Final = "torpor/1"
 PROTOCOL: Final = TProtocol("/meshsub/1.1.0")
@@ -93,7 +93,8 @@ class Gossip(libp2p_pubsub.Pubsub):
         )
         # The default is the time in seconds. After a burst and a restart, 300 of 300 new messages
         # were then taken for duplicates.
-        self.counter = time.time_ns()
+        self.counter = new_series()
+        self._repeats = Repeats()
         self._hearing = hearing
         self._forwarders = Rates[str](bounds.FORWARDER_RATE, bounds.FORWARDER_BURST, bounds.PEERS)
         self._authors = Rates[str](bounds.AUTHOR_RATE, bounds.AUTHOR_BURST, bounds.PEERS)
@@ -116,7 +117,8 @@ class Gossip(libp2p_pubsub.Pubsub):
         a malformed key or a raising validator ends the process."""
         try:
             if msg_forwarder == self.my_id or self._heard(msg_forwarder, msg):
-                self._mark_msg_seen(msg)
+                self._repeats.add(msg.from_id, int.from_bytes(msg.seqno))
+                self._mark_msg_seen(msg)  # so the router does not ask others for it
                 await self.router.publish(msg_forwarder, msg)
         except Exception as error:
             self._hearing.count("gossip_failed")
@@ -132,7 +134,7 @@ class Gossip(libp2p_pubsub.Pubsub):
         if not self._forwarders.take(by, now):
             hearing.too_much(by)
             return False
-        if self._is_msg_seen(msg):
+        if self._repeats.has(msg.from_id, int.from_bytes(msg.seqno)):
             return False
         author_id = ID(msg.from_id)
         author = str(author_id)

@@ -2,8 +2,16 @@
 
 from __future__ import annotations
 
+from contextlib import closing
 from itertools import pairwise
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
 
+import trio.testing
+
+from runtime.chaos.faults import Faults
+from runtime.chaos.journal import Journal
 from runtime.chaos.schedule import LOSSES, WEIGHTS, Fault, schedule
 
 
@@ -44,3 +52,24 @@ def test_the_databases_have_minutes_to_replace_a_machine_that_is_gone() -> None:
         for number in {fault.machines[0] for fault in lost(faults)}:
             its = [fault for fault in faults if number in fault.machines + fault.others]
             assert its[-1].kind == "gone"
+
+
+async def test_the_cluster_does_not_grow_and_grow_if_no_machine_can_be_spared(
+    tmp_path: Path, autojump_clock: trio.testing.MockClock
+) -> None:
+    machines: dict[int, Any] = {}
+
+    def join(number: int) -> None:
+        machines[number] = SimpleNamespace(number=number, gone=False, cable="laid")
+
+    async def never() -> bool:
+        return False
+
+    for number in range(1, 6):
+        join(number)
+    changes = [fault for fault in schedule(1243, 3600, 5) if fault.kind not in WEIGHTS]
+    no_ports: Any = None
+    with closing(Journal(tmp_path / "journal")) as journal:
+        await Faults(machines, journal, no_ports, join, never).play(changes)
+    assert len(lost(changes)) > 10
+    assert len(machines) == 6

@@ -8,6 +8,8 @@ from pathlib import Path
 
 import pytest
 import trio
+from hypothesis import given
+from hypothesis import strategies as st
 
 from runtime.rates import Rates
 from runtime.transport import bounds
@@ -25,6 +27,7 @@ from runtime.transport.bans import Bans
 from runtime.transport.book import AddressBook
 from runtime.transport.framing import HEAD, Frames, FrameTooLong, framed
 from runtime.transport.outbox import Outbox
+from runtime.transport.repeats import Repeats, new_series
 from tests.transport.transport_world import beat
 
 ME = "12D3KooW" + "m" * 44
@@ -253,3 +256,27 @@ async def test_F92_frames_come_in_any_number_of_pieces_and_none_above_its_bound(
         await frames.next()
     with pytest.raises(EOFError):
         await Frames(Trickle(framed(b"cut")[:-1]), 500).next()
+
+
+@given(st.lists(st.integers(1, 3 * bounds.REORDERED) | st.integers(1, 20)))
+def test_F351_a_broadcast_is_new_once_and_only_if_it_is_not_far_behind(counts: list[int]) -> None:
+    repeats, series, had = Repeats(), new_series(), {0}
+    for count in counts:
+        late = max(had) - count >= bounds.REORDERED
+        assert repeats.has(b"a", series + count) == (count in had or late)
+        assert not repeats.has(b"b", series + count)
+        repeats.add(b"a", series + count)
+        had.add(count)
+
+
+def test_F351_each_start_of_an_author_is_heard_and_the_oldest_ones_are_forgotten() -> None:
+    repeats = Repeats()
+    firsts = [(series << 32) + 1 for series in range(bounds.SERIES + 1, 0, -1)]
+    for number in firsts:
+        assert not repeats.has(b"a", number)
+        repeats.add(b"a", number)
+    assert [number for number in firsts if not repeats.has(b"a", number)] == firsts[:1]
+    for author in range(bounds.PEERS):
+        assert repeats.has(b"a", firsts[-1])
+        repeats.add(author.to_bytes(4), 1)
+    assert not repeats.has(b"a", firsts[-1])

@@ -70,6 +70,27 @@ async def test_F177_where_all_are_connected_only_heartbeats_go_by_gossip_too(
                 await trio.sleep(0.05)
 
 
+async def test_F351_a_broadcast_does_not_go_round_when_libp2p_has_forgotten_it(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """As if each copy were under way for more than two minutes. Four nodes are the fewest that
+    make a ring without the author."""
+    monkeypatch.setattr("libp2p.pubsub.pubsub.Pubsub._mark_msg_seen", lambda *_: None)
+    async with stations(tmp_path, 4) as everybody:
+        a, *others = everybody
+        for one in others:
+            await one.says(beat("here", one.addresses), *(set(everybody) - {one}))
+        for one in others:
+            await one.meets(*(set(everybody) - {one}))
+        words = [f"once {number}" for number in range(30)]
+        for word in words:  # the meshes form meanwhile
+            a.network.broadcast(beat(word))
+            await trio.sleep(0.1)
+        await a.says(beat("the end"), *others)
+        times = [len(one.heard(word)) for one in others for word in words]
+        assert max(times) == 2, "directly, and by gossip"
+
+
 async def test_R12_who_knows_one_peer_hears_all_and_dials_them(tmp_path: Path) -> None:
     a = station(tmp_path, "a")
     b = station(tmp_path, "b", a)
