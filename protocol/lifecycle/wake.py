@@ -21,6 +21,7 @@ from protocol.rounds import PromiseRound
 from protocol.state import Hosted
 from protocol.turn import Turn
 from protocol.wire.messages import Dropped, RecordNews, StandingAsk, WakeIntent
+from protocol.wire.records import enough
 
 PERMANENT = ("binary_missing", "data_missing", "data_foreign")
 """Causes of failure that another try within the wake's deadline will not mend."""
@@ -115,16 +116,23 @@ def call(turn: Turn, hosted: Hosted, epoch: int) -> None:
 def call_sleeper(turn: Turn, hosted: Hosted, peer: Peer, slept: int) -> None:
     """If ``peer`` sleeps while this member runs and waits for a quorum, wake it (P33)."""
     runs = hosted.state == "waking" and hosted.process in ("starting", "ready")
-    if slept and runs and not _in_vain(hosted, slept):
+    if slept and runs and not _in_vain(turn, hosted, slept):
         turn.decide("others called", hosted, f"{peer} has slept since epoch {slept}", "P33")
         turn.send(peer, WakeIntent(hosted.incarnation, slept))
 
 
-def _in_vain(hosted: Hosted, slept: int) -> bool:
-    """Whether a start has got no quorum before, and no client waits for the end of this sleep. Two
-    members that give up by turns would call each other for ever (F350)."""
+def _in_vain(turn: Turn, hosted: Hosted, slept: int) -> bool:
+    """Whether a start has got no quorum before, too few members are heard for one now, and no
+    client waits for the end of this sleep. Two members that give up by turns would call each other
+    for ever (F350)."""
     recorded = hosted.record.phase == "hibernating" and hosted.record.version.epoch == slept
-    return recorded and hosted.hung > 0 and not hosted.waiters
+    return recorded and hosted.hung > 0 and not hosted.waiters and _too_few(turn, hosted)
+
+
+def _too_few(turn: Turn, hosted: Hosted) -> bool:
+    """As soon as enough members are back, they are called. A start that waits for them keeps its
+    place, and holds up the repair of its database, for up to hours (F352)."""
+    return not enough(coordination.heard(turn, hosted.record.peers), hosted.record)
 
 
 def on_quorum_patience(turn: Turn, hosted: Hosted) -> None:

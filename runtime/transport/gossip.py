@@ -118,7 +118,7 @@ class Gossip(libp2p_pubsub.Pubsub):
         try:
             if msg_forwarder == self.my_id or self._heard(msg_forwarder, msg):
                 self._repeats.add(msg.from_id, int.from_bytes(msg.seqno))
-                self._mark_msg_seen(msg)  # so the router does not ask others for it
+                self._mark_msg_seen(msg)
                 await self.router.publish(msg_forwarder, msg)
         except Exception as error:
             self._hearing.count("gossip_failed")
@@ -134,7 +134,8 @@ class Gossip(libp2p_pubsub.Pubsub):
         if not self._forwarders.take(by, now):
             hearing.too_much(by)
             return False
-        if self._repeats.has(msg.from_id, int.from_bytes(msg.seqno)):
+        # libp2p's short memory holds where an author draws more series than are remembered (F353).
+        if self._repeats.has(msg.from_id, int.from_bytes(msg.seqno)) or self._is_msg_seen(msg):
             return False
         author_id = ID(msg.from_id)
         author = str(author_id)

@@ -11,6 +11,7 @@ from typing import Final
 from protocol.cluster import digest
 from protocol.limits import SECOND
 from protocol.state import State
+from protocol.wire.records import enough
 from sim.rqlite.disk import NOTHING
 from sim.world.machine import Machine
 from sim.world.world import World
@@ -39,6 +40,28 @@ def asleep(world: World) -> bool:
 def repairing(world: World) -> bool:
     """Whether a database was woken because it has fewer copies than it should have (R44)."""
     return any(state.repairs for state in _states(list(world.machines.values())))
+
+
+def uncalled(world: World) -> set[tuple[str, str]]:
+    """The nodes and databases whose rqlited waits for a quorum, while enough members for one are
+    there, and all the others of these sleep on a copy that is in order (F352)."""
+    found: set[tuple[str, str]] = set()
+    states = _states(list(world.machines.values()))
+    for state in states:
+        for incarnation, hosted in state.hosted.items():
+            if (hosted.state, hosted.process) != ("waking", "starting") or hosted.needs_copy:
+                continue
+            sleepers = [one.config.peer for one in states if _sleeps_well(one, incarnation)]
+            if sleepers and enough([state.config.peer, *sleepers], hosted.record):
+                found.add((state.config.peer, hosted.record.birth.internal))
+    return found
+
+
+def _sleeps_well(state: State, incarnation: str) -> bool:
+    hosted = state.hosted.get(incarnation)
+    if hosted is None or hosted.needs_copy or state.listening:
+        return False
+    return (hosted.state, hosted.process) == ("hibernating", "none")
 
 
 def quiet(world: World) -> bool:

@@ -288,6 +288,12 @@ REPLACEMENT: Final[tuple[Safeguard, ...]] = (
         ("two_wake_in_vain",),
     ),
     Safeguard(
+        "F352",
+        "a member whose start has failed before calls nobody who comes back",
+        replaced(wake, "_too_few", always),
+        ("called_after_an_outage",),
+    ),
+    Safeguard(
         "F307",
         "newcomers keep out the member without whose vote they cannot join",
         replaced(vacancy, "too_early", never),

@@ -242,6 +242,19 @@ def _heal(world: World, scenario: Scenario, faults: Faults) -> None:
     )  # paused processes go on, and first get the messages that they had missed
     bound = RECOVERY + (_together(scenario) if scenario.machines.count else 0)
     _run(world, world.schedule.now + bound, rest.settled)
+    _all_called(world)
+
+
+def _all_called(world: World) -> None:
+    """Check that no member waits for others that nobody wakes. This comes before the last reads,
+    which would wake them."""
+    waiting, over = rest.uncalled(world), world.schedule.now + ANSWERED_WITHIN
+    while waiting and world.schedule.now < over:
+        _run(world, world.schedule.now + SCAN_EVERY)
+        waiting &= rest.uncalled(world)
+    for node, database in sorted(waiting):
+        if not lost.directory(world.clusters[world.machines[node].settings.config.cluster]):
+            raise Violation("F352", f"{node}: {database} waits for members that nobody wakes")
 
 
 def _together(scenario: Scenario) -> int:

@@ -134,6 +134,9 @@ PROOFS: Final[dict[str, Callable[[], None]]] = {
         "wake_for_a_repair_is_lost"
     ),
     "F350 members without a quorum wake each other for ever": story("two_wake_in_vain"),
+    "F352 a member whose start has failed before calls nobody who comes back": story(
+        "called_after_an_outage"
+    ),
     "F307 newcomers keep out the member without whose vote they cannot join": story(
         "newcomers_before_their_turn"
     ),

@@ -10,7 +10,7 @@ from attrs import evolve
 
 from protocol import deadlines, effects, inputs
 from protocol.cluster import keys, promises
-from protocol.lifecycle import doors, dropping, process, sleep
+from protocol.lifecycle import doors, dropping, process, sleep, wake
 from protocol.limits import MILLISECOND, SECOND
 from protocol.wire import codec, messages
 from protocol.wire.rows import EpochPromise
@@ -200,6 +200,11 @@ def test_liveness_a_database_that_never_comes_back_is_noticed(
         ),
     )
     assert "liveness" in broken(scenario)
+
+
+def test_F352_a_member_that_calls_nobody_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(wake, "call_sleeper", lambda *_: None)
+    assert "F352" in broken(story("called_after_an_outage"))
 
 
 def test_P12_a_group_that_is_founded_once_more_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -70,12 +70,16 @@ async def test_F177_where_all_are_connected_only_heartbeats_go_by_gossip_too(
                 await trio.sleep(0.05)
 
 
-async def test_F351_a_broadcast_does_not_go_round_when_libp2p_has_forgotten_it(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.parametrize(
+    "memory",
+    ["libp2p.pubsub.pubsub.Pubsub._mark_msg_seen", "runtime.transport.repeats.Repeats.add"],
+)
+async def test_F351_F353_a_broadcast_does_not_go_round_when_one_memory_has_lost_it(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, memory: str
 ) -> None:
-    """As if each copy were under way for more than two minutes. Four nodes are the fewest that
-    make a ring without the author."""
-    monkeypatch.setattr("libp2p.pubsub.pubsub.Pubsub._mark_msg_seen", lambda *_: None)
+    """As if each copy were under way for more than two minutes, or its author had begun many series
+    since. Four nodes are the fewest that make a ring without the author."""
+    monkeypatch.setattr(memory, lambda *_: None)
     async with stations(tmp_path, 4) as everybody:
         a, *others = everybody
         for one in others:

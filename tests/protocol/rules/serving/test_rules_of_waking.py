@@ -19,6 +19,7 @@ from tests.protocol.rules.circumstances import (
     UNKNOWN,
     comes,
     exits,
+    heard,
     member,
     passes,
     recorded,
@@ -173,9 +174,9 @@ def test_P33_of_two_members_the_one_that_is_behind_follows() -> None:
     sleeps = both(runs, said(state="hibernating", slept=intent.epoch))
     assert starting.when(sleeps).told(ms.WakeIntent) == ["p1"]
     assert starting.when(sleeps, said(state="absent")).told(ms.WakeIntent) == ["p1"]
-    again = both(sleeps, database(hung=1, waiters=[]))
+    again = both(sleeps, database(hung=1, waiters=[]), silent("p1"), silent("p3"))
     assert not starting.when(again).deeds, "F350"
-    for reason in (database(waiters=[1]), said(slept=plus(2))):
+    for reason in (database(waiters=[1]), said(slept=plus(2)), database(hung=0), heard("p1")):
         assert starting.when(again, reason).told(ms.WakeIntent) == ["p1"]
     for other in (
         said(slept=0),
