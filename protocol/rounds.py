@@ -161,6 +161,8 @@ class Repair:
 
     offers: Vain = Factory(Vain)
     """No node had room for another copy."""
+    returned: tuple[Peer, ...] = ()
+    """The members that were back without a vote at that time."""
     wake: Vain = Factory(Vain)
     """It was woken for a repair."""
     lead: Vain = Factory(Vain)

@@ -89,7 +89,14 @@ def _roomless(turn: Turn, hosted: Hosted) -> bool:
     """Whether no other node had room a short time ago, and still only the same nodes could join. A
     member that has left since has room, and so has a node that stays after all (F171)."""
     vain = hosted.repair.offers
-    return turn.now < vain.until and vain.heard == _others(turn, hosted)
+    same = turn.now < vain.until and vain.heard == _others(turn, hosted)
+    return same and not _newly_back(turn, hosted)
+
+
+def _newly_back(turn: Turn, hosted: Hosted) -> bool:
+    """Whether a member could be taken back that could not when no node had room. Its clients fail
+    until then, so it does not wait for the next search (F354)."""
+    return any(one.peer not in hosted.repair.returned for one in _returned(turn, hosted))
 
 
 def _surplus(turn: Turn, hosted: Hosted) -> Peer:
@@ -221,17 +228,23 @@ def on_timer(turn: Turn, hosted: Hosted) -> None:
     endings.end_replacement(turn, hosted)
 
 
+def _returned(turn: Turn, hosted: Hosted) -> list[Member]:
+    """The lost members that came back after their voter had left the group, and before a list left
+    them out. Their rqlited never gets a quorum."""
+    back = {*coordination.heard(turn, vacancy.lost(turn, hosted))} - hosted.absent
+    return [
+        one
+        for one in hosted.record.joined
+        if one.peer in back and one.node_id(hosted.incarnation) not in hosted.voters
+    ]
+
+
 def _take_back(turn: Turn, hosted: Hosted) -> None:
-    """A member came back after its voter had left the group, and before a list left it out. Its
-    rqlited never gets a quorum. No other node has room, so it gets a new copy itself (P53)."""
-    absent = hosted.absent
-    for peer in vacancy.lost(turn, hosted):
-        member = hosted.record.member(peer)
-        if member is None or member.node_id(hosted.incarnation) in hosted.voters:
-            continue
-        if suspicion.hears(turn, peer) and peer not in absent:
-            intake.begin(turn, hosted, evolve(member, join=0), "")
-            return
+    """No other node has room, so a member that has returned gets a new copy itself (P53)."""
+    returned = _returned(turn, hosted)
+    hosted.repair.returned = tuple(one.peer for one in returned)
+    if returned:
+        intake.begin(turn, hosted, evolve(returned[0], join=0), "")
 
 
 def replace(turn: Turn, hosted: Hosted, asked: PromiseRound) -> None:

@@ -318,6 +318,12 @@ REPLACEMENT: Final[tuple[Safeguard, ...]] = (
         ("returns_without_a_vote",),
     ),
     Safeguard(
+        "F354",
+        "who comes back without a vote waits for the next search for room",
+        replaced(replacement, "_newly_back", never),
+        ("returns_after_the_search",),
+    ),
+    Safeguard(
         "P51",
         "a node asks for more copies than it can make",
         replaced(rebuild, "_asked", never),

@@ -137,6 +137,9 @@ PROOFS: Final[dict[str, Callable[[], None]]] = {
     "F352 a member whose start has failed before calls nobody who comes back": story(
         "called_after_an_outage"
     ),
+    "F354 who comes back without a vote waits for the next search for room": story(
+        "returns_after_the_search"
+    ),
     "F307 newcomers keep out the member without whose vote they cannot join": story(
         "newcomers_before_their_turn"
     ),

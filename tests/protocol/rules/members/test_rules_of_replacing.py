@@ -153,6 +153,13 @@ def test_P53_without_room_a_member_that_lost_its_vote_is_taken_back() -> None:
         assert seeks.when(back, other).hosted.rebuilding is None
 
 
+def test_F354_a_member_that_comes_back_ends_the_pause_once() -> None:
+    seeks = Moment(stories.replaced, "p1", "PromiseAsk", ms.ReplacementOffer)
+    back = both(heard("p3"), voteless("p3", HOUR))
+    assert seeks.when(said(room=0)).take(LOOKS, back).deeds == {"Probe"}
+    assert not seeks.when(said(room=0), back).take(LOOKS, database(rebuilding=None)).deeds
+
+
 def test_R44_the_node_with_the_most_room_is_named() -> None:
     names = Moment(stories.replaced, "p1", "RecordNews", ms.PromiseAnswer)
     names.unless(*UNSTEADY, OUTBID, heard("p3"), database(replacement=None))
