@@ -232,11 +232,8 @@ def _returned(turn: Turn, hosted: Hosted) -> list[Member]:
     """The lost members that came back after their voter had left the group, and before a list left
     them out. Their rqlited never gets a quorum."""
     back = {*coordination.heard(turn, vacancy.lost(turn, hosted))} - hosted.absent
-    return [
-        one
-        for one in hosted.record.joined
-        if one.peer in back and one.node_id(hosted.incarnation) not in hosted.voters
-    ]
+    back &= {*coordination.voteless(hosted)}
+    return [one for one in hosted.record.joined if one.peer in back]
 
 
 def _take_back(turn: Turn, hosted: Hosted) -> None:
