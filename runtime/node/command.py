@@ -31,7 +31,7 @@ from runtime.node.execute import Halted
 from runtime.node.store import FILE, DirectoryLock, Store, StoreUnusable
 from runtime.rqlited import confinement as rqlited_confined
 from runtime.rqlited import orphans
-from runtime.rqlited.binary import RqlitedMissing, find_binary
+from runtime.rqlited.binary import Binary, RqlitedMissing, find_binary
 from runtime.rqlited.confinement import CannotConfine
 from runtime.settings.load import Settings, SettingsError, load
 from runtime.transport import identity
@@ -73,7 +73,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     try:
         settings = load(given.config, given.set, files=True)
         if given.check:
-            find_binary(str(settings.rqlite.binary or ""))
+            _rqlited(settings)
             sys.stdout.write("torpor: the configuration is valid\n")
             return 0
         return _run(
@@ -84,6 +84,11 @@ def main(arguments: Sequence[str] | None = None) -> int:
         )
     except _WILL_NOT_START as refusal:
         return _refuse(refusal)
+
+
+def _rqlited(settings: Settings) -> Binary:
+    rqlite = settings.rqlite
+    return find_binary(str(rqlite.binary or ""), allow_untested=rqlite.allow_untested)
 
 
 def _parser() -> argparse.ArgumentParser:
@@ -117,7 +122,7 @@ def _parser() -> argparse.ArgumentParser:
 
 
 def _run(settings: Settings, *, found: bool, serve: bool, library: bool) -> int:
-    binary = find_binary(str(settings.rqlite.binary or ""))
+    binary = _rqlited(settings)
     walls = rqlited_confined.settle(settings.rqlite.confine, binary)
     directories = Directories(settings.node.data_dir)
     new = not directories.data_dir.joinpath(FILE).exists()

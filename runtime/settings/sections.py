@@ -349,13 +349,19 @@ class GatewaySettings:
 
 @frozen
 class RqliteSettings:
-    """The rqlited processes (rqlite 8, from 8.26 on)."""
+    """The rqlited processes (rqlite 8.26.8)."""
 
     binary: Path | None = setting(
         PATH_OR_NOTHING,
         None,
         "The rqlited to run. If it is empty, this is `$TORPOR_RQLITED`, else the rqlited on PATH, "
         "else the one that `make` has installed.",
+    )
+    allow_untested: bool = setting(
+        switch(),
+        False,
+        "Run another rqlite 8 (8.26 or later) than 8.26.8, which is the only version that Torpor "
+        "is tested with. Older versions and other major versions are always rejected.",
     )
     confine: Literal["auto", "require", "off"] = setting(
         choice("auto", "require", "off"),

@@ -90,7 +90,7 @@ def test_F110_an_rqlited_of_another_major_is_named_and_nothing_is_touched(
         node(config, argument, **{VARIABLE: str(newer)}),
         str(newer),
         "rqlite 10.3.1",
-        "8.26 or later",
+        "rqlited 8.26.8",
         VARIABLE,
     )
     assert sorted(config.parent.rglob("*")) == before

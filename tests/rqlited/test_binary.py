@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from runtime.rqlited.binary import VARIABLE, RqlitedMissing, find_binary, flags_of
+from runtime.rqlited.binary import ALLOW_UNTESTED, VARIABLE, RqlitedMissing, find_binary, flags_of
 from tests.rqlited.rqlited_world import binary
 
 pytestmark = pytest.mark.real
@@ -46,7 +46,7 @@ def refused(setting: str | Path) -> str:
 def test_the_real_binary_is_understood() -> None:
     found = binary()
     assert found.path.is_absolute()
-    assert found.version.split(".")[0] == "8"
+    assert found.version == "8.26.8"
     assert {
         "node-id",
         "http-addr",
@@ -65,22 +65,34 @@ def test_flags_of_a_usage_text() -> None:
     assert flags_of(USAGE) == {"auto-optimize-int", "trace-profile"}
 
 
-@pytest.mark.parametrize(
-    ("says", "version"), [("8", "8"), ("v8.26.0", "8.26.0"), ("v8.43.4", "8.43.4")]
-)
-def test_F110_rqlite_8_is_fit_from_8_26_on(tmp_path: Path, says: str, version: str) -> None:
-    found = find_binary(str(rqlited(tmp_path / "rqlited", says)))
-    assert (found.version, found.flags) == (version, {"auto-optimize-int", "trace-profile"})
+def test_F110_rqlites_own_release_of_the_tested_version_is_accepted(tmp_path: Path) -> None:
+    found = find_binary(str(rqlited(tmp_path / "rqlited", "v8.26.8")))
+    assert (found.version, found.flags) == ("8.26.8", {"auto-optimize-int", "trace-profile"})
+
+
+@pytest.mark.parametrize("says", ["8", "v8.26.0", "v8.26.80", "v8.26.8-rc1", "v8.43.4"])
+def test_F110_another_version_8_needs_an_explicit_setting(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, says: str
+) -> None:
+    path, version = rqlited(tmp_path / "rqlited", says), says.removeprefix("v")
+    said = refused(path)
+    assert f"is rqlite {version}" in said
+    assert "tested only with rqlited 8.26.8" in said
+    assert "rqlite.allow_untested" in said
+    assert find_binary(str(path), allow_untested=True).version == version
+    monkeypatch.setenv(ALLOW_UNTESTED, "1")
+    assert find_binary(str(path)).version == version
 
 
 @pytest.mark.parametrize(
     "says", ["7", "v7.21.4", "v8.9.0", "v8.25.1", "9", "v9.4.5", "10", "v10.3.1", "v80.30.0"]
 )
-def test_F110_any_other_version_is_refused_by_name(tmp_path: Path, says: str) -> None:
+def test_F110_incompatible_versions_are_rejected_despite_that_setting(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, says: str
+) -> None:
+    monkeypatch.setenv(ALLOW_UNTESTED, "1")
     said = refused(rqlited(tmp_path / "rqlited", says))
-    assert (
-        f"is rqlite {says.removeprefix('v')}, and only rqlited 8 (8.26 or later) works here" in said
-    )
+    assert f"is rqlite {says.removeprefix('v')}, which does not work with Torpor" in said
     assert "rqlite.binary" in said
 
 
@@ -102,7 +114,7 @@ def test_F110_another_major_on_PATH_is_passed_over_for_the_pinned_package(
     monkeypatch.setattr("sys.prefix", str(tmp_path / "venv"))
     place = tmp_path / "venv" / "rqlited"
     place.mkdir(parents=True)
-    own = rqlited(place / "rqlited", "8")
+    own = rqlited(place / "rqlited", "v8.26.8")
     assert find_binary().path == own
 
 
