@@ -89,6 +89,7 @@ security:
   #   application_claim: app    # which application a token carries, and which scope
   #   scope_claim: scope
   #   database_claim: database
+  #   require_database_claim: false  # true: reject a token without it, which would open all databases
   cluster_secret_file: ""       # to join a cluster: a copy of identity/cluster.secret of one of its nodes, mode 0600
 
 console:

@@ -28,6 +28,8 @@ class Issuer:
     """The claim that names its scope."""
     database_claim: str = "database"
     """The claim that limits it to some databases."""
+    require_database_claim: bool = False
+    """Whether a token without that claim is rejected. Otherwise it opens all databases."""
 
 
 @frozen

@@ -405,7 +405,9 @@ class SecuritySettings:
         (),
         "Whose JSON Web Tokens are accepted. Each issuer has an algorithm (EdDSA with a public "
         "key, or HS256 with a secret in a file of mode 0600) and an audience. The claims for "
-        "application and scope are called `app` and `scope`, unless other names are given here.",
+        "application, scope and database are called `app`, `scope` and `database`, unless other "
+        "names are given here. A token without the database claim opens all databases of its "
+        "application; `require_database_claim: true` rejects it instead.",
     )
     cluster_secret_file: Path | None = setting(
         PATH_OR_NOTHING,

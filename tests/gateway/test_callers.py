@@ -95,6 +95,17 @@ def test_R24_a_token_can_be_for_some_databases() -> None:
         assert "names no database" in said
 
 
+def test_R24_an_issuer_can_require_the_database_claim(tmp_path: Path) -> None:
+    path = tmp_path / "secret"
+    path.write_bytes(SECRET)
+    path.chmod(0o600)
+    strict = JwtIssuer("HS256", path, "torpor", database_claim="db", require_database_claim=True)
+    tokens = Tokens(issuers.read((strict,)), Clock())
+    for text in (token(), token(database="t-4"), token(DB="t-4")):
+        assert refusal(lambda text=text: tokens.caller(text)) == "the token lacks the claim 'db'"
+    assert [tokens.caller(token(db=claim)).opens("t-5") for claim in ("t-4", "*")] == [False, True]
+
+
 @pytest.mark.parametrize(
     ("issuer", "key"), [(SHARED, SECRET), (SIGNED, PRIVATE)], ids=["HS256", "EdDSA"]
 )

@@ -17,6 +17,7 @@ from runtime.settings import load as settings
 from runtime.settings.kinds import Unfit, duration, size, written_duration, written_size
 from runtime.settings.load import Address, ApiKey, JwtIssuer, Settings, SettingsError, load
 from runtime.settings.sections import NodeSettings
+from runtime.settings.security import JWT_ISSUERS
 
 ROOT = Path(__file__).parent.parent.parent
 DIGEST = "ab" * 32
@@ -504,6 +505,10 @@ def test_R36_keys_and_issuers_of_tokens(tmp_path: Path) -> None:
     security = load(path).security
     assert security.api_keys == (ApiKey("shop", DIGEST, "read"),)
     assert security.jwt == (JwtIssuer("EdDSA", Path("/etc/tokens.pub"), "torpor", "app", "may"),)
+    strict = "{algorithm: EdDSA, key_file: /k, audience: a, require_database_claim: true}"
+    for issuers in (f"[{strict}]", JWT_ISSUERS.write(security.jwt).replace("false", "true")):
+        path.write_text(f"security:\n  jwt: {issuers}\n")
+        assert load(path).security.jwt[0].require_database_claim is True
     for wrong, why in (
         (
             "api_keys: [{application: shop, sha256: X, scope: all}]",

@@ -165,6 +165,8 @@ class Tokens:
             raise unauthorized(
                 f"the token's claim {issuer.scope_claim!r} names none of {', '.join(SCOPES)}"
             )
+        if issuer.require_database_claim and issuer.database_claim not in claims:
+            raise unauthorized(f"the token lacks the claim {issuer.database_claim!r}")
         databases = claims.get(issuer.database_claim, "*")
         try:
             check_pattern(databases if isinstance(databases, str) else "")

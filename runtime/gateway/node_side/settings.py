@@ -87,4 +87,5 @@ def _read(issuer: JwtIssuer) -> Issuer:
         issuer.application_claim,
         issuer.scope_claim,
         issuer.database_claim,
+        issuer.require_database_claim,
     )
