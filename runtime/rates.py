@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import heapq
 from collections import OrderedDict
 from collections.abc import Hashable
 from typing import Final, Generic, TypeVar
@@ -56,3 +57,59 @@ class Rates(Generic[Who]):
             bucket.tokens = min(self._burst, bucket.tokens + (now - bucket.at) * self._rate)
             bucket.at = now
         return bucket
+
+
+class FairRate:
+    """A rate that several users share with max-min fairness: ``rate`` requests a second in total.
+
+    It is a leaky bucket in which each user has a backlog of accepted requests. The bucket drains
+    all backlogs at the same speed (generalized processor sharing; Parekh and Gallager, 1993). A
+    backlog may not outgrow the free room (dynamic thresholds; Choudhury and Hahne, 1998), so heavy
+    users always leave room for a new one. The bucket holds ``2 * rate``: a user who is alone gets
+    the whole rate, and a burst of ``rate``."""
+
+    def __init__(self, rate: int, now: float) -> None:
+        self.rate: Final = rate
+        self._at = now
+        self._level = 0.0
+        """The sum of all backlogs."""
+        self._virtual = 0.0
+        """Virtual time: how much each backlog has drained since the bucket was last empty."""
+        self._finish: dict[str, float] = {}
+        """The virtual time at which each user's backlog is gone."""
+        self._heap: list[tuple[float, str]] = []
+        """One entry for each of ``_finish``. Its time may be too early, and is updated lazily."""
+
+    def take(self, who: str, now: float) -> bool:
+        """Accept one request of this user, if its share allows."""
+        self._drain((now - self._at) * self.rate)
+        self._at = now
+        free = 2 * self.rate - self._level - 1
+        finish = self._finish.get(who, self._virtual) + 1
+        if who in self._finish:
+            if finish - self._virtual > free:
+                return False
+        elif free < 0:
+            return False
+        else:
+            heapq.heappush(self._heap, (finish, who))
+        self._finish[who] = finish
+        self._level += 1
+        return True
+
+    def _drain(self, amount: float) -> None:
+        self._level -= amount
+        while self._heap:
+            finish, who = self._heap[0]
+            if finish != self._finish[who]:
+                heapq.heapreplace(self._heap, (self._finish[who], who))
+                continue
+            needed = (finish - self._virtual) * len(self._heap)
+            if needed > amount:
+                self._virtual += amount / len(self._heap)
+                return
+            amount -= needed
+            self._virtual = finish
+            heapq.heappop(self._heap)
+            del self._finish[who]
+        self._level = self._virtual = 0.0

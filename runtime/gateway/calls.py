@@ -11,7 +11,7 @@ These rules hold:
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from fnmatch import fnmatchcase
 from typing import Final
 
@@ -64,6 +64,9 @@ class Caller(msgspec.Struct, frozen=True):
     """Another gateway has already checked the key."""
     databases: str = "*"
     """The pattern of the names that the key opens (R24)."""
+    charge: Callable[[str], None] | None = None
+    """Charges the request to this database's share of the application's rate, if there is a rate
+    (R69). Raises :class:`Refusal`."""
 
     def opens(self, name: str) -> bool:
         return self.databases == "*" or fnmatchcase(name, self.databases)

@@ -14,9 +14,12 @@ from runtime.gateway.problems import Refusal
 
 
 def checked(call: Call, name: str) -> str:
-    """The name, if it is valid and the caller may use it. Raises :class:`Refusal`."""
+    """The name, if it is valid and the caller may use it. The first call for a request also charges
+    it to the database's share of the application's rate. Raises :class:`Refusal`."""
     if not call.caller.opens(_valid(call.app, name)):
         raise Refusal("forbidden", f"this key opens {call.caller.databases!r}, and not {name!r}")
+    if call.caller.charge is not None and name not in call.named:
+        call.caller.charge(name)
     call.named.add(name)
     return name
 

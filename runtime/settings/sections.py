@@ -313,7 +313,7 @@ class GatewaySettings:
         integer(0, 1_000_000),
         0,
         "How many requests each worker accepts from one key in a second. Further ones get the "
-        "error `rate-limited`. 0: no limit.",
+        "error `rate-limited`. Tokens with the same database claim count as one key. 0: no limit.",
     )
     max_concurrent_requests: int = setting(
         integer(0, 100_000),

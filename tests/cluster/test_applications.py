@@ -72,10 +72,11 @@ async def test_R69_size_and_rate_of_one_application_leave_the_others_alone(tmp_p
         await answer(w, "app", "set", APP, "--max-rate", "1")
         await ask(w.node, "restart-gateway")  # a new worker knows it too
         await until(w, "users", "DELETE FROM t", "rate-limited")
+        await w.execute("orders", TABLE)  # another database has a share of its own
         for _ in range(5):
             await w.rows("users", "SELECT 1", app=ELSE)
         listed = (await torpor(w, "app", "list"))[1]
-        assert f"{APP} 1 none default 1/s" in " ".join(listed.split())
+        assert f"{APP} 2 none default 1/s" in " ".join(listed.split())
 
 
 async def test_F316_free_pages_count_for_an_application_until_a_vacuum(tmp_path: Path) -> None:

@@ -25,8 +25,9 @@ from runtime.gateway.callers.allowances import Allowances
 from runtime.gateway.callers.authentication import Callers, check_application, presented
 from runtime.gateway.callers.key_ring import new_key
 from runtime.gateway.callers.tokens import BadKey, Tokens, verification_key
-from runtime.gateway.calls import Caller, by_name
+from runtime.gateway.calls import Call, Caller, by_name
 from runtime.gateway.frames import Key, Keys
+from runtime.gateway.names import checked
 from runtime.gateway.node_side import settings as issuers
 from runtime.gateway.node_side.bind import GatewayFailed
 from runtime.gateway.problems import Refusal
@@ -440,18 +441,74 @@ async def test_F92_a_key_that_asks_too_often_is_told_when_to_come_again(tmp_path
         assert (await client.get("/healthz")).status_code == 200
 
 
+def passes(allowances: Allowances, caller: Caller, database: str = "users") -> bool:
+    try:
+        with allowances.of(caller) as counted:
+            call = Call(counted, "id", "query", b"", 1, 1)
+            checked(call, database)
+            checked(call, database)  # charged only once
+    except Refusal as refused:
+        if refused.type != "rate-limited":
+            raise
+        return False
+    return True
+
+
 def test_R69_the_keys_of_an_application_share_its_rate() -> None:
-    rates, clock = {"shop": 3}, Clock(0.0)
-    allowances = Allowances(2, 0, clock, lambda app: rates.get(app, 0))
-
-    def passes(app: str, key: str) -> bool:
-        try:
-            with allowances.of(Caller(app, key_id=key)):
-                return True
-        except Refusal:
-            return False
-
-    assert [passes("shop", "1") for _ in range(9)].count(True) == 2, "the limit of its key"
-    assert [passes("shop", "2"), passes("shop", "3"), passes("blog", "4")] == [True, False, True]
+    rates = {"shop": 3}
+    allowances = Allowances(2, 0, Clock(0.0), lambda app: rates.get(app, 0))
+    one, two, three = (Caller("shop", key_id=key) for key in "123")
+    assert [passes(allowances, one) for _ in range(9)].count(True) == 2, "the limit of its key"
+    assert [passes(allowances, two), passes(allowances, three)] == [True, False]
+    assert passes(allowances, Caller("blog", key_id="4"))
     rates["shop"] = 100
-    assert passes("shop", "3")
+    assert passes(allowances, three)
+
+
+@pytest.mark.parametrize(
+    ("rate", "sent", "accepted"),
+    [
+        (100, [1000], [100]),
+        (100, [1000, 10], [90, 10]),
+        (100, [1000, 500, 10], [45, 45, 10]),
+        (100, [1000, 50, 50, 50], [25, 25, 25, 25]),
+        (100, [1000, 1000, *[1] * 20], [40, 40, *[1] * 20]),
+        (100, [50, 20], [50, 20]),
+        (1, [1000, 1], [0.5, 0.5]),
+    ],
+)
+def test_R69_databases_share_the_rate_of_their_application_fairly(
+    rate: int, sent: list[int], accepted: list[float]
+) -> None:
+    """Requests a second, for each database. The first ten seconds are for the bursts."""
+    clock, caller = Clock(0.0), Caller("shop", key_id="1")
+    allowances = Allowances(0, 0, clock, lambda _: rate)
+    counts = [0] * len(sent)
+    for millisecond in range(20_000):
+        clock.now = millisecond / 1000
+        for tenant, per_second in enumerate(sent):
+            if (millisecond + tenant) % (1000 // per_second) == 0:
+                counts[tenant] += passes(allowances, caller, f"t-{tenant}") and clock.now >= 10
+    assert [count / 10 for count in counts] == pytest.approx(accepted, abs=0.25)
+
+
+def test_R69_a_tenant_at_its_limit_leaves_room_for_the_first_request_of_another() -> None:
+    allowances = Allowances(0, 0, Clock(0.0), lambda _: 10)
+    one, two = (Caller("shop", key_id=name, databases=name) for name in ("t-1", "t-2"))
+    assert [passes(allowances, one, "t-1") for _ in range(100)].count(True) == 10
+    with pytest.raises(Refusal, match="rate-limited"), allowances.of(one, "/v1/database/list"):
+        pass
+    assert passes(allowances, two, "t-2")
+
+
+def test_R69_tokens_have_the_limits_of_a_key_for_each_database_claim() -> None:
+    tokens = Tokens((SHARED,), Clock())
+    one, again, two = (
+        tokens.caller(token(database=name, sub=user))
+        for name, user in (("t-1", "a"), ("t-1", "b"), ("t-2", "a"))
+    )
+    for per_second, at_once in ((1, 0), (0, 1)):
+        allowances = Allowances(per_second, at_once, Clock(0.0))
+        with allowances.of(one):
+            assert not passes(allowances, again, "t-1")
+            assert passes(allowances, two, "t-2")

@@ -179,14 +179,13 @@ class Gateway:
                 if not path.isprintable():  # a route would also match with a line's end behind it
                     raise Refusal("not-found", "there is nothing at this path")
                 caller, application = await whose(scope)
-                scope[CALLER] = caller
             finally:
                 greeting = caller.forwarded and path == HELLO  # it must not wait behind strangers
                 if not greeting and (turn := self._shares.turn(caller.app)) is not None:
                     await turn
             self._shares.enter(caller.app)
             try:
-                with self._allowances.of(caller, path):
+                with self._allowances.of(caller, path) as scope[CALLER]:
                     if scope["query_string"]:
                         await self._shares.give_way(caller.app, scope["query_string"])
                     await application(scope, receive, tracked_send)

@@ -37,7 +37,8 @@ LEAST_SECRET: Final = 32
 _LONGEST: Final = 8_192
 _REMEMBERED: Final = 1_024
 _BY_TOKEN: Final = "jwt"
-"""Used in place of a key's id: all tokens of an application together may use as much as one key."""
+"""Used in place of a key's id: an application's tokens with the same database claim have the
+limits of one key."""
 
 
 class BadKey(ValueError):
