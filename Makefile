@@ -10,6 +10,7 @@ SEEDS ?= 2000
 FIRST ?= 1
 SEED ?= 1
 JOBS ?= 2
+WORKERS ?= 4
 MINUTES ?= 60
 FAMILIES := durability members drops late lives healing operators calm apart replacements mixed
 
@@ -18,6 +19,9 @@ INSTALL := $(UV) pip install --compile-bytecode --python $(PY) --no-deps --requi
 
 # The project itself, as it stands in this tree: for the command `torpor`.
 TORPOR := $(UV) pip install --quiet --python $(PY) --no-deps --build-constraints $(LOCK)/build.txt --editable .
+
+# More processes than cores, because many tests wait for other processes.
+PYTEST := TORPOR_REQUIRE_RQLITED=1 $(PY) -m pytest --numprocesses $(WORKERS) --dist worksteal --durations 10
 
 # Text ends where code does. Whatever is generated has its own form.
 MDFORMAT := $(PY) -m mdformat --wrap 100 --compact-tables
@@ -33,21 +37,30 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
-.PHONY: help install dev rqlited test-tools run test lint types format pages fuzz seeds mutants stalls endure chaos storm bench lock dist clean distclean
+.PHONY: help install dev rqlited test-tools django-tests run test test-ci long lint types format pages fuzz seeds mutants stalls endure chaos storm bench lock dist clean distclean
 
 help: ## This list
-	@sed -n 's/^\([a-z]*\):.*## /  make \1\t/p' $(firstword $(MAKEFILE_LIST)) | expand -t 18
-	@echo "  ONCE=1 with run: leave after the walk.  ARGS='-k wake' with test, fuzz, bench: passed on."
+	@sed -n 's/^\([a-z-]*\):.*## /  make \1\t/p' $(firstword $(MAKEFILE_LIST)) | expand -t 18
+	@echo "  ONCE=1 with run: leave after the walk.  ARGS='-k wake' with test, test-ci, fuzz, bench: passed on."
 
 # ------------------------------------------------------------------------------------------------------- what users do
 
 run: install ## Start a node on fresh ports and data and walk through a database's life (ONCE=1: leave after the walk)
 	@$(PY) -m runtime.demo
 
-test: dev test-tools lint types ## Everything: lint, types, generated pages, all tests with a real rqlited (JOBS=2 processes)
-	TORPOR_REQUIRE_RQLITED=1 $(PY) -m pytest --numprocesses $(JOBS) --dist worksteal --durations 25 $(ARGS)
+test: dev lint ## Lint, the quick tests, and smoke tests on three real nodes (three minutes)
+	$(PYTEST) --tier quick $(ARGS)
 
 # -------------------------------------------------------------------------------------------------- what developers do
+
+test-ci: dev test-tools ## The tests that CI runs after `make test`: real processes, the browser, ablations (WORKERS=4)
+	$(PYTEST) --tier ci $(ARGS)
+
+long: dev test-tools django-tests ## What is too long for CI: crash sweeps, Django's and SQLAlchemy's suites, seeds, endurance, chaos (hours)
+	$(PYTEST) --numprocesses $(JOBS) --tier long --timeout 3600
+	$(MAKE) seeds
+	$(MAKE) endure
+	$(MAKE) chaos
 
 lint: $(VENV)/.dev ## Style, the import fence, and that no generated page is stale
 	$(PY) -m ruff check
@@ -71,8 +84,8 @@ pages: $(VENV)/.run ## Write the generated pages of specs/ again
 	$(PY) -m runtime.settings --markdown
 	$(PY) specs/shown.py
 
-fuzz: dev test-tools ## The property tests with the long profile, and kills at each effect (many minutes; a failure prints the command that replays it)
-	HYPOTHESIS_PROFILE=long TORPOR_REQUIRE_RQLITED=1 $(PY) -m pytest --timeout=0 -m "hypothesis or long" $(ARGS)
+fuzz: dev ## The property tests with the long profile (many minutes; a failure prints the command that replays it)
+	HYPOTHESIS_PROFILE=long TORPOR_REQUIRE_RQLITED=1 $(PY) -m pytest --timeout=0 -m hypothesis $(ARGS)
 
 seeds: $(VENV)/.run ## Generated scenarios, as CI plays them (SEEDS=2000 FIRST=1 JOBS=2; failures/ gets what breaks)
 	$(PY) -m sim fuzz --profile births --seeds $$(( ($(SEEDS) + 3) / 4 )) --first $(FIRST) --jobs $(JOBS)
@@ -140,4 +153,6 @@ rqlited: $(UV)
 
 test-tools: $(UV)
 	@configs/test-tools.sh $(VENV)
+
+django-tests: $(UV)
 	@configs/django-tests.sh $(VENV)

@@ -39,6 +39,33 @@ PATIENCE = 5.0
 """Seconds in which a process that was told to end may still do so after the last test."""
 
 
+TIERS = {
+    "quick": "make test",
+    "ci": "make test-ci",
+    "long": "make long",
+}
+
+
+def tier(item: pytest.Item) -> str:
+    """Each test belongs to exactly one tier, which its markers decide."""
+    marks = {mark.name for mark in item.iter_markers()}
+    if "long" in marks:
+        return "long"
+    if "smoke" not in marks and marks & {"real", "slow", "tools"}:
+        return "ci"
+    return "quick"
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    tiers = ", ".join(f"{name} ({command})" for name, command in TIERS.items())
+    parser.addoption(
+        "--tier",
+        action="append",
+        choices=TIERS,
+        help=f"run only this tier, may be repeated: {tiers}. Default: quick and ci",
+    )
+
+
 def pytest_report_header() -> str:
     try:
         found = find_binary()
@@ -68,20 +95,23 @@ def pytest_configure(config: pytest.Config) -> None:
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """The longest tests come first, then those that wait for real processes, so that at the end
-    nobody waits for one long test.
+    """Selects the tiers, and orders their tests. The smoke tests come first and stay together,
+    since they share a cluster. Then come the slow tests with real processes, then the other real
+    ones, so that at the end nobody waits for one long test.
 
     Each of several processes begins with a block of this order, and takes over from the others what
     they have not come to. The last one begins with tests that only compute: they use the processors
     while the others wait."""
-    if os.environ.get("HYPOTHESIS_PROFILE") != "long":
-        long = [item for item in items if item.get_closest_marker("long") is not None]
-        config.hook.pytest_deselected(items=long)
-        items[:] = [item for item in items if item not in long]
-    turns = {"slow": 0, "real": 1}
+    tiers = config.getoption("tier") or ("quick", "ci")
+    config.hook.pytest_deselected(items=[item for item in items if tier(item) not in tiers])
+    chosen = [item for item in items if tier(item) in tiers]
+    smoke = [item for item in chosen if item.get_closest_marker("smoke")]
+    items[:] = [item for item in chosen if not item.get_closest_marker("smoke")]
 
     def turn(item: pytest.Item) -> int:
-        return min((turns.get(mark.name, 2) for mark in item.iter_markers()), default=2)
+        if not item.get_closest_marker("real"):
+            return 2
+        return 0 if item.get_closest_marker("slow") else 1
 
     items.sort(key=turn)
     others = getattr(config, "workerinput", {}).get("workercount", 1) - 1
@@ -96,6 +126,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
             items += block + computing[:room]
             del computing[:room]
         items += computing
+    items[:0] = smoke
 
 
 @pytest.fixture(scope="session")

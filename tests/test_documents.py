@@ -36,7 +36,7 @@ _QUOTED = re.compile(r"`([^`\n]+)`")
 _PATH = re.compile(r"(?:protocol|runtime|sim|specs|tests|configs)/[\w./*-]*")
 _LINK = re.compile(r"(?<!!)\[[^\]]*\]\(([^)\s]+)\)")
 _MODULE = re.compile(r"python -m ((?:protocol|runtime|sim)(?:\.\w+)*)")
-_TARGET = re.compile(r"(?<![\w-])make ([a-z]+)")
+_TARGET = re.compile(r"(?<![\w-])make ([a-z][a-z-]*)")
 
 
 def _files() -> Iterator[Path]:
@@ -153,7 +153,7 @@ def _anchors(page: Path) -> set[str]:
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
 def test_commands_that_a_page_shows_exist(page: Path) -> None:
     text = page.read_text("utf-8")
-    targets = set(re.findall(r"^([a-z]+):", (ROOT / "Makefile").read_text("utf-8"), re.MULTILINE))
+    targets = set(re.findall(r"^([a-z-]+):", (ROOT / "Makefile").read_text("utf-8"), re.MULTILINE))
     shell = "\n".join(
         re.findall(r"`[^`\n]+`", text)
         + re.findall(r"^```sh\n(.*?)^```", text, re.MULTILINE | re.DOTALL)

@@ -1,4 +1,4 @@
-"""The first two storms of ``make endure``, and proofs that its ledger sees what it is there for."""
+"""The first storm of ``make endure``, and proofs that its ledger sees what it is there for."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ import pytest
 from tests.endurance.ledger import ACCOUNTS, NOTES, OPENING, SLOTS, Copy, Ledger
 
 SEED = 146
-"""Its first two storms take half a minute each. `make endure` has those of up to 80 seconds."""
+"""Its first storm takes half a minute. `make endure` has those of up to 80 seconds."""
 PATIENCE = 900
 """Seconds: after each storm, all databases have time to answer and to sleep."""
 ROOT = Path(__file__).parent.parent
@@ -28,8 +28,8 @@ def endurance(*arguments: str) -> list[str]:
 @pytest.mark.real
 @pytest.mark.slow
 @pytest.mark.timeout(PATIENCE)
-def test_nothing_is_lost_or_doubled_in_two_storms(rqlited_path: Path, tmp_path: Path) -> None:
-    chosen = endurance("--storms", "2", "--seed", str(SEED), "--directory", str(tmp_path / "run"))
+def test_nothing_is_lost_or_doubled_in_a_storm(rqlited_path: Path, tmp_path: Path) -> None:
+    chosen = endurance("--storms", "1", "--seed", str(SEED), "--directory", str(tmp_path / "run"))
     assert subprocess.run(chosen, cwd=ROOT, check=False).returncode == 0
 
 

@@ -10,6 +10,8 @@ import pytest
 from runtime.chaos.checker import Checker, build
 from runtime.chaos.history import Operation, Read, Write, bounded
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture(scope="module")
 def checker(tmp_path_factory: pytest.TempPathFactory) -> Checker:

@@ -6,9 +6,11 @@ import json
 import os
 import subprocess
 import sys
+import time
 from collections import Counter
 from pathlib import Path
 
+import psutil
 import pytest
 
 from runtime.chaos.machines import end_all
@@ -60,6 +62,7 @@ def test_F133_answers_fit_together_while_machines_fail(rqlited_path: Path, tmp_p
         (["--directory", "/proc/chaos"], "/proc/chaos: "),
     ],
 )
+@pytest.mark.slow
 def test_what_is_wrong_with_the_arguments_takes_one_line(arguments: list[str], said: str) -> None:
     run = chaos(*arguments)
     assert run.returncode == 2
@@ -81,6 +84,8 @@ def test_the_end_of_a_run_leaves_those_alone_who_only_read_its_files(tmp_path: P
     with subprocess.Popen(["tail", "-f", str(log)]) as reader:
         try:
             with subprocess.Popen(sleeps, env=own) as left:
+                while psutil.Process(left.pid).environ() != own:  # empty until exec has finished
+                    time.sleep(0.01)
                 end_all(tmp_path)
                 left.wait(10)
             assert reader.poll() is None

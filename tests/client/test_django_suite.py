@@ -1,6 +1,6 @@
 """Django's own tests of databases, against a real node.
 
-They come with Django's source, which ``make test-tools`` unpacks. What fails, although it passes
+They come with Django's source, which ``make django-tests`` unpacks. What fails, although it passes
 with a SQLite file, has to be named in ``django_suite/differences.py``.
 """
 
@@ -39,19 +39,19 @@ APPLICATIONS = "auth_tests contenttypes_tests sessions_tests admin_changelist mo
 
 
 @pytest.mark.real
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("labels", "passed"),
     [
         pytest.param(QUERIES, 1800, id="queries"),
         pytest.param(SCHEMAS, 350, id="schemas"),
-        pytest.param(MIGRATIONS, 900, id="migrations", marks=pytest.mark.long),
-        pytest.param(RELATIONS, 1250, id="relations", marks=pytest.mark.long),
-        pytest.param(APPLICATIONS, 1750, id="applications", marks=pytest.mark.long),
+        pytest.param(MIGRATIONS, 900, id="migrations"),
+        pytest.param(RELATIONS, 1250, id="relations"),
+        pytest.param(APPLICATIONS, 1750, id="applications"),
     ],
 )
 async def test_R21_djangos_own_suite(tmp_path: Path, labels: str, passed: int) -> None:
-    assert THEIRS.is_dir(), "make test-tools"
+    assert THEIRS.is_dir(), "make django-tests"
     report = tmp_path / "report.json"
     async with world(tmp_path, hibernation_timeout="1h", logging={"level": "info"}) as node:
         host = node.node.gateway.removeprefix("http://")

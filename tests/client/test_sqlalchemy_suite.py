@@ -29,6 +29,7 @@ PASSED = 1150
 
 @pytest.mark.real
 @pytest.mark.slow
+@pytest.mark.long
 async def test_R20_sqlalchemys_own_suite_passes_on_three_nodes_that_sleep_now_and_then(
     tmp_path: Path, rqlited_path: Path
 ) -> None:

@@ -7,12 +7,15 @@ from __future__ import annotations
 
 import base64
 import shutil
-from collections.abc import AsyncGenerator, Callable, Iterable, Sequence
-from contextlib import AsyncExitStack, asynccontextmanager
+from collections.abc import AsyncGenerator, Awaitable, Callable, Generator, Iterable, Sequence
+from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
+from contextlib import AsyncExitStack, asynccontextmanager, contextmanager
+from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeVar
 
 import trio
+from attrs import frozen
 
 from runtime.node.recorder import DIRECTORY as RECORDINGS
 from runtime.spawned_cluster import ask
@@ -21,6 +24,8 @@ from runtime.transport.addresses import settle
 from runtime.transport.identity import DIRECTORY, SECRET
 from sim.replay import Replay, files
 from tests.node.node_world import LOOK, Line, World, inspected, world
+
+T = TypeVar("T")
 
 HEALTH = "1s"
 """Between two heartbeats of a node."""
@@ -98,6 +103,42 @@ async def cluster(
         yield running
     for node in running:
         replays(node)
+
+
+@frozen
+class SharedCluster:
+    """A cluster that outlives one test. Its event loop runs in a thread of its own."""
+
+    nodes: list[World]
+    _loop: trio.lowlevel.TrioToken
+
+    def run(self, function: Callable[..., Awaitable[T]], *arguments: Any, **named: Any) -> T:
+        """Call an asynchronous function in the cluster's event loop, and wait for its result."""
+        return trio.from_thread.run(partial(function, *arguments, **named), trio_token=self._loop)
+
+
+@contextmanager
+def shared_cluster(directory: Path, size: int = 3, **options: Any) -> Generator[SharedCluster]:
+    """:func:`cluster` for a fixture of module scope, which pytest-trio does not allow to be
+    asynchronous. Its tests are synchronous."""
+    started: Future[SharedCluster] = Future()
+    finished = trio.Event()
+
+    async def serve() -> None:
+        async with cluster(directory, size, **options) as nodes:
+            started.set_result(SharedCluster(nodes, trio.lowlevel.current_trio_token()))
+            await finished.wait()
+
+    with ThreadPoolExecutor(1) as thread:
+        serving = thread.submit(trio.run, serve)
+        wait((started, serving), return_when=FIRST_COMPLETED)
+        try:
+            if started.done():
+                yield started.result()
+        finally:
+            if not serving.done():
+                started.result()._loop.run_sync_soon(finished.set)
+            serving.result()
 
 
 def hears(*others: World) -> Callable[[Line], bool]:

@@ -1,7 +1,7 @@
 """SIGKILL of a node at each effect of a replacement and of a drop, on real processes (R8, R44).
 
 The effects are those that a first run shows, which nobody disturbs. So a new kind of effect is
-covered without being named here. The long profile takes all of them (`make fuzz`), and other runs a
+covered without being named here. `make long` takes all of them, and other runs a
 few."""
 
 from __future__ import annotations

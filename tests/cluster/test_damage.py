@@ -42,6 +42,7 @@ async def brings_back(node: World, *command: str) -> None:
     assert await node.rows("users", "SELECT n FROM t") == [{"n": 1}]
 
 
+@pytest.mark.long
 async def test_F330_one_of_two_copies_is_damaged(tmp_path: Path) -> None:
     async with cluster(tmp_path, 2, hibernation_timeout="2s") as nodes:
         place = await damage(nodes, "**/*.db", GARBAGE, f"move {APP}_users out of this node's data")

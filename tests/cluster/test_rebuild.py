@@ -172,6 +172,7 @@ async def test_F329_a_copy_is_not_begun_on_a_disk_without_room(tmp_path: Path) -
         assert not small.rqliteds("shop_users")
 
 
+@pytest.mark.long
 async def test_F333_a_machine_that_is_back_under_another_address_has_every_row_again(
     tmp_path: Path,
 ) -> None:

@@ -109,6 +109,7 @@ async def test_F67_F297_F299_a_database_comes_back_from_one_copy_while_its_clien
         assert "its recovery is over" in reply.text
 
 
+@pytest.mark.long
 async def test_F297_F298_a_recovery_goes_on_after_its_end_where_two_disks_were_lost(
     tmp_path: Path,
 ) -> None:
@@ -150,6 +151,7 @@ async def test_F297_F298_a_recovery_goes_on_after_its_end_where_two_disks_were_l
         assert await rows_of(wiped[1]) == [7, 8]
 
 
+@pytest.mark.long
 async def test_F320_a_database_that_serves_and_cannot_be_repaired_comes_back_with_every_write(
     tmp_path: Path,
 ) -> None:
@@ -186,6 +188,7 @@ async def test_F320_a_database_that_serves_and_cannot_be_repaired_comes_back_wit
         assert set(written) <= set(await rows_of(one))
 
 
+@pytest.mark.long
 async def test_F324_F325_the_only_node_with_the_last_writes_is_not_retired_and_recovers(
     tmp_path: Path,
 ) -> None:
@@ -218,6 +221,7 @@ async def test_F324_F325_the_only_node_with_the_last_writes_is_not_retired_and_r
         assert await rows_of(behind) == [0, 1]
 
 
+@pytest.mark.long
 async def test_F324_F326_F328_an_only_member_loses_its_store(tmp_path: Path) -> None:
     async with cluster(tmp_path, database={"replication_factor": 1}) as nodes:
         await fill(nodes[0], 1)
@@ -299,6 +303,7 @@ async def again(node: World, *, wiped: bool = False) -> None:
     await node.until(merged, since=at)
 
 
+@pytest.mark.long
 async def test_F297_an_earlier_database_of_the_name_is_not_taken_for_the_lost_one(
     tmp_path: Path,
 ) -> None:
@@ -339,6 +344,7 @@ async def test_F301_of_two_copies_that_are_left_only_the_newer_one_is_taken(tmp_
         assert (code, "has an older copy" in text) == (1, True), text
 
 
+@pytest.mark.long
 async def test_F311_an_incomplete_copy_that_has_the_last_writes_is_taken(tmp_path: Path) -> None:
     async with cluster(tmp_path) as (one, other, new):
         await fill(one, 0)
@@ -359,6 +365,7 @@ async def test_F311_an_incomplete_copy_that_has_the_last_writes_is_taken(tmp_pat
         assert (code, "let other machines join first" in text) == (1, True), text
 
 
+@pytest.mark.long
 async def test_F263_a_leader_that_stood_still_does_not_take_its_copy_for_the_newest(
     tmp_path: Path,
 ) -> None:
@@ -413,6 +420,7 @@ async def test_F297_a_name_stays_closed_when_the_node_that_recovers_it_is_retire
             assert "is closed" not in (await torpor(node, "status"))[1]
 
 
+@pytest.mark.long
 async def test_F297_a_database_above_its_limit_comes_back_also_after_a_second_loss(
     tmp_path: Path,
 ) -> None:

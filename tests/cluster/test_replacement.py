@@ -49,6 +49,7 @@ async def test_R44_P51_P53_a_dead_machine_is_replaced_and_its_old_copy_is_set_as
 
 
 @pytest.mark.parametrize("step", ["new member", "copy complete"])
+@pytest.mark.long
 async def test_F71_a_replacement_that_dies_is_replaced_in_its_turn(
     tmp_path: Path, step: str
 ) -> None:

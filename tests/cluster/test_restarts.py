@@ -138,6 +138,7 @@ async def torpor(node: World, command: str) -> str:
     return done.stdout.decode()
 
 
+@pytest.mark.long
 async def test_F33_R61_two_nodes_lose_one_and_the_other_says_what_to_do(tmp_path: Path) -> None:
     async with cluster(tmp_path, 2, gateway={"wake_timeout": "2s", "query_timeout": "4s"}) as nodes:
         left, lost = nodes

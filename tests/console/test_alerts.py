@@ -6,6 +6,7 @@ import json
 from pathlib import Path
 from typing import Any
 
+import pytest
 import yaml
 
 from tests.console.console_world import CONFIGS, promtool
@@ -53,6 +54,7 @@ def story(alert: str, series: dict[str, Any], firing: dict[int, int]) -> dict[st
     }
 
 
+@pytest.mark.tools
 def test_R64_each_alert_fires_in_its_minute_and_not_without_its_cause(tmp_path: Path) -> None:
     promtool("check", "config", CONFIGS / "prometheus.yaml")
     rules = CONFIGS / "alerts.yaml"
@@ -66,6 +68,7 @@ def test_R64_each_alert_fires_in_its_minute_and_not_without_its_cause(tmp_path: 
     promtool("test", "rules", file)
 
 
+@pytest.mark.tools
 def test_R64_prometheus_understands_each_query_of_the_dashboard(tmp_path: Path) -> None:
     panels = json.loads((CONFIGS / "dashboard.json").read_text())["panels"]
     rules = [

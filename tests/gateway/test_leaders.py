@@ -20,6 +20,8 @@ from runtime.gateway.sql.idempotency import TABLE
 from runtime.gateway.upstream.client import FORSAKEN_S
 from tests.gateway.gateway_world import World, gateway, kind_of, post
 
+pytestmark = pytest.mark.slow
+
 _REMOTE = "node failed to process Execute on remote node at 127.0.0.1:7001: "
 REFUSED = (
     200,

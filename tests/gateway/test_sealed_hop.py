@@ -15,6 +15,8 @@ from tests.gateway.gateway_world import World, gateway, kind_of, post
 from tests.gateway.pair_world import USERS, Pair, certificate, nobody, pair
 from tests.gateway.sealed_world import ASLEEP, sealed_copy
 
+pytestmark = pytest.mark.slow
+
 NOWHERE = "http://127.0.0.1:1"
 
 

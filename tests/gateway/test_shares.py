@@ -24,6 +24,8 @@ from tests.gateway.gateway_world import gateway, kind_of, post, rqliteds
 from tests.gateway.pair_world import certificate, pair
 from tests.gateway.writes_world import LONG, Clock, play
 
+pytestmark = pytest.mark.slow
+
 
 async def leap(seconds: float) -> None:
     cast("Clock", asyncio.get_running_loop()).now += seconds

@@ -18,6 +18,8 @@ from runtime.gateway.routing.liveness import SILENT_S
 from tests.gateway.gateway_world import ENDLESS, Rqlited, World, gateway, kind_of, post, rqliteds
 from tests.gateway.pair_world import USERS, certificate
 
+pytestmark = pytest.mark.slow
+
 WITHIN = 15
 """Seconds, far below the timeout of a query."""
 

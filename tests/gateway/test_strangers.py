@@ -19,6 +19,8 @@ from runtime.gateway.edge.connection import HEADERS, PIECE_BYTES, PIECES
 from tests.gateway.edge_world import Served, answer, rest, serve
 from tests.gateway.pair_world import certificate
 
+pytestmark = pytest.mark.slow
+
 
 async def app(scope: Scope, receive: Receive, send: Send) -> None:
     """The path is the size of the answer."""

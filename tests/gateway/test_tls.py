@@ -20,6 +20,8 @@ from runtime.settings.tls_pair import PairUnfit
 from tests.gateway.gateway_world import World, gateway
 from tests.gateway.tls_world import Authority, Pem
 
+pytestmark = pytest.mark.slow
+
 AUTHORITY = Authority()
 
 

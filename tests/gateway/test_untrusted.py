@@ -25,6 +25,8 @@ from runtime.gateway.untrusted.vetting_pool import PROCESSES, TOO_MUCH, VettingP
 from runtime.machine import landlock
 from tests.gateway.gateway_world import gateway, kind_of, one_database, post
 
+pytestmark = pytest.mark.slow
+
 QUOTES = f"CREATE VIRTUAL TABLE t USING fts5(a({40 * chr(39) * 2} (x)))"
 """A regular expression once needed more than a day for it."""
 ENDLESS = f"SELECT {1_000_000 * 'a,'}a"

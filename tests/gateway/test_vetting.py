@@ -318,6 +318,7 @@ SHAPES = {
 
 
 @pytest.mark.parametrize("shape", SHAPES)
+@pytest.mark.slow
 def test_F85_no_nesting_kills_the_process(shape: str) -> None:
     """The native parser's stack ends somewhere above a thousand levels, in the main thread and in
     others."""

@@ -68,6 +68,7 @@ async def test_R1_R4_R5_R41_R42_R43_first_access_creates_idleness_sleeps_and_the
 
 
 @pytest.mark.slow
+@pytest.mark.long
 async def test_R4_R5_ten_sleeps_and_wakes_under_writes_keep_every_acknowledged_row(
     tmp_path: Path,
 ) -> None:

@@ -13,6 +13,10 @@ from tests.pages.machines import end, machines
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 
+STARTS = """\
+make run     # try it
+make test    # check it: a few minutes, with smoke tests on three real nodes
+"""
 INSTALLS = """\
 make dist
 python3 -m venv ~/.venvs/torpor && . ~/.venvs/torpor/bin/activate
@@ -20,7 +24,7 @@ pip install dist/*.whl
 torpor up
 """
 NOT_HERE = {
-    "make run\n": "tests/runtime/test_demo.py runs it, and uses the line that it prints",
+    STARTS: "tests/runtime/test_demo.py runs the first, and CI the second",
     INSTALLS: "tests/wheels/test_wheels.py runs it",
 }
 FOUNDS = "torpor init"

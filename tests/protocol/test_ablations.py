@@ -45,6 +45,8 @@ from tests.protocol import (
     test_shortage,
 )
 
+pytestmark = pytest.mark.slow
+
 
 def story(name: str) -> Callable[[], None]:
     """A scenario as the proof: it holds, and its world is well at the end."""

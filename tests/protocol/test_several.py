@@ -409,6 +409,7 @@ def test_R7_heartbeats_do_not_grow_with_databases() -> None:
 
 
 @pytest.mark.parametrize("seed", range(40))
+@pytest.mark.slow
 def test_random_faults_end_in_agreement(seed: int) -> None:
     """Loss, duplication, reordering, partitions and crashes, under queries; then the world heals:
     one incarnation per name, every request answered, all directories alike, the databases answer

@@ -36,6 +36,7 @@ async def bench(directory: Path, *arguments: str) -> tuple[int, Any]:
 
 @pytest.mark.real
 @pytest.mark.slow
+@pytest.mark.long
 async def test_R40_R42_R43_R63_lifecycle_counts_the_messages_of_real_nodes(tmp_path: Path) -> None:
     code, report = await bench(tmp_path, "lifecycle", "--rf", "3", "--runs", "1")
     assert code == 0, report
@@ -61,6 +62,7 @@ async def test_R40_R42_R43_R63_lifecycle_counts_the_messages_of_real_nodes(tmp_p
 
 @pytest.mark.real
 @pytest.mark.slow
+@pytest.mark.long
 async def test_R47_R63_heartbeats_do_not_grow_with_databases_that_sleep(tmp_path: Path) -> None:
     code, report = await bench(
         tmp_path, "thousand", "--databases", "12", "--awake", "3", "--window", "1"
@@ -158,6 +160,7 @@ def test_F84_port_blocks_of_one_machine_never_share_a_port() -> None:
 
 @pytest.mark.real
 @pytest.mark.slow
+@pytest.mark.long
 async def test_R44_R63_databases_have_their_copies_again_after_a_machine_is_gone(
     tmp_path: Path,
 ) -> None:

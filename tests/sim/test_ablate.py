@@ -17,6 +17,8 @@ from sim.scenario.play import play
 from sim.search import ablate, catch
 from sim.search.workers import Verdict
 
+pytestmark = pytest.mark.slow
+
 HARMLESS = Safeguard("P1", "nothing is different", nullcontext)
 
 

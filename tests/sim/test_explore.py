@@ -16,6 +16,8 @@ from sim.explore.search import search
 from sim.explore.stories import STORIES, Story, idle
 from sim.explore.world import Bounds
 
+pytestmark = pytest.mark.slow
+
 BY_LAW = [(law, story) for story in STORIES for law in story.laws]
 
 

@@ -112,7 +112,7 @@ def test_R61_what_cannot_be_shown_gets_one_line_and_no_file_is_lost(
     assert (file.read_bytes(), html.exists()) == (before, False)
 
 
-@pytest.mark.slow
+@pytest.mark.tools
 def test_R65_a_browser_shows_a_scenario_and_a_long_hostile_recording(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

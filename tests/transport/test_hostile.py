@@ -13,6 +13,8 @@ import trio
 from runtime.transport import bounds
 from tests.transport.transport_world import SECRET, Station, beat, hostile, station, stations
 
+pytestmark = pytest.mark.slow
+
 
 @asynccontextmanager
 async def a_pair(directory: Path) -> AsyncGenerator[tuple[Station, Station]]:
@@ -67,7 +69,6 @@ async def test_F92_with_another_clusters_secret_two_nodes_never_meet(tmp_path: P
         await stranger.stop()
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("attack", ["silent", "noise"])
 async def test_F92_connections_that_prove_nothing_lock_nobody_out(
     tmp_path: Path, attack: str
@@ -98,7 +99,6 @@ async def test_F92_three_hundred_streams_of_one_peer_are_cut_to_a_few(tmp_path: 
         assert a.network.counters["streams_refused"] >= 1
 
 
-@pytest.mark.slow
 async def test_F92_two_hundred_and_fifty_connections_of_one_peer_leave_it_three(
     tmp_path: Path,
 ) -> None:

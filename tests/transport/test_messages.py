@@ -74,6 +74,7 @@ async def test_F177_where_all_are_connected_only_heartbeats_go_by_gossip_too(
     "memory",
     ["libp2p.pubsub.pubsub.Pubsub._mark_msg_seen", "runtime.transport.repeats.Repeats.add"],
 )
+@pytest.mark.slow
 async def test_F351_F353_a_broadcast_does_not_go_round_when_one_memory_has_lost_it(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, memory: str
 ) -> None:
