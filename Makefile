@@ -48,7 +48,7 @@ help: ## This list
 run: install ## Start a node on fresh ports and data and walk through a database's life (ONCE=1: leave after the walk)
 	@$(PY) -m runtime.demo
 
-test: dev lint ## Lint, the quick tests, and smoke tests on three real nodes (three minutes)
+test: dev lint ## Lint, the quick tests, and smoke tests on three real nodes (a few minutes)
 	$(PYTEST) --tier quick $(ARGS)
 
 # -------------------------------------------------------------------------------------------------- what developers do

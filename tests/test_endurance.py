@@ -34,7 +34,7 @@ def test_nothing_is_lost_or_doubled_in_a_storm(rqlited_path: Path, tmp_path: Pat
 
 
 @pytest.mark.real
-@pytest.mark.slow
+@pytest.mark.long
 def test_ctrl_c_ends_all_that_was_started(rqlited_path: Path, tmp_path: Path) -> None:
     arguments = endurance("--directory", str(tmp_path / "run"))
     with subprocess.Popen(arguments, cwd=ROOT, stdout=subprocess.PIPE, text=True) as run:

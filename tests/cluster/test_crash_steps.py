@@ -23,7 +23,7 @@ from attrs import define, field
 
 from tests.node.node_world import APP, Seen, World, action, event, outcome, until_asleep, world
 
-pytestmark = [pytest.mark.real, pytest.mark.slow]
+pytestmark = [pytest.mark.real, pytest.mark.long]
 
 HIBERNATION = "600ms"
 RECOVERS_WITHIN = 40.0
@@ -190,7 +190,6 @@ async def test_F9_F12_F60_F61_a_kill_at_each_step_of_a_creation(
 
 
 @pytest.mark.parametrize("victim", ["rqlited", "worker", "node"])
-@pytest.mark.long
 async def test_F41_F44_F60_F61_a_kill_at_each_step_of_falling_asleep(
     tmp_path: Path, victim: str
 ) -> None:
@@ -199,7 +198,6 @@ async def test_F41_F44_F60_F61_a_kill_at_each_step_of_falling_asleep(
 
 
 @pytest.mark.parametrize("victim", ["rqlited", "worker", "node"])
-@pytest.mark.long
 async def test_F46_F60_F61_a_kill_at_each_step_of_a_wake(tmp_path: Path, victim: str) -> None:
     async with world(tmp_path, hibernation_timeout=HIBERNATION) as w:
         await story(w, victim, WAKE, asleep)

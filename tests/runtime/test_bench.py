@@ -101,6 +101,7 @@ async def test_F51_F93_R63_queries_beside_the_raw_rqlited_and_a_flood_that_wakes
 
 @pytest.mark.real
 @pytest.mark.slow
+@pytest.mark.long
 async def test_R21_R63_open_transactions_beside_raw_writes(tmp_path: Path) -> None:
     code, report = await bench(tmp_path, "transactions", "--runs", "10", "--seconds", "1")
     assert code == 0, report
