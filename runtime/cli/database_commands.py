@@ -240,16 +240,11 @@ def restore(where: Target, copy: Instance, **how: Any) -> None:
 
 def _salvage(copy: Instance, into: Path) -> int:
     # Loaded here: no other command has to wait for trio.
-    import apsw
-
-    from runtime.gateway.untrusted.export_process import unmark
     from runtime.rqlited.salvage import NotSalvaged, salvage
 
     try:
-        size = salvage(find_binary(), copy, into)
-        unmark(into)
-        return size
-    except (NotSalvaged, RqlitedMissing, apsw.Error) as error:
+        return salvage(find_binary(), copy, into)
+    except (NotSalvaged, RqlitedMissing) as error:
         raise Failed(str(error)) from None
     except FileExistsError:
         raise Failed(f"{into} is there already") from None

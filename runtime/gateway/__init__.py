@@ -4,10 +4,10 @@ Its HTTP workers speak to clients and to the local rqlited; the node starts them
 order:
 
 - :mod:`frames` and :mod:`channel`: the messages between node and worker.
-- :mod:`routing`: ``doors`` first (a sleeping database gets no query, P30), then ``queues``
-  (of queries in front of a closed door) and ``queries`` (one call on its way).
-- :mod:`sql`: which SQL may pass (``vetting``), several statements at once (``transactions``), and
-  writes that may be repeated (``idempotency``).
+- :mod:`routing`: ``doors`` first (a hibernating database gets no query, P30), then ``router`` (the
+  way to the leader's node), ``writer`` (write lock, fencing, group commit) and ``sessions``.
+- :mod:`session`: SQLite itself, in a sandbox. :mod:`sql`: the messages to it, and the SQL that
+  stores its change sets.
 - :mod:`upstream`: the HTTP client for rqlited.
 - :mod:`api`: HTTP for clients. :mod:`edge`: their connections.
 - :mod:`life`: the process. :mod:`node_side`: what the node does for its workers, on trio.

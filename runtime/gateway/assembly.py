@@ -10,7 +10,7 @@ from attrs import frozen
 from runtime.gateway import tls
 from runtime.gateway.api.app import Gateway
 from runtime.gateway.api.endpoints import Endpoints
-from runtime.gateway.api.interactive import Interactive
+from runtime.gateway.api.sessions import SessionEndpoints
 from runtime.gateway.api.tally import Tally
 from runtime.gateway.api.transfers import Exports
 from runtime.gateway.callers.allowances import Allowances
@@ -19,24 +19,22 @@ from runtime.gateway.callers.shares import Shares
 from runtime.gateway.calls import Call
 from runtime.gateway.edge.members import MemberPort
 from runtime.gateway.frames import FromWorker, ToHost
-from runtime.gateway.interactive.open_ones import OpenOnes
-from runtime.gateway.interactive.private import PrivateStates
-from runtime.gateway.interactive.siblings import Siblings
 from runtime.gateway.log import Log
 from runtime.gateway.routing.doors import Doors
 from runtime.gateway.routing.forwarding import Forwarding
 from runtime.gateway.routing.hops import Hops, Routes
-from runtime.gateway.routing.leaders import Leaders
-from runtime.gateway.routing.leading import Leading
 from runtime.gateway.routing.liveness import Liveness
-from runtime.gateway.routing.queries import Queries
+from runtime.gateway.routing.peers import Peers
 from runtime.gateway.routing.queues import Queues
+from runtime.gateway.routing.router import Router
+from runtime.gateway.routing.sandboxes import Sandboxes
 from runtime.gateway.routing.sealed import Copies
+from runtime.gateway.routing.sessions import Sessions
+from runtime.gateway.routing.siblings import Siblings
 from runtime.gateway.routing.storage import Storage
+from runtime.gateway.routing.writer import Services
+from runtime.gateway.sql.messages import Limits
 from runtime.gateway.untrusted.files import FileChecks
-from runtime.gateway.untrusted.large_answers import LargeAnswers
-from runtime.gateway.untrusted.sealed_readers import SealedReaders
-from runtime.gateway.untrusted.vetting_pool import VettingPool
 from runtime.gateway.upstream.client import Upstream
 from runtime.gateway.worker_config import WorkerConfig
 from runtime.machine.spare import Spare
@@ -49,16 +47,14 @@ class Parts:
     doors: Doors
     queues: Queues
     copies: Copies
-    readers: SealedReaders
-    large: LargeAnswers
+    sandboxes: Sandboxes
     checks: FileChecks
     upstream: Upstream
-    leaders: Leaders
+    router: Router
     liveness: Liveness
     hops: Hops
-    vetters: VettingPool
     callers: Callers
-    transactions: OpenOnes
+    sessions: Sessions
     siblings: Siblings
     tally: Tally
     gateway: Gateway
@@ -72,30 +68,33 @@ def assemble(
     doors = Doors(config.worker, config.lease_s, send, time.monotonic)
     routes = Routes(time.monotonic)
     queues = Queues(config, doors, routes, send)
-    readers = SealedReaders(log, config.result_bytes)
-    copies = Copies(config, doors, routes, send, readers)
+    copies = Copies(config, doors, routes, send)
     upstream = Upstream(config.connections, still=doors.still)
     context = tls.client(config.identity, config.authority) if config.identity else None
     hops = Hops(context, config.connections, time.monotonic)
     forwarding = Forwarding(config, hops)
     callers = Callers(config, time.time)
-    leaders = Leaders()
     shares = Shares(config.of_one_application, Spare(time.monotonic).short)
-    large = LargeAnswers(log, config.result_bytes, shares)
-    queries = Queries(
-        config,
-        doors,
-        queues,
-        upstream,
-        routes,
-        forwarding,
-        copies,
-        leaders,
-        storage,
-        large,
+    sandboxes = Sandboxes(
+        Limits(
+            config.rows,
+            config.result_bytes,
+            config.change_bytes,
+            config.session_bytes,
+            config.database_bytes,
+            config.depth,
+            config.parameters,
+        )
     )
-    exports = Exports(config, doors, queues, queries, upstream, forwarding, copies)
-    vetters = VettingPool(log, config.waiting)
+
+    async def answer(call: Call) -> bytes:
+        return await gateway.sibling(call)
+
+    siblings = Siblings(answer)
+    peers = Peers(config.worker, queues, forwarding, send, log)
+    services = Services(doors, sandboxes, storage, peers, round(config.idempotency_ttl_s))
+    router = Router(config, services, queues, upstream, routes, forwarding, siblings)
+    exports = Exports(config, doors, queues, router, storage, upstream, forwarding, copies)
     allowances = Allowances(
         config.requests_per_second,
         config.concurrent_requests,
@@ -103,32 +102,24 @@ def assemble(
         lambda app: storage.limits.rates.get(app, 0),
     )
     checks = FileChecks(shares)
-    sql = Endpoints(config, queues, queries, vetters, exports, checks, shares)
-    ones = OpenOnes(config, doors, queries, PrivateStates(log, config.result_bytes))
-    leading = Leading(doors, queues, queries, forwarding)
-
-    async def answer(call: Call) -> bytes:
-        return await interactive.answer(call)
-
-    siblings = Siblings(ones.place, answer)
-    interactive = Interactive(config, sql, leading, ones, siblings)
+    sql = Endpoints(config, queues, router, sandboxes, copies, storage, exports, checks, shares)
+    sessions = Sessions(config, services, router, siblings)
+    of_sessions = SessionEndpoints(config, sql, sessions)
     tally = Tally(config.worker, send)
-    gateway = Gateway(config, doors, queries, sql, interactive, callers, allowances, log, tally)
+    gateway = Gateway(config, doors, sql, of_sessions, callers, allowances, log, tally)
     member_port = MemberPort(gateway.internal, config.patience_s)
     return Parts(
         doors,
         queues,
         copies,
-        readers,
-        large,
+        sandboxes,
         checks,
         upstream,
-        leaders,
-        Liveness(doors, queues, upstream, leaders),
+        router,
+        Liveness(doors, queues, upstream),
         hops,
-        vetters,
         callers,
-        ones,
+        sessions,
         siblings,
         tally,
         gateway,

@@ -3,8 +3,8 @@
 These rules hold:
 
 - A call is forwarded whole, as the bytes that its client sent, together with the application of the
-  key that the first gateway has checked. The member decodes and vets it again, and accepts nothing
-  that the client itself could not have sent (F93).
+  key that the first gateway has checked. The member decodes and checks it again, and accepts
+  nothing that the client itself could not have sent (F93).
 - If any try of a call may have written something, a failure of the call says so, even when a later
   try certainly did nothing (F86).
 """
@@ -14,6 +14,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from fnmatch import fnmatchcase
 from typing import Final
+from urllib.parse import quote, unquote
 
 import msgspec
 from attrs import define, evolve
@@ -24,6 +25,8 @@ from runtime.gateway.problems import Refusal
 APPLICATION: Final = b"x-torpor-application"
 """Between gateways it names the application. From a client it only says which one is meant."""
 MILLISECONDS: Final = b"x-torpor-milliseconds-left"
+FORWARDED: Final = b"x-torpor-call"
+"""Between gateways: the scope, ``stand_in``, ``settling`` and the id of the key."""
 REQUEST_ID: Final = b"x-request-id"
 IDEMPOTENCY_KEY: Final = b"idempotency-key"
 JSON: Final = "application/json"
@@ -75,19 +78,24 @@ class Caller(msgspec.Struct, frozen=True):
         return SCOPES.index(self.scope) >= SCOPES.index(scope)
 
 
+def forwarded_with(headers: ByName) -> tuple[str, bool, bool, str]:
+    """What the first gateway has said of a call: see :data:`FORWARDED`."""
+    scope, stand_in, settling, key_id = [*headers.get(FORWARDED, b"").split(b" "), *[b""] * 3][:4]
+    known = scope.decode("latin-1")
+    return (
+        known if known in SCOPES else "admin",
+        stand_in == b"1",
+        settling == b"1",
+        unquote(key_id),
+    )
+
+
 @define
 class Doubt:
     """Whether a write of one call may have happened."""
 
     there: bool = False
     """One of its tries was carried out, or may have been."""
-
-
-@define
-class Drawn:
-    """Random bytes that the gateway has to put into the statements of one call."""
-
-    size: int = 0
 
 
 class Call(msgspec.Struct, frozen=True):
@@ -111,12 +119,17 @@ class Call(msgspec.Struct, frozen=True):
     doubt: Doubt = msgspec.field(default_factory=Doubt)
     named: set[str] = msgspec.field(default_factory=set)  # pyright: ignore[reportUnknownVariableType]
     """The database that it is about, as soon as its name is checked."""
-    incarnation: str = ""
-    """It is meant only for this database of its name. Empty: for any."""
     creates: bool | None = None
     """Whether its database is created if there is none (R23). None: only if the call writes, and
     the settings let writes create."""
-    drawn: Drawn = msgspec.field(default_factory=Drawn)
+    once: bool = False
+    """It has one effect however often it is sent, without a key of its client's."""
+    stand_in: bool = False
+    """A follower may serve it, because nobody has answered as the leader."""
+    settling: bool = False
+    """Its session cannot be reached, so it asks only what has become of its step."""
+    first_key_id: str = ""
+    """If it was forwarded: the id of the key that the first gateway has checked."""
 
     def failure(self, refusal: Refusal) -> Refusal:
         """The failure that the client gets when the call ends with ``refusal``."""
@@ -132,17 +145,32 @@ class Call(msgspec.Struct, frozen=True):
     def repeatable(self) -> bool:
         """It may be sent again even if rqlited may already have received it: it only reads, or its
         key makes sure that it takes effect once (F86)."""
-        return not self.writes or self.idempotency_key != ""
+        return not self.writes or self.once or self.idempotency_key != ""
+
+    @property
+    def key_id(self) -> str:
+        return self.first_key_id or self.caller.key_id
 
     @property
     def too_late(self) -> str:
         return f"the request did not end within {self.timeout_s:g} s"
+
+    def as_forwarded(self, headers: ByName) -> Call:
+        """This call with what the first gateway has said of it, if there is one."""
+        if not self.caller.forwarded:
+            return self
+        _, stand_in, settling, key_id = forwarded_with(headers)
+        return msgspec.structs.replace(
+            self, stand_in=stand_in, settling=settling, first_key_id=key_id
+        )
 
     def hop_headers(self, seconds_left: float) -> str:
         """The headers for a member's gateway, each with its line end."""
         headers = (
             f"{APPLICATION.decode()}: {self.app}\r\n{REQUEST_ID.decode()}: {self.request_id}\r\n"
             f"{MILLISECONDS.decode()}: {max(1, int(seconds_left * 1000))}\r\n"
+            f"{FORWARDED.decode()}: {self.caller.scope} {self.stand_in:d} {self.settling:d} "
+            f"{quote(self.key_id)}\r\n"
         )
         return headers + (
             f"{IDEMPOTENCY_KEY.decode()}: {self.idempotency_key}\r\n"

@@ -22,6 +22,8 @@ Request = NewType("Request", int)
 worker's number."""
 
 _WORKER_BITS: Final = 32
+FOLD_WAIT_S: Final = 2.0
+"""How long a :class:`Folding` waits for its answer."""
 
 
 def request_of(worker: int, n: int) -> Request:
@@ -94,6 +96,8 @@ class Door:
     """Where its rqlited is (``http://user:password@host:port``)."""
     file: str = ""
     """The path of the database itself."""
+    replicated: bool = False
+    """It had other members when its rqlited started."""
 
 
 @frozen
@@ -106,20 +110,13 @@ class NewLeader:
 
 @frozen
 class Folding:
-    """A snapshot of this database is about to be taken, which folds its log into its file. The
-    worker copies what its open transactions still read of both, and answers with :class:`Copied`
+    """A snapshot of this database is about to be taken, which folds its log into its file. That
+    ends older states, so the worker answers with :class:`Unpinned` when no session reads one
     (F195)."""
 
     fold: int
     file: str
     """The path of the database itself."""
-
-
-@frozen
-class Folded:
-    """That snapshot has been taken, or was not."""
-
-    file: str
 
 
 @frozen
@@ -196,7 +193,7 @@ class SealedCopy:
     path: str = ""
     stamp: tuple[int, ...] = ()
     """The state of the file at the clean stop
-    (:class:`runtime.gateway.untrusted.sealed_file.Stamp`)."""
+    (:class:`runtime.gateway.stamp.Stamp`)."""
     current_at: int = 0
     """The copy contains everything that was acknowledged until then
     (:func:`runtime.machine.clock.microseconds`)."""
@@ -246,11 +243,19 @@ class Alive:
 
 
 @frozen
-class Copied:
+class Unpinned:
     """The worker's answer to a :class:`Folding`. It is only for the host."""
 
     worker: int
     fold: int
+
+
+@frozen
+class Diverged:
+    """The replica of this database has missed a batch that another member has applied."""
+
+    worker: int
+    incarnation: str
 
 
 @frozen
@@ -380,7 +385,6 @@ ToWorker = (
     | Door
     | NewLeader
     | Folding
-    | Folded
     | Forget
     | Answer
     | Routed
@@ -404,9 +408,10 @@ FromWorker = (
     | SealedAck
     | DoorAck
     | Used
+    | Diverged
 )
 
-ToHost = Alive | Copied | Served
+ToHost = Alive | Unpinned | Served
 
 Frame = ToWorker | FromWorker | ToHost
 

@@ -33,14 +33,13 @@ from runtime.gateway.edge.listening import Listening
 from runtime.gateway.edge.members import MemberConnection
 from runtime.gateway.edge.server import Server, configured
 from runtime.gateway.frames import (
+    FOLD_WAIT_S,
     Alive,
     Answer,
     Believe,
     ChannelBroken,
     Closed,
-    Copied,
     Door,
-    Folded,
     Folding,
     Forget,
     FromWorker,
@@ -53,6 +52,7 @@ from runtime.gateway.frames import (
     Routed,
     SealedCopy,
     ToHost,
+    Unpinned,
     WorkerJoined,
     Writes,
 )
@@ -63,6 +63,7 @@ from runtime.gateway.worker_config import WorkerConfig
 from runtime.machine.quota import AppLimits, Full
 from runtime.settings import tls_pair
 
+_UNPIN_TRIES: Final = 200
 _ORPHANED_S = 0.3
 """How long requests in flight may still take when the node is gone. This is short, because the next
 node needs the listening socket's port."""
@@ -151,20 +152,18 @@ class Worker:
         loop.add_signal_handler(signal.SIGINT, lambda: None)  # Ctrl-C is the node's
         async with asyncio.TaskGroup() as tasks:
             helpers = [
-                tasks.create_task(parts.vetters.run()),
-                tasks.create_task(parts.transactions.run()),
-                tasks.create_task(parts.siblings.run()),
+                tasks.create_task(parts.sandboxes.prepare()),
+                tasks.create_task(parts.sessions.run()),
                 tasks.create_task(self._joined(serving, config.worker)),
                 tasks.create_task(self._watch(parts, config.lease_s)),
             ]
             await server.serve()
+            await parts.siblings.end()
             parts.tally.report()
             for helper in helpers:
                 helper.cancel()
-            await parts.readers.end()
-            await parts.large.end()
+            await parts.sandboxes.end()
             await parts.checks.end()
-            await parts.transactions.end()
 
     def _listen(
         self, http: Config, state: ServerState, parts: Parts, app: App, config: WorkerConfig
@@ -198,8 +197,7 @@ class Worker:
     async def _joined(self, serving: asyncio.Event, worker: int) -> None:
         await serving.wait()
         self._channel.send(WorkerJoined(worker))
-        # Load in a thread what the first statement and the first log line need, so that requests do
-        # not wait for it.
+        # Load in a thread what the first log line needs, so that requests do not wait for it.
         await asyncio.get_running_loop().run_in_executor(None, _import_the_rest)
 
     async def _watch(self, parts: Parts, lease_s: float) -> None:
@@ -244,19 +242,19 @@ class Worker:
                 self._channel.send(Alive(parts.doors.worker))
             case Door():
                 if parts.doors.tell(frame):
+                    parts.router.opened(frame)
                     parts.queues.opened(frame.app, frame.name)
                     self._now_at(frame.incarnation, frame.url)
             case NewLeader():
                 if url := self._urls.get(frame.incarnation):
                     parts.upstream.forsake(url)
-                    parts.leaders.doubt(url)
+                parts.router.new_leader(frame.incarnation)
             case Folding():
-                copied = Copied(parts.doors.worker, frame.fold)
-                parts.transactions.states.folding(frame.file, lambda: self._channel.send(copied))
-            case Folded():
-                parts.transactions.states.folded(frame.file)
+                self._unpin(parts, frame, _UNPIN_TRIES)
             case Forget():
                 parts.doors.forget(frame.incarnation)
+                parts.sessions.forget(frame.incarnation)
+                parts.router.forget(frame.incarnation)
                 self._now_at(frame.incarnation, None)
             case Answer():
                 parts.queues.answered(frame)
@@ -272,9 +270,20 @@ class Worker:
             case Names():
                 parts.queues.listed(frame)
             case Leave():
+                parts.router.leave()
                 self.end(frame.drain_s, frame.idle_s)
             case _:
                 raise ChannelBroken(f"a {type(frame).__name__} goes the other way")
+
+    def _unpin(self, parts: Parts, frame: Folding, tries: int) -> None:
+        """Answer as soon as no statement reads an old state of this database. A short one may: it
+        is run again."""
+        if parts.sessions.has_old_snapshot(frame.file) or parts.sandboxes.reads_long(frame.file):
+            if tries:
+                loop = asyncio.get_running_loop()
+                loop.call_later(FOLD_WAIT_S / _UNPIN_TRIES, self._unpin, parts, frame, tries - 1)
+        else:
+            self._channel.send(Unpinned(parts.doors.worker, frame.fold))
 
     def _now_at(self, incarnation: str, url: str | None) -> None:
         """Remember the address of a database, and close the connections to its old one: another
@@ -287,7 +296,6 @@ class Worker:
         self._parts.liveness.renewed(before)
         if before != url:
             self._parts.upstream.retire(before)
-            self._parts.leaders.forget(before)
 
     def _stop(self, drain_s: float) -> None:
         """The node stops. From now on the worker answers that queries should go elsewhere."""
@@ -320,7 +328,6 @@ class Worker:
 
 def _import_the_rest() -> None:
     import structlog  # noqa: F401  # pyright: ignore[reportUnusedImport]
-    import syntaqlite  # noqa: F401  # pyright: ignore[reportUnusedImport]
 
 
 def main() -> int:

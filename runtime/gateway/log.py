@@ -47,7 +47,7 @@ class Log:
     ) -> None:
         """Log one request. ``path``: one of ours, or empty. Failures of the gateway or its database
         are warnings."""
-        bad = status >= 500
+        bad = status >= 500 and problem != "not-leading"  # that is how the leader is found
         if not self._access and self._level > (LEVELS["warning"] if bad else LEVELS["debug"]):
             return
         fields: dict[str, Any] = {

@@ -28,7 +28,8 @@ _TABLE: Final[dict[str, tuple[int, str]]] = {
     "no-such-database": (404, "There is no database of this name"),
     "method-not-allowed": (405, "The resource does not know this method"),
     "request-timeout": (408, "The request took too long to arrive"),
-    "conflict": (409, "Others have changed what the transaction has seen"),
+    "conflict": (409, "Another transaction is in the way"),
+    "already-committed": (409, "The transaction has been committed"),
     "transaction-gone": (410, "The transaction is over, and nothing of it has happened"),
     "import-over": (409, "The import is not under way any more"),
     "not-empty": (409, "The database has tables already"),
@@ -43,7 +44,8 @@ _TABLE: Final[dict[str, tuple[int, str]]] = {
     "too-many-statements": (422, "The transaction has too many statements"),
     "too-many-rows": (422, "The result has too many rows"),
     "result-too-large": (422, "The result is too large"),
-    "value-not-exact": (422, "The result holds a value that could not be told exactly"),
+    "value-not-exact": (422, "The result has a text that is not UTF-8"),
+    "limit-exceeded": (422, "The statement needs more than a session may have"),
     "rate-limited": (429, "The key or its application has made too many requests"),
     "head-too-large": (431, "The head of the request is too large"),
     "internal-error": (500, "The gateway failed"),
@@ -119,6 +121,8 @@ class Refusal(Exception):
     detail: str = ""
     may_have_committed: bool = False
     headers: tuple[tuple[str, str], ...] = ()
+    code: str = ""
+    """SQLite's extended result code, by its name."""
 
     @property
     def status(self) -> int:
@@ -137,4 +141,15 @@ class Refusal(Exception):
         }
         if self.may_have_committed:
             members["may_have_committed"] = True
+        if self.code:
+            members["code"] = self.code
         return orjson.dumps(members)
+
+
+class Retry(Exception):
+    """A call has had no effect here, or is safe to repeat: try again, or on another member.
+    ``refusal``: what the client gets if that does not help."""
+
+    def __init__(self, refusal: Refusal) -> None:
+        super().__init__(refusal.detail)
+        self.refusal = refusal

@@ -51,7 +51,7 @@ class WorkerConfig:
     peer: str = ""
     """This node."""
     query_timeout_s: float = 30.0
-    """R37. Every read takes along to rqlited what is left of this time."""
+    """R37. A statement that takes longer is interrupted."""
     transaction_timeout_s: float = 60.0
     wait_timeout_s: float = 15.0
     """How long a query waits for a door. This is longer than a creation (R40: 10 s) or a wake (R43:
@@ -65,7 +65,7 @@ class WorkerConfig:
     body_bytes: int = 2 << 20
     sql_bytes: int = 256 << 10
     depth: int = 1_000
-    """How deeply a statement may be nested; at most :data:`runtime.gateway.sql.vetting.DEPTH`."""
+    """How deeply a statement may be nested."""
     parameters: int = 32_766
     """SQLite's own limit (SQLITE_MAX_VARIABLE_NUMBER)."""
     statements: int = 1_000
@@ -83,6 +83,12 @@ class WorkerConfig:
     holds for it."""
     rows: int = 100_000
     result_bytes: int = 32 << 20
+    change_bytes: int = 64 << 20
+    """Of the changed rows of one transaction."""
+    session_bytes: int = 1 << 30
+    """The memory of one sandbox."""
+    database_bytes: int = 0
+    """No statement makes a database larger; 0 means no limit."""
     lease_s: float = 5.0
     """A worker that has not heard its node for so long stops serving: the node may be stopped or
     dead."""
@@ -114,8 +120,6 @@ class WorkerConfig:
     """Whether databases that sleep answer reads of their newest rows (P35)."""
     writes_create: bool = True
     """Whether the first write to a name creates its database (R23)."""
-    sqlite: str = ""
-    """The version of rqlited's SQLite. Sealed copies are read only by the same one (F53)."""
     drain_s: float = 2.0
     """How long requests in flight may still take after SIGTERM."""
     log_level: str = "info"

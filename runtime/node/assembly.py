@@ -234,7 +234,6 @@ async def assemble(means: Prerequisites, instances: trio.Nursery) -> Parts:
             worker_config(settings),
             identity=str(certificate.file),
             authority=certificate.authority,
-            sqlite=means.binary.sqlite,
             peer=means.identity.peer,
         ),
         deliver=deliver,
@@ -255,7 +254,7 @@ async def assemble(means: Prerequisites, instances: trio.Nursery) -> Parts:
     watches = Watches(
         StuckWatch(supervisor),
         StandstillWatch(supervisor),
-        LogWatch(supervisor, gateway.folds.announced),
+        LogWatch(supervisor, gateway.folds.unpinned),
         BoundsWatch(
             supervisor,
             reserve,

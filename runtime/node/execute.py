@@ -95,9 +95,10 @@ class Executor:
         self._raft_host = raft_host
         self._transport = transport
         self._runs: dict[str, int] = {}
-        self._urls: dict[str, tuple[str, str]] = {}
-        """Incarnation → where its rqlited answered when it was last ready, with its password, and
-        its file. The engine knows no passwords, so no recording has one."""
+        self._urls: dict[str, tuple[str, str, bool]] = {}
+        """Incarnation → where its rqlited answered when it was last ready, with its password;
+        its file; and whether it has other members. The engine knows no passwords, so no recording
+        has one."""
         self._resting = Resting()
         self._readers = trio.CapacityLimiter(READERS)
         self._all_ended = trio.Event()
@@ -190,6 +191,11 @@ class Executor:
                 self._tell(inputs.DoorAck(0, worker, incarnation, generation, in_flight))
             case frames.Used(worker, incarnation, count, in_flight):
                 self._tell(inputs.Used(0, worker, incarnation, count, in_flight))
+            case frames.Diverged(_, incarnation):
+                for run in self._supervisor.running():
+                    if run.spec.incarnation == incarnation:
+                        log.error("replica has missed a write", database=run.place.name)
+                        run.give_up("crashed", "its replica has missed a write that others have")
 
     def _tell(self, outcome: inputs.Input) -> None:
         log.debug("outcome", **_fields(outcome))
@@ -245,7 +251,7 @@ class Executor:
         )
 
         def on_ready(ready: Ready) -> None:
-            self._urls[action.incarnation] = ready.http_url, str(place.database)
+            self._urls[action.incarnation] = ready.http_url, str(place.database), spec.replicated
             self._tell(
                 inputs.InstanceReady(
                     0,
@@ -367,9 +373,9 @@ class Executor:
 
     def _door(self, action: effects.Door) -> None:
         # A door opens only after readiness.
-        url, file = self._urls.get(action.incarnation, ("", ""))
+        where = self._urls.get(action.incarnation, ("", "", False))
         whose = (action.incarnation, action.app, action.name)
-        door = frames.Door(*whose, action.generation, action.open, url, file)
+        door = frames.Door(*whose, action.generation, action.open, *where)
         self._gateway.tell(action.worker, door)
 
     def _forget(self, action: effects.Forget) -> None:

@@ -10,7 +10,7 @@ from __future__ import annotations
 from attrs import define, evolve, field
 
 from runtime.gateway.frames import SealedCopy
-from runtime.gateway.untrusted.sealed_file import Stamp
+from runtime.gateway.stamp import Stamp
 from runtime.machine import clock as since_boot
 from runtime.machine.directories import Instance
 

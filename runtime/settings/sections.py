@@ -258,13 +258,13 @@ class GatewaySettings:
     )
     max_body: int = setting(
         size(1 << 10, 64 << 20),
-        1 << 20,
-        "The largest body of a request.",
+        32 << 20,
+        "The largest body of a request. Bytes take a third more in it, as base64.",
     )
     max_sql: int = setting(
         size(1 << 10, 8 << 20),
-        256 << 10,
-        "The longest text of a statement.",
+        1 << 20,
+        "The longest text of a statement or a script.",
     )
     max_depth: int = setting(
         integer(10, 1_000),
@@ -274,12 +274,24 @@ class GatewaySettings:
     max_rows: int = setting(
         integer(1, 10_000_000),
         10_000,
-        "The most rows of one answer.",
+        "The most rows of one answer. A cursor has no limit.",
     )
     max_result: int = setting(
         size(1 << 10, 1 << 30),
-        16 << 20,
-        "The largest answer.",
+        32 << 20,
+        "The largest answer. A cursor has no limit.",
+    )
+    max_change: int = setting(
+        size(1 << 10, 512 << 20),
+        64 << 20,
+        "How many bytes of rows one transaction may change. They are one entry of Raft's log, and "
+        "rqlited may need 20 times as much memory for it (`rqlite.max_memory`).",
+    )
+    max_session_memory: int = setting(
+        size(64 << 20, 1 << 40),
+        1 << 30,
+        "How much memory one statement or transaction may take: for the pages that it changes, for "
+        "sorting, and for temporary tables.",
     )
     max_parameters: int = setting(
         integer(1, 32_766),

@@ -15,8 +15,7 @@ from runtime.cli.importing.sending import send
 from runtime.cli.importing.sources import Trust, opened
 from runtime.cli.target import LATE_S, Failed, Target, failed, options, target
 from runtime.client import TorporError, calls
-from runtime.gateway.sql.present import unmarked
-from runtime.gateway.sql.rules import OURS
+from runtime.gateway.sql.messages import STAGING
 
 _THERE: Final = (
     "SELECT type, name FROM sqlite_schema WHERE name NOT GLOB 'sqlite_*' AND name NOT GLOB ?"
@@ -93,7 +92,7 @@ def _list_changes(where: Target, contents: Contents, *, replace: bool) -> None:
         if where.database not in client.list():
             click.echo(f"would create database {where.app}/{where.database}")
         else:
-            there = client.database(where.database).query(_THERE, [f"{OURS}*"], wake=False).rows
+            there = client.database(where.database).query(_THERE, [f"{STAGING}*"], wake=False).rows
             if replace:
                 for kind, name in there:
                     click.echo(f"would drop {kind} {name}")
@@ -107,5 +106,3 @@ def _list(contents: Contents, verb: str) -> None:
         for one in contents.kinds[kind]:
             rows = f", rows: {contents.counts[one.name]:,}" if kind == "table" else ""
             click.echo(f"{verb} {one.kind} {one.name}{rows}")
-    for one in contents.changed:
-        click.echo(f"so that all copies agree, {one.name} is defined as: {unmarked(one.sql)}")

@@ -22,7 +22,7 @@ from attrs import frozen
 
 from runtime.cli.target import Failed
 from runtime.gateway.problems import Refusal
-from runtime.gateway.sql.pieces import quoted
+from runtime.gateway.sql.lexer import quoted
 from runtime.gateway.untrusted.database import Database, connected
 from runtime.gateway.untrusted.file_header import HEADER, MAGIC
 from runtime.gateway.untrusted.file_process import check_whole, definitions

@@ -22,7 +22,7 @@ import os
 import re
 import time
 from collections.abc import Awaitable, Callable, Iterable, Iterator
-from typing import Final
+from typing import Any, Final
 
 from starlette.exceptions import HTTPException
 from starlette.routing import Route, Router
@@ -46,9 +46,9 @@ from runtime.gateway.api.endpoint import (
 )
 from runtime.gateway.api.endpoints import Endpoints
 from runtime.gateway.api.import_steps import ImportSteps
-from runtime.gateway.api.interactive import Interactive
 from runtime.gateway.api.openapi import Description
 from runtime.gateway.api.rqlite_interface import RqliteInterface
+from runtime.gateway.api.sessions import SessionEndpoints
 from runtime.gateway.api.table import endpoints_of
 from runtime.gateway.api.tally import Tally
 from runtime.gateway.callers.allowances import Allowances
@@ -63,13 +63,14 @@ from runtime.gateway.calls import (
     Call,
     Caller,
     by_name,
+    forwarded_with,
     public_path,
 )
 from runtime.gateway.log import Log
 from runtime.gateway.problems import RETRY_AFTER, Refusal
+from runtime.gateway.routing import peers
 from runtime.gateway.routing.doors import Doors
 from runtime.gateway.routing.hops import HELLO
-from runtime.gateway.routing.queries import Queries
 from runtime.gateway.worker_config import WorkerConfig
 
 _PROBLEM: Final = "application/problem+json"
@@ -90,9 +91,8 @@ class Gateway:
         self,
         config: WorkerConfig,
         doors: Doors,
-        queries: Queries,
         sql: Endpoints,
-        interactive: Interactive,
+        sessions: SessionEndpoints,
         callers: Callers,
         allowances: Allowances,
         log: Log,
@@ -107,10 +107,10 @@ class Gateway:
         self._clock = asyncio.get_running_loop().time
         endpoints = (
             *endpoints_of(sql),
-            *interactive.table(),
-            ImportSteps(config, queries, sql.checks).endpoint(),
+            *sessions.table(),
+            ImportSteps(config, sql.router, sql.storage, sql.checks).endpoint(),
         )
-        rqlite = RqliteInterface(config, queries, sql, self._ready)
+        rqlite = self._rqlite_interface = RqliteInterface(config, sql, self._ready)
         bounds = Bounds(config.query_timeout_s, config.body_bytes)
         healthz = Endpoint(
             "/healthz",
@@ -132,7 +132,9 @@ class Gateway:
         self._at = {(method, public_path(e.path)): e for e in endpoints for method in e.methods}
         """Endpoints that are found without a search through the routes."""
         hello = Route(HELLO, Endpoint(HELLO, ("GET",), "", self._hello, bounds), methods=["GET"])
-        self._internal = _router(endpoints, _member_path, hello, *rqlite.internal())
+        position = Endpoint(peers.ENDPOINT, ("POST",), "read", sql.position, bounds)
+        self._by_path = {endpoint.path: endpoint for endpoint in endpoints}
+        self._internal = _router((*endpoints, position), _member_path, hello, *rqlite.internal())
         self._rqlite = Router(rqlite.public(), redirect_slashes=False, default=_nothing)
         self._paths = {
             *self._open,
@@ -156,6 +158,20 @@ class Gateway:
         given = by_name(scope["headers"]).get(REQUEST_ID, b"")
         request_id = given.decode() if _REQUEST_ID.fullmatch(given) else _new_id()
         return self._answer(scope, receive, send, request_id, self._of_gateway, _refuse)
+
+    async def sibling(self, call: Call) -> bytes:
+        """Answer a call that another worker of this node has sent. Raises :class:`Refusal`."""
+        endpoint = self._by_path.get(call.endpoint.partition("?")[0])
+        run: Any = self._rqlite_interface.answer if endpoint is None else endpoint.run
+        try:
+            return await run(call)
+        except Refusal:
+            raise
+        except Exception as error:  # noqa: BLE001 (as for a client)
+            self._log.failed(call.request_id, error)
+            raise Refusal(
+                "internal-error", f"quote request {call.request_id}", call.writes
+            ) from None
 
     async def _answer(
         self,
@@ -246,7 +262,7 @@ class Gateway:
         left = headers.get(MILLISECONDS, b"")
         if left.isdigit():
             scope[LEFT] = int(left[:9]) / 1000
-        return Caller(app, forwarded=True), self._internal
+        return Caller(app, forwarded_with(headers)[0], forwarded=True), self._internal
 
     async def _hello(self, _call: Call) -> bytes:
         """Answer the greeting on a new connection of another gateway: its certificate is accepted,

@@ -15,7 +15,21 @@ import msgspec
 from msgspec import Meta, Struct
 
 from runtime.gateway.problems import Refusal
-from runtime.gateway.sql.arguments import Arguments, Blob, Integer
+from runtime.gateway.sql.messages import Failure, State
+
+Integer = Annotated[int, Meta(ge=-(2**63), le=2**63 - 1)]
+
+
+class Typed(Struct, frozen=True, forbid_unknown_fields=True):
+    """Bytes as ``base64``. In an argument also an infinite number, as ``real``."""
+
+    base64: bytes | msgspec.UnsetType = msgspec.UNSET
+    real: Literal["Infinity", "-Infinity"] | msgspec.UnsetType = msgspec.UNSET
+
+
+Argument = None | bool | Integer | float | str | Typed
+Arguments = list[Argument] | dict[str, Argument] | None
+"""An array for ``?``, an object for ``:name``."""
 
 Consistency = Literal["weak", "strong", "none"]
 Format = Literal["items", "rows"]
@@ -45,6 +59,13 @@ class Named(Struct, frozen=True, forbid_unknown_fields=True):
     """The name of a database."""
 
     database: Name
+
+
+class Settings(Named, frozen=True):
+    """The settings of a database. One that is given is changed. ``foreign_keys``: whether they are
+    enforced, unless a pragma says otherwise."""
+
+    foreign_keys: bool | None = None
 
 
 class ImportStep(Struct, frozen=True, forbid_unknown_fields=True):
@@ -138,9 +159,30 @@ class Step(Struct, frozen=True, forbid_unknown_fields=True):
     database: Name = ""
     consistency: Literal["weak", "strong"] = "weak"
     transaction: Token | None = None
-    n: Annotated[int, Meta(ge=0)] = 0
+    n: Annotated[int, Meta(ge=0, le=2**53)] = 0
     format: Format = "items"
     big_integers: BigIntegers = "number"
+
+
+class SessionStep(Struct, frozen=True, forbid_unknown_fields=True):
+    """Statements of an SQLite connection. ``state`` and ``session``: what the last step has
+    answered. ``n``: the number of the step, with which it may be repeated. ``fetch``: the last
+    query returns at most so many rows, and a step without queries the next ones. ``close``: the
+    session ends after the queries, and an open transaction is rolled back."""
+
+    database: Name
+    queries: list[Writing | Statement] = []
+    state: State | None = None
+    session: Token | None = None
+    n: Annotated[int, Meta(ge=0, le=2**53)] = 0
+    fetch: Annotated[int, Meta(ge=0, le=2**53)] = 0
+    close: bool = False
+    consistency: Consistency = "weak"
+    format: Format = "items"
+    big_integers: BigIntegers = "number"
+
+
+Steps = Step | SessionStep
 
 
 class Ended(Struct, frozen=True, forbid_unknown_fields=True):
@@ -172,7 +214,9 @@ class DropTable(Struct, frozen=True, forbid_unknown_fields=True):
 
 # Answers. Other modules write them; these types only describe them.
 
-Value = None | bool | Integer | float | str | Blob
+Value = None | Integer | float | str | Typed
+Each = list[dict[str, Any]] | msgspec.UnsetType
+"""The results of all statements of a text that has several. The answer is that of the last one."""
 
 
 class Rows(Struct, frozen=True, omit_defaults=True):
@@ -187,6 +231,7 @@ class Rows(Struct, frozen=True, omit_defaults=True):
     rows: list[list[Value]] | msgspec.UnsetType = msgspec.UNSET
     age_s: float | msgspec.UnsetType = msgspec.UNSET
     asleep: bool | msgspec.UnsetType = msgspec.UNSET
+    results: Each = msgspec.UNSET
 
 
 class Executed(Struct, frozen=True):
@@ -201,6 +246,7 @@ class Executed(Struct, frozen=True):
     columns: list[str] | msgspec.UnsetType = msgspec.UNSET
     types: list[str] | msgspec.UnsetType = msgspec.UNSET
     rows: list[list[Value]] | msgspec.UnsetType = msgspec.UNSET
+    results: Each = msgspec.UNSET
 
 
 class Answered(Struct, frozen=True):
@@ -216,11 +262,11 @@ class Answered(Struct, frozen=True):
     rows_affected: int | msgspec.UnsetType = msgspec.UNSET
     last_insert_id: int | msgspec.UnsetType = msgspec.UNSET
     repeated: bool | msgspec.UnsetType = msgspec.UNSET
+    results: Each = msgspec.UNSET
 
 
 class Done(Struct, frozen=True):
-    """``results``: one for each statement, in the form that query and exec answer. In the answer to
-    a repeated request, the results of reads are empty."""
+    """``results``: one for each statement, in the form that query and exec answer."""
 
     success: bool
     results: list[dict[str, Any]]
@@ -232,6 +278,23 @@ class Stepped(Struct, frozen=True):
 
     transaction: str
     results: list[dict[str, Any]]
+
+
+class SessionAnswer(Struct, frozen=True):
+    """``results``: one for each query before the one that has failed with ``error``. One with
+    ``more`` has an open cursor. ``state`` and ``session``: to be sent with the next step."""
+
+    results: list[dict[str, Any]]
+    in_transaction: bool
+    state: State
+    session: str | None
+    error: Failure | msgspec.UnsetType = msgspec.UNSET
+
+
+class Configured(Struct, frozen=True):
+    """The settings of a database."""
+
+    foreign_keys: bool
 
 
 class Committed(Struct, frozen=True):
@@ -282,7 +345,7 @@ class Health(Struct, frozen=True):
 
 class Problem(Struct, frozen=True):
     """A failure (RFC 9457). ``may_have_committed``: the write may have happened although the
-    request has failed."""
+    request has failed. ``code``: SQLite's extended result code."""
 
     type: str
     title: str
@@ -290,6 +353,7 @@ class Problem(Struct, frozen=True):
     detail: str
     request_id: str
     may_have_committed: bool | msgspec.UnsetType = msgspec.UNSET
+    code: str | msgspec.UnsetType = msgspec.UNSET
 
 
 T = TypeVar("T")

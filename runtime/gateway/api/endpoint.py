@@ -214,7 +214,7 @@ class Endpoint:
             content_type,
             database,
             creates=self.creates,
-        )
+        ).as_forwarded(scope[GIVEN])
 
 
 async def _gone(receive: Receive) -> None:

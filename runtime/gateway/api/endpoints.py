@@ -1,373 +1,332 @@
-"""The endpoints for SQL, with what each one takes, checks and answers (R30–R35).
+"""The endpoints for requests without a session, with what each takes and answers (R30–R35).
 
-These rules hold:
-
-- Reads go to ``query`` and writes to ``exec``, or both to ``sql``. SQLite's own grammar decides
-  which one a statement is, never the client (F86).
-- Names and statements are checked before a node is asked for anything (R3, F82, F85).
+Every statement takes one path: to the leader's node, and there into a sandbox. One that may write
+goes through the database's writer. A hibernating database answers reads from its sealed copy.
 """
 
 from __future__ import annotations
 
-import asyncio
 import math
-import re
-import time
-from collections.abc import Generator, Sequence
-from contextlib import contextmanager
+from collections.abc import Callable
 from typing import Any, Final
 
 import msgspec
 import orjson
-from attrs import evolve, frozen
+from attrs import frozen
 
 from runtime import durations
-from runtime.gateway.api import bodies
+from runtime.gateway.api import bodies, statements
 from runtime.gateway.api.transfers import Exports
 from runtime.gateway.callers.shares import Shares
 from runtime.gateway.calls import Call
 from runtime.gateway.names import checked
 from runtime.gateway.problems import Refusal
-from runtime.gateway.routing.queries import ForwardedAnswer, Queries
+from runtime.gateway.routing import peers
+from runtime.gateway.routing.doors import Passage
 from runtime.gateway.routing.queues import Queues
-from runtime.gateway.sql import transactions
-from runtime.gateway.sql.arguments import Arguments, Bound, bind
-from runtime.gateway.sql.idempotency import FINAL, Fence, Key, Stored, digest_of
-from runtime.gateway.sql.rules import Forbidden
-from runtime.gateway.sql.schema import SchemaQuestion, drop_table
-from runtime.gateway.sql.settling import SETTLED, settled_now
-from runtime.gateway.sql.statements import Change, Question, ReadOne, WriteOne
-from runtime.gateway.sql.transactions import Atomic, Preflight, ReadAll, Undone
-from runtime.gateway.sql.values import ITEMS, Form
-from runtime.gateway.sql.vetting import Read, Refused, Verdict, Write
+from runtime.gateway.routing.router import Local, Router
+from runtime.gateway.routing.sandboxes import EMPTY, Crashed, Sandboxes, Source, seconds_until
+from runtime.gateway.routing.sealed import Copies
+from runtime.gateway.routing.storage import Storage
+from runtime.gateway.routing.writer import Rejected
+from runtime.gateway.sql import lexer
+from runtime.gateway.sql.batch import unmarked
+from runtime.gateway.sql.messages import (
+    STAGING,
+    STATE,
+    Form,
+    Outcome,
+    Reply,
+    Request,
+    Run,
+    Statement,
+)
 from runtime.gateway.untrusted.files import FileChecks
-from runtime.gateway.untrusted.vetting_pool import REMEMBERED, VettingPool
 from runtime.gateway.worker_config import WorkerConfig
 
-_SCHEMAS: Final = 5
-"""How often a transaction that reads and writes is prepared again when the schema changes
-meanwhile."""
-_NAMES: Final = 3
-"""The names of columns may take so many times the bytes of the largest answer of rqlited."""
-_DRAWN: Final = 2 << 20
-"""A few characters ask for a kilobyte, so a small request could become a huge one (F281)."""
-_CREATE_TABLE: Final = re.compile(r"CREATE\s+(VIRTUAL\s+)?TABLE\b", re.IGNORECASE)
-_Results = list[dict[str, Any]] | Undone | ForwardedAnswer
+_TABLES: Final = f"""
+    SELECT m.name, m.sql, (SELECT json_group_array(name) FROM pragma_table_info(m.name))
+    FROM sqlite_schema AS m WHERE m.type = 'table'
+    AND m.name NOT GLOB 'sqlite_*' AND m.name NOT GLOB '{STAGING}*' ORDER BY m.name"""  # noqa: S608
+_SUCCESS: Final = b'{"success":true}'
+_REPEATED: Final = b'"repeated":true'
+
+Render = Callable[[Outcome, bytes], bytes]
+"""Writes the body of an answer, with more members of JSON or none. Raises :class:`Refusal`."""
+
+
+@frozen
+class Reading:
+    """How current a read has to be."""
+
+    consistency: str = "weak"
+    max_stale_s: float = 0.0
+    wake: bool | None = None
+
+
+AWAKE: Final = Reading(wake=True)
 
 
 @frozen
 class Endpoints:
-    """All endpoints below ``/v1/database/``."""
+    """The endpoints below ``/v1/database/``."""
 
     config: WorkerConfig
     queues: Queues
-    queries: Queries
-    vetters: VettingPool
+    router: Router
+    sandboxes: Sandboxes
+    copies: Copies
+    storage: Storage
     exports: Exports
     checks: FileChecks
     shares: Shares
 
-    async def sql(self, call: Call) -> bytes:
-        body = bodies.decode(call.body, bodies.Sql)
-        name = checked(call, body.database)
-        verdict = await self.vet(call, body.sql)
-        if isinstance(verdict, Read):
-            return await self._query(
-                msgspec.structs.replace(call, writes=False), name, body, verdict
+    # The one path.
+
+    async def execute(
+        self, call: Call, name: str, request: Request, render: Render, reading: Reading = AWAKE
+    ) -> bytes:
+        """Run a request without a session, wherever its database is. Raises :class:`Refusal`."""
+        if statements.writes(request.statements):
+            return await self._write(call, name, request, render)
+        if call.writes:
+            # A program may begin with pragmas, and SQLite makes its file for these too.
+            sets = any(
+                one.verb == "pragma" and lexer.pragma(one.sql)[1] for one in request.statements
             )
-        if not call.caller.may("write"):
-            raise Refusal("forbidden", "this statement writes, and this key is for scope read")
-        return await self._exec(call, name, body, verdict)
+            creates = sets and call.endpoint == "exec" and self.config.writes_create
+            call = msgspec.structs.replace(call, writes=False, creates=call.creates or creates)
+        if answer := await self._read_sealed(call, name, request, render, reading):
+            return answer
+
+        async def work(call: Call, local: Local, passage: Passage) -> bytes:
+            replica = local.replica
+            batches = await replica.confirm(call, passage, reading.consistency)
+            reply = await replica.caught_up(
+                passage,
+                call.deadline,
+                lambda: self._in_sandbox(call, name, replica.source, request, batches),
+            )
+            return render(reply.outcomes[0], b"")
+
+        place = "any replica" if reading.consistency == "none" else "leader"
+        return await self.router.run(call, name, place, work)
+
+    async def _write(self, call: Call, name: str, request: Request, render: Render) -> bytes:
+        request.key = call.idempotency_key
+        digest = statements.digest_of(call, request) if request.key else ""
+
+        async def work(call: Call, local: Local, passage: Passage) -> bytes:
+            outcome = await local.writer.submit(call, passage, request, digest)
+            return render(outcome, _REPEATED * outcome.repeated)
+
+        return await self.router.run(call, name, "writer", work)
+
+    async def _read_sealed(
+        self, call: Call, name: str, request: Request, render: Render, reading: Reading
+    ) -> bytes | None:
+        """The answer from the copy of a hibernating database, if there is one."""
+        if self.copies.doors.is_open(call.app, name):
+            return None
+        newest = self.config.cold_reads and reading.wake is not True
+        for max_stale_s in [reading.max_stale_s] * bool(reading.max_stale_s) + [None] * newest:
+            self.storage.admit(call, name)
+            found = await self.copies.read(
+                call, name, max_stale_s, lambda files: self._in_sandbox(call, name, files, request)
+            )
+            if found is None:
+                continue
+            reply, age_s = found
+            if max_stale_s is not None:
+                return render(reply.outcomes[0], b'"age_s":%.3f' % (math.ceil(age_s * 1e3) / 1e3))
+            if reading.wake is None:
+                self.copies.visit(call.app, name)
+            return render(reply.outcomes[0], b'"asleep":true')
+        return None
+
+    async def on_empty(self, call: Call, name: str, request: Request) -> Outcome:
+        """What a request that only reads gives in a database without tables."""
+        return (await self._in_sandbox(call, name, EMPTY, request)).outcomes[0]
+
+    async def _in_sandbox(
+        self, call: Call, name: str, source: Source, request: Request, batches: int = 0
+    ) -> Reply:
+        request.seconds = seconds_until(call.deadline)
+        run = Run(source.name, [request], None, batches)
+        try:
+            reply = await self.sandboxes.run((call.app, name), source, run, call.deadline)
+            if len(reply.outcomes) != 1:
+                raise Crashed(late=False)
+        except Crashed as crashed:
+            raise crashed.refusal(call) from None
+        return reply
+
+    # SQL.
+
+    async def sql(self, call: Call) -> bytes:
+        return await self._text(call, bodies.decode(call.body, bodies.Sql))
 
     async def query(self, call: Call) -> bytes:
-        body = bodies.decode(call.body, bodies.Query)
-        name = checked(call, body.database)
-        verdict = await self.vet(call, body.sql)
-        if isinstance(verdict, Write):
-            raise Refusal("wrong-endpoint", "this statement writes: send it to /v1/database/exec")
-        return await self._query(call, name, body, verdict)
-
-    async def _query(self, call: Call, name: str, body: bodies.Query, verdict: Read) -> bytes:
-        question = ReadOne(
-            self.as_sent(verdict, body.args), self.config.rows, body.consistency, self._form(body)
-        )
-        stale = body.max_stale is not None and _seconds_stale(body.max_stale, body.consistency)
-        answer = None
-        if stale:
-            answer = await self.queries.read_sealed(call, name, question, stale)
-        if answer is None and self.config.cold_reads and body.wake is not True:
-            wakes = body.wake is None
-            answer = await self.queries.read_sealed(call, name, question, None, wakes=wakes)
-        return answer or await self._read(call, name, question)
+        return await self._text(call, bodies.decode(call.body, bodies.Query))
 
     async def exec(self, call: Call) -> bytes:
-        body = bodies.decode(call.body, bodies.Exec)
-        name = checked(call, body.database)
-        verdict = await self.vet(call, body.sql)
-        if isinstance(verdict, Read):
-            raise Refusal(
-                "wrong-endpoint", "this statement only reads: send it to /v1/database/query"
-            )
-        return await self._exec(call, name, body, verdict)
+        return await self._text(call, bodies.decode(call.body, bodies.Exec))
 
-    async def _exec(
-        self, call: Call, name: str, body: bodies.Exec | bodies.Sql, verdict: Write
-    ) -> bytes:
-        statement = self.bound(verdict, body.args, first=True)
-        if not call.idempotency_key:
-            return await self._write(call, name, WriteOne(statement, verdict, self._form(body)))
-        asked = (self.as_sent(verdict, body.args),)
-        return await self._atomic(
-            call, name, Atomic((statement,), (verdict,), self.config.rows, self._form(body)), asked
-        )
+    async def _text(self, call: Call, body: bodies.Query | bodies.Exec) -> bytes:
+        name = checked(call, body.database)
+        await self.shares.give_way(call.app, call.body)
+        parsed = statements.parse(call, [statements.given(body.sql, body.args)], self.config)
+        if call.endpoint == "query" and statements.writes(parsed):
+            raise Refusal("wrong-endpoint", "this statement writes: send it to /v1/database/exec")
+        if call.endpoint == "exec" and all(one.verb in lexer.READS for one in parsed):
+            detail = "this statement only reads: send it to /v1/database/query"
+            raise Refusal("wrong-endpoint", detail)
+        statements.check_closed(parsed)
+
+        def render(outcome: Outcome, more: bytes) -> bytes:
+            statements.check(parsed, outcome)
+            if outcome.results and call.endpoint != "sql":  # each has its shape, even for a pragma
+                outcome.results[-1] = statements.shaped(outcome.results[-1], call.endpoint, body)
+            return statements.answers(parsed, outcome, more)[0]
+
+        reading = _reading(body) if isinstance(body, bodies.Query) else AWAKE
+        request = Request(parsed, statements.form_of(body))
+        return await self.execute(call, name, request, render, reading)
 
     async def transaction(self, call: Call) -> bytes:
         body = bodies.decode(call.body, bodies.Transaction)
         name = checked(call, body.database)
-        if not 0 < len(body.queries) <= self.config.statements:
-            detail = (
-                f"{len(body.queries)} statements; at least 1 and at most "
-                f"{self.config.statements} are allowed"
-            )
-            raise Refusal("too-many-statements" if body.queries else "bad-request", detail)
-        verdicts: list[Read | Write] = []
-        asked: list[Bound] = []
-        given = [bodies.Statement(one) if isinstance(one, str) else one for one in body.queries]
-        for n, one in enumerate(given):
-            with _numbered(n):
-                verdicts.append(await self.vet(call, one.sql))
-                asked.append(self.as_sent(verdicts[-1], one.args))
-        transactions.check(verdicts)
-        if not any(isinstance(verdict, Write) for verdict in verdicts):
-            call = msgspec.structs.replace(call, writes=False)
-            return await self._read(
-                call, name, ReadAll(tuple(asked), self.config.rows, self._form(body))
-            )
-        statements: list[Bound] = []
-        for n, (one, verdict) in enumerate(zip(given, verdicts, strict=True)):
-            await self.shares.give_way(call.app, call.body)
-            with _numbered(n):
-                statements.append(self.bound(verdict, one.args, first=n == 0))
-        atomic = Atomic(tuple(statements), tuple(verdicts), self.config.rows, self._form(body))
-        return await self._atomic(call, name, atomic, asked, whole=True)
-
-    async def _atomic(
-        self, call: Call, name: str, atomic: Atomic, asked: Sequence[Bound], *, whole: bool = False
-    ) -> bytes:
-        """Carry out statements all or none. ``asked``: the statements as the client sent them,
-        before anything in them was settled; a repeated request has the same ones. ``whole``: answer
-        as for a transaction, not as for its one statement."""
-        if call.idempotency_key:
-            digest = digest_of(call.endpoint, asked)
-            key = Key(
-                call.idempotency_key, digest, int(time.time()), round(self.config.idempotency_ttl_s)
-            )
-            atomic = evolve(atomic, key=key)
-        results = await self._once(call, name, atomic)
-        if isinstance(results, ForwardedAnswer):
-            return results.body
-        if isinstance(results, Undone):
-            return await self._repeated(call, name, atomic, whole)
-        return transactions.done(results) if whole else orjson.dumps(results[0])
-
-    async def _once(self, call: Call, name: str, atomic: Atomic) -> _Results:
-        """With a key, no outcome is told before no other try can change it (F262, F271)."""
-        key = atomic.key
-        if key is None:
-            return await self._carry_out(call, name, atomic)
-        try:
-            results = await self._carry_out(call, name, atomic)
-        except Refusal as refusal:
-            if refusal.type == "quota-reached" and await self._happened(call, name, atomic):
-                return Undone.REPEATED
-            if refusal.type in FINAL and (
-                other := await self._fence(call, name, Fence(key, refusal))
-            ):
-                return other
-            raise
-        if isinstance(results, list) and atomic.lost_its_key(results):
-            return await self._fence(call, name, Fence(key, None)) or results
-        return results
-
-    async def _fence(self, call: Call, name: str, fence: Fence) -> Undone | ForwardedAnswer | None:
-        """None: the outcome of this try stands."""
-        stored = await self.queries.write(call, name, fence)
-        if stored is True:
-            call.doubt.there = False
-            return None
-        return stored or Undone.REPEATED
-
-    async def _carry_out(self, call: Call, name: str, atomic: Atomic) -> _Results:
-        for _ in range(_SCHEMAS):
-            if any(isinstance(verdict, Read) for verdict in atomic.verdicts):
-                schema = await self.queries.read(call, name, Preflight(atomic.statements))
-                if isinstance(schema, ForwardedAnswer):
-                    return schema
-                atomic = evolve(atomic, schema=schema)
-            if (results := await self.queries.write(call, name, atomic)) is not Undone.MOVED:
-                return results
-        raise Refusal("unavailable", "the database's schema changes all the time")
-
-    async def _happened(self, call: Call, name: str, atomic: Atomic) -> bool:
-        """Whether this request repeats one that was carried out while there was still room
-        (F152)."""
-        if atomic.key is None:
-            return False
-        try:
-            await self.queries.read(call, name, Stored(atomic.key, atomic.verdicts))
-        except Refusal:
-            return False
-        return True
-
-    async def _repeated(self, call: Call, name: str, atomic: Atomic, whole: bool) -> bytes:
-        """The answer that the first request with this key got, without rows."""
-        assert atomic.key is not None
-        call.doubt.there = True  # the write has happened, even if its answer cannot be found now
-        try:
-            results = await self.queries.read(call, name, Stored(atomic.key, atomic.verdicts))
-        except Refusal as refusal:
-            call.doubt.there = refusal.type not in ("idempotency-key-reused", *FINAL)
-            raise
-        if isinstance(results, ForwardedAnswer):
-            return results.body
-        return (
-            transactions.done(results, repeated=True)
-            if whole
-            else orjson.dumps(results[0] | {"repeated": True})
+        await self.shares.give_way(call.app, call.body)
+        parsed = statements.parse(
+            call, statements.all_given(body.queries, self.config), self.config
         )
+        parsed = statements.in_transaction(parsed, begins=True, ends=True)
+
+        def render(outcome: Outcome, more: bytes) -> bytes:
+            statements.check(parsed, outcome, numbered=True)
+            results = b",".join(statements.answers(parsed, outcome))
+            return b'{"success":true,"results":[%b]%b}' % (results, more and b"," + more)
+
+        request = Request(parsed, statements.form_of(body), implicit=True)
+        return await self.execute(call, name, request, render)
+
+    async def _rows(
+        self, call: Call, name: str, sql: str, render: Callable[[list[list[Any]]], bytes]
+    ) -> bytes:
+        """Answer with what ``render`` makes of the rows of one read of ours."""
+        request = Request([Statement(sql, lexer.verb(sql))], Form(rows=True))
+
+        def rendered(outcome: Outcome, _more: bytes) -> bytes:
+            statements.check(request.statements, outcome)
+            return render(orjson.loads(outcome.results[0].json())["rows"])
+
+        return await self.execute(call, name, request, rendered)
 
     async def schema(self, call: Call) -> bytes:
+        def render(rows: list[list[Any]]) -> bytes:
+            tables = [
+                {"name": name, "columns": orjson.loads(columns), "sql": unmarked(sql)}
+                for name, sql, columns in rows
+            ]
+            return orjson.dumps({"tables": tables})
+
         name = checked(call, bodies.decode(call.body, bodies.Named).database)
-        return await self._read(call, name, SchemaQuestion())
+        return await self._rows(call, name, _TABLES, render)
 
     async def create_table(self, call: Call) -> bytes:
         body = bodies.decode(call.body, bodies.CreateTable)
-        return await self._definition(
-            call, body.database, body.schema, "schema must be a CREATE TABLE statement"
-        )
+        name = checked(call, body.database)
+        parsed = statements.parse(call, [(body.schema, None)], self.config)
+        head = lexer.words(parsed[0].sql, 3)
+        if len(parsed) > 1 or parsed[0].verb != "create" or "table" not in head[1:]:
+            raise Refusal("wrong-endpoint", "schema must be one CREATE TABLE statement")
+        return await self._definition(call, name, parsed)
 
     async def drop_table(self, call: Call) -> bytes:
         body = bodies.decode(call.body, bodies.DropTable)
-        return await self._definition(call, body.database, drop_table(body.table_name), "")
+        name = checked(call, body.database)
+        if "\0" in body.table_name:
+            raise Refusal("bad-request", "table_name must be the name of a table")
+        sql = f"DROP TABLE {lexer.quoted(body.table_name)}"
+        return await self._definition(
+            call, name, statements.parse(call, [(sql, None)], self.config)
+        )
 
-    async def _definition(self, call: Call, database: str, sql: str, otherwise: str) -> bytes:
-        name = checked(call, database)
-        verdict = await self.vet(call, sql)
-        if not isinstance(verdict, Write) or (otherwise and not _CREATE_TABLE.match(verdict.sql)):
-            raise Refusal("wrong-endpoint", otherwise)
-        statement = self.bound(verdict, None, first=True)
-        if call.idempotency_key:
-            asked = (self.as_sent(verdict, None),)
-            encoded = await self._atomic(
-                call, name, Atomic((statement,), (verdict,), self.config.rows, ITEMS), asked
+    async def _definition(self, call: Call, name: str, parsed: list[Statement]) -> bytes:
+        def render(outcome: Outcome, more: bytes) -> bytes:
+            statements.check(parsed, outcome)
+            return b'{"rows_affected":0%b}' % (more and b"," + more)
+
+        return await self.execute(call, name, Request(parsed), render)
+
+    # Databases.
+
+    async def settings(self, call: Call) -> bytes:
+        body = bodies.decode(call.body, bodies.Settings)
+        name = checked(call, body.database)
+        call = msgspec.structs.replace(call, once=True, creates=False)
+
+        def render(enabled: object) -> bytes:
+            return orjson.dumps({"foreign_keys": bool(enabled)})
+
+        async def work(call: Call, local: Local, passage: Passage) -> bytes:
+            sql = f"UPDATE {STATE} SET foreign_keys = ?"  # noqa: S608
+            try:
+                await local.writer.execute(call, passage, [[sql, int(bool(body.foreign_keys))]])
+            except Rejected as rejected:
+                raise rejected.refusal() from None
+            return render(body.foreign_keys)
+
+        if body.foreign_keys is None:
+            return await self._rows(
+                call, name, "PRAGMA foreign_keys", lambda rows: render(rows[0][0])
             )
-        else:
-            encoded = await self._write(call, name, WriteOne(statement, verdict))
-        answer: dict[str, Any] = orjson.loads(encoded)
-        answer.pop("last_insert_id", None)
-        return orjson.dumps(answer)
+        if not call.caller.may("admin"):
+            raise Refusal(
+                "forbidden", f"this key is for scope {call.caller.scope}; this needs admin"
+            )
+        return await self.router.run(call, name, "writer", work)
 
-    async def list(self, call: Call) -> bytes:
+    async def databases(self, call: Call) -> bytes:
         names = await self.queues.names(call.app, call.deadline)
         return orjson.dumps({"databases": sorted(filter(call.caller.opens, names))})
 
     async def create(self, call: Call) -> bytes:
         """Succeeds once the database answers, also if it was there before."""
         name = checked(call, bodies.decode(call.body, bodies.Named).database)
-        await self._read(call, name, ReadOne(Bound("SELECT 1", []), 1))
-        return orjson.dumps({"success": True})
+
+        async def work(call: Call, local: Local, passage: Passage) -> bytes:
+            await local.replica.position(passage, "weak", call.deadline)
+            return _SUCCESS
+
+        return await self.router.run(call, name, "any replica", work)
 
     async def drop(self, call: Call) -> bytes:
         name = checked(call, bodies.decode(call.body, bodies.Named).database)
-        self.queries.admit(call, name)
+        self.storage.admit(call, name)
         await self.queues.drop(call.app, name, call.deadline)
-        return orjson.dumps({"success": True})
+        return _SUCCESS
 
-    def _form(self, body: bodies.Query | bodies.Exec | bodies.Transaction) -> Form:
-        return Form(
-            body.format == "rows", body.big_integers == "text", _NAMES * self.config.result_bytes
-        )
+    async def position(self, call: Call) -> bytes:
+        """For the gateway of another member, whose writer takes over."""
+        question = bodies.decode(call.body, peers.Question)
 
-    def as_sent(self, verdict: Read | Write, args: Arguments) -> Bound:
-        return bind(verdict.sql, args, self.config.parameters)
+        async def work(call: Call, local: Local, passage: Passage) -> bytes:
+            return await peers.answer(local.replica, passage, question, call.deadline - 0.1)
 
-    def bound(self, verdict: Read | Write, args: Arguments, *, first: bool) -> Bound:
-        """The statement with its arguments. Whatever would differ from copy to copy, such as the
-        time, is replaced by a fixed value. ``first``: it is the first statement of its transaction.
-        A read among writes needs this too: each copy carries it out, and rolls the writes back if
-        it fails (F260). Raises :class:`Refusal`."""
-        sql = verdict.sql
-        if isinstance(verdict, Read) and verdict.again.differs:
-            raise Refusal("sql-refused", verdict.again.differs)
-        open_ = verdict.open if isinstance(verdict, Write) else verdict.again.open
-        if isinstance(verdict, Read) and any(gap.kind.startswith("random") for gap in open_.gaps):
-            raise Refusal("sql-refused", "a read among writes cannot use random values")
-        if open_ != SETTLED:
-            values = args.values() if isinstance(args, dict) else args or ()
-            try:
-                sql = settled_now(sql, open_, values, first=first)
-            except Forbidden as refusal:
-                raise Refusal("sql-refused", str(refusal)) from None
-        return bind(sql, args, self.config.parameters)
-
-    async def _read(self, call: Call, name: str, question: Question[bytes]) -> bytes:
-        answer = await self.queries.read(call, name, question)
-        return answer.body if isinstance(answer, ForwardedAnswer) else answer
-
-    async def _write(self, call: Call, name: str, question: Change[bytes]) -> bytes:
-        answer = await self.queries.write(call, name, question)
-        return answer.body if isinstance(answer, ForwardedAnswer) else answer
-
-    async def vet(self, call: Call, sql: str) -> Read | Write:
-        """Find out what kind of statement it is. Raises :class:`Refusal`."""
-        verdict = self.vetters.known(sql, self.config.depth) or await self._new_verdict(call, sql)
-        await self.shares.give_way(call.app, call.body)
-        if isinstance(verdict, Refused):
-            kind = (
-                "sql-too-deep" if verdict.deep else "sql-error" if verdict.syntax else "sql-refused"
-            )
-            raise Refusal(kind, verdict.reason)
-        if isinstance(verdict, Write):
-            call.drawn.size += sum(
-                gap.size for gap in verdict.open.gaps if gap.kind == "randomblob"
-            )
-            if call.drawn.size > _DRAWN:
-                raise Refusal(
-                    "sql-refused", f"randomblob() gives one request {_DRAWN} bytes at most"
-                )
-        return verdict
-
-    async def _new_verdict(self, call: Call, sql: str) -> Verdict:
-        if len(sql.encode(errors="replace")) > self.config.sql_bytes:
-            raise Refusal("sql-too-long", f"more than {self.config.sql_bytes} bytes")
-        if (known := self.vetters.known_long(sql, self.config.depth)) is not None:
-            return known
-        work = "long statement" if len(sql) > REMEMBERED else "new statement"
-        try:
-            async with self.shares.heavy(call, work), asyncio.timeout_at(call.deadline):
-                return await self.vetters.vet(call.app, sql, self.config.depth)
-        except TimeoutError:
-            raise Refusal("query-timeout", call.too_late) from None
+        return await self.router.run(call, checked(call, question.database), "any replica", work)
 
 
-@contextmanager
-def _numbered(n: int) -> Generator[None]:
-    """A refusal says which statement of a transaction it is about."""
-    try:
-        yield
-    except Refusal as refusal:
-        raise Refusal(refusal.type, f"queries[{n}]: {refusal.detail}") from None
-
-
-def _seconds_stale(given: float | str, consistency: str) -> float:
-    """How old an answer may be while the database sleeps. Raises :class:`Refusal`."""
+def _reading(body: bodies.Query) -> Reading:
+    """Raises :class:`Refusal`."""
+    given = body.max_stale or 0
     age = durations.seconds(given) if isinstance(given, str) else float(given)
     if age is None or not 0 <= age < math.inf:
         raise Refusal(
             "bad-request", "max_stale must be a number of seconds, or a duration as 30s, 5m or 1h"
         )
-    if age and consistency == "strong":
+    if age and body.consistency == "strong":
         raise Refusal(
             "bad-request", "consistency strong accepts no old answer: leave max_stale out"
         )
-    return age
+    return Reading(body.consistency, age, body.wake)

@@ -4,11 +4,11 @@ These rules hold:
 
 - All that is known of an import stands in the database itself. So each step may go through any
   gateway, and with an idempotency key it may be repeated.
-- Until ``finish``, the rows are in staged tables, which no statement of a client may name. Then one
-  transaction compares their numbers, drops what is replaced, and renames them (F232).
+- Until ``finish``, the rows are in staged tables, which no statement of a client may write. Then
+  one transaction compares their numbers, drops what is replaced, and renames them (F232).
 - ``abandon`` and the next ``begin`` drop the staged tables. After that, no step of this import has
   an effect, however late it arrives (F122).
-- Definitions are vetted like those of a whole file, and rows consist of literals alone (F85).
+- Definitions are validated like those of a whole file, and rows consist of literals alone (F85).
 """
 
 from __future__ import annotations
@@ -17,8 +17,8 @@ import asyncio
 import hashlib
 import re
 import time
-from collections.abc import Iterator, Sequence
-from typing import Final
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Any, Final
 
 import msgspec
 from attrs import frozen
@@ -26,23 +26,22 @@ from attrs import frozen
 from runtime.gateway.api.bodies import ImportStep, Success, decode
 from runtime.gateway.api.endpoint import Bounds, Endpoint
 from runtime.gateway.api.table import DATABASE
-from runtime.gateway.api.transfers import IMPORT, refused
+from runtime.gateway.api.transfers import refused
 from runtime.gateway.callers.shares import Places
 from runtime.gateway.calls import Call
 from runtime.gateway.names import checked
-from runtime.gateway.problems import Refusal
-from runtime.gateway.routing.queries import ForwardedAnswer, Queries
-from runtime.gateway.routing.storage import recovers
-from runtime.gateway.sql.answers import result_of, results_of
-from runtime.gateway.sql.arguments import Bound
-from runtime.gateway.sql.idempotency import TAKEN, Key, Stored
-from runtime.gateway.sql.pieces import FAILED, FAILS, quoted
-from runtime.gateway.sql.rules import OURS
-from runtime.gateway.sql.statements import body_of, query_target
+from runtime.gateway.problems import Refusal, Retry
+from runtime.gateway.routing.doors import Passage
+from runtime.gateway.routing.router import Local, Router
+from runtime.gateway.routing.storage import Storage, recovers
+from runtime.gateway.routing.writer import Rejected
+from runtime.gateway.sql import batch
+from runtime.gateway.sql.batch import FAILED, FAILS, Sql
+from runtime.gateway.sql.lexer import quoted
+from runtime.gateway.sql.messages import KEYS, STAGING, Definition
 from runtime.gateway.untrusted.file_staging import STAGED, Plan, staged
 from runtime.gateway.untrusted.file_statements import ONLY_IF_EMPTY
 from runtime.gateway.untrusted.files import FileChecks
-from runtime.gateway.upstream.connection import Response
 from runtime.gateway.worker_config import WorkerConfig
 from runtime.machine.quota import ANYTHING, NOTHING
 
@@ -71,63 +70,19 @@ class _Large(msgspec.Struct):
 class _Check:
     """A statement that fails, and its whole transaction with it, when something does not hold."""
 
-    statement: Bound
+    statement: Sql
     type: str
     detail: str
 
 
-_Part = Bound | _Check
+_Part = Sql | _Check
 _EMPTY: Final = _Check(
-    Bound(ONLY_IF_EMPTY, []), "not-empty", "others have made tables in it since this import began"
+    [ONLY_IF_EMPTY], "not-empty", "others have made tables in it since this import began"
 )
-
-
-@frozen
-class _Contents:
-    """Asks for the kind and the name of each view and table, in an order in which they can be
-    dropped: a virtual table needs its shadow tables for that."""
-
-    body: bytes = body_of(
-        Bound(
-            "SELECT type, name FROM sqlite_schema WHERE type IN ('table', 'view') "
-            "AND name NOT GLOB 'sqlite_*' ORDER BY rootpage",
-            [],
-        )
-    )
-
-    def target(self, seconds_left: float) -> str:
-        return query_target(seconds_left, "weak")
-
-    def answer(self, response: Response) -> list[list[str]]:
-        return result_of(response, write=False).get("values") or []
-
-
-@frozen
-class _Transaction:
-    """The answer is False if its idempotency key was there already."""
-
-    parts: Sequence[_Part]
-    growth: int
-
-    @property
-    def body(self) -> bytes:
-        return body_of(*(one.statement if isinstance(one, _Check) else one for one in self.parts))
-
-    def target(self, seconds_left: float) -> str:
-        return f"{IMPORT}{max(1, round(seconds_left))}s"
-
-    def answer(self, response: Response) -> bool:
-        for part, result in zip(self.parts, results_of(response, write=True), strict=False):
-            error = str(result.get("error", ""))
-            if error == TAKEN:
-                return False
-            if error == FAILED and isinstance(part, _Check):
-                raise Refusal(part.type, part.detail)
-            if error.startswith(f"no such table: {STAGED}"):
-                raise Refusal("import-over", _OVER)
-            if error:
-                raise refused(re.sub(staged(_ID.pattern, ""), "", error), first=False)
-        return True
+_CONTENTS: Final = (
+    "SELECT type, name, tbl_name, rootpage, 'sql' FROM sqlite_schema "
+    "WHERE type != 'index' AND name NOT GLOB 'sqlite_*'"
+)
 
 
 @frozen
@@ -135,12 +90,13 @@ class ImportSteps:
     """The imports in steps that come through one worker."""
 
     config: WorkerConfig
-    queries: Queries
+    router: Router
+    storage: Storage
     checks: FileChecks
 
     def endpoint(self) -> Endpoint:
         turns = Places(self.config.transfers)
-        own = ("not-empty", "invalid-file", "file-too-large", "import-over", "value-not-exact")
+        own = ("not-empty", "invalid-file", "file-too-large", "import-over", "conflict")
         return Endpoint(
             "import-step",
             ("POST",),
@@ -166,98 +122,129 @@ class ImportSteps:
         name = checked(call, step.database)
         if (step.id or step.do != "abandon") and not _ID.fullmatch(step.id):
             raise Refusal("bad-request", "id must be 16 hexadecimal digits, in lower case")
-        self.queries.admit(call, name)
-        call = msgspec.structs.replace(call, creates=step.do == "begin")
+        self.storage.admit(call, name)
+        plan = None
         if step.do == "rows":
             await _check_literals(step.values)
-            return await self._write(call, name, _rows(step))
-        plan = None
-        if step.do != "abandon":
+        elif step.do != "abandon":
             plan = await self.checks.plan_of(call, step.outline, step.id, self._most)
-        contents = await self.queries.read(call, name, _Contents())
-        if isinstance(contents, ForwardedAnswer):
-            return contents.body
-        its = [one for one in contents if one[1].startswith(STAGED + step.id)]
-        visible = [one for one in contents if not one[1].startswith(OURS)]
-        if plan is None:
-            return await self._drop(call, name, its) or _DONE
-        if step.do == "finish":
-            return await self._write(call, name, _finish(step, plan, visible))
-        if not step.replace and (tables := [table for kind, table in visible if kind == "table"]):
-            raise Refusal("not-empty", f"it has {len(tables)} tables, {tables[0]!r} among them")
-        earlier = [one for one in contents if one[1].startswith(STAGED) and one not in its]
-        forwarded = await self._drop(call, name, earlier)
-        return forwarded or await self._write(call, name, _begin(step, plan))
 
-    async def _drop(self, call: Call, name: str, tables: list[list[str]]) -> bytes | None:
-        """This works in a full database too. Returns an answer if another node has taken over."""
-        if not tables:
-            return None
-        done = await self.queries.write(call, name, _Transaction(_dropped(tables), NOTHING))
-        return done.body if isinstance(done, ForwardedAnswer) else None
+        async def work(call: Call, local: Local, passage: Passage) -> bytes:
+            async def write(parts: Iterable[_Part], growth: int, key: str) -> None:
+                self.storage.admit(call, name)  # once more: much time may have passed
+                await self._write(call, local, passage, [*parts], growth, key)
 
-    async def _write(self, call: Call, name: str, parts: Iterator[_Part]) -> bytes:
+            growth, key = NOTHING if recovers(call) else ANYTHING, call.idempotency_key
+            if step.do == "rows":
+                await write(_rows(step), growth, key)
+                return _DONE
+            contents = [Definition(*row) for row in await _select(call, local, passage, _CONTENTS)]
+            visible = [one for one in contents if not one.name.startswith(STAGING)]
+            if plan is not None and step.do == "finish":
+                await write(_finish(step, plan, visible, key), growth, key)
+                return _DONE
+            tables = [one.name for one in visible if one.type == "table"]
+            if plan is not None and tables and not step.replace:
+                raise Refusal("not-empty", f"it has {len(tables)} tables, {tables[0]!r} among them")
+            # `abandon` drops the tables of this import, and `begin` those of all others. That works
+            # in a full database too.
+            if over := [
+                one
+                for one in contents
+                if one.name.startswith(STAGED)
+                and one.name.startswith(STAGED + step.id) == (plan is None)
+            ]:
+                await write(_dropped(over), NOTHING, "")
+            if plan is not None:
+                await write(_begin(step, plan), growth, key)
+            return _DONE
+
+        call = msgspec.structs.replace(call, creates=step.do == "begin")
+        return await self.router.run(call, name, "writer", work)
+
+    async def _write(
+        self, call: Call, local: Local, passage: Passage, parts: list[_Part], growth: int, key: str
+    ) -> None:
+        self.storage.check(call.app, passage.incarnation, growth)
         digest = hashlib.sha256(call.body).hexdigest()
-        key = Key(
-            call.idempotency_key, digest, int(time.time()), round(self.config.idempotency_ttl_s)
-        )
-        whole = [*(key.before() if key.key else ()), *parts]
-        self.queries.admit(call, name)  # once more: much time may have passed
-        growth = NOTHING if recovers(call) else ANYTHING
-        if await self.queries.write(call, name, _Transaction(whole, growth)) is False:
-            call.doubt.there = True
-            await self.queries.read(call, name, Stored(key, ()))
-        return _DONE
+        ttl_s = round(self.config.idempotency_ttl_s)
+        keys = batch.store_key(key, digest, b"", int(time.time()), ttl_s, replace=False)
+        parts = [[batch.CHECKS_ON], *(keys if key else ()), *parts]
+        try:
+            statements = [one.statement if isinstance(one, _Check) else one for one in parts]
+            await local.writer.execute(call, passage, statements)
+        except Rejected as rejected:
+            part, error = parts[rejected.index], rejected.error
+            if error == batch.KEY_TAKEN:
+                sql = f"SELECT digest FROM {KEYS} WHERE key = ?"
+                if await _select(call, local, passage, sql, key) != [[digest]]:
+                    detail = "this key was given for another request"
+                    raise Refusal("idempotency-key-reused", detail) from None
+            elif error == FAILED and isinstance(part, _Check):
+                raise Refusal(part.type, part.detail) from None
+            elif error.startswith(f"no such table: {STAGED}"):
+                raise Refusal("import-over", _OVER) from None
+            else:
+                raise refused(re.sub(staged(_ID.pattern, ""), "", error)) from None
+
+
+async def _select(call: Call, local: Local, passage: Passage, *sql: str) -> list[list[Any]]:
+    """The rows of a read of ours, with its arguments, from the leader. Raises :class:`Retry`."""
+    await local.replica.confirm(call, passage, "strong")
+    body = msgspec.json.encode([sql])
+    (result,), _ = await local.replica.request(passage, "/db/query?level=weak", body, call.deadline)
+    if "error" in result:
+        raise Retry(Refusal("unavailable", f"rqlited: {result['error']}"))
+    return result.get("values", [])
 
 
 def _begin(step: ImportStep, plan: Plan) -> Iterator[_Part]:
     """One more table lists the others. The import is under way as long as it is there."""
-    yield Bound(f"CREATE TABLE {STAGED}{step.id} (name TEXT, columns TEXT)", [])
+    yield [f"CREATE TABLE {STAGED}{step.id} (name TEXT, columns TEXT)"]
     for table in plan.tables:
-        yield Bound(table.sql, [])
-        yield Bound(
-            f"INSERT INTO {STAGED}{step.id} VALUES (?, ?)", [table.name, _listed(table.columns)]
-        )
+        yield [table.sql]
+        yield [f"INSERT INTO {STAGED}{step.id} VALUES (?, ?)", table.name, _listed(table.columns)]
 
 
 def _rows(step: ImportStep) -> Iterator[_Part]:
     columns = _listed(step.columns)
     known = f"SELECT 1 FROM {STAGED}{step.id} WHERE name = ? AND columns = ?"
     yield _Check(
-        Bound(f"{FAILS}NOT EXISTS ({known})", [step.table, columns]),
+        [f"{FAILS}NOT EXISTS ({known})", step.table, columns],
         "invalid-file",
         "its outline has no table of this name with these columns",
     )
-    table = quoted(staged(step.id, step.table))
-    yield Bound(f"INSERT INTO {table}({columns}) VALUES {step.values}", [])
+    yield [f"INSERT INTO {quoted(staged(step.id, step.table))}({columns}) VALUES {step.values}"]
 
 
-def _finish(step: ImportStep, plan: Plan, visible: list[list[str]]) -> Iterator[_Part]:
+def _finish(step: ImportStep, plan: Plan, visible: list[Definition], key: str) -> Iterator[_Part]:
     yield _counted(STAGED + step.id, len(plan.tables), "this is not the outline that it began with")
     for table in plan.tables:
         name, count = staged(step.id, table.name), step.counts.get(table.name, 0)
         # If a client renames a table, SQLite also changes the staged ones that refer to its name.
         same = "SELECT 1 FROM sqlite_schema WHERE name = ? AND sql = ?"
         yield _Check(
-            Bound(f"{FAILS}NOT EXISTS ({same})", [name, table.sql]),
+            [f"{FAILS}NOT EXISTS ({same})", name, table.sql],
             "import-over",
             f"the definition of {table.name!r} has changed since this import began",
         )
         yield _counted(name, count, f"{table.name!r} has not got exactly {count} rows")
     if step.replace:
         yield from _dropped(visible)
+        # A key would say that its write has happened, although the rows are gone.
+        yield [f"DELETE FROM {KEYS} WHERE key != ?", key]
     yield _EMPTY
-    yield Bound(f"DROP TABLE {STAGED}{step.id}", [])
-    yield from (Bound(sql, []) for sql in plan.finish)
+    yield [f"DROP TABLE {STAGED}{step.id}"]
+    yield from ([sql] for sql in plan.finish)
 
 
 def _counted(table: str, count: int, otherwise: str) -> _Check:
     differs = f"{FAILS}(SELECT count(*) FROM {quoted(table)}) != {count}"
-    return _Check(Bound(differs, []), "invalid-file", otherwise)
+    return _Check([differs], "invalid-file", otherwise)
 
 
-def _dropped(contents: list[list[str]]) -> list[Bound]:
-    return [Bound(f"DROP {kind} IF EXISTS {quoted(name)}", []) for kind, name in contents]
+def _dropped(contents: list[Definition]) -> list[Sql]:
+    return [*batch.dropping(contents), [batch.SCHEMA_EDITED]]
 
 
 def _listed(columns: Sequence[str]) -> str:

@@ -17,22 +17,24 @@ from __future__ import annotations
 
 import base64
 import binascii
+import contextlib
 import re
-from collections.abc import Awaitable, Callable
-from datetime import UTC, datetime
-from typing import Final
-from urllib.parse import urlencode
+import time
+from collections.abc import Awaitable, Callable, Mapping
+from typing import Any, Final, cast
+from urllib.parse import parse_qsl, urlencode
 
-import msgspec
 import orjson
 from attrs import frozen
 from starlette.datastructures import QueryParams
 from starlette.routing import Route
 
+from runtime.gateway.api import statements
 from runtime.gateway.api.endpoint import (
     CALL,
     CALLER,
     CLOCK,
+    GIVEN,
     LEFT,
     REQUEST,
     SHARES,
@@ -42,20 +44,11 @@ from runtime.gateway.api.endpoint import (
     body_of_request,
     respond,
 )
-from runtime.gateway.api.endpoints import Endpoints, checked
+from runtime.gateway.api.endpoints import Endpoints, Reading
 from runtime.gateway.calls import MEMBERS, ByName, Call, Caller
+from runtime.gateway.names import checked
 from runtime.gateway.problems import Refusal
-from runtime.gateway.routing.queries import ForwardedAnswer, Queries
-from runtime.gateway.sql.arguments import Bound
-from runtime.gateway.sql.rqlite_requests import (
-    Options,
-    passed,
-    refused,
-    seconds,
-    statements_of,
-    unknown,
-)
-from runtime.gateway.sql.vetting import Read, Write
+from runtime.gateway.sql.messages import Form, Outcome, Request, Statement
 from runtime.gateway.worker_config import WorkerConfig
 
 PUBLIC: Final = "/db/"
@@ -68,9 +61,13 @@ _TEXT: Final = "text/plain; charset=utf-8"
 _OPERATIONS: Final = {"query": "read", "execute": "write", "request": "read"}
 """Each operation with the least scope that its key needs. When a request turns out to write, it
 needs the scope for that."""
-_OF_THE_SCHEMA: Final = re.compile(r"^PRAGMA\b|\bsqlite_(?:master|schema)\b", re.IGNORECASE)
-"""An ORM asks for the schema before its first write, and a client of rqlite knows no way to create
-a database. So here these reads create one as writes do (R23)."""
+_LEVELS: Final = {"none": "none", "strong": "strong", "linearizable": "strong"}
+"""rqlite's consistency levels, and ours. Any other one is weak."""
+_DURATION: Final = re.compile(r"([0-9]{1,6}(?:\.[0-9]{1,3})?)(ms|s|m|h)")
+_UNITS: Final = {"ms": 0.001, "s": 1.0, "m": 60.0, "h": 3600.0}
+_PRETTY_BYTES: Final = 1 << 20
+_OF_STATEMENTS: Final = ("sql-error", "sql-refused", "sql-too-long", "sql-too-deep")
+"""Refusals that rqlite's clients expect among the results."""
 
 
 @frozen
@@ -78,9 +75,7 @@ class RqliteInterface:
     """Answers rqlite's requests."""
 
     config: WorkerConfig
-    queries: Queries
     sql: Endpoints
-    """Vets statements and binds their arguments, as for our own endpoints."""
     ready: Callable[[], Awaitable[None]]
     """Raises :class:`Refusal` while requests should go to another gateway."""
 
@@ -107,62 +102,133 @@ class RqliteInterface:
             for name in _OPERATIONS
         ]
 
-    async def answer(self, call: Call, database: str, operation: str, options: Options) -> bytes:
-        """The answer in rqlite's format. Raises :class:`Refusal`."""
-        name = checked(call, database)
-        given = statements_of(call.body, self.config.statements)
-        verdicts: list[Read | Write] = []
-        bound: list[Bound] = []
-        for n, one in enumerate(given):
-            try:
-                verdict = _fitting(await self.sql.vet(call, one.sql), operation)
-                verdicts.append(verdict)
-                if isinstance(verdict, Read):  # here it can roll no write back
-                    bound.append(self.sql.as_sent(verdict, one.args))
-                else:
-                    bound.append(self.sql.bound(verdict, one.args, first=n == 0))
-            except Refusal as refusal:
-                if refusal.type not in (
-                    "sql-error",
-                    "sql-refused",
-                    "wrong-endpoint",
-                    "sql-too-long",
-                ):
-                    raise
-                return refused(len(given), n, refusal.detail)
-        longest = seconds(options.get("db_timeout", ""), call.timeout_s)
+    async def answer(self, call: Call) -> bytes:
+        """The answer in rqlite's format. The call's endpoint has the operation and its options.
+        Raises :class:`Refusal`."""
+        operation, _, query = call.endpoint.removeprefix(FORWARDED).partition("?")
+        options = dict(parse_qsl(query, keep_blank_values=True))
+        name = checked(call, options.get("database", ""))
+        texts = _texts(call.body, self.config.statements)
         try:
-            question = passed(bound, verdicts, options, self.config.rows, longest)
+            return await self._answer(call, name, operation, options, texts)
         except Refusal as refusal:
-            return refused(len(given), 0, refusal.detail)
-        if question.writes and not call.caller.may("write"):
-            raise Refusal(
-                "forbidden", f"this key is for scope {call.caller.scope}; writing needs write"
-            )
-        prepares = question.writes or any(_OF_THE_SCHEMA.search(one.sql) for one in verdicts)
-        call = msgspec.structs.replace(call, creates=prepares and self.config.writes_create)
-        try:
-            if question.writes:
-                # Statements that fail one by one cannot be sent again when one lacks the time.
-                moment = (
-                    datetime.now(UTC) if len(given) > 1 and "transaction" not in options else None
-                )
-                answer = await self.queries.write(call, name, question, moment)
-            else:
-                answer = await self.queries.read(call, name, question)
-        except Refusal as refusal:
-            if not call.failure(refusal).may_have_committed or call.caller.forwarded:
+            unknown = call.failure(refusal).may_have_committed and not call.caller.forwarded
+            if refusal.type not in _OF_STATEMENTS and not unknown:
                 raise
-            return unknown(len(given), refusal.detail)
-        return answer.body if isinstance(answer, ForwardedAnswer) else answer
+            return _errors(len(texts), refusal.detail)
+
+    async def _answer(
+        self,
+        call: Call,
+        name: str,
+        operation: str,
+        options: Mapping[str, str],
+        texts: list[statements.Given],
+    ) -> bytes:
+        began = time.monotonic()
+        parsed = statements.parse(call, texts, self.config)
+        if operation == "query" and statements.writes(parsed):
+            raise Refusal("sql-refused", "attempt to change database via query operation")
+        atomic = "transaction" in options
+        if atomic:
+            parsed = statements.in_transaction(parsed, begins=True, ends=True)
+        statements.check_closed(parsed)
+        form = Form(
+            "associative" not in options,
+            rqlite=True,
+            blob_array="blob_array" in options,
+            timings="timings" in options,
+        )
+        request = Request(parsed, form, implicit=atomic, keep_going=not atomic)
+
+        def render(outcome: Outcome, _more: bytes) -> bytes:
+            body = b'{"results":[%b]' % b",".join(_results(parsed, outcome, atomic))
+            if form.timings:
+                body += b',"time":%.6f' % (time.monotonic() - began)
+            if "queue" in options:  # the write is done, which is more than was asked for
+                body += b',"sequence_number":%d' % time.time_ns()
+            if "pretty" in options and len(body) < _PRETTY_BYTES and b"9e999" not in body:
+                return orjson.dumps(orjson.loads(body + b"}"), option=orjson.OPT_INDENT_2)
+            return body + b"}"
+
+        # A follower cannot tell how old its rows are, and the leader's are fresh enough.
+        level = "weak" if "freshness" in options else _LEVELS.get(options.get("level", ""), "weak")
+        try:
+            return await self.sql.execute(call, name, request, render, Reading(level, wake=True))
+        except Refusal as refusal:
+            if refusal.type != "no-such-database" or statements.writes(parsed):
+                raise
+        # These clients cannot create a database, and read before their first write: a pool checks
+        # its connection, an ORM the schema. To them it exists, and is empty (R23).
+        return render(await self.sql.on_empty(call, name, request), b"")
 
 
-def _fitting(verdict: Read | Write, operation: str) -> Read | Write:
-    if operation == "query" and isinstance(verdict, Write):
-        raise Refusal("wrong-endpoint", "attempt to change database via query operation")
-    if operation == "execute" and isinstance(verdict, Read):
-        raise Refusal("wrong-endpoint", "this statement only reads: send it to /db/query")
-    return verdict
+def _results(parsed: list[Statement], outcome: Outcome, atomic: bool) -> list[bytes]:
+    """One for each text: that of its last statement. A transaction ends with its first error."""
+    error = outcome.error
+    if error is not None and not (atomic and error.type in _OF_STATEMENTS):
+        raise statements.refusal(error)
+    last = dict(zip((one.entry for one in parsed), outcome.results, strict=False))
+    results = {entry: result.json() for entry, result in last.items() if entry >= 0}
+    if error is not None:
+        entry = parsed[min(len(outcome.results), len(parsed) - 1)].entry
+        # The error of our own COMMIT is that of the last text.
+        results[entry if entry >= 0 else max(results, default=0)] = orjson.dumps(
+            {"error": error.detail}
+        )
+    return [*results.values()]
+
+
+def _errors(count: int, detail: str) -> bytes:
+    """An error for each text, with HTTP 200. That is also the answer if nobody knows whether they
+    have happened: clients of rqlite would repeat the request after any other status (F86)."""
+    return orjson.dumps({"results": [{"error": detail}] * count})
+
+
+def _texts(body: bytes, most: int) -> list[statements.Given]:
+    """Read a JSON body: an array of texts, and of arrays that begin with a text. Raises
+    :class:`Refusal`."""
+    try:
+        members: Any = orjson.loads(body)
+    except orjson.JSONDecodeError as error:
+        raise Refusal("bad-request", f"the body is no JSON: {error}") from None
+    if not isinstance(members, list) or not members:
+        raise Refusal("bad-request", "the body must be an array of statements")
+    listed = cast("list[Any]", members)
+    if len(listed) > most:
+        raise Refusal(
+            "too-many-statements", f"{len(listed)} statements; at most {most} are allowed"
+        )
+    return [*map(_text, listed)]
+
+
+def _text(member: Any) -> statements.Given:
+    match member:
+        case str():
+            return member, None
+        case [str(sql), {**named}]:
+            return sql, {str(name): _value(value) for name, value in named.items()}
+        case [str(sql), *values]:
+            return sql, [*map(_value, values)]
+        case _:
+            raise Refusal(
+                "bad-request",
+                'a statement is a text, or ["text", parameter, …], or ["text", {"name": …}]',
+            )
+
+
+def _value(value: Any) -> Any:
+    """A parameter. An array of numbers stands for bytes."""
+    if type(value) is int and not -(1 << 63) <= value < 1 << 63:
+        raise Refusal("bad-request", "an integer is beyond 64 bits")
+    if value is None or isinstance(value, str | int | float):
+        return value
+    with contextlib.suppress(TypeError, ValueError):
+        if isinstance(value, list):
+            return bytes(cast("list[int]", value))
+    raise Refusal(
+        "bad-request", "a parameter is null, a boolean, a number, a text, or an array of bytes"
+    )
 
 
 @frozen(eq=False)
@@ -191,6 +257,8 @@ class _Operation:
             config.transaction_timeout_s if "transaction" in options else config.query_timeout_s
         )
         timeout_s = min(timeout_s, scope.get(LEFT, timeout_s))
+        if (given := _DURATION.fullmatch(options.get("db_timeout", ""))) and float(given[1]):
+            timeout_s = min(timeout_s, float(given[1]) * _UNITS[given[2]])
         options["database"] = database
         call = scope[CALL] = Call(
             caller,
@@ -200,9 +268,9 @@ class _Operation:
             timeout_s,
             scope[CLOCK]() + timeout_s,
             self.name != "query",
-        )
+        ).as_forwarded(scope[GIVEN])
         await scope[SHARES].give_way(call.app, call.body)
-        answer = await self.interface.answer(call, database, self.name, options)
+        answer = await self.interface.answer(call)
         await respond(send, 200, _JSON, answer, [(b"x-request-id", call.request_id.encode())])
 
 
@@ -267,10 +335,10 @@ def challenge(detail: str) -> Refusal:
 
 async def refuse(refusal: Refusal, request_id: str, send: Send) -> None:
     """Answer as rqlite would, with a status and the cause as text. But when a write may have
-    happened, answer with HTTP 200, for the reason given at :func:`unknown`."""
+    happened, answer with HTTP 200, for the reason given at :func:`_errors`."""
     if refusal.may_have_committed:
         await respond(
-            send, 200, _JSON, unknown(1, refusal.detail), [(b"x-request-id", request_id.encode())]
+            send, 200, _JSON, _errors(1, refusal.detail), [(b"x-request-id", request_id.encode())]
         )
         return
     headers = [(name.encode(), value.encode()) for name, value in refusal.headers]

@@ -26,7 +26,10 @@ DATABASE: Final = (
     *sorted(NODE),
 )
 """The problems that any call about a database can end with."""
-SQL: Final = ("sql-error", "sql-refused", "sql-too-long", "sql-too-deep", "too-many-parameters")
+SQL: Final = (
+    *("sql-error", "sql-refused", "sql-too-long", "sql-too-deep"),
+    *("too-many-parameters", "too-many-statements", "limit-exceeded"),
+)
 ROWS: Final = ("too-many-rows", "value-not-exact")
 
 
@@ -78,14 +81,14 @@ def endpoints_of(sql: Endpoints) -> tuple[Endpoint, ...]:
         Endpoint(
             "transaction",
             ("POST",),
-            "write",
+            "read",
             sql.transaction,
             several,
             bodies.Transaction,
             bodies.Done,
             writes=True,
             keyed=True,
-            problems=(*write, *ROWS, "too-many-statements", key),
+            problems=(*write, *ROWS, key),
         ),
         Endpoint(
             "schema",
@@ -95,7 +98,7 @@ def endpoints_of(sql: Endpoints) -> tuple[Endpoint, ...]:
             json,
             bodies.Named,
             bodies.Schema,
-            problems=(*DATABASE, "value-not-exact"),
+            problems=(*DATABASE, *SQL, *ROWS),
         ),
         Endpoint(
             "create-table",
@@ -122,10 +125,20 @@ def endpoints_of(sql: Endpoints) -> tuple[Endpoint, ...]:
             problems=definition,
         ),
         Endpoint(
+            "settings",
+            ("GET", "POST"),
+            "read",
+            sql.settings,
+            json,
+            bodies.Settings,
+            bodies.Configured,
+            problems=(*DATABASE, "conflict", "may-have-committed"),
+        ),
+        Endpoint(
             "list",
             ("GET",),
             "read",
-            sql.list,
+            sql.databases,
             json,
             None,
             bodies.Databases,
@@ -166,7 +179,7 @@ def endpoints_of(sql: Endpoints) -> tuple[Endpoint, ...]:
             "import",
             ("POST",),
             "admin",
-            Imports(sql.queries, sql.checks, config.import_bytes).run,
+            Imports(sql.router, sql.storage, sql.checks, config.import_bytes).run,
             into,
             None,
             bodies.Success,
@@ -176,6 +189,7 @@ def endpoints_of(sql: Endpoints) -> tuple[Endpoint, ...]:
             problems=(
                 *DATABASE,
                 "may-have-committed",
+                "conflict",
                 "not-empty",
                 "file-too-large",
                 "invalid-file",

@@ -33,6 +33,11 @@ TOUR: Final[dict[str, tuple[str, dict[str, Any]]]] = {
     "transaction/commit": ("Make it happen, within 30 seconds of its last step", _ENDED),
     "transaction/rollback": ("Give it up", _ENDED),
     "transaction/outcome": ("Whether it has happened", _ENDED),
+    "session": (
+        "Statements of a connection: BEGIN and COMMIT, pragmas, temporary tables, cursors",
+        _DATABASE | {"queries": ["BEGIN IMMEDIATE", _INSERT, "COMMIT"]},
+    ),
+    "settings": ("Read or change the settings of a database", _DATABASE),
     "schema": ("The tables of a database", _DATABASE),
     "list": ("The databases that the key opens", {}),
     "export": ("The database as an SQLite file", _DATABASE),

@@ -11,40 +11,38 @@ These rules hold:
 - An import is one transaction of ordinary statements that only add, and fails when there is a table
   already. rqlited may carry it out long after the client or this worker is gone. Even then nothing
   is lost that others have written meanwhile (F122).
-- The file is checked, and written as statements, in a process of its own. Views and triggers in it
-  are vetted like statements, so that it cannot bring in what a statement could not (F85).
+- The file is checked, and written as statements, in a process of its own. Its definitions are
+  validated, so that it cannot bring in what a statement could not (F85).
+- rqlited runs these statements itself, as one batch of the database's writer.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable
-from pathlib import Path
 from typing import BinaryIO, Final
 
-import orjson
 from attrs import frozen
 
 from runtime.gateway.api.bodies import Named, decode
 from runtime.gateway.calls import MEMBERS, Call
 from runtime.gateway.frames import Hop
 from runtime.gateway.names import checked
-from runtime.gateway.problems import Refusal
+from runtime.gateway.problems import Refusal, Retry
 from runtime.gateway.routing.doors import Doors, Passage
 from runtime.gateway.routing.forwarding import Forwarding, refusal_of
 from runtime.gateway.routing.hops import Hops
-from runtime.gateway.routing.queries import ForwardedAnswer, Queries
 from runtime.gateway.routing.queues import Queues
+from runtime.gateway.routing.router import Local, Router
 from runtime.gateway.routing.sealed import Copies
-from runtime.gateway.sql.answers import failure, result_of, results_of, statement_error
-from runtime.gateway.sql.present import MARKED
-from runtime.gateway.sql.schema import SchemaQuestion
-from runtime.gateway.sql.statements import EXECUTE, query_target
-from runtime.gateway.untrusted import files
+from runtime.gateway.routing.storage import Storage
+from runtime.gateway.routing.writer import Rejected
+from runtime.gateway.sql import batch
+from runtime.gateway.sql.answers import failure
 from runtime.gateway.untrusted.file_header import HEADER, MAGIC, plain, size
 from runtime.gateway.untrusted.files import FileChecks
 from runtime.gateway.upstream.client import Upstream
-from runtime.gateway.upstream.connection import Attempt, Broken, Incoming, NotSent, Response
+from runtime.gateway.upstream.connection import Broken, Incoming, NotSent, Response
 from runtime.gateway.worker_config import WorkerConfig
 from runtime.machine.quota import ANYTHING
 
@@ -53,9 +51,6 @@ OCTETS: Final = "application/octet-stream"
 _BACKUP: Final = "/db/backup?vacuum"
 """A copy made by SQLite. Without ``vacuum``, rqlited would first take a snapshot, at a moment that
 nobody has chosen (P36)."""
-IMPORT: Final = f"{EXECUTE}&transaction&noparse&timeout="
-"""rqlited need not look into these statements: none answers with rows. The time is for a follower,
-which would otherwise wait 30 s for its leader."""
 _TEXT: Final = 3
 """A file written as statements may have so many times the bytes that a file may have. Blobs have
 twice as many as in the file."""
@@ -77,7 +72,8 @@ class Exports:
         config: WorkerConfig,
         doors: Doors,
         queues: Queues,
-        queries: Queries,
+        router: Router,
+        storage: Storage,
         upstream: Upstream,
         forwarding: Forwarding,
         copies: Copies,
@@ -85,7 +81,7 @@ class Exports:
         self._copies = copies
         self._doors = doors
         self._queues = queues
-        self._queries = queries
+        self._router, self._storage = router, storage
         self._upstream = upstream
         self._forwarding = forwarding
         self._hops: Hops = forwarding.hops
@@ -97,12 +93,12 @@ class Exports:
         name = checked(call, decode(call.body, Named).database)
         try:
             async with asyncio.timeout_at(call.deadline):
-                self._queries.admit(call, name)
+                self._storage.admit(call, name)
                 if file := await self._copies.whole(call, name):
                     await _send(file, sink)
                     return
                 for tried in range(_TRIES):
-                    way = await self._queries.way(call, name, tried)
+                    way = await self._router.way(call, name, tried)
                     if isinstance(way, Passage):
                         if await self._by(way, call, _Once(sink)):
                             return
@@ -123,7 +119,7 @@ class Exports:
                 await self._local(way, call, sink)
             else:
                 await self._elsewhere(way, call, sink)
-        except (NotSent, Broken):
+        except (NotSent, Broken, Retry):
             if sink.begun:
                 raise
             return False
@@ -135,8 +131,7 @@ class Exports:
 
     async def _local(self, passage: Passage, call: Call, sink: _Once) -> None:
         try:
-            if not await self._queries.leads(call, passage):  # then it has every row (F147)
-                raise NotSent("another member leads")
+            await self._router.local(passage).replica.confirm(call, passage)
             async with self._upstream.stream(passage.url, _BACKUP, None) as incoming:
                 if await incoming.begun != 200:
                     raise failure(
@@ -150,27 +145,11 @@ class Exports:
                 if not head.startswith(MAGIC):
                     raise Refusal("unavailable", "rqlited's backup is none")
                 rest = _exactly(size(head) - len(head), incoming)
-                if live := await self._marked(passage, call):
-                    await _send(await files.without_marks(plain(head), rest, live), sink)
-                    return
                 await sink(plain(head))
                 async for chunk in rest:
                     await sink(chunk)
         finally:
             self._doors.leave(passage)
-
-    async def _marked(self, passage: Passage, call: Call) -> Path | None:
-        """The file of the database, if its schema has marks in the place of the present (R26)."""
-        target = query_target(call.deadline - asyncio.get_running_loop().time(), "weak")
-        response = await self._upstream.post(
-            passage.url, target, orjson.dumps([MARKED]), self._refusal_bytes, Attempt()
-        )
-        if not result_of(response, write=False).get("values"):
-            return None
-        door = self._doors.at(passage.url)
-        if door is None or not door.file:
-            raise Refusal("unavailable", "its files are not known here")
-        return Path(door.file)
 
     async def _elsewhere(self, hop: Hop, call: Call, sink: _Once) -> None:
         headers = call.hop_headers(call.deadline - asyncio.get_running_loop().time())
@@ -228,54 +207,36 @@ class _Once:
         await self._sink(chunk)
 
 
-@frozen
-class _Fill:
-    """The question that makes the contents of a file. It answers with the JSON body of an import's
-    answer."""
-
-    body: bytes
-    growth: int = ANYTHING
-
-    def target(self, seconds_left: float) -> str:
-        return f"{IMPORT}{max(1, round(seconds_left))}s"
-
-    def answer(self, response: Response) -> bytes:
-        for n, result in enumerate(results_of(response, write=True)):
-            if "error" in result:
-                raise refused(str(result["error"]), first=n == 0)
-        return orjson.dumps({"success": True})
-
-
-def refused(error: str, *, first: bool) -> Refusal:
-    """Why a statement has failed, and everything with it. The ``first`` one fails when there is a
-    table (:data:`runtime.gateway.untrusted.file_statements.ONLY_IF_EMPTY`)."""
-    refusal = statement_error(error, write=True)
-    if refusal.type != "sql-error":
-        return refusal
-    if first:
-        return Refusal("not-empty", "others have made tables in it since this import began")
-    taken = any(known in error for known in _EXISTS)
-    return Refusal("not-empty" if taken else "invalid-file", error)
+def refused(error: str) -> Refusal:
+    """Why rqlited has rejected a statement of an import, and everything with it."""
+    return Refusal(
+        "not-empty" if any(known in error for known in _EXISTS) else "invalid-file", error
+    )
 
 
 @frozen
 class Imports:
     """The imports of one worker."""
 
-    queries: Queries
+    router: Router
+    storage: Storage
     checks: FileChecks
     file_bytes: int
     """The largest file."""
 
     async def run(self, call: Call) -> bytes:
         name = checked(call, call.database)
+        # Before its database is created, so that a bad file leaves nothing behind.
         body = await self.checks.body_of(call, _TEXT * self.file_bytes)
-        before = await self.queries.read(call, name, SchemaQuestion())
-        if isinstance(before, ForwardedAnswer):
-            return before.body
-        if tables := orjson.loads(before)["tables"]:
-            raise Refusal(
-                "not-empty", f"it has {len(tables)} tables, {tables[0]['name']!r} among them"
-            )
-        done = await self.queries.write(call, name, _Fill(body))
-        return done.body if isinstance(done, ForwardedAnswer) else done
+
+        async def work(call: Call, local: Local, passage: Passage) -> bytes:
+            self.storage.check(call.app, passage.incarnation, ANYTHING)
+            try:
+                await local.writer.execute(call, passage, [[batch.CHECKS_ON], body[1:-1]])
+            except Rejected as rejected:
+                if (rejected.index, rejected.error) == (1, batch.FAILED):
+                    raise Refusal("not-empty", "it has tables already") from None
+                raise refused(rejected.error) from None
+            return b'{"success":true}'
+
+        return await self.router.run(call, name, "writer", work)

@@ -4,8 +4,8 @@ An application that is alone has the whole worker. While others ask too, these r
 
 - It begins only a few requests in each millisecond, or in each turn of the loop if that takes
   longer. The rest wait in their order, and the requests of others pass them.
-- If the machine has no processor to spare, its heavy work is done one piece at a time, and for a
-  tenth of the time: files, new statements, large answers. Its ordinary queries do not wait.
+- If the machine has no processor to spare, its files are checked one at a time, and for a tenth of
+  the time. Its ordinary queries do not wait.
 
 Alone or not, it never has all the room for requests under way (F277). And in one turn of the loop,
 its large requests are worked on only for a moment, however many there are (F281).
@@ -44,7 +44,7 @@ _ACCOUNTS: Final = 10_000
 STRANGERS: Final = ""
 """In place of an application: all who have no key. They give way, and nobody gives way to them."""
 
-Work = Literal["new statement", "long statement", "file", "large answer"]
+Work = Literal["file"]
 
 
 @define

@@ -14,6 +14,7 @@ from typing import Final
 from runtime.gateway.callers.tokens import BadKey, verification_key
 from runtime.gateway.node_side.bind import GatewayFailed
 from runtime.gateway.worker_config import Issuer, WorkerConfig
+from runtime.machine.quota import SLACK
 from runtime.settings.load import JwtIssuer, Settings
 
 DRAIN: Final = 1.5
@@ -23,7 +24,7 @@ DRAIN: Final = 1.5
 def worker_config(settings: Settings) -> WorkerConfig:
     """The workers' share of the settings. Raises
     :class:`runtime.gateway.node_side.bind.GatewayFailed`."""
-    gateway = settings.gateway
+    gateway, most = settings.gateway, settings.database.max_size
     return WorkerConfig(
         keys={key.sha256: key.application for key in settings.security.api_keys},
         scopes={key.sha256: key.scope for key in settings.security.api_keys},
@@ -48,6 +49,10 @@ def worker_config(settings: Settings) -> WorkerConfig:
         parameters=gateway.max_parameters,
         rows=gateway.max_rows,
         result_bytes=gateway.max_result,
+        change_bytes=gateway.max_change,
+        session_bytes=gateway.max_session_memory,
+        # A little more, so that it is seen to be full, and deletes still have room.
+        database_bytes=most + min(SLACK, most // 8) * 2,
         client_connections=gateway.max_connections,
         patience_s=gateway.client_timeout,
         origins=gateway.cors_origins,

@@ -36,7 +36,6 @@ from runtime.gateway.frames import (
     Alive,
     ChannelBroken,
     Closed,
-    Copied,
     FromWorker,
     Leave,
     Renewed,
@@ -45,6 +44,7 @@ from runtime.gateway.frames import (
     Served,
     ToHost,
     ToWorker,
+    Unpinned,
     WorkerJoined,
     WorkerLeft,
     Writes,
@@ -340,7 +340,7 @@ class GatewayHost:
         worker.heard = trio.current_time()
         if isinstance(frame, Alive):
             return
-        if isinstance(frame, Copied):
+        if isinstance(frame, Unpinned):
             self.folds.hear(frame)
             return
         if isinstance(frame, Served):

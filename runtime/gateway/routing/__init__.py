@@ -1,7 +1,7 @@
-"""Chooses the way of a query to a place where its database can answer.
+"""Takes a call to the place where its database can answer, and runs it there.
 
-This is the rqlited here, the sealed copy of a sleeping database, or another node. A query for a
-database that has to wake up waits in a queue.
+That is the replica of the Raft leader, on this node or another one, or the sealed copy of a
+hibernating database. A call for a database that has to wake waits in a queue.
 
-Read ``doors`` first, then ``queries``.
+Read ``doors`` first, then ``router``, ``replica``, ``writer`` and ``sessions``.
 """

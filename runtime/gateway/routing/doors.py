@@ -138,8 +138,8 @@ class Doors:
         return Passage(incarnation, door.url)
 
     def again(self, passage: Passage) -> Passage:
-        """Count a query once more that is sent to its rqlited a second time while the first one is
-        still there. The door may be closed by now: its database waits for this query anyway."""
+        """Another passage for work that may outlive the query which began it. The door may be
+        closed by now: its database waits for that query anyway."""
         assert not passage.given_back
         self._counts[passage.incarnation].in_flight += 1
         self.in_flight += 1
@@ -150,9 +150,9 @@ class Doors:
         doors = self._routes.values()
         return sum(self._counts[door.incarnation].in_flight for door in doors if door.app == app)
 
-    def is_alone(self, passage: Passage) -> bool:
-        """Whether no other query of its database is in flight."""
-        return self._counts[passage.incarnation].in_flight == 1
+    def of(self, passage: Passage) -> Door | None:
+        """The door that this passage came through, as it is now."""
+        return self._routes.get(passage.incarnation)
 
     def at(self, url: str) -> Door | None:
         """The door to the rqlited at this address."""

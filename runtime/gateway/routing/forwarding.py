@@ -30,10 +30,10 @@ from runtime.gateway.upstream.connection import Attempt, Broken, Response, TooLa
 from runtime.gateway.worker_config import WorkerConfig
 
 _NOT_ENTERED: Final = ("not-a-member", "not-leading", "stopping")
-"""A member's gateway fails with these types only when the query has passed no door."""
+"""A member's gateway fails with these types only when the call may be sent to another one."""
+_NOT_ITS_FAULT: Final = ("may-have-committed", "not-leading", "query-timeout")
 _WIDER: Final = 4
-"""An answer names each column in every row, while the size limit counts what rqlited sent, which
-names each column once. So an answer may be this many times larger."""
+"""An answer may be this many times larger than its results: a script repeats its last one."""
 SHARED: Final = 8
 """So many calls of an application use the connections of all. Further ones get their own, so that
 nobody waits behind them (F277)."""
@@ -59,26 +59,31 @@ class Forwarding:
     """How many calls are on their way now."""
     _sharing: Counter[str] = field(factory=Counter[str], init=False)
 
-    async def send(self, hops: tuple[Hop, ...], call: Call) -> bytes:
-        """Send a call, and return the JSON body of the answer, by the call's deadline. When a
-        member lets nothing in, because it stops or has lost its replica, the next one is tried.
+    async def send(self, hops: tuple[Hop, ...], call: Call) -> tuple[Hop, bytes]:
+        """Send a call, and return who has answered and the JSON body, by the call's deadline. When
+        a member does not lead, stops or has lost its replica, the next one is tried.
         Raises :class:`Refusal` and :class:`NotEntered`."""
         left = list(hops)
+        follower: Refusal | None = None  # its answer says most: the database lives
         while True:
-            hop, response = await self._post(left, call)
+            try:
+                hop, response = await self._post(left, call)
+            except NotEntered as error:
+                raise NotEntered(follower or error.refusal) from None
             if response.status == 200:
-                return response.body
+                return hop, response.body
             refusal = refusal_of(response, hop, writes=call.writes)
             entered = refusal.type not in _NOT_ENTERED
             # A write is mostly in doubt because the leader is gone, and not this member.
-            if refusal.status >= 500 and refusal.type not in ("may-have-committed", "not-leading"):
+            if refusal.status >= 500 and refusal.type not in _NOT_ITS_FAULT:
                 self.hops.avoid(hop)
             if entered:
                 raise refusal
             call.doubt.there = call.doubt.there or refusal.may_have_committed
             left.remove(hop)
+            follower = refusal if refusal.type == "not-leading" else follower
             if not left:
-                raise NotEntered(refusal)
+                raise NotEntered(follower or refusal)
 
     async def _post(self, hops: list[Hop], call: Call) -> tuple[Hop, Response]:
         """POST to the first of ``hops`` that can be reached, and return its answer."""
@@ -133,9 +138,8 @@ def refusal_of(response: Response, hop: Hop, *, writes: bool) -> Refusal:
     try:
         document: Any = orjson.loads(response.body)
         kind, detail = str(document["type"]), str(document["detail"])
-        return Refusal(
-            kind.removeprefix(PREFIX), detail, document.get("may_have_committed") is True
-        )
+        doubt, code = document.get("may_have_committed") is True, str(document.get("code", ""))
+        return Refusal(kind.removeprefix(PREFIX), detail, doubt, code=code)
     except (ValueError, LookupError, TypeError, AttributeError):
         detail = f"the gateway of {hop.peer} answered with status {response.status} and no reason"
         return Refusal("may-have-committed" if writes else "unavailable", detail, writes)

@@ -194,6 +194,9 @@ class Hops:
         """Try this gateway last for some seconds."""
         self._avoided[hop] = self.clock() + AVOID_S
 
+    def avoids(self, hop: Hop) -> bool:
+        return self._avoided.get(hop, 0.0) > self.clock()
+
     def keep(self, fingerprints: Iterable[bytes]) -> None:
         """Trust only these certificates from now on. Connections to other gateways close when they
         are idle."""

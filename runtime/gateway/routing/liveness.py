@@ -22,7 +22,6 @@ from typing import Final
 
 from runtime.gateway.frames import Door
 from runtime.gateway.routing.doors import Doors
-from runtime.gateway.routing.leaders import Leaders
 from runtime.gateway.routing.queues import Queues
 from runtime.gateway.upstream.client import Upstream
 from runtime.gateway.upstream.connection import Broken, NotSent
@@ -42,11 +41,10 @@ SIGN: Final = "/readyz?noleader"
 class Liveness:
     """The signs of life of all rqlited processes that one worker sends queries to."""
 
-    def __init__(self, doors: Doors, queues: Queues, upstream: Upstream, leaders: Leaders) -> None:
+    def __init__(self, doors: Doors, queues: Queues, upstream: Upstream) -> None:
         self._doors = doors
         self._queues = queues
         self._upstream = upstream
-        self._leaders = leaders
         self._signs = Upstream(2)
         self._watches: dict[str, asyncio.Task[None]] = {}
         """One for each URL that leaves a query without an answer."""
@@ -71,7 +69,6 @@ class Liveness:
                 # Behind a closed door it is just being started again, and does not serve yet.
                 if lives and url in still and now is not None and now.open:
                     still.discard(url)
-                    self._leaders.doubt(url)
                 await asyncio.sleep(SLOW_S)
         finally:
             self._signs.retire(url)

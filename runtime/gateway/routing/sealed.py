@@ -16,12 +16,9 @@ one, a wrong one is not (P34, F53). So these rules hold:
 - When the node does not host the database, it names the members that may have a copy. The query
   goes to one of them the ordinary way (F93), and that member answers from its copy, or wakes the
   database. If none of them can be reached, the node itself is asked to wake it (F14).
-- Only the version of SQLite that rqlited has reads a copy. Another one writes some real numbers
-  differently as text (F53).
 
-Whatever cannot be answered here is answered by rqlited, also when a statement or a damaged copy has
-ended the process that read it (F121). So the only failures are that a query takes too long, returns
-too much, or finds too many others under way.
+Whatever cannot be answered here is answered by the awake database, also when a damaged copy has
+ended the process that read it (F121).
 """
 
 from __future__ import annotations
@@ -29,22 +26,20 @@ from __future__ import annotations
 import asyncio
 import functools
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Coroutine
 from typing import Any, BinaryIO, Final
 
-import apsw
 from attrs import define, field
 
 from runtime.gateway.calls import Call
 from runtime.gateway.frames import ReadSealed, SealedAck, SealedCopy, Visited
-from runtime.gateway.problems import Refusal
+from runtime.gateway.problems import Refusal, Retry
 from runtime.gateway.routing.doors import Doors
 from runtime.gateway.routing.hops import Routes
-from runtime.gateway.sql.arguments import Bound
+from runtime.gateway.routing.sandboxes import Source
+from runtime.gateway.sql.messages import Reply
+from runtime.gateway.stamp import is_sealed
 from runtime.gateway.untrusted import files
-from runtime.gateway.untrusted.sealed_file import TooLarge, TooMany, Unreadable
-from runtime.gateway.untrusted.sealed_process import Question
-from runtime.gateway.untrusted.sealed_readers import SealedReaders
 from runtime.gateway.worker_config import WorkerConfig
 from runtime.machine import clock as since_boot
 
@@ -79,7 +74,7 @@ class _Reading:
 
     app: str
     incarnation: str
-    result: asyncio.Task[dict[str, Any]]
+    result: asyncio.Task[Reply | None]
     """Cancelled to end the process. Done when the process has closed the copy."""
     void: asyncio.Future[None]
     """Done when the copy was closed."""
@@ -95,7 +90,6 @@ class Copies:
     """Receives the nodes that may have a copy, when this node has none."""
     send: Callable[[ReadSealed | Visited | SealedAck], None]
     """Takes frames for the node."""
-    readers: SealedReaders
     _open: dict[_Name, SealedCopy] = field(factory=dict[_Name, SealedCopy], init=False)
     _closed: dict[str, SealedCopy] = field(factory=dict[str, SealedCopy], init=False)
     """Incarnation → the message that closed its copy, as long as readers are in it."""
@@ -162,14 +156,16 @@ class Copies:
     # Reads for clients.
 
     async def read(
-        self, call: Call, name: str, statement: Bound, rows: int, max_stale_s: float | None
-    ) -> tuple[dict[str, Any], float] | None:
-        """The statement's result in rqlited's format, and its age in seconds. None means that
-        rqlited has to be asked. ``max_stale_s``: how old the copy may be; None: it has to have the
-        newest rows. Raises :class:`Refusal` when it takes too long, is too large, or too many reads
-        are under way."""
-        if self.config.sqlite != apsw.sqlite_lib_version():
-            return None
+        self,
+        call: Call,
+        name: str,
+        max_stale_s: float | None,
+        run: Callable[[Source], Coroutine[Any, Any, Reply]],
+    ) -> tuple[Reply, float] | None:
+        """What ``run`` gives for the sealed copy, and its age in seconds. None means that the
+        database has to wake. ``max_stale_s``: how old the copy may be; None: it has to have the
+        newest rows. Raises :class:`Refusal` when it takes too long, or too many reads are under
+        way."""
         wanted = self._copy if max_stale_s is not None else self._newest
         copy = await wanted(call, name)
         if copy is None or not self._fresh(copy, max_stale_s):
@@ -180,10 +176,7 @@ class Copies:
             raise Refusal("busy", f"this application has {READERS} reads of sleeping databases")
         loop = asyncio.get_running_loop()
         left = call.deadline - loop.time()
-        question = Question(
-            copy.path, copy.stamp, statement.sql, statement.args, rows, math.ceil(left) + 1
-        )
-        result = loop.create_task(self.readers.read(call.app, question))
+        result = loop.create_task(_while_sealed(copy, run))
         reading = _Reading(call.app, copy.incarnation, result, loop.create_future())
         self._readings.add(reading)
         result.add_done_callback(functools.partial(self._finished, reading))
@@ -195,23 +188,18 @@ class Copies:
                 raise Refusal("query-timeout", call.too_late)
             if reading.void.done() or not self._fresh(copy, max_stale_s):
                 return None
-            return result.result(), self._age(copy) / 1e6
-        except Unreadable:
-            return None
-        except TooLarge as error:
-            raise Refusal("result-too-large", str(error)) from None
-        except TooMany as error:
-            raise Refusal("too-many-rows", str(error)) from None
+            reply = result.result()
+            return None if reply is None else (reply, self._age(copy) / 1e6)
         finally:
             result.cancel()
 
     async def whole(self, call: Call, name: str) -> BinaryIO | None:
-        """An open file with the newest rows of the database. None means that rqlited has to be
-        asked."""
+        """An open file with the newest rows of the database. None means that it has to
+        wake."""
         copy = await self._newest(call, name)
         return None if copy is None else await files.exported(copy)
 
-    def _finished(self, reading: _Reading, done: asyncio.Task[dict[str, Any]]) -> None:
+    def _finished(self, reading: _Reading, done: asyncio.Task[Reply | None]) -> None:
         if not done.cancelled():
             done.exception()  # mark it as seen: the client has got it, or has left
         self._ended(reading)
@@ -270,3 +258,22 @@ class Copies:
     @staticmethod
     def _age(copy: SealedCopy) -> int:
         return since_boot.microseconds() - copy.current_at
+
+
+async def _while_sealed(
+    copy: SealedCopy, run: Callable[[Source], Coroutine[Any, Any, Reply]]
+) -> Reply | None:
+    """None: the file is not, or no longer, what the clean stop left; or it cannot be read."""
+    if not is_sealed(copy.path, copy.stamp):
+        return None
+    try:
+        reply = await run(Source(f"{copy.path} {copy.stamp}", (copy.path,)))
+    except Retry:
+        return None
+    except Refusal as refusal:
+        if refusal.type == "limit-exceeded":
+            return None
+        raise
+    error = reply.outcomes[0].error
+    damaged = error is not None and error.type == "storage-failed"
+    return reply if not damaged and is_sealed(copy.path, copy.stamp) else None

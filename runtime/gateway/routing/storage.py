@@ -6,16 +6,25 @@ who is full. So a write costs nothing more."""
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Final
 
 from attrs import define, field
 
 from runtime.gateway.calls import Call
 from runtime.gateway.problems import Refusal
+from runtime.gateway.sql import lexer
+from runtime.gateway.sql.messages import Failure, Statement
 from runtime.machine.quota import ANYTHING, AT_ITS_LIMIT, KEYED, NOTHING, TRIGGERED, AppLimits, Full
 
 RECOVERY: Final = "recovery-"
 """The idempotency keys of the import that ``torpor recover`` makes begin so."""
+_GROWTH: Final = {
+    "delete": TRIGGERED,
+    "drop": NOTHING,
+    "vacuum": NOTHING,
+    "begin immediate": NOTHING,
+}
 _WHAT_TO_DO: Final = {
     KEYED: "delete rows or drop tables, and then write again",
     TRIGGERED: "it has grown by deletes with an Idempotency-Key: delete rows without one",
@@ -39,12 +48,9 @@ class Storage:
     closed: tuple[str, ...] = ()
     """The databases that an operator recovers, as APP/NAME."""
 
-    def admit(self, call: Call, name: str, incarnation: str = "") -> None:
+    def admit(self, call: Call, name: str) -> None:
         """Raises :class:`Refusal` if this database is being recovered, unless the call is a step of
-        that. Such a step is refused at any other time, since clients may have written (F297).
-        Nor does a call for one ``incarnation`` reach the next database of its name (F315)."""
-        if incarnation and call.incarnation not in ("", incarnation):
-            raise Refusal("transaction-gone", "its database was dropped meanwhile")
+        that. Such a step is refused at any other time, since clients may have written (F297)."""
         if (f"{call.app}/{name}" in self.closed) != recovers(call):
             closed = "an operator is recovering this database"
             raise Refusal("unavailable", "its recovery is over" if recovers(call) else closed)
@@ -61,16 +67,26 @@ class Storage:
             raise Refusal("quota-reached", detail)
 
     def check(self, app: str, incarnation: str, growth: int) -> None:
-        """Raises :class:`Refusal` when a write to this database may not add so much. ``growth``:
-        one of :data:`NOTHING` to :data:`ANYTHING`."""
+        """Raises :meth:`failure` as a :class:`Refusal`."""
+        if (failure := self.failure(app, incarnation, growth)) is not None:
+            raise Refusal(failure.type, failure.detail)
+
+    def failure(self, app: str, incarnation: str, growth: int) -> Failure | None:
+        """Why a write to this database may not add so much. ``growth``: one of :data:`NOTHING` to
+        :data:`ANYTHING`."""
         if not self.takes_writes:
-            raise Refusal(
-                "storage-low", "this node takes no writes until there is room; another one may"
-            )
+            return Failure("storage-low", "the leader's node takes no writes until there is room")
         of_database = self.full.databases.get(incarnation, ANYTHING)
         of_application = self.full.applications.get(app, ANYTHING)
         if growth > (allowed := min(of_database, of_application)):
             cause = "the database holds as much as database.max_size allows"
             if of_database == ANYTHING:
                 cause = f"the databases of this application {AT_ITS_LIMIT} (VACUUM may help)"
-            raise Refusal("quota-reached", f"{cause}: {_WHAT_TO_DO[allowed]}")
+            return Failure("quota-reached", f"{cause}: {_WHAT_TO_DO[allowed]}")
+        return None
+
+
+def growth_of(statements: Iterable[Statement], *, keyed: bool) -> int:
+    """What these statements may add to their database. ``keyed``: with an idempotency key."""
+    each = (_GROWTH.get(one.verb, ANYTHING) for one in statements if one.verb in lexer.WRITES)
+    return max(max(each, default=NOTHING), KEYED if keyed else NOTHING)

@@ -1,5 +1,5 @@
-"""Decides which SQL statements are allowed, and prepares them for rqlited.
+"""What a worker and its sandboxes both know about SQL, and the SQL that goes to rqlited.
 
-Read ``vetting`` and ``rules`` first, then ``settling``, which replaces random values and the
-present time in a statement by fixed values.
+:mod:`lexer` splits and classifies texts, :mod:`messages` has the requests to a sandbox and its
+change sets, and :mod:`batch` writes a change set as one request to rqlited.
 """

@@ -1,4 +1,4 @@
-"""Opens a file for an import or an export, with the same version of SQLite that rqlited has.
+"""Opens a file for an import or an export, with the version of SQLite that sessions have.
 
 Python's own SQLite may be older, and then cannot read every schema (F246, F265).
 """

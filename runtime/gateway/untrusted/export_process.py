@@ -13,25 +13,12 @@ import sys
 from pathlib import Path
 from typing import Final
 
-from runtime.gateway.sql.present import NEEDED, unmarked
 from runtime.gateway.untrusted import limits
 from runtime.gateway.untrusted.database import connected
 from runtime.gateway.untrusted.framing import READY, send
 from runtime.machine import landlock
 
 _MEMORY: Final = 1 << 30
-
-
-def unmark(file: Path) -> None:
-    """Give defaults and triggers the present time back, so that they work in any SQLite (R26)."""
-    with connected(file) as database:
-        database.execute("PRAGMA trusted_schema = OFF; PRAGMA writable_schema = ON; BEGIN")
-        marked = "SELECT rowid, sql FROM sqlite_schema WHERE instr(sql, ?)"
-        for row, sql in database.execute(marked, [NEEDED]).fetchall():
-            database.execute(
-                "UPDATE sqlite_schema SET sql = ? WHERE rowid = ?", [unmarked(sql), row]
-            )
-        database.execute("COMMIT")
 
 
 def main(sealed: Path, into: Path) -> None:
@@ -42,11 +29,10 @@ def main(sealed: Path, into: Path) -> None:
     send(channel, READY)
     # From a file that it may not write, SQLite copies a table with a CHECK in another way: its rows
     # get new ids, and a generated column is an error (F248).
-    own = sealed if sealed.parent == into.parent else shutil.copyfile(sealed, f"{into}-source")
+    own = shutil.copyfile(sealed, f"{into}-source")
     with connected(own) as database:
         database.execute("PRAGMA trusted_schema = OFF; PRAGMA synchronous = OFF")
         database.execute("VACUUM INTO ?", [str(into)])
-    unmark(into)
     send(channel, READY)
 
 

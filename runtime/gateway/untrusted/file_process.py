@@ -17,10 +17,9 @@ import apsw
 import msgspec
 
 from runtime.gateway.problems import Refusal
-from runtime.gateway.sql import idempotency, vetting
-from runtime.gateway.sql.rules import OURS
-from runtime.gateway.sql.settling import settled_now
-from runtime.gateway.sql.vetting import Write
+from runtime.gateway.sql import batch, lexer
+from runtime.gateway.sql.definitions import MODULES, why_not_storable
+from runtime.gateway.sql.messages import RESERVED
 from runtime.gateway.untrusted import forking, limits
 from runtime.gateway.untrusted.database import Database, connected
 from runtime.gateway.untrusted.file_header import MAGIC, page_size, plain
@@ -39,6 +38,8 @@ _INTERNAL: Final = frozenset(
     }
 )
 """The definitions that SQLite makes by itself. Nothing else may have such a name."""
+_OLD_KEYS: Final = "_torpor_idempotency"
+"""Earlier versions kept idempotency keys in this table."""
 _ODD: Final = """SELECT quote(name) FROM sqlite_schema
     WHERE typeof(name) != 'text' OR typeof(sql) NOT IN ('text', 'null')
     OR coalesce(type, '') NOT IN ('table', 'index', 'view', 'trigger')"""
@@ -91,10 +92,10 @@ def check_whole(head: bytes, size: int) -> None:
         raise Refusal("invalid-file", "it is cut short: its last page is not whole")
 
 
-def definitions(database: Database) -> list[Definition]:
+def definitions(database: Database, *, rows: bool = True) -> list[Definition]:
     """The schema of a database that is not damaged. It may only contain what could also come in as
-    statements. Definitions that would be changed as statements are changed in the same way here.
-    An import that had not finished is left out. Raises :class:`Refusal` and apsw.Error."""
+    statements. An import that had not finished is left out. ``rows``: False for an outline, whose
+    virtual tables cannot be opened. Raises :class:`Refusal` and apsw.Error."""
     database.execute("PRAGMA cell_size_check = ON")
     if odd := database.execute(_ODD).fetchone():
         raise Refusal("invalid-file", f"its entry {odd[0]} in sqlite_schema was changed by hand")
@@ -103,34 +104,37 @@ def definitions(database: Database) -> list[Definition]:
         "SELECT type, name, sql FROM sqlite_schema ORDER BY rowid"
     ).fetchall()
     schema = [
-        Definition(kind, name, _settled(name, sql))
+        Definition(kind, name, _validated(name, sql))
         for kind, name, sql in found
-        if sql and sql not in _INTERNAL and not name.startswith(STAGED)
+        if sql and sql not in _INTERNAL and not name.startswith((STAGED, _OLD_KEYS))
     ]
     known = {name for _place, name, *_ in database.execute("PRAGMA main.table_list")}
     for one in schema:
         if one.kind == "table" and one.name not in known:
             raise Refusal("invalid-file", f"its table {one.name!r} was renamed by hand")
-    for (said,) in database.execute("PRAGMA quick_check(2147483647)"):
+    for (said,) in database.execute("PRAGMA quick_check(2147483647)") if rows else ():
         if said != "ok" and not said.startswith(_HARMLESS):
             raise Refusal("invalid-file", f"it is damaged: {' '.join(said[:200].split())}")
     return schema
 
 
-def _settled(name: str, sql: str) -> str:
-    """The definition as it would be sent if it came as a statement. Raises :class:`Refusal`."""
-    if name.lower().startswith(OURS):
-        expected = (idempotency.CREATE, idempotency.INDEX)
-        if sql not in [each.replace("IF NOT EXISTS ", "") for each in expected]:
-            raise Refusal(
-                "invalid-file", f"{name!r}: names that begin with {OURS} are the gateway's own"
-            )
+def _validated(name: str, sql: str) -> str:
+    """The text of a definition that rqlited can store. Raises :class:`Refusal`."""
+    if name.lower().startswith(("sqlite_", *RESERVED)):
+        if batch.TABLES.get(name) != sql:
+            raise Refusal("invalid-file", f"the name {name!r} is reserved")
         return sql
-    verdict = vetting.vet(sql)
-    if not isinstance(verdict, Write) or not verdict.definition:
-        reason = verdict.reason if isinstance(verdict, vetting.Refused) else "it is no definition"
+    try:
+        sql = batch.single(batch.unmarked(sql), ("create",))
+    except batch.Invalid:
+        raise Refusal("invalid-file", f"{name!r}: it is not one definition") from None
+    head = lexer.words(sql, 10)
+    module = lexer.unquoted(head[head.index("using") + 1]) if "using" in head[:-1] else ""
+    if head[1] == "virtual" and module not in MODULES:
+        raise Refusal("invalid-file", f"{name!r}: the module {module!r} is not available")
+    if reason := why_not_storable(sql):
         raise Refusal("invalid-file", f"{name!r}: {reason}")
-    return settled_now(verdict.sql, verdict.open, (), first=True)
+    return sql
 
 
 def _answer(file: bytes, most: int, import_id: str) -> bytes | bytearray:
@@ -138,7 +142,7 @@ def _answer(file: bytes, most: int, import_id: str) -> bytes | bytearray:
         if not import_id:
             return body_of_file(file, most)
         with _opened(file) as outline:
-            return msgspec.json.encode(plan(outline, definitions(outline), import_id))
+            return msgspec.json.encode(plan(outline, definitions(outline, rows=False), import_id))
     except Refusal as refusal:
         return REFUSED + f"{refusal.type} {refusal.detail}".encode(errors="replace")
 
@@ -155,5 +159,4 @@ def _serve(channel: socket.socket) -> None:
 
 
 if __name__ == "__main__":
-    vetting.vet("SELECT 1")  # loads the parser: later nothing can be loaded any more
     sys.exit(forking.main(_serve))

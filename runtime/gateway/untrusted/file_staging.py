@@ -13,14 +13,13 @@ from typing import Final
 
 from msgspec import Struct
 
-from runtime.gateway.sql import idempotency
-from runtime.gateway.sql.pieces import quoted
-from runtime.gateway.sql.rules import OURS
+from runtime.gateway.sql.lexer import quoted
+from runtime.gateway.sql.messages import KEYS, STAGING
 from runtime.gateway.untrusted import file_statements
 from runtime.gateway.untrusted.database import Database, connected
-from runtime.gateway.untrusted.file_statements import Definition, Kinds
+from runtime.gateway.untrusted.file_statements import Definition, Kinds, with_rows
 
-STAGED: Final = f"{OURS}import_"
+STAGED: Final = f"{STAGING}import_"
 """The names of all tables of imports that have not finished begin like this."""
 
 
@@ -44,13 +43,8 @@ def staged(import_id: str, table: str) -> str:
     return f"{STAGED}{import_id}_{table}"
 
 
-def with_rows(kinds: Kinds) -> list[Definition]:
-    """The tables that are staged."""
-    return [*kinds["table"], *kinds["ours"], *kinds["shadow"]]
-
-
 def plan(outline: Database, schema: Iterable[Definition], import_id: str) -> Plan:
-    """``schema``: its vetted definitions. Raises :class:`apsw.Error`."""
+    """``schema``: its validated definitions. Raises :class:`apsw.Error`."""
     kinds = file_statements.by_kind(outline, schema)
     tables = [
         Table(one.name, _renamed(one, import_id), file_statements.columns_of(outline, one.name))
@@ -62,6 +56,8 @@ def plan(outline: Database, schema: Iterable[Definition], import_id: str) -> Pla
 def _renamed(table: Definition, import_id: str) -> str:
     """SQLite knows best where a definition names its own table."""
     name = staged(import_id, table.name)
+    if table.name == KEYS:  # SQLite renames no table with such a name
+        return table.sql.replace(KEYS, quoted(name), 1)
     with connected() as alone:
         alone.execute(table.sql)
         alone.execute(f"ALTER TABLE {quoted(table.name)} RENAME TO {quoted(name)}")
@@ -72,15 +68,9 @@ def _finish(outline: Database, kinds: Kinds, import_id: str) -> Iterator[str]:
     def shown(table: Definition) -> str:
         return f"ALTER TABLE {quoted(staged(import_id, table.name))} RENAME TO {quoted(table.name)}"
 
-    yield from map(shown, kinds["table"])
-    yield from file_statements.sequences(outline, kinds["table"])
+    yield from map(shown, (*kinds["table"], *kinds["shadow"]))
     if kinds["ours"]:
-        keys = quoted(staged(import_id, idempotency.TABLE))
-        yield from (idempotency.CREATE, idempotency.INDEX)
-        yield f"INSERT OR IGNORE INTO {idempotency.TABLE} SELECT * FROM {keys}"
+        keys = quoted(staged(import_id, KEYS))
+        yield f"INSERT OR IGNORE INTO {KEYS} SELECT * FROM {keys}"
         yield f"DROP TABLE {keys}"
-    yield from file_statements.virtual_tables(kinds)
-    for one in kinds["shadow"]:
-        yield f"DROP TABLE IF EXISTS {quoted(one.name)}"
-        yield shown(one)
     yield from file_statements.after_the_rows(outline, kinds)

@@ -6,8 +6,8 @@ These rules hold:
   already a table. So nothing is lost, however late they arrive (F122).
 - Every value is exact. SQLite reads a real number with fewer than 18 digits sometimes as one of its
   neighbours (measured on 3.45.1), so all are written with 18.
-- The contents of a full-text or R-tree table are in *shadow* tables. These are made together with
-  it, and then filled with the rows of the file.
+- The contents of a virtual table are in its *shadow* tables, which are copied like any others. The
+  virtual table itself is only a row of ``sqlite_schema``, so rqlited never runs its module.
 """
 
 from __future__ import annotations
@@ -21,25 +21,18 @@ from typing import Any, Final
 
 from attrs import frozen
 
-from runtime.gateway.sql import idempotency
-from runtime.gateway.sql.pieces import FAILS, ROWIDS, quoted
-from runtime.gateway.sql.rules import OURS
+from runtime.gateway.sql.batch import FAILS, SCHEMA_EDITED, WRITABLE
+from runtime.gateway.sql.lexer import ROWIDS, literal, quoted
+from runtime.gateway.sql.messages import KEYS, STAGING, STATE
 from runtime.gateway.untrusted.database import Database
 
 ONLY_IF_EMPTY: Final = (
     f"{FAILS}EXISTS (SELECT 1 FROM sqlite_schema "
-    f"WHERE type = 'table' AND name NOT GLOB 'sqlite_*' AND name NOT GLOB '{OURS}*')"
+    f"WHERE type = 'table' AND name NOT GLOB 'sqlite_*' AND name NOT GLOB '{STAGING}*')"
 )
 """This fails when there is a table."""
 LENGTH: Final = 256 << 10
 """An INSERT ends after the row with which it has this many characters."""
-_REOPENED: Final = (
-    f"CREATE TABLE {OURS}import (a)",
-    f"ALTER TABLE {OURS}import RENAME TO {OURS}imported",
-    f"DROP TABLE {OURS}imported",
-)
-"""After a table was renamed, SQLite reads the schema again, and opens each virtual table anew. It
-remembers how large the nodes of an R-tree are, which depends on the file."""
 
 
 @frozen
@@ -62,21 +55,12 @@ def statements(database: Database, schema: Iterable[Definition]) -> Iterator[str
     text, except those that SQLite makes by itself. Raises :class:`apsw.Error`."""
     yield ONLY_IF_EMPTY
     kinds = by_kind(database, schema)
-    for one in kinds["table"]:
-        yield one.sql
-        yield from _rows(database, one.name)
-    yield from sequences(database, kinds["table"])
-    if kinds["ours"]:
-        yield from (idempotency.CREATE, idempotency.INDEX)
-        yield from _rows(database, idempotency.TABLE, verb="INSERT OR IGNORE")
-    if kinds["virtual"]:
-        yield from virtual_tables(kinds)
-        for one in kinds["shadow"]:
-            # It may be a table of the user, which only has the name of a shadow table.
-            yield one.sql.replace("CREATE TABLE", "CREATE TABLE IF NOT EXISTS", 1)
-            yield f"DELETE FROM {quoted(one.name)}"
-            yield from _rows(database, one.name)
-        yield from _REOPENED
+    for one in with_rows(kinds):
+        if one.name != KEYS:
+            yield one.sql
+        yield from _rows(
+            database, one.name, verb="INSERT OR IGNORE" if one.name == KEYS else "INSERT"
+        )
     yield from after_the_rows(database, kinds)
 
 
@@ -84,23 +68,27 @@ def by_kind(database: Database, schema: Iterable[Definition]) -> Kinds:
     tables = {name: kind for _place, name, kind, *_ in database.execute("PRAGMA main.table_list")}
     kinds: Kinds = defaultdict(list)
     for one in schema:
-        if one.name == idempotency.TABLE:
+        if one.name == KEYS:
             kinds["ours"].append(one)
-        elif one.name != f"{idempotency.TABLE}_at":
+        elif not one.name.startswith(STATE):
             kinds[tables[one.name] if one.kind == "table" else one.kind].append(one)
     return kinds
 
 
-def virtual_tables(kinds: Kinds) -> Iterator[str]:
-    """A full-text table may take its columns from a view. So the views are there meanwhile. They
-    cannot stay, because no table can be renamed while a view names one that is missing."""
-    views = kinds["view"] if kinds["virtual"] else []
-    yield from (one.sql for one in (*views, *kinds["virtual"]))
-    yield from (f"DROP VIEW {quoted(one.name)}" for one in views)
+def with_rows(kinds: Kinds) -> list[Definition]:
+    """The tables whose rows are copied."""
+    return [*kinds["table"], *kinds["shadow"], *kinds["ours"]]
 
 
 def after_the_rows(database: Database, kinds: Kinds) -> Iterator[str]:
-    """Indexes, views, triggers, statistics, and the numbers in the header of the file."""
+    """Sequences, virtual tables, indexes, views, triggers, statistics, and settings."""
+    yield from _sequences(database, with_rows(kinds))
+    for one in kinds["virtual"]:
+        row = f"'table', {literal(one.name)}, {literal(one.name)}, 0, {literal(one.sql)}"
+        yield f"{WRITABLE}; INSERT INTO sqlite_schema VALUES ({row}); {SCHEMA_EDITED}"
+    if _has(database, STATE):
+        for (enabled,) in database.execute(f"SELECT foreign_keys FROM {STATE} LIMIT 1").fetchall():
+            yield f"UPDATE {STATE} SET foreign_keys = {bool(enabled):d}"
     for kind in ("index", "view", "trigger"):
         yield from (one.sql for one in kinds[kind])
     if _has(database, "sqlite_stat1"):
@@ -113,7 +101,7 @@ def after_the_rows(database: Database, kinds: Kinds) -> Iterator[str]:
         yield f"PRAGMA {pragma} = {value}"
 
 
-def sequences(database: Database, tables: Iterable[Definition]) -> Iterator[str]:
+def _sequences(database: Database, tables: Iterable[Definition]) -> Iterator[str]:
     """The last ids that AUTOINCREMENT has given."""
     counted = {one.name for one in tables if "AUTOINCREMENT" in one.sql.upper()}
     if _has(database, "sqlite_sequence"):

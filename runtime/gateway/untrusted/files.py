@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import shutil
 import tempfile
-from collections.abc import AsyncIterable
 from pathlib import Path
 from typing import BinaryIO, Final
 
@@ -16,13 +15,13 @@ from runtime.gateway.callers.shares import Shares
 from runtime.gateway.calls import Call
 from runtime.gateway.frames import SealedCopy
 from runtime.gateway.problems import Refusal
+from runtime.gateway.stamp import Stamp, is_sealed
 from runtime.gateway.untrusted import export_process, file_process
 from runtime.gateway.untrusted.child import Child, Ended
 from runtime.gateway.untrusted.file_process import REFUSED
 from runtime.gateway.untrusted.file_staging import Plan
 from runtime.gateway.untrusted.framing import READY
 from runtime.gateway.untrusted.processes import Processes
-from runtime.gateway.untrusted.sealed_file import Copy, Stamp, Unreadable, check
 from runtime.machine.directories import TEMPORARY
 
 _DETAIL: Final = 65536
@@ -82,34 +81,11 @@ async def exported(copy: SealedCopy) -> BinaryIO | None:
         if shutil.disk_usage(sealed).free < 3 * stamp.size:
             return None  # the node watches what an rqlited takes of the disk, but not this (F146)
         temporary.mkdir(mode=0o700, exist_ok=True)
-        with (
-            sealed.open("rb") as held,  # noqa: ASYNC230 (nothing is read here)
-            tempfile.TemporaryDirectory(dir=temporary, ignore_cleanup_errors=True) as place,
-        ):
-            into = await _copied(sealed, Path(place))
-            check(Copy(held.fileno(), copy.path, stamp))
-            return into.open("rb")
-    except (OSError, Ended, Unreadable):
-        return None
-
-
-async def without_marks(head: bytes, rest: AsyncIterable[bytes], live: Path) -> BinaryIO:
-    """The same for the backup of a database whose schema has marks (R26). ``live``: its file.
-    Raises :class:`Refusal`."""
-    temporary = live.parents[1] / TEMPORARY
-    try:
-        temporary.mkdir(mode=0o700, exist_ok=True)
         with tempfile.TemporaryDirectory(dir=temporary, ignore_cleanup_errors=True) as place:
-            backup = Path(place) / "backup"
-            with backup.open("wb") as file:
-                file.write(head)
-                async for chunk in rest:
-                    if shutil.disk_usage(place).free < 2 * file.tell():
-                        raise Refusal("storage-low", "this node has no room to write the file")
-                    await asyncio.to_thread(file.write, chunk)
-            return (await _copied(backup, Path(place))).open("rb")
+            into = await _copied(sealed, Path(place))
+            return into.open("rb") if is_sealed(copy.path, copy.stamp) else None
     except (OSError, Ended):
-        raise Refusal("unavailable", "the file could not be written on this node") from None
+        return None
 
 
 async def _copied(file: Path, place: Path) -> Path:

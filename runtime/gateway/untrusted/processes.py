@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import os
 import socket
 from collections.abc import AsyncGenerator, Sequence
 from contextlib import asynccontextmanager
@@ -20,7 +19,7 @@ from attrs import define, field
 
 from runtime.gateway.untrusted.child import STARTS_S, Channel, pair, spawn
 from runtime.gateway.untrusted.forking import NUMBER
-from runtime.gateway.untrusted.framing import READY, framed
+from runtime.gateway.untrusted.framing import READY
 
 IDLE_S: Final = 30.0
 """How long a process waits for more work."""
@@ -97,19 +96,6 @@ class Confined:
         """Give it these open files. Raises OSError."""
         socket.send_fds(self.files, [b"f"], files)
 
-    def say(self, message: bytes) -> None:
-        """Send a short message before the files that it gets next. The channel might send it after
-        them. Every earlier question must have its answer. Raises OSError."""
-        self.files.sendall(b"".join(framed(message)))
-
-    def open(self, path: str) -> None:
-        """Give it the file at this path, to read. Raises OSError."""
-        file = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
-        try:
-            self.give([file])
-        finally:
-            os.close(file)
-
     def kill(self) -> None:
         self.source.kill(self.number)
         self.files.close()
@@ -163,18 +149,31 @@ class Processes:
         await one.channel.ended()
         one.channel.close()
 
+    @staticmethod
+    def discard(one: Confined) -> None:
+        """End it, whatever it is doing, without waiting."""
+        one.kill()
+        one.channel.close()
+
     def _dismiss(self, one: Confined) -> None:
         self._idle.remove(one)
         if one.rests is not None:
             one.rests.cancel()
-        one.kill()
-        one.channel.close()
+        self.discard(one)
+
+    async def prepare(self) -> None:
+        """Start the process that makes the others."""
+        with contextlib.suppress(OSError):  # the first one that is needed tries again
+            await asyncio.shield(self._started())
+
+    def _started(self) -> asyncio.Task[_Source]:
+        if self._source is None:
+            self._source = asyncio.create_task(_Source.start(self.module, self.arguments))
+        return self._source
 
     async def _made(self, app: str, again: bool = True) -> Confined:
         """A new process. Raises OSError."""
-        if self._source is None:
-            self._source = asyncio.create_task(_Source.start(self.module, self.arguments))
-        source = self._source
+        source = self._started()
         try:
             return await (await asyncio.shield(source)).make(app)
         except OSError:  # it was killed, since it never ends by itself

@@ -18,8 +18,7 @@ snapshot before it is ready."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from contextlib import AbstractAsyncContextManager, nullcontext
+from collections.abc import Awaitable, Callable
 from typing import Final
 
 import structlog
@@ -49,16 +48,16 @@ log = structlog.stdlib.get_logger("rqlited")
 
 
 class LogWatch:
-    """Watches all processes of a supervisor. ``announced``: each snapshot of the database at a path
-    is taken within this context."""
+    """Watches all processes of a supervisor. ``unpinned``: waits for a moment in which no session
+    reads an old state of the database at a path, and says whether there was one."""
 
     def __init__(
         self,
         supervisor: Supervisor,
-        announced: Callable[[str], AbstractAsyncContextManager[None]] = nullcontext,
+        unpinned: Callable[[str], Awaitable[bool]] | None = None,
     ) -> None:
         self._supervisor = supervisor
-        self._announced = announced
+        self._unpinned = unpinned
         self._looks = 0
 
     async def run(self) -> None:
@@ -83,8 +82,12 @@ class LogWatch:
         if size < LONGER * long and run.spec.replicated and not await run.faultless(PATIENCE_S):
             return
         if await _moment(place):
-            async with self._announced(str(place.database)):
-                taken = await self._supervisor.snapshot(place.incarnation, SNAPSHOT_S)
+            # Sessions hold no lock, so the snapshot cannot fail because of them. They lose their
+            # state, which they accept only when the log is very long.
+            if self._unpinned is not None and size < TOO_LONG * long:
+                if not await self._unpinned(str(place.database)):
+                    return
+            taken = await self._supervisor.snapshot(place.incarnation, SNAPSHOT_S)
             if not taken.ok:
                 log.warning("snapshot failed", database=place.name, because=taken.error, law="P36")
         elif size >= TOO_LONG * long:

@@ -1,0 +1,167 @@
+"""Turns the texts of a request into statements, and their outcome into the answer."""
+
+from __future__ import annotations
+
+import hashlib
+import math
+from collections.abc import Sequence
+from typing import Any, Final
+
+import msgspec
+
+from runtime.gateway.api import bodies
+from runtime.gateway.calls import Call
+from runtime.gateway.problems import Refusal
+from runtime.gateway.sql import lexer
+from runtime.gateway.sql.messages import Failure, Form, Outcome, Request, Result, Statement
+from runtime.gateway.worker_config import WorkerConfig
+
+BEGIN: Final = Statement("BEGIN", "begin")
+COMMIT: Final = Statement("COMMIT", "commit")
+_PER_TEXT: Final = 20
+"""All texts of a request together may have so many times as many statements as it may have
+texts."""
+
+Given = tuple[str, list[Any] | dict[str, Any] | None]
+"""A text, and its arguments as SQLite takes them."""
+
+
+def given(sql: str, args: bodies.Arguments) -> Given:
+    """Raises :class:`Refusal`."""
+    if isinstance(args, dict):
+        return sql, {name: _value(value) for name, value in args.items()}
+    if args and bodies.Typed in map(type, args):
+        return sql, [*map(_value, args)]
+    return sql, args
+
+
+def all_given(queries: Sequence[str | bodies.Statement], config: WorkerConfig) -> list[Given]:
+    """Raises :class:`Refusal`."""
+    if len(queries) > config.statements:
+        detail = f"{len(queries)} statements; at most {config.statements} are allowed"
+        raise Refusal("too-many-statements", detail)
+    return [(one, None) if isinstance(one, str) else given(one.sql, one.args) for one in queries]
+
+
+def _value(value: bodies.Argument) -> Any:
+    if not isinstance(value, bodies.Typed):
+        return value
+    if (value.base64 is msgspec.UNSET) == (value.real is msgspec.UNSET):
+        raise Refusal("bad-request", "an argument that is an object has either base64 or real")
+    return {"Infinity": math.inf, "-Infinity": -math.inf}.get(value.real or "", value.base64)
+
+
+def parse(call: Call, texts: Sequence[Given], config: WorkerConfig) -> list[Statement]:
+    """The statements of these texts. Raises :class:`Refusal` if they exceed a limit, or need more
+    than the caller's key allows."""
+    statements: list[Statement] = []
+    most = _PER_TEXT * config.statements
+    for entry, (sql, args) in enumerate(texts):
+        if 4 * len(sql) > config.sql_bytes and len(sql.encode()) > config.sql_bytes:
+            raise Refusal("sql-too-long", f"more than {config.sql_bytes} bytes")
+        if args and len(args) > config.parameters:
+            detail = f"{len(args)} arguments; at most {config.parameters} are allowed"
+            raise Refusal("too-many-parameters", detail)
+        parts = lexer.split(sql, most)
+        if len(statements) + len(parts) > most:
+            raise Refusal("too-many-statements", f"its texts have more than {most} statements")
+        if len(parts) > 1 and args and isinstance(args, list):
+            detail = "a text with several statements takes only named arguments"
+            raise Refusal("sql-error", detail, code="SQLITE_RANGE")
+        statements += [Statement(text, verb, args, entry) for text, verb in parts]
+    if not call.caller.may("write") and writes(statements):
+        raise Refusal("forbidden", "this statement writes, and this key is for scope read")
+    return statements
+
+
+def writes(statements: Sequence[Statement]) -> bool:
+    """Whether they may need the write lock."""
+    return any(one.verb in lexer.WRITES for one in statements)
+
+
+def in_transaction(statements: list[Statement], *, begins: bool, ends: bool) -> list[Statement]:
+    """Statements within a transaction of the gateway's, with the BEGIN and the COMMIT that it
+    needs. The client may bring these itself. Raises :class:`Refusal` for any other ones."""
+    first = begins and bool(statements) and statements[0].verb in lexer.BEGINS
+    last = ends and bool(statements) and statements[-1].verb == "commit"
+    for one in statements[first : len(statements) - last]:
+        if one.verb in lexer.BEGINS | lexer.ENDS:
+            detail = "a transaction cannot begin or end within this one: use a script or a session"
+            raise Refusal("sql-refused", f"queries[{one.entry}]: {detail}")
+    return [*[BEGIN] * (begins and not first), *statements, *[COMMIT] * (ends and not last)]
+
+
+def check_closed(statements: Sequence[Statement]) -> None:
+    """Raises :class:`Refusal` if a request without a session would leave its transaction open."""
+    begun, savepoints = False, list[str]()
+    for one in statements:
+        if one.verb in ("savepoint", "release"):
+            *_, name = map(lexer.unquoted, lexer.tokens(one.sql.lower()))
+            if one.verb == "savepoint":
+                savepoints.append(name)
+            while one.verb == "release" and name in savepoints and savepoints.pop() != name:
+                pass
+        elif one.verb in lexer.BEGINS:
+            begun = True
+        elif one.verb in lexer.ENDS:
+            begun, savepoints = False, []
+    if begun or savepoints:
+        raise Refusal(
+            "sql-refused",
+            "this transaction would be rolled back when its request ends: send its COMMIT in the "
+            "same request, or use an open transaction or a session",
+        )
+
+
+def form_of(body: bodies.Query | bodies.Exec | bodies.Transaction | bodies.Steps) -> Form:
+    return Form(body.format == "rows", body.big_integers == "text")
+
+
+def digest_of(call: Call, request: Request) -> str:
+    """Two requests are the same when their statements, arguments and forms are, however their JSON
+    was written."""
+    same = (call.endpoint, request.statements, request.form)
+    return hashlib.sha256(msgspec.msgpack.encode(same, order="sorted")).hexdigest()[:32]
+
+
+def answers(statements: Sequence[Statement], outcome: Outcome, *more: bytes) -> list[bytes]:
+    """A JSON object for each of the client's texts that has run to its end: the result of its last
+    statement, with ``more`` members. If it has several, ``results`` has those of all."""
+    by_entry: dict[int, list[Result]] = {}
+    for statement, result in zip(statements, outcome.results, strict=False):
+        by_entry.setdefault(statement.entry, []).append(result)
+    by_entry.pop(-1, None)
+    if len(outcome.results) < len(statements):
+        by_entry.pop(statements[len(outcome.results)].entry, None)
+    return [
+        each[-1].json(*more, b'"results":[%b]' % b",".join(one.json() for one in each))
+        if len(each) > 1
+        else each[0].json(*more)
+        for each in by_entry.values()
+    ]
+
+
+def shaped(result: Result, endpoint: str, body: bodies.Query | bodies.Exec) -> Result:
+    """A result with the members that ``query`` or ``exec`` always has. Both take pragmas."""
+    if endpoint == "exec":
+        return Result(result.counts or b'"rows_affected":0,"last_insert_id":0', result.rows)
+    rows = b'"columns":[],"types":[],"rows":[]' if body.format == "rows" else b'"items":[]'
+    return Result(rows=result.rows or rows + b',"count":0')
+
+
+def refusal(failure: Failure, where: str = "") -> Refusal:
+    return Refusal(failure.type, where + failure.detail, code=failure.code)
+
+
+def check(statements: Sequence[Statement], outcome: Outcome, *, numbered: bool = False) -> None:
+    """Raises the outcome's error as a :class:`Refusal`. ``numbered``: it says which of the
+    request's ``queries`` has failed. Within one text, it says which statement."""
+    if outcome.error is None:
+        return
+    where, done = "", len(outcome.results)
+    if done < len(statements) and statements[done].entry >= 0 and (done or outcome.error.code):
+        entry = statements[done].entry
+        same = [n for n, one in enumerate(statements) if one.entry == entry]
+        where = f"queries[{entry}]: " * numbered
+        where += f"statement {done - same[0] + 1}: " * (len(same) > 1)
+    raise refusal(outcome.error, where)

@@ -1,0 +1,103 @@
+"""Compares this replica's count of batches with another member's, when a writer takes over.
+
+rqlited takes a full disk for the result of a statement, and goes on. A replica that has missed a
+batch in this way may be elected. Its writes would be computed from old rows, and overwrite good
+ones on all members. So it must not write.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from typing import Final
+
+import msgspec
+import orjson
+from attrs import Factory, frozen
+
+from runtime.gateway.calls import Call, Caller
+from runtime.gateway.frames import Diverged, Door, Hop
+from runtime.gateway.log import Log
+from runtime.gateway.problems import Refusal, Retry
+from runtime.gateway.routing.doors import Passage
+from runtime.gateway.routing.forwarding import Forwarding, NotEntered
+from runtime.gateway.routing.queues import Queues
+from runtime.gateway.routing.replica import Replica
+
+ENDPOINT: Final = "position"
+WAIT_S: Final = 2.0
+"""A majority has committed the takeover, so another member's rqlited runs. If no gateway answers
+for so long, the writer goes on: the replicas are compared again before the database hibernates."""
+_POLL_S: Final = 0.003
+
+
+class Question(msgspec.Struct, frozen=True):
+    """Asks a member for its position right after the takeover with this number."""
+
+    database: str
+    writer: int
+
+
+async def answer(replica: Replica, passage: Passage, question: Question, deadline: float) -> bytes:
+    """The epoch that this takeover has begun here, and the batches before it, as a JSON array.
+    Raises :class:`Retry`."""
+    while asyncio.get_running_loop().time() < deadline:
+        epoch, _, began, writer = await replica.position(passage, "none", deadline)
+        if writer == question.writer:
+            return orjson.dumps([epoch, began])
+        await asyncio.sleep(_POLL_S)
+    raise Retry(Refusal("unavailable", "this replica has not applied that takeover"))
+
+
+@frozen
+class Peers:
+    """The other members of this worker's databases. ``send`` takes frames for the node."""
+
+    worker: int
+    queues: Queues
+    forwarding: Forwarding
+    send: Callable[[Diverged], None]
+    log: Log
+    _asking: set[asyncio.Task[tuple[int, int] | None]] = Factory(
+        set[asyncio.Task[tuple[int, int] | None]]
+    )
+
+    async def compare(self, door: Door, request_id: str, writer: int, own: tuple[int, int]) -> None:
+        """``own``: the epoch of a takeover on this replica, and the batches before it. Raises
+        :class:`Retry` if another member has more; the node then restarts this rqlited, which
+        applies its log again."""
+        clock = asyncio.get_running_loop().time
+        body = msgspec.json.encode(Question(door.name, writer))
+        call = Call(Caller(door.app), request_id, ENDPOINT, body, WAIT_S, clock() + WAIT_S)
+        while not (hops := await self._others(door, call.deadline)):
+            if not door.replicated:
+                return
+            if clock() > call.deadline:
+                break
+            await asyncio.sleep(_POLL_S)  # the database has just woken
+        # Tasks, so that the slower answers arrive too, and their connections stay open.
+        asking = [asyncio.create_task(self._ask(hop, call)) for hop in hops]
+        self._asking.update(asking)
+        for task in asking:
+            task.add_done_callback(self._asking.discard)
+        for next_answer in asyncio.as_completed(asking):
+            other = await next_answer
+            if other == own:
+                return
+            if other is not None and (other[0] > own[0] or other[1] > own[1]):
+                self.send(Diverged(self.worker, door.incarnation))
+                raise Retry(Refusal("unavailable", "the leader's replica has missed a write"))
+        self.log.say("no other member confirms the takeover", database=f"{door.app}/{door.name}")
+
+    async def _others(self, door: Door, deadline: float) -> tuple[Hop, ...]:
+        try:
+            return await self.queues.others(door.app, door.name, deadline)
+        except Refusal:
+            return ()
+
+    async def _ask(self, hop: Hop, call: Call) -> tuple[int, int] | None:
+        try:
+            _, body = await self.forwarding.send((hop,), call)
+            return msgspec.json.decode(body, type=tuple[int, int])
+        except (Refusal, NotEntered, msgspec.MsgspecError):
+            return None

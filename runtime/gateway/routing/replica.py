@@ -1,0 +1,180 @@
+"""The replica of an awake database here: whether it is current, and requests to its rqlited.
+
+Sessions read the replica's files, so they need to know that these have every acknowledged write:
+
+- The leader's files have, once it has applied its log. A member that has just been elected may not
+  have, so a new leader first passes a *barrier*: a read that goes through the log (F147).
+- Whether it still leads is asked of rqlited, as for a weak read. The answer holds for
+  :data:`LEASE_S`. If it was slow to come, the process may have been frozen and not know of an
+  election yet, so a barrier follows.
+- A *stand-in* is a follower that serves because the leader's gateway cannot. It asks the leader how
+  many batches there are, and waits until it has as many.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import functools
+import time
+from collections.abc import Awaitable, Callable
+from typing import Any, Final
+
+import orjson
+
+from runtime.gateway.calls import Call
+from runtime.gateway.frames import Door
+from runtime.gateway.problems import Refusal, Retry
+from runtime.gateway.routing.doors import Doors, Passage
+from runtime.gateway.routing.sandboxes import Source
+from runtime.gateway.sql import batch
+from runtime.gateway.sql.answers import results_of
+from runtime.gateway.sql.messages import Reply
+from runtime.gateway.upstream.client import Upstream
+from runtime.gateway.upstream.connection import Attempt, Broken, NotSent, Response, TooLarge
+
+LEASE_S: Final = 0.02
+"""Less than any election takes."""
+SLOW_S: Final = 0.1
+CATCH_UP_S: Final = 2.0
+"""How long a follower may take to apply what its leader has committed."""
+_CHECK_S: Final = 15.0
+_POLL_S: Final = 0.002
+_ANSWER_BYTES: Final = 64 << 20
+_LEADER_ONLY: Final = "/db/query?level=none&freshness=1ns"
+"""A follower rejects this as stale, without asking its leader, which might not answer."""
+_NOTHING: Final = b'["SELECT 1"]'
+_POSITION: Final = orjson.dumps([batch.POSITION])
+
+
+def not_leading() -> Retry:
+    return Retry(Refusal("not-leading", "this node does not lead the database"))
+
+
+class Replica:
+    """``door``: the newest that the node has sent."""
+
+    def __init__(self, door: Door, doors: Doors, upstream: Upstream) -> None:
+        self.door, self._doors, self._upstream = door, doors, upstream
+        self.source = Source.running(door.file)
+        self.trusted = False
+        """It has led, with its log applied, and nothing has suggested a change since."""
+        self._doubts = 0
+        self._leads_until = 0.0
+        self._check: asyncio.Task[Retry | None] | None = None
+
+    def doubt(self) -> None:
+        """There may be another leader, or this rqlited has restarted."""
+        self.trusted, self._leads_until = False, 0.0
+        self._doubts += 1
+
+    async def post(
+        self, passage: Passage, target: str, body: bytes, deadline: float, attempt: Attempt
+    ) -> Response:
+        """One request to rqlited. It keeps the database awake until rqlited is done with it, even
+        if nobody waits any more (P30). Raises what :meth:`Upstream.post` raises."""
+        own = self._doors.again(passage)
+        leave = functools.partial(self._doors.leave, own)
+        try:
+            response = await self._upstream.post(
+                own.url, target, body, _ANSWER_BYTES, attempt, until=deadline, done=leave
+            )
+        except BaseException:
+            self.doubt()
+            if not attempt.sent:
+                leave()
+            raise
+        if response.served_by:
+            self.doubt()
+        return response
+
+    async def request(
+        self, passage: Passage, target: str, body: bytes, deadline: float
+    ) -> tuple[list[dict[str, Any]], bool]:
+        """A request that may be repeated. Returns its results, and whether this replica has given
+        them, rather than its leader. Raises :class:`Retry`."""
+        try:
+            response = await self.post(passage, target, body, deadline, Attempt())
+            return results_of(response, write=False), not response.served_by
+        except (NotSent, Broken, TooLarge, TimeoutError) as error:
+            raise Retry(Refusal("unavailable", str(error) or "rqlited did not answer")) from None
+        except Refusal as refusal:
+            self.doubt()
+            raise not_leading() if "stale read" in refusal.detail else Retry(refusal) from None
+
+    async def check_role(self, passage: Passage, deadline: float) -> None:
+        """Raises :class:`Retry` unless rqlited believes that it leads."""
+        await self.request(passage, _LEADER_ONLY, _NOTHING, deadline)
+
+    async def barrier(self, passage: Passage, deadline: float) -> bool:
+        """Have a majority confirm the leader. Returns whether that is this replica, which then has
+        everything that was committed before. Raises :class:`Retry`."""
+        doubts, began = self._doubts, time.monotonic()
+        _, leads = await self.request(passage, "/db/query?level=strong&noparse", _NOTHING, deadline)
+        if leads and doubts == self._doubts:
+            self.trusted, self._leads_until = True, max(self._leads_until, began + LEASE_S)
+        return leads
+
+    async def position(self, passage: Passage, level: str, deadline: float) -> list[int]:
+        """The row of :data:`batch.POSITION`, at a consistency level. Raises :class:`Retry`."""
+        target = f"/db/query?level={level}&noparse"
+        (result, *_), _ = await self.request(passage, target, _POSITION, deadline)
+        if "no such table" in result.get("error", ""):
+            return [0, 0, 0, 0]
+        if not result.get("values"):
+            raise Retry(Refusal("unavailable", f"rqlited: {result.get('error')}"))
+        return result["values"][0]
+
+    async def confirm(self, call: Call, passage: Passage, consistency: str = "weak") -> int:
+        """Make sure that a read of the files from now on has this consistency. Returns how many
+        batches they must show for that. Raises :class:`Retry`."""
+        arrived = time.monotonic()
+        if consistency == "none":
+            return 0
+        if call.stand_in:
+            return (await self.position(passage, "strong", call.deadline))[1]
+        if consistency == "strong":
+            if not self.trusted:
+                await self.check_role(passage, call.deadline)
+            if not await self.barrier(passage, call.deadline):
+                raise not_leading()
+            return 0
+        while arrived >= self._leads_until:
+            if self._check is None:  # all reads that wait share one check
+                self._check = asyncio.create_task(self._checked(self._doors.again(passage)))
+            check = self._check
+            await asyncio.wait((check,), timeout=call.deadline - asyncio.get_running_loop().time())
+            if not check.done():
+                raise Refusal("query-timeout", call.too_late)
+            if (retry := check.result()) is not None:
+                raise Retry(retry.refusal)
+        return 0
+
+    async def _checked(self, passage: Passage) -> Retry | None:
+        began, deadline = time.monotonic(), asyncio.get_running_loop().time() + _CHECK_S
+        try:
+            await self.check_role(passage, deadline)
+            if self.trusted and time.monotonic() < began + SLOW_S:
+                self._leads_until = began + LEASE_S
+            elif not await self.barrier(passage, deadline):
+                return not_leading()
+        except Retry as retry:
+            return retry
+        finally:
+            self._check = None
+            self._doors.leave(passage)
+        return None
+
+    async def caught_up(
+        self, passage: Passage, deadline: float, run: Callable[[], Awaitable[Reply]]
+    ) -> Reply:
+        """The first reply of ``run`` in which the replica is not behind. Raises :class:`Retry`."""
+        reply = await run()
+        if reply.status == "behind":
+            clock = asyncio.get_running_loop().time
+            until = min(deadline, clock() + CATCH_UP_S)
+            await self.barrier(passage, deadline)  # its entry tells followers what is committed
+            while (reply := await run()).status == "behind":
+                if clock() > until:
+                    raise Retry(Refusal("unavailable", "this replica is behind its leader"))
+                await asyncio.sleep(_POLL_S)
+        return reply

@@ -1,0 +1,322 @@
+"""Takes a call to the node whose replica leads its database, and there to the right worker.
+
+These rules hold:
+
+- A call is forwarded whole, and for one hop only (F93). A member that does not lead says so, and
+  the first gateway tries the next one. It remembers who has answered.
+- A call is tried again only if it certainly had no effect, or is repeatable (F86). So clients do
+  not notice a change of the leader (F50).
+- An rqlited may go on leading while its node or its gateway is down. If nobody answers as the
+  leader for :data:`STAND_IN_AFTER_S`, the reachable member with the lowest peer id stands in.
+- Every call ends by its deadline (R37).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+from collections.abc import Awaitable, Callable
+from typing import Final, Literal
+
+import msgspec
+from attrs import frozen
+
+from runtime.gateway.calls import Call
+from runtime.gateway.frames import Door, Hop
+from runtime.gateway.problems import Refusal, Retry
+from runtime.gateway.routing.doors import Passage
+from runtime.gateway.routing.forwarding import Forwarding, NotEntered
+from runtime.gateway.routing.hops import ROUTES, Routes
+from runtime.gateway.routing.queues import Queues
+from runtime.gateway.routing.replica import Replica
+from runtime.gateway.routing.siblings import Siblings
+from runtime.gateway.routing.storage import recovers
+from runtime.gateway.routing.writer import FINAL, Services, Writer
+from runtime.gateway.upstream.client import Upstream
+from runtime.gateway.worker_config import WorkerConfig
+
+STAND_IN_AFTER_S: Final = 0.5
+STAND_IN_S: Final = 5.0
+"""How long a stand-in is used before the leader's gateway is tried again."""
+_LAST_WORD_S: Final = 0.5
+"""With less time left, a call is not tried again. Its client gets the cause, not just a timeout."""
+_PEER_S: Final = 3.0
+_POLL_S: Final = 0.05
+
+Place = Literal["any replica", "leader", "writer"]
+
+
+@frozen
+class Local:
+    """A database that is awake on this node."""
+
+    replica: Replica
+    writer: Writer
+    claim: str
+    """The name under which the worker with its writer listens."""
+
+
+Work = Callable[[Call, Local, Passage], Awaitable[bytes]]
+"""Answers a call on this node. Raises :class:`Retry` and :class:`Refusal`."""
+
+
+@frozen
+class _Server:
+    """Who has answered for a database last."""
+
+    hop: Hop | None
+    """None: this node."""
+    stands_in_until: float = 0.0
+    """Loop time; 0: it leads."""
+
+
+class Router:
+    """All calls of one worker that concern an awake database."""
+
+    def __init__(
+        self,
+        config: WorkerConfig,
+        services: Services,
+        queues: Queues,
+        upstream: Upstream,
+        routes: Routes,
+        forwarding: Forwarding,
+        siblings: Siblings,
+    ) -> None:
+        self._config, self._services, self._queues = config, services, queues
+        self._upstream, self._routes = upstream, routes
+        self._forwarding, self._siblings = forwarding, siblings
+        self._doors, self._storage = services.doors, services.storage
+        self._locals: dict[str, Local] = {}
+        """By incarnation."""
+        self._servers: dict[tuple[str, str], _Server] = {}
+        self._leaving = False
+        self._clock = asyncio.get_running_loop().time
+
+    # News from the node.
+
+    def opened(self, door: Door) -> None:
+        """A door has opened, perhaps to an rqlited that has restarted."""
+        if (local := self._locals.get(door.incarnation)) and local.replica.door != door:
+            local.replica.door = door
+            local.replica.doubt()
+
+    def new_leader(self, incarnation: str) -> None:
+        if local := self._locals.get(incarnation):
+            local.replica.doubt()
+            door = local.replica.door
+            server = self._servers.pop((door.app, door.name), None)
+            if server is not None and server.hop is not None:
+                self._forwarding.hops.avoid(server.hop)  # its machine may be gone
+
+    def forget(self, incarnation: str) -> None:
+        """The database hibernates, or was dropped."""
+        if local := self._locals.pop(incarnation, None):
+            self._siblings.release(local.claim)
+            self._servers.pop((local.replica.door.app, local.replica.door.name), None)
+
+    def leave(self) -> None:
+        """This worker is being replaced. Its successor becomes the writer of its databases."""
+        self._leaving = True
+        for local in self._locals.values():
+            self._siblings.release(local.claim)
+
+    # Calls.
+
+    def local(self, passage: Passage) -> Local:
+        """The database behind this passage."""
+        if (local := self._locals.get(passage.incarnation)) is None:
+            door = self._doors.of(passage)
+            if door is None:
+                raise Retry(Refusal("unavailable", "the database is not awake here any more"))
+            replica = Replica(door, self._doors, self._upstream)
+            # The password is in it, so no other user of the machine can take the name first.
+            secret = f"{door.url.rpartition('@')[0]} {door.file} {self._config.peer}"
+            claim = hashlib.sha256(secret.encode()).hexdigest()[:32]
+            local = Local(replica, Writer(replica, self._services), claim)
+            self._locals[passage.incarnation] = local
+        return local
+
+    async def run(self, call: Call, name: str, place: Place, work: Work) -> bytes:
+        """The JSON body of the answer: that of ``work`` on this node, or that of the gateway to
+        which the call was forwarded. Raises :class:`Refusal`."""
+        began = self._clock()
+        until = min(began + self._config.wait_timeout_s, call.deadline - _LAST_WORD_S)
+        tries = 0
+        while True:
+            way = await self.way(call, name, tries)
+            stand_in = tries > 0 and self._clock() > began + STAND_IN_AFTER_S
+            try:
+                return await self._round(call, name, way, place, work, stand_in)
+            except Retry as retry:
+                refusal = retry.refusal
+            except Refusal as error:
+                if error.type in FINAL and call.repeatable:
+                    call.doubt.there = False  # its key is stored, so no earlier try can happen
+                raise
+            finally:
+                if isinstance(way, Passage):
+                    self._doors.leave(way)
+            if self._clock() >= call.deadline:
+                raise Refusal("query-timeout", call.too_late)
+            if call.caller.forwarded:
+                raise Refusal("not-leading", refusal.detail)
+            self._routes.drop(call.app, name)
+            # While no member answers at all, this node is asked for the way only once more (F14).
+            hopeless = tries and not isinstance(way, Passage) and refusal.type != "not-leading"
+            if hopeless or self._clock() >= until:
+                if refusal.type == "not-leading":
+                    raise Refusal("unavailable", f"no member leads the database: {refusal.detail}")
+                raise refusal
+            tries += 1
+
+    async def _round(
+        self,
+        call: Call,
+        name: str,
+        way: Passage | tuple[Hop, ...],
+        place: Place,
+        work: Work,
+        stand_in: bool,
+    ) -> bytes:
+        """Try each member once. Raises :class:`Retry`."""
+        passage, hops = (way, ()) if isinstance(way, Passage) else (None, way)
+        key = (call.app, name)
+        if passage is not None and (call.caller.forwarded or place == "any replica"):
+            return await self._here(call, passage, place, work)
+        if passage is not None:
+            self.local(passage)  # so that it hears of a new leader
+
+        async def ask(members: tuple[Hop, ...] | None, stands_in_until: float = 0.0) -> bytes:
+            sent = msgspec.structs.replace(call, stand_in=True) if stands_in_until else call
+            if members is None:
+                if passage is None:
+                    raise Retry(Refusal("unavailable", "this node has no replica"))
+                hop, body = None, await self._here(sent, passage, place, work)
+            else:
+                hop, body = await self._forward(sent, members)
+            if hop is None and not stands_in_until:
+                return body
+            if len(self._servers) >= ROUTES:
+                self._servers.clear()
+            self._servers[key] = _Server(hop, stands_in_until)
+            return body
+
+        failures: list[Refusal] = []
+        if (server := self._servers.get(key)) is not None:
+            try:
+                if not server.stands_in_until or self._clock() < server.stands_in_until:
+                    return await ask(server.hop and (server.hop,), server.stands_in_until)
+            except Retry as retry:
+                failures.append(retry.refusal)
+            except Refusal as refusal:
+                if refusal.status >= 500:
+                    self._servers.pop(key, None)
+                raise
+            self._servers.pop(key, None)
+        if passage is not None:
+            try:
+                return await ask(None)
+            except Retry as retry:
+                failures.append(retry.refusal)
+            hops = await self._queues.others(call.app, name, call.deadline)
+        if server is not None and failures and not server.stands_in_until:
+            hops = tuple(hop for hop in hops if hop != server.hop) or hops
+        try:
+            if hops:
+                return await ask(hops)
+        except Retry as retry:
+            failures.append(retry.refusal)
+        if stand_in:
+            members = {hop.peer: (hop,) for hop in hops if not self._forwarding.hops.avoids(hop)}
+            own = {self._config.peer: None} if passage is not None else {}
+            if candidates := members | own:
+                return await ask(candidates[min(candidates)], self._clock() + STAND_IN_S)
+        raise Retry(next((one for one in failures if one.type == "not-leading"), failures[-1]))
+
+    async def _here(self, call: Call, passage: Passage, place: Place, work: Work) -> bytes:
+        local = self.local(passage)
+        try:
+            if place == "writer" and self._leaving:
+                try:
+                    return await self._siblings.ask(local.claim, call)
+                except Retry:
+                    pass  # nobody has taken its place yet
+            elif place == "writer" and not self._siblings.claim(local.claim):
+                return await self._siblings.ask(local.claim, call)
+            return await work(call, local, passage)
+        except Refusal as refusal:
+            if refusal.type != "may-have-committed" or not call.repeatable:
+                raise
+            call.doubt.there = True
+            raise Retry(refusal) from None
+
+    async def _forward(self, call: Call, hops: tuple[Hop, ...]) -> tuple[Hop, bytes]:
+        try:
+            return await self._forwarding.send(hops, call)
+        except NotEntered as error:
+            raise Retry(error.refusal) from None
+
+    async def to(self, call: Call, name: str, peer: str) -> bytes:
+        """The answer of this peer. Raises :class:`Retry` if it cannot be reached, or is no member.
+        When the database has just woken, this node may not have heard yet that the peer serves
+        it."""
+        server = self._servers.get((call.app, name))
+        if server is not None and server.hop is not None and server.hop.peer == peer:
+            return (await self._forward(call, (server.hop,)))[1]
+        until = min(call.deadline, self._clock() + _PEER_S)
+        while self._clock() < until:
+            for hop in await self._queues.others(call.app, name, call.deadline):
+                if hop.peer == peer:
+                    return (await self._forward(call, (hop,)))[1]
+            await asyncio.sleep(_POLL_S)
+        raise Retry(Refusal("unavailable", "that node cannot be reached"))
+
+    async def way(self, call: Call, name: str, tries: int) -> Passage | tuple[Hop, ...]:
+        """Where the call can go: a passage to the local replica, or the gateways of the nodes that
+        serve the database. ``tries``: how many have led nowhere. Raises :class:`Refusal`."""
+        if not self._room(call.app):
+            raise Refusal("busy", f"{self._in_flight} queries are in flight")
+        storage = self._storage
+        if not (tries or storage.closed or recovers(call)):
+            if (passage := self._doors.enter(call.app, name)) is not None:
+                return passage
+        by_write = self._config.writes_create
+        wanted = call.writes and by_write if call.creates is None else call.creates
+        room = recovers(call) or not storage.is_full(call.app)
+        storage.admit(call, name)
+        try:
+            way = await self._queues.way(
+                call.app,
+                name,
+                call.deadline,
+                forwarded=call.caller.forwarded,
+                # A database takes room on several nodes for good (F128, F144).
+                creates=wanted and call.caller.may("write") and room,
+                refused=tries,
+            )
+        except Refusal as refusal:
+            if refusal.type != "no-such-database":
+                raise
+            storage.admit(call, name)  # a recovery may have dropped it meanwhile
+            if wanted:
+                storage.check_new(call)
+            how = "its first write, or `torpor create`," if by_write else "`torpor create`"
+            raise Refusal(refusal.type, f"{refusal.detail}: {how} creates it") from None
+        try:
+            storage.admit(call, name)  # it may have waited since before the recovery
+        except Refusal:
+            if isinstance(way, Passage):
+                self._doors.leave(way)
+            raise
+        return way
+
+    @property
+    def _in_flight(self) -> int:
+        return self._doors.in_flight + self._forwarding.in_flight
+
+    def _room(self, app: str) -> bool:
+        """Queries whose clients have left may stay for ever. They must not keep out an application
+        that has only a few of them (F289)."""
+        most = self._config.in_flight
+        return self._in_flight < most or self._doors.in_flight_of(app) < most // 4

@@ -1,0 +1,245 @@
+"""The sandboxes of one worker: the processes in which SQL runs.
+
+A sandbox serves one application, and one request or session at a time. So a statement that crashes
+it, or never ends, takes nothing else with it. Their number is bounded, and shared out by
+:class:`Slots`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import time
+from collections import Counter, deque
+from contextlib import ExitStack
+from typing import Final
+
+import msgspec
+from attrs import define, frozen
+
+from runtime.gateway.calls import Call
+from runtime.gateway.problems import Refusal, Retry
+from runtime.gateway.sql.messages import Limits, Reply, Run, encode
+from runtime.gateway.untrusted.child import Ended
+from runtime.gateway.untrusted.processes import Confined, Processes
+
+REQUESTS: Final = 32
+"""How many sandboxes of a worker run requests without a session."""
+SESSIONS: Final = 256
+"""How many belong to sessions."""
+IDLE: Final = 16
+"""How many more wait for work."""
+_GRACE_S: Final = 0.5
+"""SQLite notices a deadline only between two instructions. After this time its process is
+killed."""
+_MARGIN_S: Final = 0.02
+"""A statement is interrupted so long before its call's deadline, so that the client is told why."""
+_LONG_S: Final = 0.1
+_PROCESS: Final = "runtime.gateway.session.process"
+_decode: Final = msgspec.msgpack.Decoder(Reply).decode
+
+_Tenant = tuple[str, str]
+
+
+@frozen
+class Source:
+    """The files of a database. ``name`` is the same as long as they are."""
+
+    name: str
+    paths: tuple[str, ...]
+
+    @classmethod
+    def running(cls, file: str) -> Source:
+        """The database at this path, which an rqlited has open."""
+        return cls(file, (file, f"{file}-wal", f"{file}-shm"))
+
+
+EMPTY: Final = Source("empty", ())
+
+
+class Crashed(Exception):
+    """The sandbox has ended, or was killed because it took too long (``late``)."""
+
+    def __init__(self, *, late: bool) -> None:
+        self.late = late
+
+    def refusal(self, call: Call) -> Refusal:
+        if self.late:
+            return Refusal("query-timeout", call.too_late)
+        return Refusal("limit-exceeded", "the statement has crashed SQLite; nothing was changed")
+
+
+class Slots:
+    """Shares ``total`` slots among applications, and each one's among its databases.
+
+    An application may take another slot only while it has fewer than are free, and a database only
+    while it has fewer than its application could still take. So whoever takes many leaves room for
+    the next one (dynamic thresholds, Choudhury and Hahne 1998)."""
+
+    def __init__(self, total: int) -> None:
+        self._free = total
+        self._apps = Counter[str]()
+        self._databases = Counter[_Tenant]()
+        self._waiting: dict[_Tenant, deque[asyncio.Future[None]]] = {}
+
+    def try_take(self, tenant: _Tenant) -> bool:
+        """Take a slot for an application and a database, if it may have one now."""
+        if self._databases[tenant] >= self._free - self._apps[tenant[0]]:
+            return False
+        self._free -= 1
+        self._apps[tenant[0]] += 1
+        self._databases[tenant] += 1
+        return True
+
+    async def take(self, tenant: _Tenant, deadline: float) -> None:
+        """Wait for a slot until this loop time. Raises :class:`Refusal`."""
+        if tenant not in self._waiting and self.try_take(tenant):
+            return
+        given = asyncio.get_running_loop().create_future()
+        self._waiting.setdefault(tenant, deque()).append(given)
+        self._grant()
+        try:
+            async with asyncio.timeout_at(deadline):
+                await given
+        except BaseException as error:
+            if not given.cancelled():
+                self.release(tenant)
+            if isinstance(error, TimeoutError):
+                raise Refusal("busy", "too many statements of this database are running") from None
+            raise
+
+    def release(self, tenant: _Tenant) -> None:
+        self._free += 1
+        self._apps[tenant[0]] -= 1
+        self._databases[tenant] -= 1
+        if not self._databases[tenant]:
+            del self._databases[tenant]
+        if not self._apps[tenant[0]]:
+            del self._apps[tenant[0]]
+        self._grant()
+
+    def _grant(self) -> None:
+        for tenant, waiters in [*self._waiting.items()]:
+            while waiters and waiters[0].cancelled():
+                waiters.popleft()
+            granted = bool(waiters) and self.try_take(tenant)
+            if granted:
+                waiters.popleft().set_result(None)
+            if granted or not waiters:
+                del self._waiting[tenant]
+                if waiters:  # its next one comes after all others
+                    self._waiting[tenant] = waiters
+
+
+@define(eq=False)
+class Sandbox:
+    """One process, as long as a request or a session has it."""
+
+    process: Confined
+    slots: Slots
+    tenant: _Tenant
+    most: int
+    """The largest reply, in bytes."""
+    busy: bool = False
+    """It has not answered, so nobody else can use it."""
+
+    async def run(self, source: Source, run: Run, deadline: float) -> Reply:
+        """Its reply, shortly after this loop time at the latest. Raises :class:`Crashed`, and
+        :class:`Retry` if the files cannot be opened."""
+        loop, channel = asyncio.get_running_loop(), self.process.channel
+        self.busy = True
+        try:
+            channel.tell(encode(run))
+            while True:
+                answer = await channel.answer(self.most, deadline + _GRACE_S - loop.time())
+                if (reply := _decode(answer)).status != "files":
+                    self.busy = False
+                    return reply
+                # A disk that hangs must not stop the worker.
+                async with asyncio.timeout_at(deadline):
+                    await loop.run_in_executor(None, self._give, source)
+        except (Ended, msgspec.MsgspecError, TimeoutError):
+            raise Crashed(late=loop.time() >= deadline) from None
+        except OSError as error:
+            raise Retry(
+                Refusal("unavailable", f"its files cannot be read: {error.strerror}")
+            ) from None
+
+    def _give(self, source: Source) -> None:
+        with ExitStack() as opened:
+            files: list[int] = []
+            for path in source.paths:
+                files.append(os.open(path, os.O_RDONLY | os.O_CLOEXEC))
+                opened.callback(os.close, files[-1])
+            self.process.give(files)
+
+
+def seconds_until(deadline: float) -> float:
+    """How long a statement may take in a call with this deadline, in loop time."""
+    return deadline - asyncio.get_running_loop().time() - _MARGIN_S
+
+
+class Sandboxes:
+    """All sandboxes of a worker."""
+
+    def __init__(self, limits: Limits) -> None:
+        self._processes = Processes(_PROCESS, (msgspec.json.encode(limits).decode(),), IDLE)
+        self._most = 4 * limits.result_bytes + 2 * limits.change_bytes + (16 << 20)
+        self._requests, self._sessions = Slots(REQUESTS), Slots(SESSIONS)
+        self._running: dict[Sandbox, tuple[str, float]] = {}
+        """Those with a request: its source, and when it began."""
+
+    async def prepare(self) -> None:
+        """Start the process that forks them, so that the first request does not wait for it."""
+        await self._processes.prepare()
+
+    async def run(self, tenant: _Tenant, source: Source, run: Run, deadline: float) -> Reply:
+        """Run requests without a session. If this is cancelled, their process is killed. Raises
+        :class:`Crashed`, :class:`Retry` and :class:`Refusal`."""
+        for last in (False, True):
+            await self._requests.take(tenant, deadline)
+            sandbox = await self._start(self._requests, tenant)
+            self._running[sandbox] = source.name, time.monotonic()
+            try:
+                return await sandbox.run(source, run, deadline)
+            except Crashed as crashed:  # something else may have killed it
+                if last or crashed.late or len(run.requests) > 1:
+                    raise
+            finally:
+                del self._running[sandbox]
+                self.release(sandbox)
+        raise AssertionError
+
+    def reads_long(self, file: str) -> bool:
+        """Whether a request without a session has been running for a while on this database."""
+        before = time.monotonic() - _LONG_S
+        return any(name == file and began < before for name, began in self._running.values())
+
+    async def for_session(self, app: str, name: str) -> Sandbox:
+        """A sandbox until :meth:`release`. Raises :class:`Refusal`."""
+        if not self._sessions.try_take((app, name)):
+            raise Refusal("busy", "this database has too many open transactions and sessions")
+        return await self._start(self._sessions, (app, name))
+
+    async def _start(self, slots: Slots, tenant: _Tenant) -> Sandbox:
+        try:
+            return Sandbox(await self._processes.take(tenant[0]), slots, tenant, self._most)
+        except BaseException as error:
+            slots.release(tenant)
+            if isinstance(error, OSError):
+                raise Refusal("busy", f"no process for SQL could be started: {error}") from None
+            raise
+
+    def release(self, sandbox: Sandbox) -> None:
+        """Its request or its session is over."""
+        if sandbox.busy:
+            self._processes.discard(sandbox.process)
+        else:
+            if sandbox.slots is self._sessions:
+                sandbox.process.channel.tell(b"")
+            self._processes.keep(sandbox.process)
+        sandbox.slots.release(sandbox.tenant)
+
+    async def end(self) -> None:
+        """The worker ends."""
+        await self._processes.end()

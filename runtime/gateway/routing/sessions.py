@@ -1,0 +1,406 @@
+"""The sessions of one worker: connections that keep something between the requests of a client.
+
+That is an open transaction, a temporary table or a cursor. These rules hold:
+
+- A session lives in the worker that has its database's writer. Its token names node and worker, so
+  every gateway can find it. It has a sandbox of its own, and keeps its database awake.
+- It takes the write lock at its first write, and keeps it until its transaction ends. If it is idle
+  for :data:`HOLDING_S` while others wait for the lock, it is rolled back.
+- A repeated step has no second effect: the last answer is kept, and a step that commits stores a
+  key in its batch. Before a client is told that its session is gone, that key is stored as failed.
+  So a session that is only cut off cannot commit afterwards (F314).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import re
+import secrets
+import time
+from collections import OrderedDict
+from collections.abc import Awaitable, Callable
+from typing import Final
+
+import msgspec
+from attrs import define, evolve, field, frozen
+
+from runtime.gateway.calls import Call
+from runtime.gateway.problems import Refusal, Retry
+from runtime.gateway.routing.doors import Passage
+from runtime.gateway.routing.router import Local, Router
+from runtime.gateway.routing.sandboxes import Crashed, Sandbox, seconds_until
+from runtime.gateway.routing.siblings import Siblings
+from runtime.gateway.routing.storage import growth_of
+from runtime.gateway.routing.writer import Services, origin
+from runtime.gateway.sql import lexer
+from runtime.gateway.sql.messages import Failure, Outcome, Position, Reply, Request, Run
+from runtime.gateway.worker_config import WorkerConfig
+
+HOLDING_S: Final = 5.0
+IDLE_S: Final = 30.0
+"""How long a transaction may be idle."""
+LONG_S: Final = 300.0
+"""How long a transaction may hold the write lock, and how long a session without a transaction, or
+with a cursor, may be idle."""
+GONE: Final = "transaction-gone"
+_POLL_S: Final = 0.25
+_ENDED: Final = 10_000
+"""Of so many sessions that have ended, a worker remembers how."""
+_ENDED_BYTES: Final = 4096
+_ORIGINS: Final = 32
+_TOKEN: Final = re.compile(
+    r"([0-9A-Za-z]+)\.([0-9a-f]{16})\.([0-9a-f]{8,9}-[0-9a-f]{24})\.([a-z0-9_-]+)"
+)
+_INTERRUPTED: Final = Failure(
+    "may-have-committed", "a part of this step was committed, and its session has ended"
+)
+
+
+@frozen
+class Token:
+    """What a client knows of its session."""
+
+    peer: str
+    """The node that has it."""
+    worker: str
+    """The worker of that node."""
+    id: str
+    """Begins with the time at which it began, in Unix seconds."""
+    database: str
+
+    def __str__(self) -> str:
+        return f"{self.peer}.{self.worker}.{self.id}.{self.database}"
+
+    @classmethod
+    def read(cls, text: str) -> Token:
+        """Raises :class:`Refusal`."""
+        found = _TOKEN.fullmatch(text)
+        if found is None:
+            raise Refusal("bad-request", "the token must be what an earlier step has answered")
+        return cls(*found.groups())
+
+    @property
+    def began(self) -> int:
+        return int(self.id.partition("-")[0], 16)
+
+
+@define(eq=False)
+class Session:
+    """One session. After its end it is kept for a while, without what it has held."""
+
+    token: Token
+    app: str
+    local: Local
+    passage: Passage
+    sandbox: Sandbox | None
+    """None: it has ended."""
+    stand_in: bool
+    used: float
+    last: Reply | None = None
+    """The last reply of its sandbox, without outcomes and changes."""
+    locked_at: float | None = None
+    """When it got the write lock, in loop time."""
+    origins: list[object] = field(factory=list[object])
+    steps: asyncio.Lock = field(factory=asyncio.Lock)
+    number: int = 0
+    """That of the last step."""
+    answer: bytes | Refusal | None = None
+    """The answer to the last step."""
+    because: str = "it has ended"
+    committed: bool | None = False
+    """Whether its last step has committed; None: that is not known."""
+
+    @property
+    def in_transaction(self) -> bool:
+        return self.sandbox is not None and self.last is not None and self.last.in_transaction
+
+    @property
+    def holds_something(self) -> bool:
+        last = self.last
+        held = last is not None and (last.in_transaction or last.cursor or last.temporary)
+        return held and self.sandbox is not None
+
+
+Step = Callable[[Call, Session], Awaitable[bytes]]
+"""Runs a step in its session, and returns the body of its answer. Raises :class:`Refusal`."""
+
+
+class Sessions:
+    """All sessions of a worker."""
+
+    def __init__(
+        self, config: WorkerConfig, services: Services, router: Router, siblings: Siblings
+    ) -> None:
+        self._config, self._services = config, services
+        self._router, self._siblings = router, siblings
+        self._place = secrets.token_hex(8)
+        self._open: dict[Token, Session] = {}
+        self._ended = OrderedDict[Token, Session]()
+        self._clock = asyncio.get_running_loop().time
+
+    async def begin(self, call: Call, name: str, local: Local, passage: Passage) -> Session:
+        """A new session on this node. Raises :class:`Refusal`."""
+        sandbox = await self._services.sandboxes.for_session(call.app, name)
+        id_ = f"{int(time.time()):x}-{secrets.token_hex(12)}"
+        token = Token(self._config.peer, self._place, id_, name)
+        own = self._services.doors.again(passage)
+        session = Session(token, call.app, local, own, sandbox, call.stand_in, self._clock())
+        self._open[token] = session
+        return session
+
+    def end(self, session: Session, because: str = "it has ended") -> None:
+        """Roll back what is open, and give back all that the session holds."""
+        sandbox, session.sandbox = session.sandbox, None
+        if sandbox is None:
+            return
+        session.because = because
+        self._unlock(session)
+        self._services.sandboxes.release(sandbox)
+        self._services.doors.leave(session.passage)
+        self._ended[session.token] = self._open.pop(session.token)
+        self.answered(session, session.answer)
+        if len(self._ended) > _ENDED:
+            self._ended.popitem(last=False)
+
+    def answered(self, session: Session, answer: bytes | Refusal | None) -> None:
+        """Keep the answer to its last step, in case that is repeated."""
+        large = isinstance(answer, bytes) and len(answer) > _ENDED_BYTES
+        session.answer = None if large and session.sandbox is None else answer
+        session.used = self._clock()
+
+    def _unlock(self, session: Session) -> None:
+        if session.locked_at is not None:
+            session.locked_at, session.origins = None, []
+            session.local.writer.release()
+
+    # Steps.
+
+    async def step(
+        self, call: Call, session: Session, request: Request, consistency: str = "weak"
+    ) -> Outcome:
+        """Run statements, and replicate what they commit. ``request.key`` is stored with that.
+
+        An error that the session survives is in the outcome. Otherwise the session ends, and this
+        raises :class:`Refusal`; or :class:`Retry`, if nothing of the step has happened."""
+        call = msgspec.structs.replace(call, stand_in=session.stand_in)
+        outcome = Outcome([], state=request.state)
+        session.committed = False
+        try:
+            await self._statements(call, session, request, consistency, outcome)
+        except BaseException as error:
+            refusal = error.refusal if isinstance(error, Retry) else error
+            if isinstance(error, Crashed):
+                refusal = error.refusal(call)
+            self.end(session, refusal.detail if isinstance(refusal, Refusal) else "it has failed")
+            if not isinstance(refusal, Refusal) or refusal.may_have_committed:
+                session.committed = None
+            elif session.committed or isinstance(error, Crashed) or refusal.type == "conflict":
+                outcome.error = Failure(refusal.type, refusal.detail, refusal.code)
+                return outcome
+            raise
+        return outcome
+
+    async def _statements(
+        self, call: Call, session: Session, request: Request, consistency: str, outcome: Outcome
+    ) -> None:
+        writer, door = session.local.writer, session.local.replica.door
+        rest, key = request.statements, request.key
+        if any(one.verb in lexer.WRITES for one in rest):
+            growth = growth_of(rest, keyed=False)
+            outcome.error = self._services.storage.failure(door.app, door.incarnation, growth)
+        while outcome.error is None:
+            part = msgspec.structs.replace(request, statements=rest, key=key)
+            reply = await self._run(call, session, part, consistency)
+            (ran,) = reply.outcomes
+            if ran.stored is not None:
+                raise Refusal(GONE, "somebody has asked for its outcome before it was sent")
+            done, rest = rest[: len(ran.results)], rest[len(ran.results) :]
+            outcome.results += ran.results
+            outcome.error, outcome.state = ran.error, ran.state or outcome.state
+            if reply.status == "lock":
+                if not rest or rest[0].verb not in lexer.WRITES or session.locked_at is not None:
+                    raise Refusal("sql-refused", "this statement cannot write")
+                await writer.acquire(call.deadline)
+                session.locked_at = self._clock()
+                continue
+            if session.locked_at is not None and len(session.origins) < _ORIGINS:
+                session.origins.append(origin(call, done))
+            if session.locked_at is not None and not reply.in_transaction:
+                rolled_back = not reply.changes and bool(done) and done[-1].verb == "rollback"
+                if reply.status == "done" and not rolled_back:
+                    whole = not rest or outcome.error is not None
+                    result = outcome if whole else Outcome(error=_INTERRUPTED)
+                    keys = writer.key(request.key, "", result) if request.key else []
+                    await writer.commit(call, session.passage, reply.changes, keys, session.origins)
+                    session.committed, key = True, ""
+                self._unlock(session)
+            if not rest:
+                return
+
+    async def _run(self, call: Call, session: Session, request: Request, consistency: str) -> Reply:
+        replica, passage, sandbox = session.local.replica, session.passage, session.sandbox
+        assert sandbox is not None
+        mode = "open" if session.last is None else "resume"
+
+        def run(lock: Position | None, batches: int = 0) -> Awaitable[Reply]:
+            request.seconds = seconds_until(call.deadline)
+            message = Run(replica.source.name, [request], lock, batches, mode)
+            return sandbox.run(replica.source, message, call.deadline)
+
+        last = session.last
+        if session.locked_at is not None and (last is None or last.status == "lock"):
+            reply = await session.local.writer.run(call, passage, run)
+        elif last is not None and last.pinned and (last.in_transaction or not request.statements):
+            reply = await run(None)
+        else:
+            batches = await replica.confirm(call, passage, consistency)
+            reply = await replica.caught_up(passage, call.deadline, lambda: run(None, batches))
+        if len(reply.outcomes) != 1:
+            raise Crashed(late=False)
+        session.last = msgspec.structs.replace(reply, outcomes=[], changes=[])
+        return reply
+
+    async def resume(
+        self,
+        call: Call,
+        token: Token,
+        number: int,
+        step: Step,
+        key: str,
+        settled: Callable[[Outcome], bytes],
+    ) -> bytes:
+        """Answer a later step, wherever its session is. ``number``: that of the step, or 0.
+
+        If the session is gone, ``settled`` gets what is stored under ``key``, which says for good
+        whether the step has happened. Raises :class:`Refusal`."""
+        call = msgspec.structs.replace(call, once=True, creates=False)
+        because = "the node or the worker that had it cannot be reached"
+        try:
+            if call.settling:
+                pass
+            elif token.peer != self._config.peer:
+                if not call.caller.forwarded:
+                    return await self._router.to(call, token.database, token.peer)
+            elif token.worker != self._place:
+                return await self._siblings.ask(token.worker, call)
+            elif (session := self._find(call, token)) is not None:
+                if (answer := await self._in_order(call, session, number, step)) is not None:
+                    return answer
+                because = session.because
+                if session.committed is False:
+                    return settled(Outcome(error=Failure(GONE, because)))
+                if session.committed and not number:
+                    return settled(Outcome())
+        except Retry:
+            pass
+        except Refusal as refusal:
+            if refusal.type != "may-have-committed":
+                raise
+            call.doubt.there = True
+        if not call.caller.may("write"):
+            return settled(Outcome(error=Failure(GONE, because)))
+        return await self.settle(call, token, key, settled, because)
+
+    def _find(self, call: Call, token: Token) -> Session | None:
+        session = self._open.get(token) or self._ended.get(token)
+        return session if session is not None and session.app == call.app else None
+
+    async def _in_order(
+        self,
+        call: Call,
+        session: Session,
+        number: int,
+        step: Step,
+    ) -> bytes | None:
+        """The answer to a step, after all earlier ones. None: the session has ended."""
+        try:
+            async with asyncio.timeout_at(call.deadline):
+                await session.steps.acquire()
+        except TimeoutError:
+            raise Refusal("query-timeout", call.too_late, call.writes) from None
+        try:
+            if number and number < session.number:
+                if session.sandbox is None:
+                    return None
+                raise Refusal("bad-request", f"step {session.number} has come before step {number}")
+            if not number or number != session.number:
+                if session.sandbox is None:
+                    return None
+                session.number, session.answer = number or session.number, None
+                try:
+                    session.answer = await step(call, session)
+                except Retry:
+                    return None
+                except Refusal as refusal:
+                    if session.committed is None:
+                        return None
+                    session.answer = refusal
+            if isinstance(session.answer, Refusal):
+                raise session.answer
+            return session.answer
+        finally:
+            self.answered(session, session.answer)
+            session.steps.release()
+
+    async def settle(
+        self, call: Call, token: Token, key: str, settled: Callable[[Outcome], bytes], because: str
+    ) -> bytes:
+        """Give ``settled`` the outcome that is stored under this key. If there is none, the step
+        has not happened, and from now on it cannot. Raises :class:`Refusal`."""
+        if time.time() - token.began > self._config.idempotency_ttl_s / 2:
+            raise Refusal(GONE, "it is too long ago: nobody knows any more", call.writes)
+
+        async def work(call: Call, local: Local, passage: Passage) -> bytes:
+            if (session := self._find(call, token)) is not None and not session.steps.locked():
+                self.end(session, "somebody has asked for its outcome")
+            request = Request([], key=key, rejected=Failure(GONE, because))
+            outcome = await local.writer.submit(call, passage, request, "")
+            call.doubt.there = False
+            return settled(outcome)
+
+        asking = msgspec.structs.replace(call, once=True, creates=False, settling=True)
+        try:
+            return await self._router.run(asking, token.database, "writer", work)
+        except Refusal as refusal:
+            if refusal.type == "no-such-database":
+                return settled(Outcome(error=Failure(GONE, "its database was dropped")))
+            # Whoever asks by a commit may have sent one before.
+            doubt = call.writes and (refusal.may_have_committed or refusal.status >= 500)
+            raise evolve(refusal, may_have_committed=doubt) from None
+
+    # Ending those that nobody uses.
+
+    def forget(self, incarnation: str) -> None:
+        """The database was dropped, or has left this node."""
+        for session in [*self._open.values()]:
+            if session.passage.incarnation == incarnation and not session.steps.locked():
+                self.end(session, "its database was dropped, or has moved")
+
+    def has_old_snapshot(self, file: str) -> bool:
+        """Whether a session may read an older state than the newest of the database at this
+        path."""
+        return any(
+            session.local.replica.door.file == file
+            and session.locked_at is None
+            and (session.last is None or session.last.pinned or session.steps.locked())
+            for session in self._open.values()
+        )
+
+    async def run(self) -> None:
+        """Until cancelled."""
+        self._siblings.claim(self._place)
+        while True:
+            await asyncio.sleep(_POLL_S)
+            for session in [*self._open.values()]:
+                if not session.steps.locked() and (because := self._overdue(session)):
+                    self.end(session, because)
+
+    def _overdue(self, session: Session) -> str | None:
+        now, last = self._clock(), session.last
+        if session.locked_at is not None:
+            if now - session.used > HOLDING_S and session.local.writer.contended:
+                return f"it was idle for {HOLDING_S:g} s while others waited for its write lock"
+            if now - session.locked_at > LONG_S:
+                return f"it has held the write lock for {LONG_S:g} s"
+        limit = IDLE_S if last is not None and last.in_transaction and not last.cursor else LONG_S
+        return f"it was idle for {limit:g} s" if now - session.used > limit else None

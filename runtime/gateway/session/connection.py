@@ -1,0 +1,490 @@
+"""One SQLite connection to a replica's files, and one statement on it.
+
+A statement does what it does in SQLite, with these exceptions (``specs/sql.md``): it reaches
+nothing outside its database, it cannot write Torpor's own tables, and a definition has to be one
+that rqlited can store.
+"""
+
+from __future__ import annotations
+
+import importlib.util
+import math
+import re
+import time
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from typing import Any, Final, TypeVar
+
+import apsw
+
+from runtime.gateway.session import pragmas
+from runtime.gateway.session.errors import Aborted, Failed, NeedsLock, failed
+from runtime.gateway.session.recorder import Recorder, Use
+from runtime.gateway.session.results import Cursor, Description
+from runtime.gateway.session.snapshot import Snapshot, SnapshotLost, connect
+from runtime.gateway.sql import lexer
+from runtime.gateway.sql.definitions import MODULES, why_not_storable
+from runtime.gateway.sql.lexer import literal, quoted
+from runtime.gateway.sql.messages import (
+    KEYS,
+    RESERVED,
+    STATE,
+    Form,
+    Limits,
+    Position,
+    State,
+    Statement,
+    Vacuum,
+)
+
+T = TypeVar("T")
+
+_MODULES: Final = (*MODULES, "vec_each", "json_each", "json_tree", "jsonb_each", "jsonb_tree")
+_OUTSIDE: Final = ("load_extension", "fts3_tokenizer")
+_WRITING: Final = (apsw.SQLITE_INSERT, apsw.SQLITE_UPDATE, apsw.SQLITE_DELETE)
+_VECTOR_CHUNKS: Final = re.compile(r"_vector_chunks\d\d\Z")
+"""Shadow tables that sqlite-vec does not declare as such, so SQLite would not protect them."""
+_CACHED: Final = lexer.DML | {"select"}
+_CACHE_KIB: Final = 1000
+_PROGRESS: Final = 20_000
+"""Instructions of SQLite between two checks of the deadline: about half a millisecond."""
+_REFRESHES: Final = 100
+_DESTRUCTIVE: Final = ("CASCADE", "SET NULL", "SET DEFAULT")
+
+
+def load_vector_search(db: Any) -> None:
+    """Give a connection sqlite-vec. In a sandbox this works only if it has been loaded before."""
+    db.enable_load_extension(True)
+    db.load_extension(_VECTOR_LIBRARY, "sqlite3_vec_init")
+    db.enable_load_extension(False)
+
+
+def _only_prepare(*_: object) -> bool:
+    return False
+
+
+def _vector_library() -> str:
+    package = importlib.util.find_spec("sqlite_vec")  # importing it would load numpy
+    assert package is not None
+    return str(Path(str(package.origin)).with_name("vec0.so"))
+
+
+_VECTOR_LIBRARY: Final = _vector_library()
+
+
+class Connection:
+    """``files``: see :class:`Snapshot`. Call :meth:`refresh` and :meth:`adopt` before the first
+    statement."""
+
+    def __init__(self, files: Sequence[int], limits: Limits) -> None:
+        self.snapshot = Snapshot(files)
+        self._limits = limits
+        self._db: Any = connect(self.snapshot)
+        db = self._db
+        load_vector_search(db)
+        db.drop_modules(_MODULES)
+        db.config(apsw.SQLITE_DBCONFIG_DEFENSIVE, 1)
+        db.limit(apsw.SQLITE_LIMIT_EXPR_DEPTH, limits.depth)
+        db.limit(apsw.SQLITE_LIMIT_VARIABLE_NUMBER, limits.parameters)
+        db.limit(apsw.SQLITE_LIMIT_WORKER_THREADS, 0)
+        for counter in (self.last_insert_rowid, self.changes, self.total_changes):
+            db.create_scalar_function(counter.__name__, counter, 0, flags=apsw.SQLITE_INNOCUOUS)
+        db.set_progress_handler(lambda: time.monotonic() > self.deadline, _PROGRESS)
+        self.recorder = Recorder(db, self.snapshot, self._uses, limits.change_bytes)
+        self.deadline = math.inf
+        """In monotonic seconds. After it, a statement is interrupted."""
+        self.position = Position()
+        self.foreign_keys = True
+        """The database's default."""
+        self.implicit = False
+        """The gateway has begun the transaction, not the client."""
+        self._current = self._configured = False
+        self._cookie: bytes | None = None
+        self._root = 0
+        """The page of our state table; 0 if no writer has made it yet."""
+        self._age = 0
+        """Part of the text of each cached statement. apsw would otherwise describe its columns by
+        the schema that it was first prepared with."""
+        self._defined = self._created = False
+        self._pragmas: dict[str, str] = {}
+        self._defaults: dict[str, str] = {}
+        self._state: State | None = None
+        self._counted = False
+        self._total = 0
+        self._keys_stay_on = False
+        self._client = self._preparing = False
+        self._permitted = self._denied = ""
+        self._used: list[Use] | None = None
+        self._description: Description = ()
+        self._compiled = 0
+        db.authorizer = self._authorize
+
+    def close(self) -> None:
+        self.deadline = math.inf
+        self._db.close(True)
+
+    @property
+    def in_transaction(self) -> bool:
+        return self._db.in_transaction
+
+    @property
+    def has_temporary(self) -> bool:
+        """Whether it has temporary tables, views or triggers."""
+        return self._created and bool(self._query("SELECT 1 FROM temp.sqlite_schema LIMIT 1"))
+
+    def _query(self, sql: str, args: Sequence[Any] = ()) -> list[tuple[Any, ...]]:
+        return self._db.execute(sql, args).fetchall()
+
+    # The snapshot and the write lock.
+
+    def refresh(self) -> None:
+        """Move to the newest state of the replica. The snapshot must not be pinned. Raises
+        :class:`FilesReplaced`, :class:`SnapshotLost` and :class:`Failed`."""
+        for tries_left in reversed(range(_REFRESHES)):
+            try:
+                if self.snapshot.refresh() or not self._current:
+                    self._current = False
+                    self._read_state()
+                    self._current = True
+                return
+            except SnapshotLost:
+                if not tries_left or self.snapshot.pinned:
+                    raise
+            except apsw.Error as error:
+                raise failed(error) from None
+
+    def _read_state(self) -> None:
+        if (cookie := self.snapshot.xRead(4, 40)) != self._cookie:
+            self._schema_changed()
+            self._query("PRAGMA writable_schema = RESET")
+            if not self._configured:
+                pages = self._limits.database_bytes // self.snapshot.page_size
+                self._query(
+                    "PRAGMA journal_mode = MEMORY; PRAGMA temp_store = MEMORY; "
+                    f"PRAGMA cache_size = -{_CACHE_KIB}; PRAGMA max_page_count = {pages}"
+                )
+                self._configured = True
+            found = self._query("SELECT rootpage FROM main.sqlite_schema WHERE name = ?", (STATE,))
+            self._root, self._cookie = found[0][0] if found else 0, cookie
+        self.snapshot.identify_by(self._root or 1)
+        sql = f"SELECT epoch, batches, foreign_keys FROM main.{STATE}"
+        ((epoch, batches, foreign_keys),) = self._query(sql) if self._root else [(0, 0, True)]
+        self.position, self.foreign_keys = Position(epoch, batches), bool(foreign_keys)
+        self._apply_foreign_keys()
+
+    def _schema_changed(self) -> None:
+        self._age += 1
+        self.recorder.schema_changed()
+
+    def rollback(self) -> None:
+        """End the transaction, if there is one."""
+        deadline, self.deadline = self.deadline, math.inf
+        if self._db.in_transaction:
+            self.run(Statement("ROLLBACK", "rollback"), Form(), 0, 0)
+        self.deadline = deadline
+
+    def unlock(self) -> None:
+        """Give up the write lock, and all own writes: from now on the replica has them, or not."""
+        self.recorder.take()
+        if self.snapshot.writable:
+            self.snapshot.writable = self._current = False
+            self.snapshot.discard()
+        if self._defined:  # the replica may keep the same definitions on other pages
+            self._defined, self._cookie, self._current = False, None, False
+
+    def stored(self, key: str) -> tuple[str, bytes] | None:
+        """The digest and the outcome that are stored for an idempotency key."""
+        sql = f"SELECT CAST(digest AS TEXT), CAST(outcome AS BLOB) FROM main.{KEYS} WHERE key = ?"
+        found = self._query(sql, (key,))
+        return (found[0][0] or "", found[0][1] or b"") if found else None
+
+    # What a session remembers.
+
+    def adopt(self, state: State | None) -> None:
+        """Become the connection of the next client. None: that has no session."""
+        wanted = {} if state is None else state.pragmas
+        if wanted != self._pragmas:
+            for name in [*self._pragmas]:
+                self._set(name, self._defaults[name])
+            self._pragmas = {}
+            for name in pragmas.SETTINGS.intersection(wanted):
+                self._set(name, wanted[name])
+            self._apply_foreign_keys()
+        self._state, self._counted, self._total = state, False, self._db.total_changes()
+        self._db.set_last_insert_rowid(0 if state is None else state.last_insert_rowid)
+
+    def state(self) -> State | None:
+        """What the client has to remember for its next request."""
+        if self._state is None:
+            return None
+        counters = self.last_insert_rowid(), self.changes(), self.total_changes()
+        return State(dict(self._pragmas), *counters)
+
+    def _set(self, name: str, value: str) -> None:
+        self._remember(name, value)
+        if name != "foreign_keys":
+            self._query(f"PRAGMA {name} = {literal(value.replace(chr(0), ''))}")
+
+    def _remember(self, name: str, value: str) -> None:
+        if name not in self._defaults:
+            found = self._query(f"PRAGMA {name}")
+            self._defaults[name] = str(found[0][0]) if found else "0"
+        self._pragmas[name] = value
+
+    def _apply_foreign_keys(self) -> None:
+        value = self._pragmas.get("foreign_keys")
+        enabled = self.foreign_keys if value is None else pragmas.is_on(value)
+        self._db.config(apsw.SQLITE_DBCONFIG_ENABLE_FKEY, int(enabled))
+
+    # Many clients use one connection in turn, so SQLite's own counters would tell of the others.
+
+    def last_insert_rowid(self) -> int:
+        found: int = self._db.last_insert_rowid()
+        if not (found or self._counted or self.recorder.rows):
+            self._remembered("last_insert_rowid")
+        return found
+
+    def changes(self) -> int:
+        if self._counted or self.recorder.nested:
+            return self._db.changes()
+        return self._remembered("changes").changes
+
+    def total_changes(self) -> int:
+        state = self._state if self._counted else self._remembered("total_changes")
+        return self._db.total_changes() - self._total + (state.total_changes if state else 0)
+
+    def _remembered(self, function: str) -> State:
+        if self._state is None:
+            raise Failed(
+                "sql-refused",
+                f"{function}() does not know of earlier requests: send it in the same request as "
+                "the write, use a session, or use rows_affected and last_insert_id of the answer",
+            )
+        return self._state
+
+    # Statements.
+
+    def run(
+        self, statement: Statement, form: Form, max_rows: int, max_bytes: int, *, page: bool = False
+    ) -> tuple[tuple[int, int] | None, Cursor | None, bytes]:
+        """Run one statement, and record what it changes.
+
+        Returns the number of changed rows and the id of the inserted one, unless it only reads; and
+        its cursor with what :meth:`Cursor.read` gives, if it has columns. With ``page`` the cursor
+        may stay open. Raises :class:`Failed`, :class:`Aborted`, :class:`NeedsLock`,
+        :class:`SnapshotLost` and MemoryError."""
+        db, verb = self._db, statement.verb
+        sql = self._rewritten(statement)
+        last_id, total = db.last_insert_rowid(), db.total_changes()
+        self.snapshot.wants_lock = False
+        cursor, rows, error = None, b"", None
+        try:
+            self.recorder.before(statement)
+            try:
+                if sql:
+                    cursor = self.open(statement, form, sql)
+                if cursor is not None:
+                    rows = self.read(cursor, max_rows, max_bytes, page=page)
+            except Failed as failure:
+                if self.snapshot.wants_lock:
+                    raise NeedsLock from None
+                # Closing a statement with RETURNING keeps its rows, which its client will not get.
+                if verb in lexer.WRITES and cursor is not None and not failure.failure.code:
+                    raise Aborted(failure.failure.type, failure.failure.detail) from None
+                error = failure
+            self._counted = self._counted or verb in lexer.DML or db.total_changes() != total
+            if verb in lexer.DDL:
+                self._defined = self._defined or self.snapshot.writable
+                self._created = True
+            if verb not in _CACHED and verb not in lexer.CONTROL:
+                self._schema_changed()
+            elif self._created and (error is not None or verb.startswith("rollback")):
+                self._age += 1
+            counts = self._counts(verb, last_id, cursor)
+            portable = self.recorder.rows > 0 and self._is_portable()
+            self.recorder.after(statement, succeeded=error is None, portable=portable)
+        except apsw.Error as ours:  # while changes were recorded
+            failure = failed(ours).failure
+            raise Aborted(failure.type, failure.detail, failure.code) from None
+        if not db.in_transaction:
+            self._keys_stay_on = False
+            if verb != "pragma":  # SQLite switches it off at each commit
+                self._pragmas.pop("defer_foreign_keys", None)
+        if error is not None:
+            raise error
+        return counts, cursor, rows
+
+    def open(self, statement: Statement, form: Form, sql: str = "") -> Cursor | None:
+        """Begin a statement. None: it has no columns, and is done. Raises :class:`Failed`."""
+        cached = statement.verb in _CACHED
+        sql = sql or self._rewritten(statement)
+        cursor = self._db.cursor()
+        cursor.exec_trace = self._on_prepared
+        self._description, self._compiled = (), 0 if statement.verb else 1
+        self._client = self._preparing = True
+        try:
+            # No statement of ours begins with a comment, so a client never gets one from the cache.
+            cursor.execute(f"/*{self._age}*/{sql}", statement.args or (), can_cache=cached)
+            if not self._description:
+                cursor.fetchall()
+                return None
+        except Exception as error:  # noqa: BLE001 (it is raised again)
+            cursor.close(True)
+            raise self._translated(error) from None
+        finally:
+            self._client = self._preparing = False
+            self._permitted = ""
+        return Cursor(cursor, self._description, form)
+
+    def read(self, cursor: Cursor, max_rows: int, max_bytes: int, *, page: bool) -> bytes:
+        """:meth:`Cursor.read`, with errors as in :meth:`run`. A cursor that fails is closed."""
+        return self._stepping(cursor, lambda: cursor.read(max_rows, max_bytes, page=page))
+
+    def repeats(self, cursor: Cursor, earlier: Cursor) -> bool:
+        """:meth:`Cursor.repeats`, in the same way."""
+        return self._stepping(cursor, lambda: cursor.repeats(earlier))
+
+    def _stepping(self, cursor: Cursor, step: Callable[[], T]) -> T:
+        self._client = True
+        try:
+            return step()
+        except Exception as error:  # noqa: BLE001 (it is raised again)
+            cursor.close()
+            raise self._translated(error) from None
+        finally:
+            self._client = False
+
+    def _translated(self, error: BaseException) -> BaseException:
+        denied, self._denied = self._denied, ""
+        if isinstance(error, apsw.Error):
+            return Failed("sql-refused", denied, "SQLITE_AUTH") if denied else failed(error)
+        if isinstance(error, KeyError):
+            return Failed("sql-error", f"no argument for the parameter {error}", "SQLITE_RANGE")
+        if isinstance(error, UnicodeDecodeError):
+            return Failed("value-not-exact", "a name or a message is not UTF-8")
+        if isinstance(error, ValueError | TypeError | OverflowError):
+            return Failed("sql-error", str(error), "SQLITE_MISUSE")
+        return error
+
+    def _on_prepared(self, cursor: Any, _sql: str, _args: Any) -> bool:
+        self._compiled += 1
+        if self._compiled > 1:
+            raise Aborted("sql-refused", "the text could not be split into statements")
+        self._description, self._preparing = cursor.get_description(), False
+        return True
+
+    def _counts(self, verb: str, last_id: int, cursor: Cursor | None) -> tuple[int, int] | None:
+        if verb not in lexer.DML:
+            return (0, 0) if cursor is None else None
+        now: int = self._db.last_insert_rowid()
+        inserted = verb == "insert" and (now != last_id or self.recorder.inserted == now)
+        return self._db.changes(), now if inserted else 0
+
+    def _is_portable(self) -> bool:
+        harmless = ("foreign_keys", "defer_foreign_keys")
+        semantic = pragmas.SEMANTIC.intersection(self._pragmas).difference(harmless)
+        return not semantic and not self.has_temporary
+
+    def _rewritten(self, statement: Statement) -> str:
+        """The text for SQLite; empty if there is nothing to run. Raises :class:`Failed`."""
+        sql, verb = statement.sql, statement.verb
+        if verb in _CACHED:
+            return sql
+        if verb in lexer.PRAGMAS:
+            return self._pragma(statement)
+        if verb == "vacuum":
+            return self._vacuum(sql)
+        if verb in ("create", "alter") and (reason := why_not_storable(sql)):
+            raise Failed("sql-refused", reason)
+        if verb == "drop" and self._keys_stay_on:
+            self._check_children(sql)
+        return sql
+
+    def _pragma(self, statement: Statement) -> str:
+        name, value = lexer.pragma(statement.sql)
+        if name in pragmas.ANSWERED:
+            return pragmas.ANSWERED[name]
+        if name == "optimize" and not self.snapshot.writable:
+            raise NeedsLock
+        if statement.verb != "pragma" or name in pragmas.INSPECTING:
+            self._permitted = name
+        elif value is None:
+            return "" if name in pragmas.ACTIONS else statement.sql
+        elif name in pragmas.REFUSED or (name == "writable_schema" and pragmas.is_on(value)):
+            raise Failed("sql-refused", f"PRAGMA {name} cannot be set")
+        elif name not in pragmas.SETTINGS:
+            return ""
+        elif name == "foreign_keys":
+            # Within a transaction SQLite ignores it. But this client has not asked for one.
+            if self.implicit or not self._db.in_transaction:
+                self._remember(name, value)
+                self._apply_foreign_keys()
+            else:
+                self._keys_stay_on = not pragmas.is_on(value)
+            return ""
+        else:
+            self._remember(name, value)
+            self._permitted = name
+        return statement.sql
+
+    def _check_children(self, sql: str) -> None:
+        """A migration that has switched foreign keys off in vain must not lose child rows."""
+        *head, last = map(lexer.unquoted, lexer.tokens(sql))
+        if "table" not in map(str.lower, head) or not self._query("PRAGMA foreign_keys")[0][0]:
+            return
+        for (child,) in self._query("SELECT name FROM main.sqlite_schema WHERE type = 'table'"):
+            keys = self._query(f"PRAGMA main.foreign_key_list({quoted(child)})")
+            harmed = any(key[2].lower() == last.lower() and key[6] in _DESTRUCTIVE for key in keys)
+            if harmed and child.lower() != last.lower():
+                if self._query(f"SELECT 1 FROM main.{quoted(child)} LIMIT 1"):
+                    raise Failed(
+                        "sql-refused",
+                        f"this would delete or change rows of {child}, because PRAGMA foreign_keys "
+                        "= OFF has no effect within a transaction: send it before BEGIN",
+                    )
+
+    def _vacuum(self, sql: str) -> str:
+        if lexer.words(sql, 3)[2]:
+            raise Failed("sql-refused", "VACUUM INTO writes a file: use an export")
+        if self._db.in_transaction:
+            raise Failed("sql-error", "cannot VACUUM from within a transaction", "SQLITE_ERROR")
+        if not self.snapshot.writable:
+            raise NeedsLock
+        self.recorder.add(Vacuum())
+        return ""
+
+    def _uses(self, statement: Statement) -> list[Use]:
+        cursor = self._db.cursor()
+        cursor.exec_trace = _only_prepare
+        self._used = used = list[Use]()
+        try:
+            cursor.execute(statement.sql, statement.args or (), can_cache=False)
+        except apsw.ExecTraceAbort:
+            pass
+        finally:
+            self._used = None
+        return used
+
+    def _authorize(self, action: int, first: str | None, second: str | None, *_: Any) -> int:
+        if self._used is not None:
+            self._used.append((action, first, second))
+        if not self._client or action == apsw.SQLITE_READ:
+            return apsw.SQLITE_OK
+        name = (first or "").lower()
+        if action == apsw.SQLITE_ATTACH:
+            self._denied = "ATTACH is not allowed: a session has one database"
+        elif action == apsw.SQLITE_FUNCTION and second in _OUTSIDE:
+            self._denied = f"{second}() is not allowed"
+        elif action in _WRITING and (
+            name.startswith(RESERVED) or (self._preparing and _VECTOR_CHUNKS.search(name))
+        ):
+            self._denied = f"table {first} may not be modified"
+        elif action == apsw.SQLITE_ALTER_TABLE and (second or "").lower().startswith(RESERVED):
+            self._denied = f"table {second} may not be altered"
+        elif action == apsw.SQLITE_PRAGMA and name != self._permitted:
+            if name in pragmas.INSPECTING or (second is None and name not in pragmas.ACTIONS):
+                return apsw.SQLITE_OK
+            self._denied = f"PRAGMA {name} has to be a statement of its own"
+        else:
+            return apsw.SQLITE_OK
+        return apsw.SQLITE_DENY

@@ -1,0 +1,53 @@
+"""The ways in which a statement fails, and the problem type of each error of SQLite."""
+
+from __future__ import annotations
+
+from typing import Final
+
+import apsw
+
+from runtime.gateway.sql.messages import Failure
+
+_BY_TEXT: Final = (
+    ("Expression tree is too large", "sql-too-deep"),
+    ("Recursion limit", "sql-too-deep"),
+    ("parser stack overflow", "sql-too-deep"),
+    ("too many SQL variables", "too-many-parameters"),
+)
+_READ_ONLY_TABLE: Final = (" may not be modified", " may not be dropped", " may not be altered")
+
+
+class Failed(Exception):
+    """A statement has failed. Its transaction goes on, unless SQLite has rolled it back."""
+
+    def __init__(self, type: str, detail: str, code: str = "") -> None:
+        super().__init__(detail)
+        self.failure = Failure(type, detail, code)
+
+
+class Aborted(Failed):
+    """A statement has failed, and everything that is not replicated yet has to be discarded."""
+
+
+class NeedsLock(Exception):
+    """The statement needs the write lock. Nothing of it has happened."""
+
+
+def failed(error: apsw.Error) -> Failed:
+    """What a client is told of an error of SQLite."""
+    text = str(error)
+    if isinstance(error, apsw.BindingsError):
+        return Failed("sql-error", text, "SQLITE_RANGE")
+    number: int = getattr(error, "extendedresult", apsw.SQLITE_ERROR)
+    names = apsw.mapping_extended_result_codes, apsw.mapping_result_codes
+    code = str(names[0].get(number) or names[1].get(number & 0xFF, ""))
+    if isinstance(error, apsw.InterruptError):
+        return Failed("query-timeout", "the statement was ended by its timeout", code)
+    if isinstance(error, apsw.FullError):
+        return Failed("quota-reached", f"{text}: it would grow beyond database.max_size", code)
+    if code in ("SQLITE_CORRUPT", "SQLITE_NOTADB") or isinstance(error, apsw.IOError):
+        return Failed("storage-failed", text, code)
+    if code == "SQLITE_ERROR" and text.endswith(_READ_ONLY_TABLE):
+        return Failed("sql-refused", text, code)
+    kind = next((kind for begin, kind in _BY_TEXT if text.startswith(begin)), "sql-error")
+    return Failed(kind, text, code)

@@ -1,0 +1,92 @@
+"""The sandbox: a process that runs the SQL of one application, one request at a time.
+
+The kernel limits its memory, and it can open nothing. The worker gives it the files of a database
+when it asks for them, for reading only. It keeps the connections that it has used last.
+"""
+
+from __future__ import annotations
+
+import socket
+import sys
+import time
+from functools import partial
+from typing import Final
+
+import apsw
+import msgspec
+
+from runtime.gateway.session.connection import Connection, load_vector_search
+from runtime.gateway.session.runner import Runner
+from runtime.gateway.session.snapshot import FilesReplaced
+from runtime.gateway.sql.messages import Limits, Reply, Run, encode
+from runtime.gateway.untrusted import forking
+from runtime.gateway.untrusted.framing import receive, send
+from runtime.gateway.untrusted.limits import confine
+
+CONNECTIONS: Final = 32
+IDLE_S: Final = 30.0
+"""An unused connection is closed after so long: it may keep the files of a dropped database."""
+_FILES: Final = 3
+_decode: Final = msgspec.msgpack.Decoder(Run).decode
+
+
+class _Sandbox:
+    def __init__(self, channel: socket.socket, limits: Limits) -> None:
+        self._channel, self._limits = channel, limits
+        self._runners: dict[str, tuple[Runner, float]] = {}
+        """By source, with the time of the last use. The most recent one is last."""
+
+    def serve(self) -> None:
+        """Until the worker closes the socket. An empty message ends the session."""
+        source = ""
+        while (message := receive(self._channel)) is not None:
+            if message:
+                run = _decode(message)
+                source = run.source
+                send(self._channel, encode(self._run(run)))
+            elif source in self._runners:
+                self._runners[source][0].reset()
+            self._close_unused(source)
+
+    def _run(self, run: Run) -> Reply:
+        while True:
+            runner, _ = self._runners.pop(run.source, (None, 0))
+            if runner is None:
+                if run.session == "resume":
+                    sys.exit(1)  # its transaction is lost, which the worker has to notice
+                send(self._channel, encode(Reply("files")))
+                files = socket.recv_fds(self._channel, 1, _FILES)[1]
+                runner = Runner(Connection(files, self._limits), self._limits)
+            try:
+                reply = runner.run(run)
+            except FilesReplaced:
+                runner.close()
+            else:
+                self._runners[run.source] = runner, time.monotonic()
+                return reply
+
+    def _close_unused(self, current: str) -> None:
+        if current in self._runners and self._runners[current][0].broken:
+            self._runners.pop(current)[0].close()
+        while len(self._runners) > 1:
+            source, (runner, used) = next(iter(self._runners.items()))
+            if len(self._runners) <= CONNECTIONS and time.monotonic() < used + IDLE_S:
+                return
+            del self._runners[source]
+            runner.close()
+
+
+def _serve(channel: socket.socket, limits: Limits) -> None:
+    # Seed SQLite's generator while /dev/urandom can still be opened. Otherwise it would have its
+    # parent's state, or the time as its seed, and randomblob() could be guessed.
+    apsw.randomness(0)
+    apsw.randomness(1)
+    confine(limits.memory_bytes, given=_FILES * (CONNECTIONS + 1))
+    _Sandbox(channel, limits).serve()
+
+
+if __name__ == "__main__":
+    loaded = apsw.Connection(":memory:")
+    load_vector_search(loaded)
+    given = msgspec.json.decode(sys.argv[1], type=Limits)
+    sys.exit(forking.main(partial(_serve, limits=given)))

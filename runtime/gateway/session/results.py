@@ -1,0 +1,143 @@
+"""Writes the rows of a statement as JSON, exactly as SQLite has given them.
+
+Bytes become ``{"base64": …}``. A whole REAL keeps its point, and infinity is ``9e999``, as in
+SQLite's own JSON. This runs in the sandbox, so a large result costs the worker nothing but a copy.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import math
+from binascii import b2a_base64
+from collections.abc import Iterator, Sequence
+from itertools import islice
+from typing import Any, Final
+
+import orjson
+
+from runtime.gateway.session.errors import Failed
+from runtime.gateway.session.rqlite_values import RqliteValues
+from runtime.gateway.sql.messages import Form
+
+Description = Sequence[tuple[str, str | None]]
+"""The name and the declared type of each column."""
+
+PAGE_BYTES: Final = 4 << 20
+"""A page of a cursor ends after the rows with which it has so many bytes."""
+_CHUNK_BYTES: Final = 1 << 18
+_CHUNK_ROWS: Final = 256
+_EXACT: Final = 2**53 - 1
+"""A JavaScript number holds every integer up to this one."""
+
+
+class Cursor:
+    """The rows of one statement, which SQLite computes as they are read."""
+
+    def __init__(self, cursor: Any, description: Description, form: Form) -> None:
+        self._cursor, self._form = cursor, form
+        self._rows: Iterator[Any] = cursor
+        self._columns = [name for name, _ in description]
+        self._types = [(declared or "").lower() for _, declared in description]
+        self._rqlite = RqliteValues(self._types, form.blob_array) if form.rqlite else None
+        self._names = None if form.rows else _distinct(self._columns)
+        self._hash = hashlib.sha256()
+        self.count = 0
+        """How many rows have been read."""
+        self.done = False
+
+    def read(self, max_rows: int, max_bytes: int, *, page: bool = False) -> bytes:
+        """The members of a JSON object with the remaining rows. Raises :class:`Failed` if they
+        exceed a limit. With ``page``, it returns fewer instead, and ``more`` says so."""
+        parts: list[bytes] = []
+        first, size = self.count, 0
+        for part in self._chunks(max_rows if page else max_rows + 1):
+            parts.append(part)
+            size += len(part)
+            if size > max_bytes:
+                detail = "the result is too large (gateway.max_result): use LIMIT, or a cursor"
+                raise Failed("result-too-large", detail)
+            if page and size > PAGE_BYTES:
+                break
+        count = self.count - first
+        if count > max_rows:
+            raise Failed("too-many-rows", f"more than {max_rows} rows: use LIMIT, or a cursor")
+        rows = b",".join(parts)
+        if self._rqlite is not None:
+            return self._rqlite.members(self._columns, self._names, rows)
+        more = b"" if self.done else b',"more":true'
+        if self._names is not None:
+            return b'"items":[%b],"count":%d%b' % (rows, count, more)
+        described = orjson.dumps(self._columns), orjson.dumps(self._types)
+        return b'"columns":%b,"types":%b,"rows":[%b],"count":%d%b' % (*described, rows, count, more)
+
+    def repeats(self, earlier: Cursor) -> bool:
+        """Whether this cursor gives the same rows as an earlier one, as far as that was read."""
+        for _ in self._chunks(max(0, earlier.count + earlier.done - self.count)):
+            pass
+        return (self._columns, self._hash.digest()) == (earlier._columns, earlier._hash.digest())
+
+    def close(self) -> None:
+        """End the statement, whatever rows remain."""
+        self._cursor.close(True)
+
+    def _chunks(self, rows: int) -> Iterator[bytes]:
+        """So many more rows at most, as elements of a JSON array. Chunks stay small in bytes."""
+        wanted, end = 2, self.count + rows
+        while not self.done and (wanted := min(wanted, end - self.count)):
+            try:
+                chunk = list[Any](islice(self._rows, wanted))
+            except UnicodeDecodeError:
+                detail = "the result has a text that is not UTF-8: CAST it AS BLOB"
+                raise Failed("value-not-exact", detail) from None
+            self.done = len(chunk) < wanted
+            if chunk:
+                self.count += len(chunk)
+                part = self._json(chunk)[1:-1]
+                self._hash.update(part)
+                self._hash.update(b",")
+                wanted = min(2 * wanted, _CHUNK_ROWS) if len(part) < _CHUNK_BYTES else 1
+                yield part
+
+    def _json(self, rows: list[Any]) -> bytes:
+        if self._rqlite is not None:
+            rows = [*map(self._rqlite.row, rows)]
+        elif self._form.big_integers_as_text:
+            rows = [[str(v) if type(v) is int and abs(v) > _EXACT else v for v in r] for r in rows]
+        written = self._dumps(rows)
+        # orjson writes an infinite number as null.
+        if b"null" in written and any(math.inf in row or -math.inf in row for row in rows):
+            return self._dumps([[*map(_finite, row)] for row in rows])
+        return written
+
+    def _dumps(self, rows: list[Any]) -> bytes:
+        if self._names is not None:
+            rows = [dict(zip(self._names, row, strict=True)) for row in rows]
+        return orjson.dumps(rows, default=_blob)
+
+
+def _blob(value: bytes) -> dict[str, str]:
+    return {"base64": b2a_base64(value, newline=False).decode()}
+
+
+def _finite(value: Any) -> Any:
+    if value in (math.inf, -math.inf):
+        return orjson.Fragment(b"9e999" if value > 0 else b"-9e999")
+    return value
+
+
+def _distinct(columns: list[str]) -> list[str]:
+    """The names for an object: the second column of a name ends with ``:1``, the third ``:2``."""
+    taken = set(columns)
+    if len(taken) == len(columns):
+        return columns
+    following: dict[str, int] = {}
+    names: list[str] = []
+    for column in columns:
+        name, n = column, following.get(column, 0)
+        if n:
+            while (name := f"{column}:{n}") in taken:
+                n += 1
+            taken.add(name)
+        following[column] = n + 1
+        names.append(name)
+    return names

@@ -1,0 +1,359 @@
+"""Runs the requests of a worker on one connection.
+
+Requests without a session are independent: each begins with the default settings and leaves
+nothing behind. With the write lock, several run one after the other and share one change set.
+
+A session keeps its transaction between its steps. It asks for the write lock at its first write.
+If others have committed since its snapshot, it repeats its statements on the newest state, and has
+a conflict only if one of them gives another result. So it is serialized where it gets the lock.
+"""
+
+from __future__ import annotations
+
+import math
+import time
+import traceback
+from typing import Final
+
+import orjson
+from attrs import frozen
+
+from runtime.gateway.session import pragmas
+from runtime.gateway.session.connection import Connection
+from runtime.gateway.session.errors import Aborted, Failed, NeedsLock
+from runtime.gateway.session.results import Cursor
+from runtime.gateway.session.snapshot import FilesReplaced, SnapshotLost
+from runtime.gateway.sql import lexer
+from runtime.gateway.sql.messages import (
+    Failure,
+    Form,
+    Limits,
+    Outcome,
+    Reply,
+    Request,
+    Result,
+    Run,
+    Statement,
+    Status,
+    encode,
+)
+
+GROUP_S: Final = 0.05
+"""After so long, no further request joins a batch."""
+GROUP_BYTES: Final = 1 << 20
+"""Nor after so many bytes of changes or of results."""
+SLOW_S: Final = 0.25
+"""A request that takes longer is run again, first in a batch, so that earlier ones do not wait."""
+_HISTORY_BYTES: Final = 16 << 20
+_CHANGED: Final = "another transaction has changed what this one has read: run it again"
+_TOO_OLD: Final = "the snapshot that this transaction was reading is too old: run it again"
+_MEMORY: Final = Failure(
+    "limit-exceeded",
+    "it needs more memory than gateway.max_session_memory allows: do less at a time",
+    "SQLITE_NOMEM",
+)
+
+
+def _bug(error: Exception) -> Failure:
+    *_, (frame, line) = traceback.walk_tb(error.__traceback__)
+    place = f"{frame.f_globals.get('__name__')}:{line}"
+    return Failure("internal-error", f"{type(error).__name__} in {place}; nothing was changed")
+
+
+class _NotYet(Exception):
+    def __init__(self, status: Status) -> None:
+        self.status: Status = status
+
+
+@frozen
+class _Seen:
+    """A statement of a transaction without the write lock, and what its client was told."""
+
+    statement: Statement
+    form: Form
+    counts: tuple[int, int] | None = None
+    cursor: Cursor | None = None
+    failure: Failure | None = None
+
+
+class Runner:
+    """``broken``: the connection must not be used again."""
+
+    def __init__(self, connection: Connection, limits: Limits) -> None:
+        self._connection, self._limits = connection, limits
+        self._cursor: Cursor | None = None
+        self._history: list[_Seen] = []
+        self._history_bytes = 0
+        self._suspended = False
+        """The transaction has been rolled back, and its history has to be repeated."""
+        self._bytes_left = 0
+        self.broken = False
+
+    def run(self, run: Run) -> Reply:
+        """Raises :class:`FilesReplaced`, before anything has run."""
+        began = time.monotonic()
+        while True:
+            outcomes = [Outcome([])]
+            try:
+                self._connection.deadline = began + run.requests[0].seconds
+                if run.session:
+                    return self._step(run, outcomes[0])
+                return self._independent(run, began, outcomes)
+            except FilesReplaced:
+                raise
+            except _NotYet as not_yet:
+                return Reply(not_yet.status, outcomes)
+            except SnapshotLost:
+                self._abort()
+                if run.session:
+                    outcomes[-1].error = Failure("conflict", _TOO_OLD, "SQLITE_BUSY_SNAPSHOT")
+                elif time.monotonic() < began + run.requests[0].seconds:
+                    continue
+                else:
+                    outcomes = [Outcome([], Failure("query-timeout", "its snapshot was lost"))]
+            except Failed as error:
+                self._abort()
+                slow = len(outcomes) > 1 and error.failure.type == "query-timeout"
+                outcomes[-1].error = None if slow else error.failure
+            except Exception as error:  # noqa: BLE001 (a sandbox has no log: its client is told)
+                self.broken = True
+                outcomes[-1].error = _MEMORY if isinstance(error, MemoryError) else _bug(error)
+                return Reply("aborted", outcomes)
+            finally:
+                self._connection.deadline = math.inf
+            if run.session:
+                return self._reply("aborted", outcomes[0])
+            self.reset()
+            return Reply("aborted", outcomes)
+
+    def reset(self) -> None:
+        """End the session, if there is one."""
+        self._abort()
+        self.broken = self.broken or self._connection.has_temporary
+
+    def close(self) -> None:
+        self._connection.close()
+
+    def _abort(self) -> None:
+        self._close_cursor()
+        self._connection.rollback()
+        self._connection.unlock()
+        self._history, self._history_bytes, self._suspended = [], 0, False
+
+    def _close_cursor(self) -> None:
+        cursor, self._cursor = self._cursor, None
+        if cursor is not None:
+            cursor.close()
+
+    def _position(self, run: Run) -> None:
+        """Move to the state that this run needs, and take the write lock if it brings that."""
+        connection = self._connection
+        snapshot = connection.snapshot
+        if snapshot.writable or (snapshot.pinned and run.lock is None):
+            return
+        if snapshot.pinned and not snapshot.is_newest():
+            self._suspend()
+        if not snapshot.pinned:
+            connection.refresh()
+        position = connection.position
+        if run.lock is not None and position != run.lock:
+            raise _NotYet("fenced" if position.epoch > run.lock.epoch else "behind")
+        if position.batches < run.batches:
+            raise _NotYet("behind")
+        if self._suspended:
+            self._repeat()
+        snapshot.writable = run.lock is not None
+
+    # Requests without a session.
+
+    def _independent(self, run: Run, began: float, outcomes: list[Outcome]) -> Reply:
+        connection = self._connection
+        self._position(run)
+        result_bytes = 0
+        for n, request in enumerate(run.requests):
+            if n:
+                now = time.monotonic()
+                large = max(connection.recorder.size, result_bytes) > GROUP_BYTES
+                if now > began + GROUP_S or large or connection.has_temporary:
+                    break
+                connection.deadline = min(began + request.seconds, now + SLOW_S)
+                outcomes.append(Outcome([]))
+            self._request(request, outcomes[-1])
+            result_bytes += self._limits.result_bytes - self._bytes_left
+        changes = connection.recorder.take()
+        self.reset()
+        return Reply("done", outcomes, changes)
+
+    def _request(self, request: Request, outcome: Outcome) -> None:
+        connection = self._connection
+        connection.adopt(request.state)
+        if not self._admit(request, outcome):
+            return
+        failed_entry = None
+        try:
+            if request.state is None:
+                pragmas.check_nothing_is_forgotten(request.statements, connection.foreign_keys)
+            for statement in request.statements:
+                if statement.entry == failed_entry:
+                    outcome.results.append(outcome.results[-1])
+                    continue
+                try:
+                    # Only a session can keep a cursor, so more rows are an error here.
+                    pages = request.fetch and statement is request.statements[-1]
+                    most = request.fetch if pages and statement.verb in lexer.READS else 0
+                    outcome.results.append(self._statement(statement, request, most))
+                except Failed as error:
+                    fatal = isinstance(error, Aborted) or error.failure.type == "query-timeout"
+                    if fatal or not request.keep_going:
+                        raise
+                    outcome.results.append(Result(b'"error":%b' % orjson.dumps(str(error))))
+                    failed_entry = statement.entry
+            if connection.in_transaction and not request.keep_going:
+                raise Failed("sql-refused", "its transaction was left open, and is rolled back")
+        except NeedsLock:
+            raise Aborted("sql-refused", "this statement cannot write") from None
+        except Failed as error:
+            if isinstance(error, Aborted) or error.failure.type == "query-timeout":
+                raise
+            outcome.error = error.failure
+        connection.rollback()
+        outcome.state = connection.state()
+
+    def _admit(self, request: Request, outcome: Outcome) -> bool:
+        """Whether the request is to run."""
+        connection = self._connection
+        connection.implicit, self._bytes_left = request.implicit, self._limits.result_bytes
+        if request.key and connection.snapshot.writable:
+            outcome.stored = connection.stored(request.key)
+        if outcome.stored is None:
+            outcome.error = request.rejected
+        return outcome.stored is None and outcome.error is None
+
+    def _statement(
+        self, statement: Statement, request: Request, fetch: int, *, page: bool = False
+    ) -> Result:
+        connection, form = self._connection, request.form
+        began = time.monotonic() if form.timings else 0.0
+        max_rows = min(fetch or self._limits.rows, self._limits.rows)
+        counts, cursor, rows = connection.run(
+            statement, form, max_rows, self._bytes_left, page=page
+        )
+        self._bytes_left -= len(rows)
+        if cursor is not None and not cursor.done:
+            self._cursor = cursor
+        self._note(_Seen(statement, form, counts, cursor))
+        members: list[bytes] = []
+        if counts is not None:
+            named = zip((b"rows_affected", b"last_insert_id"), counts, strict=True)
+            members = [b'"%b":%d' % pair for pair in named if pair[1] or not form.rqlite]
+        if form.timings:
+            members.append(b'"time":%.6f' % (time.monotonic() - began))
+        return Result(b",".join(members), rows)
+
+    # The steps of a session.
+
+    def _step(self, run: Run, outcome: Outcome) -> Reply:
+        """Run statements until one fails, needs the write lock, or commits with it."""
+        connection, (request,) = self._connection, run.requests
+        if request.statements:
+            self._close_cursor()
+        self._position(run)
+        if run.session == "open":
+            connection.adopt(request.state)
+        if not self._admit(request, outcome):
+            return self._reply("done", outcome)
+        try:
+            if not request.statements and request.fetch:
+                outcome.results.append(self._next_page(request.fetch))
+            for statement in request.statements:
+                pages = statement is request.statements[-1] and statement.verb in lexer.READS
+                fetch = request.fetch if pages else 0
+                outcome.results.append(self._in_session(statement, request, fetch))
+                if connection.snapshot.writable and not connection.in_transaction:
+                    break
+        except NeedsLock:
+            return self._reply("lock", outcome)
+        except Aborted:
+            raise
+        except Failed as error:
+            outcome.error = error.failure
+        return self._reply("done", outcome)
+
+    def _in_session(self, statement: Statement, request: Request, fetch: int) -> Result:
+        connection = self._connection
+        while True:
+            try:
+                return self._statement(statement, request, fetch, page=bool(fetch))
+            except Failed as error:
+                if error.failure.type == "sql-error":  # a program may act on such an error
+                    self._note(_Seen(statement, request.form, failure=error.failure))
+                raise
+            except SnapshotLost:
+                if connection.snapshot.writable or time.monotonic() > connection.deadline:
+                    raise
+                self._suspend()
+                connection.refresh()
+                self._repeat()
+
+    def _next_page(self, fetch: int) -> Result:
+        cursor, self._cursor = self._cursor, None
+        if cursor is None:
+            raise Failed("bad-request", "the session has no open cursor")
+        max_rows = min(fetch, self._limits.rows)
+        rows = self._connection.read(cursor, max_rows, self._bytes_left, page=True)
+        self._cursor = None if cursor.done else cursor
+        return Result(rows=rows)
+
+    def _reply(self, status: Status, outcome: Outcome) -> Reply:
+        connection = self._connection
+        connection.deadline = math.inf
+        outcome.state = connection.state()
+        reply = Reply(status, [outcome], [], connection.in_transaction)
+        reply.temporary = connection.has_temporary
+        if not connection.in_transaction:
+            self._history, self._history_bytes = [], 0
+            if connection.snapshot.writable:
+                reply.changes = connection.recorder.take()
+                self._abort()
+        reply.pinned, reply.cursor = connection.snapshot.pinned, self._cursor is not None
+        return reply
+
+    # Repeating the statements of a transaction.
+
+    def _note(self, seen: _Seen) -> None:
+        connection = self._connection
+        if not connection.in_transaction:
+            self._history, self._history_bytes = [], 0
+        elif not connection.snapshot.writable and self._history_bytes <= _HISTORY_BYTES:
+            self._history.append(seen)
+            self._history_bytes += len(encode(seen.statement))
+
+    def _suspend(self) -> None:
+        self._suspended = True
+        self._connection.rollback()
+
+    def _repeat(self) -> None:
+        """Raises :class:`Aborted` unless all statements give what they gave before."""
+        self._suspended = False
+        if self._history_bytes > _HISTORY_BYTES or not all(map(self._holds, self._history)):
+            raise Aborted("conflict", _CHANGED, "SQLITE_BUSY_SNAPSHOT")
+
+    def _holds(self, seen: _Seen) -> bool:
+        connection, limits = self._connection, self._limits
+        cursor = None
+        try:
+            if seen.cursor is not None and seen.statement.verb not in lexer.WRITES:
+                cursor = connection.open(seen.statement, seen.form)
+                return cursor is not None and connection.repeats(cursor, seen.cursor)
+            counts, cursor, _ = connection.run(
+                seen.statement, seen.form, limits.rows, limits.result_bytes
+            )
+            same = cursor is None or (seen.cursor is not None and cursor.repeats(seen.cursor))
+            return same and seen.failure is None and counts == seen.counts
+        except Failed as error:
+            return error.failure == seen.failure
+        except NeedsLock:
+            return False
+        finally:
+            if cursor is not None:
+                cursor.close()

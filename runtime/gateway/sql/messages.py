@@ -1,0 +1,237 @@
+"""The messages between a worker and its sandboxes, in MessagePack.
+
+The worker sends a :class:`Run` and gets a :class:`Reply`. It trusts nothing in a reply: answers go
+only to the application that the sandbox serves, and :mod:`runtime.gateway.sql.batch` writes the SQL
+for a change set from names and values.
+"""
+
+from __future__ import annotations
+
+from typing import Annotated, Any, Final, Literal
+
+import msgspec
+from msgspec import Meta, Raw, Struct
+
+STATE: Final = "sqlite_torpor"
+"""The table with the one row of a database's fencing token and settings. Schema tools skip names
+that begin with ``sqlite_``."""
+KEYS: Final = "sqlite_torpor_keys"
+"""The table of idempotency keys."""
+STAGING: Final = "_torpor_"
+"""The prefix of the tables of an import that has not finished."""
+RESERVED: Final = (STATE, STAGING)
+"""Clients cannot create or write tables with these prefixes."""
+RAW_TEXT: Final = 1
+"""The MessagePack extension type for a text that is not UTF-8."""
+
+
+class Limits(Struct, frozen=True):
+    """The limits of every sandbox of a worker. Sizes are in bytes."""
+
+    rows: int
+    """Of one result."""
+    result_bytes: int
+    """Of all results of one request, as JSON."""
+    change_bytes: int
+    """Of the change set of one transaction."""
+    memory_bytes: int
+    database_bytes: int
+    """Of a database file; 0: no limit."""
+    depth: int
+    parameters: int
+
+
+class Statement(Struct, frozen=True, array_like=True):
+    """One statement. ``verb``: see :func:`runtime.gateway.sql.lexer.verb`. ``entry``: the index of
+    the client's text that it is part of; -1 if the gateway has added it."""
+
+    sql: str
+    verb: str
+    args: list[Any] | dict[str, Any] | None = None
+    entry: int = -1
+
+
+class Form(Struct, frozen=True, array_like=True):
+    """How results are written as JSON."""
+
+    rows: bool = False
+    """Rows are arrays, with ``columns`` and ``types`` beside them. Otherwise they are objects."""
+    big_integers_as_text: bool = False
+    rqlite: bool = False
+    """As rqlite writes them. The remaining members are its options."""
+    blob_array: bool = False
+    timings: bool = False
+
+
+class State(Struct, frozen=True, forbid_unknown_fields=True):
+    """What a connection remembers between its statements, besides a transaction and temporary
+    tables. The client keeps it, so an idle session holds nothing on a node."""
+
+    pragmas: dict[str, str] = {}
+    last_insert_rowid: Annotated[int, Meta(ge=-(2**63), le=2**63 - 1)] = 0
+    changes: Annotated[int, Meta(ge=0, le=2**62)] = 0
+    total_changes: Annotated[int, Meta(ge=0, le=2**62)] = 0
+
+
+class Failure(Struct, frozen=True, omit_defaults=True):
+    """An error. ``type``: that of a problem document. ``code``: SQLite's extended result code."""
+
+    type: str
+    detail: str
+    code: str = ""
+
+
+class Request(Struct, array_like=True):
+    """The statements of one client, which run in order."""
+
+    statements: list[Statement]
+    form: Form = Form()
+    state: State | None = None
+    """None: the client has no session, so nothing outlives the request."""
+    implicit: bool = False
+    """The gateway has begun the transaction, not the client."""
+    keep_going: bool = False
+    """An error ends only its entry, and is that entry's result."""
+    fetch: int = 0
+    """The last statement returns at most so many rows, and keeps its cursor. 0: all rows."""
+    key: str = ""
+    """If this idempotency key is stored, nothing runs."""
+    rejected: Failure | None = None
+    """Otherwise it fails with this, and nothing runs."""
+    seconds: float = 0.0
+    """How long it may take."""
+
+
+class Position(Struct, frozen=True, array_like=True):
+    """How far a replica is: the epoch of the newest writer, and how many batches it has applied."""
+
+    epoch: int = 0
+    batches: int = 0
+
+
+class Run(Struct, array_like=True):
+    """Requests for one database."""
+
+    source: str
+    """Names the database's files. The sandbox asks for them if it does not have them."""
+    requests: list[Request]
+    lock: Position | None = None
+    """The caller holds the write lock, and the replica has to be at exactly this position."""
+    batches: int = 0
+    """Without the lock: the replica has to have at least so many batches."""
+    session: Literal["", "open", "resume"] = ""
+    """Empty: the requests are independent. Otherwise there is one, a step of a session."""
+
+
+class Result(Struct, frozen=True, array_like=True):
+    """The result of one statement, as members of a JSON object. Either part may be empty."""
+
+    counts: bytes = b""
+    rows: bytes = b""
+
+    def json(self, *more: bytes) -> bytes:
+        """The JSON object, with ``more`` members."""
+        return b"{%b}" % b",".join(filter(None, (self.counts, self.rows, *more)))
+
+
+class Outcome(Struct, array_like=True):
+    """What became of one request: a result for each statement before the one that failed."""
+
+    results: list[Result] = []
+    error: Failure | None = None
+    state: State | None = None
+    stored: tuple[str, bytes] | None = None
+    """The digest and the encoded outcome that its idempotency key has. Nothing has run."""
+    repeated: bool = False
+    """It is the stored outcome of an earlier request."""
+
+
+Status = Literal["done", "files", "lock", "behind", "fenced", "aborted"]
+"""``files``: the sandbox waits for the database's open files. ``lock``: the next statement needs
+the write lock. ``behind``: the replica has not reached the position yet. ``fenced``: it shows a
+newer writer. ``aborted``: nothing of this run counts, because of the request that the last outcome
+stands for; without an error, that request has only taken too long to share a batch."""
+
+
+class Reply(Struct, array_like=True):
+    """The answer to a :class:`Run`. Requests without an outcome have not run."""
+
+    status: Status
+    outcomes: list[Outcome] = []
+    changes: list[Raw] = []
+    """What has been committed in the session's memory: each is an encoded :data:`Change`."""
+    in_transaction: bool = False
+    pinned: bool = False
+    """The session keeps its snapshot for the next step."""
+    cursor: bool = False
+    temporary: bool = False
+    """The session has temporary objects."""
+
+
+# Change sets.
+
+
+class Rows(Struct, array_like=True, tag=0):
+    """Rows of one table are deleted, then others are stored. Both lists are flat."""
+
+    table: str
+    triggered: bool
+    """The table has triggers. They have already done their work."""
+    key: list[tuple[str, str]]
+    """The name and the collation of each column that identifies a row."""
+    deleted: list[Any] | None
+    """None: all rows."""
+    columns: list[str]
+    values: list[Any]
+
+
+class Sequences(Struct, array_like=True, tag=1):
+    """All rows of ``sqlite_sequence`` for these names, as (rowid, name, seq). None: for all."""
+
+    names: list[str] | None
+    rows: list[tuple[int, Any, Any]]
+
+
+class Definition(Struct, frozen=True, array_like=True):
+    """A row of ``sqlite_schema``."""
+
+    type: Literal["table", "index", "view", "trigger"]
+    name: str
+    table: str
+    root: int
+    sql: str | None
+
+
+class Schema(Struct, array_like=True, tag=2):
+    """How one statement has changed ``sqlite_schema``."""
+
+    dropped: list[Definition]
+    created: list[Definition]
+    edited: list[tuple[str, Definition]]
+    """The old name, and the new row."""
+    dropped_column: tuple[str, str] | None = None
+    """Table and column."""
+
+
+class Header(Struct, array_like=True, tag=3):
+    """A number in the header of the database file."""
+
+    name: Literal["user_version", "application_id"]
+    value: int
+
+
+class Text(Struct, array_like=True, tag=4):
+    """A large change that every replica computes from its statement. ``count``: of its rows."""
+
+    sql: str
+    args: list[Any]
+    count: int
+
+
+class Vacuum(Struct, array_like=True, tag=5):
+    """The file is rebuilt after the batch."""
+
+
+Change = Rows | Sequences | Schema | Header | Text | Vacuum
+
+encode: Final = msgspec.msgpack.Encoder().encode
