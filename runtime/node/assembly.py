@@ -58,7 +58,6 @@ from runtime.rqlited.watches.bounds import BoundsWatch
 from runtime.rqlited.watches.deleted import DeletedWatch
 from runtime.rqlited.watches.greed import GreedWatch
 from runtime.rqlited.watches.logs import LogWatch
-from runtime.rqlited.watches.runaway import RunawayWatch
 from runtime.rqlited.watches.sizes import SizeWatch
 from runtime.rqlited.watches.standstill import StandstillWatch
 from runtime.rqlited.watches.stuck import StuckWatch
@@ -105,7 +104,6 @@ class Watches:
     logs: LogWatch
     bounds: BoundsWatch
     deleted: DeletedWatch
-    runaway: RunawayWatch
     sizes: SizeWatch
     greed: GreedWatch
 
@@ -118,7 +116,6 @@ class Watches:
                 self.logs,
                 self.bounds,
                 self.deleted,
-                self.runaway,
                 self.sizes,
                 self.greed,
             ):
@@ -263,9 +260,6 @@ async def assemble(means: Prerequisites, instances: trio.Nursery) -> Parts:
             lambda short, spare: feed(DiskChanged(0, short, spare)),
         ),
         DeletedWatch(supervisor),
-        RunawayWatch(
-            supervisor, max(settings.gateway.query_timeout, settings.gateway.transaction_timeout)
-        ),
         SizeWatch(
             supervisor,
             means.directories,

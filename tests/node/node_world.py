@@ -294,6 +294,9 @@ async def until_asleep(
     views = await until_all(nodes, asleep, database=database, app=app)
     for node in nodes:
         assert node.rqliteds(f"{app}_{database}") == []
+        with trio.move_on_after(5):  # sandboxes are notified when it has stopped
+            while open_files_below(node.data / f"{app}_{database}"):  # noqa: ASYNC110
+                await trio.sleep(0.05)
         assert open_files_below(node.data / f"{app}_{database}") == []
     return views[0]
 

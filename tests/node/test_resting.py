@@ -6,7 +6,7 @@ from pathlib import Path
 from unittest.mock import patch
 
 from runtime.gateway.frames import SealedCopy
-from runtime.gateway.untrusted.sealed_file import Stamp
+from runtime.gateway.stamp import Stamp
 from runtime.machine import clock as since_boot
 from runtime.machine.directories import Directories, Instance
 from runtime.node.resting import Resting

@@ -113,6 +113,7 @@ class Router:
         """The database hibernates, or was dropped."""
         if local := self._locals.pop(incarnation, None):
             self._siblings.release(local.claim)
+            self._services.sandboxes.forget(local.replica.source)
             self._servers.pop((local.replica.door.app, local.replica.door.name), None)
 
     def leave(self) -> None:

@@ -13,9 +13,10 @@ import time
 from collections import Counter, deque
 from contextlib import ExitStack
 from typing import Final
+from weakref import WeakKeyDictionary
 
 import msgspec
-from attrs import define, frozen
+from attrs import define
 
 from runtime.gateway.calls import Call
 from runtime.gateway.problems import Refusal, Retry
@@ -41,12 +42,14 @@ _decode: Final = msgspec.msgpack.Decoder(Reply).decode
 _Tenant = tuple[str, str]
 
 
-@frozen
+@define(eq=False)
 class Source:
     """The files of a database. ``name`` is the same as long as they are."""
 
     name: str
     paths: tuple[str, ...]
+    cached: bool = True
+    """A sandbox may keep them open for the next request."""
 
     @classmethod
     def running(cls, file: str) -> Source:
@@ -140,6 +143,8 @@ class Sandbox:
     tenant: _Tenant
     most: int
     """The largest reply, in bytes."""
+    sources: set[Source]
+    """Those that the process may have open."""
     busy: bool = False
     """It has not answered, so nobody else can use it."""
 
@@ -148,6 +153,7 @@ class Sandbox:
         :class:`Retry` if the files cannot be opened."""
         loop, channel = asyncio.get_running_loop(), self.process.channel
         self.busy = True
+        self.sources.add(source)
         try:
             channel.tell(encode(run))
             while True:
@@ -188,6 +194,7 @@ class Sandboxes:
         self._requests, self._sessions = Slots(REQUESTS), Slots(SESSIONS)
         self._running: dict[Sandbox, tuple[str, float]] = {}
         """Those with a request: its source, and when it began."""
+        self._sources = WeakKeyDictionary[Confined, set[Source]]()
 
     async def prepare(self) -> None:
         """Start the process that forks them, so that the first request does not wait for it."""
@@ -223,12 +230,13 @@ class Sandboxes:
 
     async def _start(self, slots: Slots, tenant: _Tenant) -> Sandbox:
         try:
-            return Sandbox(await self._processes.take(tenant[0]), slots, tenant, self._most)
+            process = await self._processes.take(tenant[0])
         except BaseException as error:
             slots.release(tenant)
             if isinstance(error, OSError):
                 raise Refusal("busy", f"no process for SQL could be started: {error}") from None
             raise
+        return Sandbox(process, slots, tenant, self._most, self._sources.setdefault(process, set()))
 
     def release(self, sandbox: Sandbox) -> None:
         """Its request or its session is over."""
@@ -237,8 +245,22 @@ class Sandboxes:
         else:
             if sandbox.slots is self._sessions:
                 sandbox.process.channel.tell(b"")
+            self._close_uncached(sandbox.process)
             self._processes.keep(sandbox.process)
         sandbox.slots.release(sandbox.tenant)
+
+    def forget(self, source: Source) -> None:
+        """Have all sandboxes close these files. Deleted ones would keep their space on the disk."""
+        source.cached = False
+        for process in self._processes.idle:
+            self._close_uncached(process)
+
+    def _close_uncached(self, process: Confined) -> None:
+        sources = self._sources[process]
+        for source in [one for one in sources if not one.cached]:
+            sources.remove(source)
+            if not process.channel.reader.at_eof():
+                process.channel.tell(encode(Run(source.name, [])))
 
     async def end(self) -> None:
         """The worker ends."""

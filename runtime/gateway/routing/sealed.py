@@ -267,7 +267,7 @@ async def _while_sealed(
     if not is_sealed(copy.path, copy.stamp):
         return None
     try:
-        reply = await run(Source(f"{copy.path} {copy.stamp}", (copy.path,)))
+        reply = await run(Source(f"{copy.path} {copy.stamp}", (copy.path,), cached=False))
     except Retry:
         return None
     except Refusal as refusal:

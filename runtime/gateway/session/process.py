@@ -43,7 +43,10 @@ class _Sandbox:
             if message:
                 run = _decode(message)
                 source = run.source
-                send(self._channel, encode(self._run(run)))
+                if run.requests:
+                    send(self._channel, encode(self._run(run)))
+                elif source in self._runners:
+                    self._runners.pop(source)[0].close()
             elif source in self._runners:
                 self._runners[source][0].reset()
             self._close_unused(source)

@@ -115,6 +115,7 @@ class Run(Struct, array_like=True):
     source: str
     """Names the database's files. The sandbox asks for them if it does not have them."""
     requests: list[Request]
+    """None at all: the sandbox closes the files, and does not reply."""
     lock: Position | None = None
     """The caller holds the write lock, and the replica has to be at exactly this position."""
     batches: int = 0

@@ -110,7 +110,7 @@ class Processes:
     arguments: tuple[str, ...]
     kept: int
     _source: asyncio.Task[_Source] | None = field(default=None, init=False)
-    _idle: list[Confined] = field(factory=list[Confined], init=False)
+    idle: list[Confined] = field(factory=list[Confined], init=False)
     """The last one has rested for the shortest time."""
 
     @asynccontextmanager
@@ -127,9 +127,9 @@ class Processes:
 
     async def take(self, app: str) -> Confined:
         """A process for this application: one that rests, or a new one. Raises OSError."""
-        for one in reversed(self._idle):
+        for one in reversed(self.idle):
             if one.app == app and not one.channel.reader.at_eof():
-                self._idle.remove(one)
+                self.idle.remove(one)
                 if one.rests is not None:
                     one.rests.cancel()
                 return one
@@ -138,9 +138,9 @@ class Processes:
     def keep(self, one: Confined) -> None:
         """It has done its work."""
         one.rests = asyncio.get_running_loop().call_later(IDLE_S, self._dismiss, one)
-        self._idle.append(one)
-        if len(self._idle) > self.kept:
-            self._dismiss(self._idle[0])
+        self.idle.append(one)
+        if len(self.idle) > self.kept:
+            self._dismiss(self.idle[0])
 
     @staticmethod
     async def kill(one: Confined) -> None:
@@ -156,7 +156,7 @@ class Processes:
         one.channel.close()
 
     def _dismiss(self, one: Confined) -> None:
-        self._idle.remove(one)
+        self.idle.remove(one)
         if one.rests is not None:
             one.rests.cancel()
         self.discard(one)
@@ -187,8 +187,8 @@ class Processes:
 
     async def end(self) -> None:
         """The worker ends: end all processes."""
-        while self._idle:
-            self._dismiss(self._idle[0])
+        while self.idle:
+            self._dismiss(self.idle[0])
         if self._source is not None:
             with contextlib.suppress(OSError):
                 await (await self._source).end()
