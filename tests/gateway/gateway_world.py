@@ -16,15 +16,14 @@ from signal import Signals
 from types import SimpleNamespace
 from typing import Any
 
-import apsw
 import httpx
 import psutil
 import trio
 from attrs import define, evolve, field, frozen
 
 from runtime.gateway.api.endpoints import Endpoints
-from runtime.gateway.api.interactive import Interactive
 from runtime.gateway.api.openapi import KEYED
+from runtime.gateway.api.sessions import SessionEndpoints
 from runtime.gateway.api.table import endpoints_of
 from runtime.gateway.callers.key_ring import new_key
 from runtime.gateway.calls import public_path
@@ -283,7 +282,7 @@ async def gateway(
     keeper = Keeper(dict(urls or {}))
     settings = WorkerConfig(
         {digest: app for app, (_key, digest) in keys.items()},
-        **{"sqlite": apsw.sqlite_lib_version(), "peer": "here", **config},
+        **{"peer": "here", **config},
     )
     listener = None
     if certificate is not None:
@@ -358,6 +357,6 @@ def _described() -> dict[tuple[str, str], tuple[str, ...]]:
     endpoint can."""
     nothing: Any = SimpleNamespace(run=None)
     config = WorkerConfig({})
-    table = endpoints_of(Endpoints(config, nothing, nothing, nothing, nothing, nothing, nothing))
-    table += Interactive(config, nothing, nothing, nothing, nothing).table()
+    table = endpoints_of(Endpoints(config, *[nothing] * 8))
+    table += SessionEndpoints(config, nothing, nothing).table()
     return {(m, public_path(e.path)): (*e.problems, *KEYED) for e in table for m in e.methods}

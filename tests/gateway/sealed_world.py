@@ -8,7 +8,7 @@ from pathlib import Path
 import attrs
 
 from runtime.gateway.frames import SealedCopy
-from runtime.gateway.untrusted.sealed_file import Stamp
+from runtime.gateway.stamp import Stamp
 from runtime.machine import clock as since_boot
 from tests.gateway.gateway_world import Problem
 
