@@ -1,7 +1,7 @@
 """Writes the rows of a statement as JSON, exactly as SQLite has given them.
 
-Bytes become ``{"base64": …}``. A whole REAL keeps its point, and infinity is ``9e999``, as in
-SQLite's own JSON. This runs in the sandbox, so a large result costs the worker nothing but a copy.
+Bytes become ``{"base64": …}``, and infinity ``{"real": "Infinity"}``. A whole REAL keeps its point.
+This runs in the sandbox, so a large result costs the worker nothing but a copy.
 """
 
 from __future__ import annotations
@@ -28,6 +28,13 @@ _CHUNK_BYTES: Final = 1 << 18
 _CHUNK_ROWS: Final = 256
 _EXACT: Final = 2**53 - 1
 """A JavaScript number holds every integer up to this one."""
+_INFINITE: Final = {math.inf: {"real": "Infinity"}, -math.inf: {"real": "-Infinity"}}
+"""Many JSON parsers reject a number that overflows, and with it the whole answer."""
+_INFINITE_FOR_RQLITE: Final = {
+    math.inf: orjson.Fragment(b"9e999"),
+    -math.inf: orjson.Fragment(b"-9e999"),
+}
+"""Its clients know no objects as values. SQLite's own JSON has these numbers."""
 
 
 class Cursor:
@@ -106,7 +113,8 @@ class Cursor:
         written = self._dumps(rows)
         # orjson writes an infinite number as null.
         if b"null" in written and any(math.inf in row or -math.inf in row for row in rows):
-            return self._dumps([[*map(_finite, row)] for row in rows])
+            infinite = _INFINITE if self._rqlite is None else _INFINITE_FOR_RQLITE
+            return self._dumps([[_spelled(value, infinite) for value in row] for row in rows])
         return written
 
     def _dumps(self, rows: list[Any]) -> bytes:
@@ -119,10 +127,8 @@ def _blob(value: bytes) -> dict[str, str]:
     return {"base64": b2a_base64(value, newline=False).decode()}
 
 
-def _finite(value: Any) -> Any:
-    if value in (math.inf, -math.inf):
-        return orjson.Fragment(b"9e999" if value > 0 else b"-9e999")
-    return value
+def _spelled(value: Any, infinite: dict[float, Any]) -> Any:
+    return infinite.get(value, value) if type(value) is float else value
 
 
 def _distinct(columns: list[str]) -> list[str]:
