@@ -28,7 +28,7 @@ PAGES = sorted(
         *(ROOT / "specs").rglob("*.md"),
     ]
 )
-STATES = {"here", "partly", "kept", "next", "later"}
+STATES = {"here", "partly", "kept", "impossible", "next", "later"}
 TEXTS = {".py", ".md", ".toml", ".yaml", ".yml", ".json", ".txt", ".sh", ".cddl", ".cfg", ""}
 LEFT_BY_TOOLS = {"node_modules", "__pycache__", "dist", "data", "demo-data"}
 
