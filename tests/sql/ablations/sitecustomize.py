@@ -1,0 +1,70 @@
+"""Switches rules of the writer off, and loses its messages, for tests/sql/test_fencing.py.
+
+Python imports this in every process that has this folder on its path. It changes only gateway
+workers and their sandboxes, and only for databases whose names ask for it."""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+
+
+def in_worker() -> None:
+    from runtime.gateway.routing.peers import Peers
+    from runtime.gateway.routing.replica import Replica
+    from runtime.gateway.routing.writer import Writer
+    from runtime.gateway.upstream.connection import Attempt, Broken
+
+    post, settle, compare = Replica.post, Writer._settle, Peers.compare
+    lost, late = set(), set()
+
+    async def faulty_post(self, passage, target, body, deadline, attempt):
+        name = self.door.name
+        if "without-fence" in name:
+            body = body.replace(b"iif(epoch > ?, NULL, ?)", b"max(epoch, ?, ?)")
+        fault = next((one for one in (b"lose the answer", b"delay the batch") if one in body), None)
+        if fault is None or name in lost:
+            return await post(self, passage, target, body, deadline, attempt)
+        lost.add(name)
+        if fault == b"lose the answer":
+            await post(self, passage, target, body, deadline, attempt)
+        else:
+
+            async def deliver(own):
+                await asyncio.sleep(1)
+                await post(self, own, target, body, deadline, Attempt())
+                self._doors.leave(own)
+                print('{"event": "delayed batch delivered"}', file=sys.stderr, flush=True)
+
+            attempt.begin()
+            late.add(asyncio.create_task(deliver(self._doors.again(passage))))
+        raise Broken("the test has cut the connection")
+
+    async def maybe_settle(self, *arguments):
+        return "without-settling" not in self._replica.door.name and await settle(self, *arguments)
+
+    async def maybe_compare(self, door, *arguments):
+        if "without-comparison" not in door.name:
+            await compare(self, door, *arguments)
+
+    Replica.post, Writer._settle, Peers.compare = faulty_post, maybe_settle, maybe_compare
+
+
+def in_sandbox() -> None:
+    from runtime.gateway.session.runner import Runner
+
+    position = Runner._position
+
+    def any_position(self, run):
+        if "without-position" in run.source and run.lock is not None:
+            self._connection.refresh()
+            self._connection.snapshot.writable = True
+        position(self, run)
+
+    Runner._position = any_position
+
+
+if "runtime.gateway.worker" in sys.orig_argv:
+    in_worker()
+if "runtime.gateway.session.process" in sys.orig_argv:
+    in_sandbox()

@@ -1,0 +1,161 @@
+"""The rules that keep two writers, or one with old rows, from losing updates (decision 0048). Each
+test runs on three real nodes with the rule on, where the counter is right, and with it off, where it
+is not (``ablations/sitecustomize.py``)."""
+
+from __future__ import annotations
+
+import os
+import time
+from collections.abc import Callable, Generator, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, contextmanager
+from pathlib import Path
+
+import apsw
+import pytest
+
+from tests.cluster.cluster_world import SharedCluster, shared_cluster, until_heard, until_leader
+from tests.node.node_world import APP, World, event
+from tests.sql.database import Database, Problem, Session
+
+pytestmark = pytest.mark.real
+
+INCREMENT = "UPDATE counter SET n = n + 1"
+COUNT = "SELECT n FROM counter"
+
+Counter = Callable[[str], tuple[Database, World, Database]]
+
+
+@pytest.fixture(scope="module")
+def three(tmp_path_factory: pytest.TempPathFactory, rqlited_path: Path) -> Iterator[SharedCluster]:
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("PYTHONPATH", str(Path(__file__).with_name("ablations")), prepend=os.pathsep)
+        with shared_cluster(tmp_path_factory.mktemp("fencing")) as running:
+            yield running
+
+
+@pytest.fixture
+def counter(three: SharedCluster) -> Iterator[Counter]:
+    """Makes a counter at 0. Gives its database through the leader's gateway, the leader, and the
+    database through the other gateways."""
+    made: list[Database] = []
+
+    def make(name: str) -> tuple[Database, World, Database]:
+        made.append(Database(three.nodes, name))
+        made[0].run("CREATE TABLE counter (n)", "INSERT INTO counter VALUES (0)")
+        made[0].replicas()
+        leader = three.run(until_leader, three.nodes, name)
+        made.append(Database([leader], name))
+        made.append(Database([node for node in three.nodes if node is not leader], name))
+        return made[1], leader, made[2]
+
+    yield make
+    made[0].post("database/drop")
+    for database in made:
+        database.close()
+
+
+@contextmanager
+def deposed(three: SharedCluster, leader: World, name: str) -> Generator[None]:
+    """The leader's rqlited is frozen, and another member has been elected."""
+    (process,) = leader.rqliteds(f"{APP}_{name}")
+    process.suspend()
+    try:
+        three.run(until_leader, [node for node in three.nodes if node is not leader], name)
+        yield
+    finally:
+        process.resume()
+
+
+def miss_a_batch(database: Database, node: World) -> None:
+    """Undo the last increment on one member, as if its disk had been full."""
+    database.replicas()
+    (file,) = [file for file in database.files() if file.is_relative_to(node.data)]
+    with closing(apsw.Connection(str(file))) as connection:
+        connection.execute("UPDATE counter SET n = n - 1; UPDATE sqlite_torpor SET batches = batches - 1")
+
+
+@pytest.mark.parametrize("name", ["fence", "without-fence"])
+def test_rule_6_a_replaced_writer_cannot_commit(three: SharedCluster, counter: Counter, name: str) -> None:
+    old, leader, others = counter(name)
+    session = Session(old)
+    session.run("BEGIN IMMEDIATE", INCREMENT)
+    with deposed(three, leader, name):
+        others.run(INCREMENT)
+    try:
+        session.run("COMMIT")
+        acknowledged = 2
+    except Problem as problem:
+        assert (problem.type, problem.may_have_committed) == ("transaction-gone", False)  # noqa: PT017
+        acknowledged = 1
+    if name == "fence":
+        assert others.run(COUNT) == [(acknowledged,)]
+    elif acknowledged == 2:
+        assert others.run(COUNT) == [(1,)]
+    else:
+        raise AssertionError("the commit has failed without the fence, too")
+
+
+def test_rule_6_a_member_that_has_missed_a_batch_still_applies_later_ones(counter: Counter) -> None:
+    database, _, others = counter("token")
+    database.run(INCREMENT)
+    miss_a_batch(others, others.nodes[0])
+    database.run("INSERT INTO counter VALUES (7)")
+    follower = Database(others.nodes[:1], "token")
+    until = time.monotonic() + 20
+    with closing(follower):
+        while follower.must("database/query", sql=COUNT, consistency="none")["count"] < 2:
+            assert time.monotonic() < until
+
+
+@pytest.mark.parametrize("name", ["position", "without-position"])
+def test_rule_7_a_stand_in_waits_until_its_replica_has_its_own_batches(
+    three: SharedCluster, counter: Counter, name: str
+) -> None:
+    """The leader's node is killed, and its rqlited goes on leading."""
+    _, leader, others = counter(name)
+    three.run(leader.killed)
+    try:
+        others.run(INCREMENT)
+        with ThreadPoolExecutor(4) as threads:
+            list(threads.map(others.run, [INCREMENT] * 39))
+        assert (others.run(COUNT) == [(40,)]) == (name == "position")
+    finally:
+        three.run(leader.start)
+        three.run(until_heard, three.nodes)
+
+
+@pytest.mark.parametrize("name", ["settling", "without-settling"])
+def test_rule_8_a_write_whose_answer_is_lost_happens_once(counter: Counter, name: str) -> None:
+    database, _, _ = counter(name)
+    assert database.run(f"{INCREMENT} /* lose the answer */ RETURNING n") == database.run(COUNT)
+    assert (database.run(COUNT) == [(1,)]) == (name == "settling")
+
+
+def test_rule_8_a_batch_that_arrives_late_has_no_effect(three: SharedCluster, counter: Counter) -> None:
+    database, leader, _ = counter("late")
+    database.run(f"{INCREMENT} /* delay the batch */", INCREMENT)
+    three.run(leader.until, event("delayed batch delivered"))
+    assert database.run(COUNT) == [(2,)]
+
+
+@pytest.mark.parametrize("name", ["comparison", "without-comparison"])
+def test_rule_9_a_leader_that_has_missed_a_batch_does_not_write(counter: Counter, name: str) -> None:
+    database, leader, others = counter(name)
+    since = len(leader.lines)
+    database.run(INCREMENT)
+    miss_a_batch(others, leader)
+    others.run(INCREMENT)
+    assert (others.run(COUNT) == [(2,)]) == (name == "comparison")
+    assert bool(leader.count(event("replica has missed a write"), since=since)) == (name == "comparison")
+
+
+def test_rule_11_a_leader_that_was_frozen_gives_no_old_rows(three: SharedCluster, counter: Counter) -> None:
+    old, leader, others = counter("frozen")
+    assert old.run(COUNT) == [(0,)]
+    with ThreadPoolExecutor(1) as thread:
+        with deposed(three, leader, "frozen"):
+            others.run(INCREMENT)
+            reading = thread.submit(old.run, COUNT)
+            time.sleep(0.3)
+        assert reading.result() == [(1,)]

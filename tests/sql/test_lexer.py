@@ -1,0 +1,57 @@
+"""The worker splits and classifies texts as SQLite does, and knows which functions rqlited lacks."""
+
+from __future__ import annotations
+
+from contextlib import closing
+from pathlib import Path
+
+import httpx
+import pytest
+import trio
+from hypothesis import given
+from hypothesis import strategies as st
+
+from runtime.gateway.sql import lexer
+from runtime.gateway.sql.definitions import is_unavailable
+from tests.gateway.gateway_world import rqliteds
+from tests.sql.database import plain
+
+STATEMENTS = [
+    "SELECT ';', \"a\", [a], `a` FROM t /* ; */",
+    "VALUES ('it''s; -- not a comment')",
+    "WITH x(a) AS (SELECT 1), \"insert\" AS MATERIALIZED (SELECT ')') SELECT * FROM x",
+    "WITH x AS (SELECT (1)) REPLACE INTO t SELECT * FROM x",
+    "with recursive x(a) as (values (1)) delete from t -- ;\n",
+    "UPDATE t SET a = 4 / 2 - 1",
+    "CREATE TRIGGER IF NOT EXISTS g AFTER INSERT ON t BEGIN SELECT CASE 1 WHEN 1 THEN 2 END; DELETE FROM t; /**/ end",
+    "EXPLAIN QUERY PLAN SELECT 1",
+    "PRAGMA main.user_version = -1",
+    "PRAGMA table_info(t)",
+]
+BETWEEN = [";", " ; ", ";;", "; -- c\n", ";/* c */", ";\ufeff", ";\r\n"]
+
+
+@given(st.lists(st.tuples(st.sampled_from(STATEMENTS), st.sampled_from(BETWEEN)), min_size=1))
+def test_texts_are_split_and_classified_as_by_sqlite(parts: list[tuple[str, str]]) -> None:
+    script = "".join(sql + between for sql, between in parts)
+    writes: list[bool] = []
+    with closing(plain()) as connection:
+        connection.execute("CREATE TABLE t (a)")
+        cursor = connection.cursor()
+        cursor.exec_trace = lambda it, *_: (it.has_vdbe and writes.append(not it.is_readonly)) or True
+        cursor.execute(script).fetchall()
+    found = lexer.split(script, 1000)
+    assert [sql.strip() for sql, _ in found] == [sql.strip() for sql, _ in parts]
+    assert [verb in lexer.WRITES for _, verb in found] == writes
+
+
+@pytest.mark.real
+def test_the_functions_that_rqlited_lacks_are_known(tmp_path: Path, rqlited_path: Path) -> None:
+    scalar = "SELECT DISTINCT name FROM pragma_function_list WHERE type = 's' AND flags & 2048"
+    with rqliteds(tmp_path, "one") as running:
+        trio.run(running["one"].ready)
+        answer = httpx.post(f"{running['one'].url}/db/query", json=[scalar]).json()
+    theirs = {name for (name,) in answer["results"][0]["values"]}
+    with closing(plain()) as connection:
+        ours = {name for (name,) in connection.execute(scalar)}
+    assert {*filter(is_unavailable, ours)} == ours - theirs | {"concat_ws"}

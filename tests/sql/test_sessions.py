@@ -1,0 +1,287 @@
+"""The write lock, sessions, scripts, sizes and bad input, on three real nodes."""
+
+from __future__ import annotations
+
+import hashlib
+import secrets
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+
+import psutil
+import pytest
+
+from runtime.spawned_cluster import ask
+from tests.cluster.cluster_world import SharedCluster, until_leader
+from tests.sql.database import Database, Problem, Session, query, rows_of
+from tests.sql.scripts import ALL, COUNT, FAMILY, REBUILD, ROWS, T
+
+pytestmark = pytest.mark.real
+
+CHILDREN = "SELECT count(*) FROM c"
+
+
+def problem(function, *arguments, **named) -> Problem:
+    with pytest.raises(Problem) as caught:
+        function(*arguments, **named)
+    return caught.value
+
+
+def begin(db: Database, *queries: str) -> dict[str, str]:
+    return {"transaction": db.must("transaction/step", queries=queries)["transaction"]}
+
+
+# The write lock.
+
+
+def test_eight_clients_increment_one_counter_without_a_failure(db: Database) -> None:
+    db.run("CREATE TABLE counter (n); INSERT INTO counter VALUES (0)")
+
+    def increment(_: int) -> None:
+        session = Session(db)
+        ((n,),) = session.run("BEGIN IMMEDIATE", "SELECT n FROM counter")
+        session.run(("UPDATE counter SET n = ?", [n + 1]), "COMMIT")
+
+    with ThreadPoolExecutor(8) as threads:
+        list(threads.map(increment, range(80)))
+    assert db.run("SELECT n FROM counter") == [(80,)]
+
+
+def test_a_first_write_conflicts_only_if_a_read_is_no_longer_true(db: Database) -> None:
+    db.run(T, ROWS)
+    lucky, late = Session(db), Session(db)
+    lucky.run("BEGIN", "SELECT v FROM t WHERE id = 1")
+    late.run("BEGIN", "SELECT v FROM t WHERE id = 2")
+    db.run("UPDATE t SET v = 20 WHERE id = 2")
+    assert late.run("SELECT v FROM t WHERE id = 2") == [(2,)]
+    error = problem(late.run, "UPDATE t SET v = 3 WHERE id = 2")
+    assert (error.type, late.answer["in_transaction"]) == ("conflict", False)
+    lucky.run("UPDATE t SET v = 10 WHERE id = 1", "COMMIT")
+    assert db.run("SELECT v FROM t") == [(10,), (20,), (3,)]
+
+
+def test_an_idle_holder_is_rolled_back_and_all_its_later_statements_fail(db: Database) -> None:
+    db.run(T)
+    holder = begin(db, "INSERT INTO t(v) VALUES ('holder')")
+    db.run("INSERT INTO t(v) VALUES ('waiter')")
+    for path, more in (("step", {"queries": [ROWS]}), ("step", {"queries": [ALL]}), ("commit", {})):
+        assert problem(db.must, f"transaction/{path}", **holder, **more).type == "transaction-gone"
+    assert db.must("transaction/outcome", **holder) == {"committed": False}
+    assert db.run("SELECT v FROM t") == [("waiter",)]
+
+
+def test_a_transaction_that_sqlite_has_rolled_back_runs_nothing_more(db: Database) -> None:
+    db.run(T, ROWS)
+    one = begin(db, "DELETE FROM t WHERE id = 3")
+    failing = ["INSERT OR ROLLBACK INTO t VALUES (1, 1)"]
+    assert problem(db.must, "transaction/step", queries=failing, **one).type == "sql-error"
+    assert problem(db.must, "transaction/step", queries=[ROWS], **one).type == "transaction-gone"
+    assert problem(db.must, "transaction/commit", **one).type == "transaction-gone"
+    assert len(db.run(ALL)) == 3
+
+
+def test_a_commit_may_be_repeated_and_cannot_be_rolled_back(three: SharedCluster, db: Database) -> None:
+    db.run(T)
+    one, session = begin(db, ROWS), Session(db)
+    db.must("transaction/commit", **one)
+    session.run("BEGIN", ROWS)
+    session.run("COMMIT")
+    leader = three.run(until_leader, three.nodes, db.name)
+    for forgotten in (False, True):
+        if forgotten:
+            three.run(ask, leader.node, "restart-gateway")
+        assert db.must("transaction/commit", **one) == {"committed": True}
+        assert db.must("transaction/outcome", **one) == {"committed": True}
+        assert problem(db.must, "transaction/rollback", **one).type == "already-committed"
+        assert "error" not in session.step("COMMIT", again=True)
+    assert len(db.run(ALL)) == 6
+
+
+def test_one_tenant_cannot_take_all_sessions(three: SharedCluster, db: Database) -> None:
+    db.run(T)
+    held = []
+    while (reply := db.post("transaction/step", queries=[ALL])).status_code == 200:
+        held.append({"transaction": reply.json()["transaction"]})
+    assert Problem(reply.json()).type == "busy"
+    assert len(held) > 32
+    leader = three.run(until_leader, three.nodes, db.name)
+    for n in range(20):  # until another database has the same leader
+        with closing(Database(three.nodes, f"neighbour-{n}")) as other:
+            other.must("transaction/commit", **begin(other, T))
+            same = three.run(until_leader, three.nodes, other.name) is leader
+            other.post("database/drop")
+        if same:
+            break
+    assert same
+    for one in held:
+        db.must("transaction/rollback", **one)
+
+
+# Foreign keys and pragmas.
+
+
+@pytest.mark.parametrize("how", ["script", "batch", "middle of a batch", "open transaction"])
+def test_foreign_keys_can_be_switched_off_for_a_rebuild(db: Database, how: str) -> None:
+    db.run(*FAMILY)
+    steps = ["PRAGMA foreign_keys = OFF", *REBUILD, "PRAGMA foreign_keys = ON"]
+    if how == "script":
+        db.run(";".join(steps))
+    elif how == "open transaction":
+        db.must("transaction/commit", queries=steps[1:], **begin(db, steps[0]))
+    else:
+        db.batch(*["UPDATE p SET n = n"] * (how != "batch"), *steps)
+    assert db.run(CHILDREN) == [(2,)]
+    assert db.run("DELETE FROM p", CHILDREN) == [(0,)]
+
+
+@pytest.mark.parametrize(
+    "sql",
+    [
+        "PRAGMA foreign_keys = OFF",
+        "DELETE FROM c; PRAGMA main.foreign_keys('no')",
+        "PRAGMA foreign_keys = 0; SELECT 1",
+        "PRAGMA defer_foreign_keys = ON",
+        "PRAGMA case_sensitive_like = ON",
+        "CREATE TEMP TABLE s (a)",
+        "BEGIN",
+        "SAVEPOINT a; DELETE FROM c",
+        "SELECT last_insert_rowid()",
+        "SELECT changes()",
+        "BEGIN; PRAGMA foreign_keys = OFF; DROP TABLE p; COMMIT",
+    ],
+)
+def test_what_would_be_forgotten_is_an_error_and_changes_nothing(family: Database, sql: str) -> None:
+    assert problem(family.run, sql).type == "sql-refused"
+    assert family.run(CHILDREN) == [(2,)]
+
+
+@pytest.fixture(scope="module")
+def family(three: SharedCluster):
+    """For tests that change nothing."""
+    with closing(Database(three.nodes, "family")) as database:
+        database.run(
+            *FAMILY,
+            "CREATE VIRTUAL TABLE f USING fts5(a); CREATE VIRTUAL TABLE r USING rtree(id, a, b)",
+            "CREATE VIRTUAL TABLE e USING vec0(v float[2], chunk_size=8)",
+        )
+        yield database
+
+
+def test_a_request_leaves_nothing_for_the_next_one(db: Database) -> None:
+    db.run(*FAMILY, "PRAGMA foreign_keys = OFF; CREATE TEMP TABLE c (a); INSERT INTO main.c VALUES (3, 9)")
+    assert db.run(CHILDREN) == [(3,)]
+    assert problem(db.run, "INSERT INTO c VALUES (4, 9)").code == "SQLITE_CONSTRAINT_FOREIGNKEY"
+
+
+def test_a_database_has_a_setting_for_foreign_keys(db: Database) -> None:
+    db.run(*FAMILY)
+    assert db.must("database/settings") == {"foreign_keys": True}
+    assert db.must("database/settings", foreign_keys=False) == {"foreign_keys": False}
+    db.run("PRAGMA foreign_keys = OFF", "INSERT INTO c VALUES (3, 9)")
+    assert problem(db.run, "PRAGMA foreign_keys = ON").type == "sql-refused"
+    assert problem(db.run, "PRAGMA foreign_keys = ON; INSERT INTO c VALUES (4, 9)").type == "sql-error"
+
+
+def test_a_script_keeps_what_came_before_its_error_and_a_batch_does_not(db: Database) -> None:
+    error = problem(db.run, f"{T}; {ROWS}; INSERT INTO t VALUES (1, 1); {ROWS}")
+    assert error.detail == "statement 3: UNIQUE constraint failed: t.id"
+    assert problem(db.batch, ROWS, "CREATE TABLE u (a)", "nonsense").detail.startswith("queries[2]: ")
+    assert db.run("SELECT count(*) FROM t UNION ALL SELECT count(*) FROM pragma_table_info('u')") == [(3,), (0,)]
+
+
+def test_sandboxes_do_not_share_their_random_numbers(db: Database) -> None:
+    sessions = [Session(db) for _ in range(8)]
+    assert len({one.run("BEGIN", "SELECT randomblob(16)")[0] for one in sessions}) == 8
+    for one in sessions:
+        one.run(close=True)
+
+
+def test_the_log_says_where_a_batch_came_from(db: Database) -> None:
+    db.run(T)
+    reply = db.post("database/exec", **query(("INSERT /* marker */ INTO t(v) VALUES (?)", [1])))
+    logs = b"".join(file.with_name("raft.db").read_bytes() for file in db.files())
+    assert reply.headers["x-request-id"].encode() in logs
+    assert b"INSERT /* marker */ INTO t(v) VALUES (?)" in logs
+
+
+# Sizes.
+
+
+@pytest.mark.slow
+def test_a_value_of_16_mib_is_stored_and_read(db: Database) -> None:
+    blob = secrets.token_bytes(16 << 20)
+    db.run(T, ("INSERT INTO t(v) VALUES (?)", [blob]), ("INSERT INTO t(v) VALUES (?)", ["é" * (8 << 20)]))
+    ((found,),) = db.run("SELECT v FROM t WHERE id = 1")
+    assert hashlib.sha256(found).digest() == hashlib.sha256(blob).digest()
+    assert db.run("SELECT length(v), octet_length(v) FROM t WHERE id = 2") == [(8 << 20, 16 << 20)]
+
+
+@pytest.mark.slow
+def test_a_cursor_gives_a_million_rows_of_one_state(db: Database) -> None:
+    db.run(T, f"{COUNT.format(1_000_000)} INSERT INTO t SELECT i, i FROM n")
+    assert problem(db.run, ALL).type == "too-many-rows"
+    session = Session(db)
+    page = session.step("SELECT v FROM t", fetch=10_000)["results"][0]
+    db.run("DELETE FROM t WHERE id > 999000")
+    total = sum(v for (v,) in rows_of(page))
+    while page.get("more"):
+        page = session.step(fetch=10_000)["results"][0]
+        total += sum(v for (v,) in rows_of(page))
+    assert (total, session.answer["session"]) == (500_000_500_000, None)
+
+
+# Bad input.
+
+
+@pytest.mark.parametrize(
+    ("sql", "kind"),
+    [
+        ("ATTACH ':memory:' AS other", "sql-refused"),
+        ("VACUUM INTO 'file'", "sql-refused"),
+        ("SELECT load_extension('x')", "sql-refused"),
+        ("PRAGMA writable_schema = ON", "sql-refused"),
+        ("EXPLAIN PRAGMA foreign_keys = OFF", "sql-refused"),
+        ("SELECT * FROM dbstat", "sql-error"),
+        ("UPDATE f_data SET block = x'00'", "sql-refused"),
+        ("DELETE FROM r_node", "sql-refused"),
+        ("DROP TABLE f_idx", "sql-refused"),
+        ("DELETE FROM e_vector_chunks00", "sql-refused"),
+        ("UPDATE sqlite_torpor SET epoch = 0", "sql-refused"),
+        ("DROP TABLE sqlite_torpor_keys", "sql-refused"),
+        ("CREATE TRIGGER g AFTER DELETE ON c BEGIN DELETE FROM sqlite_torpor; END; DELETE FROM c", "sql-refused"),
+        ("ALTER TABLE c RENAME TO _torpor_c", "sql-refused"),
+        ("CREATE INDEX i ON p (floor(n))", "sql-refused"),
+        ("ALTER TABLE p ADD g AS (concat_ws(n, 1))", "sql-refused"),
+        ("DELETE FROM c; CREATE TABLE x (a CHECK (iif(a, 1)))", "sql-refused"),
+        ("CREATE TABLE x (rowid, _rowid_, oid)", "sql-refused"),
+        ("SELECT CAST(x'ff' AS TEXT)", "value-not-exact"),
+        ("DELETE FROM c RETURNING CAST(x'ff' AS TEXT)", "value-not-exact"),
+        (f"DELETE FROM c; {COUNT.format(10_001)} INSERT INTO p(n) SELECT i FROM n RETURNING id", "too-many-rows"),
+        ("UPDATE p SET n = concat_ws(printf('%.*c', 34359739, 'x')" + ", 1" * 126 + ")", "limit-exceeded"),
+        ("UPDATE p SET n = randomblob(40000000)", "limit-exceeded"),
+    ],
+)  # fmt: skip
+def test_a_bad_statement_fails_alone_and_the_next_write_works(family: Database, sql: str, kind: str) -> None:
+    assert problem(family.run, sql).type == kind
+    family.run("DROP TRIGGER IF EXISTS g")
+    assert family.run("UPDATE c SET p = p RETURNING id") == [(1,), (2,)]
+
+
+def test_a_write_that_crashes_its_sandbox_fails_alone(three: SharedCluster, db: Database) -> None:
+    db.run(T)
+    (worker,) = three.run(until_leader, three.nodes, db.name).workers()
+    endless = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n) SELECT count(*) FROM n"
+    with ThreadPoolExecutor(4) as threads:
+        doomed = threads.submit(problem, db.run, f"INSERT INTO t(v) {endless}")
+        others = [threads.submit(db.run, ROWS) for _ in range(3)]
+        used: dict[psutil.Process, float] = {}
+        while not doomed.done():
+            for sandbox in worker.children(recursive=True):
+                try:
+                    if (now := sandbox.cpu_times().user) > used.setdefault(sandbox, now) + 0.6:
+                        sandbox.send_signal(11)
+                except psutil.NoSuchProcess:
+                    pass
+            psutil.wait_procs([worker], timeout=0.05)
+        assert doomed.result().type == "limit-exceeded"
+        assert [one.result() for one in others] == [[]] * 3
+    assert len(db.run(ALL)) == 9
