@@ -100,7 +100,9 @@ def interactive(db: Database, one: Transaction, begin: str) -> None:
         answer = session.step(step)
         if not answer["in_transaction"]:
             return
-        one.given.append(answer["error"]["code"] if "error" in answer else given(answer["results"][0]))
+        one.given.append(
+            answer["error"]["code"] if "error" in answer else given(answer["results"][0])
+        )
     for again in range(20):
         one.committed = None
         try:
@@ -115,14 +117,18 @@ def interactive(db: Database, one: Transaction, begin: str) -> None:
 def batch(db: Database, one: Transaction, key: bool) -> None:
     headers = {"Idempotency-Key": one.id} if key else None
     try:
-        answer = db.must("database/transaction", headers, format="rows", queries=[*map(query, one.steps)])
+        answer = db.must(
+            "database/transaction", headers, format="rows", queries=[*map(query, one.steps)]
+        )
     except Problem as problem:
         one.committed = None if problem.may_have_committed else False
     else:
         one.given, one.committed = [*map(given, answer["results"])], True
 
 
-def client(three: SharedCluster, name: str, seed: int, done: list[Transaction], stop: threading.Event) -> None:
+def client(
+    three: SharedCluster, name: str, seed: int, done: list[Transaction], stop: threading.Event
+) -> None:
     random = Random(seed)
     with closing(Database(three.nodes, name)) as db:
         while not stop.is_set():
@@ -146,7 +152,9 @@ def by_sqlite(connection: Any, step: Step) -> Any:
     return rows, None if sql.startswith("SELECT") else connection.changes()
 
 
-def test_committed_transactions_replay_in_order_while_leaders_fail(three: SharedCluster, db: Database) -> None:
+def test_committed_transactions_replay_in_order_while_leaders_fail(
+    three: SharedCluster, db: Database
+) -> None:
     db.run(SCHEMA)
     done: list[Transaction] = []
     stop = threading.Event()
@@ -159,7 +167,10 @@ def test_committed_transactions_replay_in_order_while_leaders_fail(three: Shared
             time.sleep(0.05)
 
     with ThreadPoolExecutor(CLIENTS) as threads:
-        clients = [threads.submit(client, three, db.name, 100 * SEED + n, done, stop) for n in range(CLIENTS)]
+        clients = [
+            threads.submit(client, three, db.name, 100 * SEED + n, done, stop)
+            for n in range(CLIENTS)
+        ]
         try:
             for fault in range(FAULTS):
                 until_progress()
@@ -179,7 +190,9 @@ def test_committed_transactions_replay_in_order_while_leaders_fail(three: Shared
     for one in clients:
         one.result()
 
-    db.run("DELETE FROM commits WHERE 0")  # a batch that is still on its way comes before this, or never
+    db.run(
+        "DELETE FROM commits WHERE 0"
+    )  # a batch that is still on its way comes before this, or never
     by_id, order = {one.id: one for one in done}, []
     while page := db.run(("SELECT id FROM commits ORDER BY n LIMIT 5000 OFFSET ?", [len(order)])):
         order += [id_ for (id_,) in page]

@@ -72,11 +72,15 @@ def miss_a_batch(database: Database, node: World) -> None:
     database.replicas()
     (file,) = [file for file in database.files() if file.is_relative_to(node.data)]
     with closing(apsw.Connection(str(file))) as connection:
-        connection.execute("UPDATE counter SET n = n - 1; UPDATE sqlite_torpor SET batches = batches - 1")
+        connection.execute(
+            "UPDATE counter SET n = n - 1; UPDATE sqlite_torpor SET batches = batches - 1"
+        )
 
 
 @pytest.mark.parametrize("name", ["fence", "without-fence"])
-def test_rule_6_a_replaced_writer_cannot_commit(three: SharedCluster, counter: Counter, name: str) -> None:
+def test_rule_6_a_replaced_writer_cannot_commit(
+    three: SharedCluster, counter: Counter, name: str
+) -> None:
     old, leader, others = counter(name)
     session = Session(old)
     session.run("BEGIN IMMEDIATE", INCREMENT)
@@ -132,7 +136,9 @@ def test_rule_8_a_write_whose_answer_is_lost_happens_once(counter: Counter, name
     assert (database.run(COUNT) == [(1,)]) == (name == "settling")
 
 
-def test_rule_8_a_batch_that_arrives_late_has_no_effect(three: SharedCluster, counter: Counter) -> None:
+def test_rule_8_a_batch_that_arrives_late_has_no_effect(
+    three: SharedCluster, counter: Counter
+) -> None:
     database, leader, _ = counter("late")
     database.run(f"{INCREMENT} /* delay the batch */", INCREMENT)
     three.run(leader.until, event("delayed batch delivered"))
@@ -140,17 +146,23 @@ def test_rule_8_a_batch_that_arrives_late_has_no_effect(three: SharedCluster, co
 
 
 @pytest.mark.parametrize("name", ["comparison", "without-comparison"])
-def test_rule_9_a_leader_that_has_missed_a_batch_does_not_write(counter: Counter, name: str) -> None:
+def test_rule_9_a_leader_that_has_missed_a_batch_does_not_write(
+    counter: Counter, name: str
+) -> None:
     database, leader, others = counter(name)
     since = len(leader.lines)
     database.run(INCREMENT)
     miss_a_batch(others, leader)
     others.run(INCREMENT)
     assert (others.run(COUNT) == [(2,)]) == (name == "comparison")
-    assert bool(leader.count(event("replica has missed a write"), since=since)) == (name == "comparison")
+    assert bool(leader.count(event("replica has missed a write"), since=since)) == (
+        name == "comparison"
+    )
 
 
-def test_rule_11_a_leader_that_was_frozen_gives_no_old_rows(three: SharedCluster, counter: Counter) -> None:
+def test_rule_11_a_leader_that_was_frozen_gives_no_old_rows(
+    three: SharedCluster, counter: Counter
+) -> None:
     old, leader, others = counter("frozen")
     assert old.run(COUNT) == [(0,)]
     with ThreadPoolExecutor(1) as thread:

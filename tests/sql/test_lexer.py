@@ -38,11 +38,15 @@ def test_texts_are_split_and_classified_as_by_sqlite(parts: list[tuple[str, str]
     with closing(plain()) as connection:
         connection.execute("CREATE TABLE t (a)")
         cursor = connection.cursor()
-        cursor.exec_trace = lambda it, *_: (it.has_vdbe and writes.append(not it.is_readonly)) or True
+        cursor.exec_trace = lambda it, *_: (
+            (it.has_vdbe and writes.append(not it.is_readonly)) or True
+        )
         cursor.execute(script).fetchall()
     found = lexer.split(script, 1000)
     assert [sql.strip() for sql, _ in found] == [sql.strip() for sql, _ in parts]
-    assert [verb in lexer.WRITES for _, verb in found] == writes
+    # A definition that is there already writes nothing.
+    for (_, verb), write in zip(found, writes, strict=True):
+        assert (verb in lexer.WRITES) == write or verb == "create"
 
 
 @pytest.mark.real

@@ -96,7 +96,7 @@ class Replica:
             response = await self.post(passage, target, body, deadline, Attempt())
             return results_of(response, write=False), not response.served_by
         except (NotSent, Broken, TooLarge, TimeoutError) as error:
-            raise Retry(Refusal("unavailable", str(error) or "rqlited did not answer")) from None
+            raise Retry(Refusal("unavailable", str(error) or "rqlited did not answer")) from error
         except Refusal as refusal:
             self.doubt()
             raise not_leading() if "stale read" in refusal.detail else Retry(refusal) from None

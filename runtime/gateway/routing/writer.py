@@ -54,7 +54,8 @@ FINAL: Final = ("sql-error", "sql-refused", "transaction-gone")
 STORED_BYTES: Final = 64 << 10
 """Rows are stored with an idempotency key only up to this size."""
 SETTLE_S: Final = 3.0
-"""How long a writer tries to find out an unknown outcome."""
+"""How long a writer waits for a leader that could tell it an unknown outcome."""
+_POLL_S: Final = 0.05
 _GROUP: Final = 128
 _GROUP_BYTES: Final = 1 << 20
 _GROUP_S: Final = 2.0
@@ -374,7 +375,7 @@ class Writer:
             self._replica.doubt()
             detail = error.detail if isinstance(error, Refusal) else str(error) or "no answer came"
             doubtful = error.may_have_committed if isinstance(error, Refusal) else attempt.sent
-            happened = await self._settle(passage, position) if doubtful else False
+            happened = await self._settle(passage, position, deadline) if doubtful else False
             if happened is None:
                 detail = f"{detail}; it may still happen: repeat it only with its key"
                 raise Refusal("may-have-committed", detail, True) from None
@@ -390,20 +391,21 @@ class Writer:
         if error:
             raise Rejected(len(results) - 2, error)
 
-    async def _settle(self, passage: Passage, position: Position) -> bool | None:
+    async def _settle(self, passage: Passage, position: Position, deadline: float) -> bool | None:
         """Whether the batch after this position has happened. If not, it never will. None: nobody
-        can tell, because rqlited does not answer, or several writers have come since."""
+        can tell, because rqlited is gone or finds no leader, or several writers have come since."""
         clock = asyncio.get_running_loop().time
-        until = clock() + SETTLE_S
-        while clock() < until and passage.url not in self._services.doors.still:
+        waited = 0.0
+        while clock() < deadline and waited < SETTLE_S:
             try:
                 (epoch, _, began, _), _ = await self._state(
-                    passage, batch.end_of(position.epoch), until
+                    passage, batch.end_of(position.epoch), deadline
                 )
             except Retry as retry:
-                if not retry.refusal.detail.startswith("rqlited: "):
-                    return None  # this process is gone, and not only its leader
-                await asyncio.sleep(0.05)
+                if isinstance(retry.__cause__, NotSent):
+                    return None
+                waited += _POLL_S
+                await asyncio.sleep(_POLL_S)
             else:
                 return began > position.batches if epoch == position.epoch + 1 else None
         return None
