@@ -96,6 +96,17 @@ DOOR_TIMEOUT: Final = 15 * SECOND
 """How long a worker keeps a query in front of a door: longer than a creation (R40) or a wake (R43)
 may take."""
 
+LEADER_TIMEOUT: Final = 15 * SECOND
+"""How long a gateway searches for a member that runs a query."""
+STAND_IN_AFTER: Final = 500 * MILLISECOND
+"""When no gateway has answered as the leader for so long, a follower runs the query."""
+STAND_IN_TTL: Final = 5 * SECOND
+"""How long a gateway sends queries to that follower before it searches for the leader again."""
+COPY_TIMEOUT: Final = 1 * SECOND
+"""How long a member waits for its own copy to show a committed entry. An estimate."""
+STALL_TIMEOUT: Final = 1 * SECOND
+"""A local rqlited that does not respond for so long is stalled (F160)."""
+
 # Clients and the network between machines.
 TO_GATEWAY: Final[Range] = (50, 150)
 LOOPBACK: Final[Range] = (40, 120)

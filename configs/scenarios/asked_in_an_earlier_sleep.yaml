@@ -4,7 +4,7 @@ story: |
   leader's last entry, so it looks again and again. The others give that sleep up. When n2 is back,
   it votes for the next one, and has the entry at last. It does not answer: nobody has asked in this
   epoch. Such an answer once made n1 commit, although it heard n3 and had no vote from it.
-seed: 94663212
+seed: 6
 lasts: 40s
 nodes: {count: 4, replication_factor: 3, health_interval: 2s, hibernation_timeout: 1s, replace_after: 2s}
 workload:

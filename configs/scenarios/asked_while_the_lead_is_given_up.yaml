@@ -2,7 +2,7 @@ title: A client asks a member that has just stopped its rqlited to give up the l
 story: |
   n3 is taken out of service while it leads. It stops its rqlited, to start it again as a follower.
   A client that comes in this moment waits for that start.
-seed: 93060191
+seed: 1
 lasts: 7875ms
 nodes: {count: 5, replication_factor: 3, health_interval: 2s, replace_after: 2s}
 workload:

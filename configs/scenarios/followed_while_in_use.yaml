@@ -3,6 +3,7 @@ story: |
   n1's node process stands still, while its gateway workers and its rqlited go on. The other members
   put the database to sleep without it, again and again. When n1 learns of it, clients of its own
   have a query inside: it closes its doors, and stops only once they are empty, or not at all.
+  The other rqlited processes are killed shortly before, so that n1 leads and runs that query itself.
 seed: 2
 lasts: 90s
 nodes: {count: 5, replication_factor: 3, skew: 600s, hibernation_timeout: 1s}
@@ -17,5 +18,7 @@ workload:
 faults:
   - {hold: in, at: 30626ms, node: n5, for: 40374ms, side: [n1]}
   - {pause: node, at: 15262ms, node: n1, database: shop/orders, for: 45s}
+  - {kill: rqlited, at: 69s, node: n2}
+  - {kill: rqlited, at: 69s, node: n3}
 expect:
   - {seen: does not follow, node: n1}

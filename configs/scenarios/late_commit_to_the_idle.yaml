@@ -3,7 +3,7 @@ story: |
   n1 conducts a sleep, and all vote. Its commit is held up by the network; the others reopen their
   doors in time, and spend the epoch. n3 has clients again, and n2 is idle, when the old commit
   comes in: n2 does not stop on it.
-seed: 67
+seed: 1
 lasts: 60s
 nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 4s}
 workload:

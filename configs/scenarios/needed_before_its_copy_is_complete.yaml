@@ -3,7 +3,7 @@ story: |
   n3 has lost its disk, and joins anew. It has its vote already, when its node is killed, and n1 dies
   for ever. n2 cannot lead alone, so nobody could take n3 in again. But n3 is a voter, with its own
   log: it goes on with the copy that it has begun, and the two are a quorum.
-seed: 305
+seed: 94
 lasts: 70s
 nodes: {count: 4, replication_factor: 3, health_interval: 1s, hibernation_timeout: 5s, replace_after: 10s}
 workload:

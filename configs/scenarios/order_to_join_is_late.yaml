@@ -3,7 +3,7 @@ story: |
   n3 is gone for good, and n4 has just got its place. The order to join is lost, so n4 has to ask
   again. Nobody uses the database, but it stays awake. Asleep, it would have two copies until its
   next wake, while every list says three.
-seed: 294
+seed: 2
 lasts: 100s
 nodes: {count: 4, replication_factor: 3, health_interval: 3s, hibernation_timeout: 100ms, replace_after: 60s}
 workload:

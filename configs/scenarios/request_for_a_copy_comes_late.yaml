@@ -3,6 +3,7 @@ story: |
   n3 has lost its copy, and asks both other members to take it in. n1 leads, and does so. The request
   to n2 is held up for twenty seconds. When it arrives, n2 leads. It sees that n3 has been taken in
   since, and leaves it its vote and its copy.
+seed: 6
 lasts: 70s
 nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 0}
 workload:

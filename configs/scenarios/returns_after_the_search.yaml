@@ -9,12 +9,13 @@ lasts: 24s
 nodes: {count: 4, replication_factor: 3, health_interval: 2s, hibernation_timeout: 1s, stop_timeout: 1s, replace_after: 2s}
 workload:
   - {database: shop/orders, at: 4s, node: n2, queries: 3, writes: 0.7, strong: true}
-  - {database: shop/orders, at: 12665ms, node: n3, queries: 3, writes: 0.7, strong: true}
+  - {database: shop/orders, at: 3646ms, node: n3}
+  - {database: shop/orders, at: 12665ms, node: n4, queries: 3, writes: 0.7, strong: true}
   - {database: shop/orders, at: {event: RemoveVoters, after: 5ms}, node: n1, queries: 3, writes: 0.7, strong: true}
-  - {database: shop/orders, at: 19435ms, node: n3, queries: 3, writes: 0.7, strong: true}
+  - {database: shop/orders, at: 19435ms, node: n4, queries: 6, writes: 0.7, strong: true}
   - {database: shop/orders, at: {event: "sleep sealed"}, node: n1, writes: 0.0, cold: true}
   - {database: shop/orders, at: 9861ms, node: n2, writes: 0.0, cold: true}
-  - {database: shop/orders, at: 17132ms, node: n3, writes: 0.0, cold: true}
+  - {database: shop/orders, at: 17132ms, node: n4, writes: 0.0, cold: true}
   - {database: shop/orders, at: 12547ms, node: n2, writes: 0.0, cold: true}
 faults:
   - {crash: machine, at: 7540ms, node: n3, back: never}

@@ -4,7 +4,7 @@ story: |
   leader's node takes it in, at the very moment at which the others have voted for a sleep. The
   repair has the newer epoch, so the sleep is given up. The members open their doors at once, and do
   not wait for a commit that cannot come. So the database sleeps a moment after its repair.
-seed: 94468062
+seed: 20
 lasts: 40s
 nodes: {count: 4, replication_factor: 3, health_interval: 2s, replace_after: 2s}
 workload:

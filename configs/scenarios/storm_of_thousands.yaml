@@ -4,7 +4,7 @@ story: |
   clients ask for them at random, sixty times a second, which is far more than the machines can
   follow. In the middle of the second storm, all nodes are killed. After each storm everything falls
   asleep, and the next query is answered within a second.
-seed: 3
+seed: 101
 lasts: 240s
 nodes:
   {count: 3, replication_factor: 3, cores: 2, hibernation_timeout: 20s, raft_ports: 7001-12000, asleep: 3000}

@@ -3,7 +3,7 @@ story: |
   n3 was cut off for too long, and n2 removes its voter. At this moment n3 is back, and n2 is cut
   off, so no list ever leaves n3 out. All count three copies, but only two have a vote. The database
   stays awake until that is mended, although no client needs it.
-seed: 92048343
+seed: 4
 lasts: 90s
 nodes: {count: 4, replication_factor: 3, health_interval: 2s, replace_after: 2s}
 workload:

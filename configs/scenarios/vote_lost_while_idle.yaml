@@ -9,7 +9,7 @@ nodes: {count: 5, replication_factor: 3, health_interval: 2s, hibernation_timeou
 workload:
   - {database: shop/orders, at: 4s, node: n1, queries: 3, writes: 0.7}
   - {database: shop/orders, at: 11186ms, node: n3}
-  - {database: shop/orders, at: 7034ms, node: n2, queries: 3}
+  - {database: shop/orders, at: 7034ms, node: n2, queries: 6}
 faults:
   - {drain: node, at: 7019ms, node: n1, source: n3}
   - {crash: machine, at: {event: "newcomer named"}, node: n2, back: 0}

@@ -3,7 +3,7 @@ story: |
   n1 and n3 have closed their doors for a sleep when n1 is cut off for a moment, and the votes are
   lost. When they can come no more, both open again. Nobody has used the database meanwhile, so the
   next try comes a quarter of a second later, and not after the whole timeout.
-seed: 11
+seed: 5
 lasts: 64s
 nodes: {count: 3, replication_factor: 3, health_interval: 500ms, drift: 200, hibernation_timeout: 1s, stop_timeout: 1s}
 workload:

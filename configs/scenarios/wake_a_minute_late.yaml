@@ -3,7 +3,7 @@ story: |
   A client of n1 wakes a database of three replicas while n3 is cut off. n1 and n2 serve. The
   database sleeps and wakes again, without n3. After a minute n3 is back, hears what was said long
   ago, and follows what is true by now.
-seed: 34
+seed: 1
 lasts: 110s
 nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 5s}
 workload:

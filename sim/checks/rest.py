@@ -12,7 +12,6 @@ from protocol.cluster import digest
 from protocol.limits import SECOND
 from protocol.state import State
 from protocol.wire.records import enough
-from sim.rqlite.disk import NOTHING
 from sim.world.machine import Machine
 from sim.world.world import World
 
@@ -78,7 +77,7 @@ def quiet(world: World) -> bool:
     for machine in machines:
         hosted = machine.node.engine.state.hosted if machine.node is not None else {}
         found = [machine.disk.directory(one) for one in hosted]
-        if any(one is None or one.marker is None or NOTHING in one.values for one in found):
+        if any(one is None or one.marker is None or not one.complete for one in found):
             return False
         if not machine.disk.synced():  # what it has decided is not told yet
             return False

@@ -15,6 +15,7 @@ from typing import Final
 from attrs import Factory, define, evolve, frozen
 
 from protocol.effects import Write
+from sim.rqlite.entries import Entry, StateRow
 
 NOTHING: Final = 0
 """Stands in the table for a row that a copy lacks. No client ever writes this number."""
@@ -27,7 +28,7 @@ class Directory:
 
     The model of the log has only its rows: ``values`` are the rows of the committed and synced
     entries, in log order, each a unique number. Entries without a row (elections, strong reads)
-    only count in ``index``.
+    only count in ``index``. ``state`` is the state row after the same entries.
     """
 
     internal: str
@@ -39,9 +40,10 @@ class Directory:
     group: int | None = None
     """The number of the Raft group to which the Raft state belongs."""
     values: list[int] = Factory(list[int])
+    state: StateRow = Factory(StateRow)
     index: int = 0
-    unsynced: list[int] = Factory(list[int])
-    """Rows in the log whose fsync has not returned. They were not acknowledged to anybody, and a
+    unsynced: list[Entry] = Factory(list[Entry])
+    """Entries in the log whose fsync has not returned. They were not acknowledged to anybody, and a
     crash may keep any prefix of them."""
     snapshot: int = 0
     """How many rows the last Raft snapshot has. A restarted process has only these until it has
@@ -71,6 +73,18 @@ class Directory:
     @property
     def wal_empty(self) -> bool:
         return self.folded == len(self.values)
+
+    @property
+    def complete(self) -> bool:
+        """Whether this copy has missed no entry that it should have applied."""
+        return NOTHING not in self.values
+
+    def commit(self, entry: Entry) -> None:
+        """Apply an entry on the leader's copy. Followers copy the result (:meth:`apply`)."""
+        self.state, rows = entry.apply(self.state)
+        entry.result = self.state
+        self.values.extend(rows)
+        self.dirty = True
 
     def apply(self, rows: list[int], *, refused: bool = False) -> None:
         """Apply entries of the log. ``refused``: SQLite refuses them for a moment, and rqlited goes
@@ -125,7 +139,8 @@ class Directory:
         random prefix of the rest."""
         if self.unsynced:
             kept = self.unsynced[: int(chance.random() * (len(self.unsynced) + 1))]
-            self.values.extend(kept)
+            for entry in kept:
+                self.commit(entry)
             self.index += len(kept)
             self.unsynced = []
         self.pid = 0

@@ -9,6 +9,7 @@ from __future__ import annotations
 from typing import Final
 
 from sim import timings
+from sim.rqlite.entries import Entry
 from sim.rqlite.member import Member
 from sim.rqlite.raft import Group, Groups
 from sim.streams import between
@@ -17,21 +18,21 @@ _READ: Final = timings.WEAK_READ
 
 
 def pass_on(
-    group: Group | None, member: Member, number: int, ordered: bool, lasts: int, value: int
+    group: Group | None, member: Member, number: int, ordered: bool, lasts: int, entry: Entry | None
 ) -> None:
     """Pass request ``number`` of ``member`` on to the leader, which may be ``member`` itself.
-    ``ordered`` requests go through the log. ``value`` is the number to write, or 0 for a read. The
+    ``ordered`` requests go through the log. ``entry`` is what to write, or None for a read. The
     statement takes ``lasts`` µs."""
     leader = group.leader_of(member) if group is not None else None
-    if group is None or leader is None or (value and leader.host.disk.full):
+    if group is None or leader is None or (entry and leader.host.disk.full):
         member.answer_after(_READ, number, "error")
         return
-    if value:
-        group.tail.append(value)
+    if entry:
+        group.tail.append(entry)
     chance, schedule = member.host.chance, member.host.schedule
     way = 0 if leader is member else 2 * between(chance, timings.HOP)
     if ordered:
-        leader.in_order(lasts + way, _passed_on, group, member, number, group.term, True, value)
+        leader.in_order(lasts + way, _passed_on, group, member, number, group.term, True, entry)
     else:
         leader.reading_until = max(leader.reading_until, schedule.now + lasts)
         leader.host.after(
@@ -44,26 +45,26 @@ def pass_on(
             number,
             group.term,
             False,
-            0,
+            None,
         )
 
 
 def _passed_on(
-    group: Group, member: Member, number: int, term: int, ordered: bool, value: int
+    group: Group, member: Member, number: int, term: int, ordered: bool, entry: Entry | None
 ) -> None:
     leader = group.leader
     heard: list[Member] = []
-    unknown = "reset" if value else "error"
+    unknown = "reset" if entry else "error"
     if leader is None or group.term != term:
         member.answer_later(number, unknown)
     elif leader.paused or (ordered and not (heard := group.quorum(leader))):
         # The leader keeps the request until it can go on, or until it is no longer the leader.
         member.host.schedule.after(
-            timings.RAFT_RETRY, _passed_on, group, member, number, term, ordered, value
+            timings.RAFT_RETRY, _passed_on, group, member, number, term, ordered, entry
         )
     else:
-        if value:
-            group.commit(value, heard)
+        if entry:
+            group.commit(entry, heard)
         elif ordered:
             group.strong()
         if group.groups.linked(member.host, leader.host):

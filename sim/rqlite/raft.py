@@ -19,6 +19,7 @@ from attrs import Factory, define
 
 from protocol.limits import MILLISECOND
 from sim.rqlite.disk import Directory
+from sim.rqlite.entries import Entry
 from sim.rqlite.host import Host
 from sim.rqlite.member import Member
 from sim.violation import Violation
@@ -83,8 +84,8 @@ class Group:
     """It grows when a leader is elected or lost. Requests to the leader before it then end with an
     unknown outcome."""
     index: int = 0
-    tail: list[int] = Factory(list[int])
-    """Rows that the leader has appended and that no majority has yet: any prefix of them may
+    tail: list[Entry] = Factory(list[Entry])
+    """Entries that the leader has appended and that no majority has yet: any prefix of them may
     survive the leader."""
     _moved_at: int = 0
     _moves: deque[tuple[int, int]] = Factory(lambda: deque(maxlen=1000))
@@ -265,12 +266,7 @@ class Group:
                 one for one in electors if not self.hears(one, leader)
             ]  # members that reach the leader do not vote
         if 2 * len(electors) > len(self.voters):
-            longest = max(len(one.directory.values) for one in electors)
-            best = member if len(member.directory.values) == longest else None
-            self._elect(
-                best or next(one for one in electors if len(one.directory.values) == longest),
-                electors,
-            )
+            self._elect(max((member, *electors), key=_log_length), electors)
         else:
             self._campaign_soon(member)
 
@@ -279,7 +275,8 @@ class Group:
         self._lose_leader()
         self.leader, leader.leader = leader, True
         self.index = max(self.index, leader.directory.index)
-        self._append(leader, tail)
+        for entry in tail:
+            leader.directory.commit(entry)
         self._advance(1 + len(tail))
         for member in electors:
             self._catch_up(member)
@@ -302,17 +299,18 @@ class Group:
 
     # The log.
 
-    def commit(self, value: int, heard: list[Member]) -> None:
-        """A majority has synced everything up to ``value``. Which of the reachable members are in
+    def commit(self, entry: Entry, heard: list[Member]) -> None:
+        """A majority has synced everything up to ``entry``. Which of the reachable members are in
         that majority is random."""
         leader = self.leader
         assert leader is not None
-        if value not in self.tail:
+        if entry not in self.tail:
             return  # committed with a later one
-        done = self.tail.index(value) + 1
-        rows, self.tail[:done] = self.tail[:done], []
-        self._append(leader, rows)
-        self._advance(len(rows))
+        done = self.tail.index(entry) + 1
+        entries, self.tail[:done] = self.tail[:done], []
+        for one in entries:
+            leader.directory.commit(one)
+        self._advance(done)
         others = [one for one in heard if one is not leader]
         leader.host.chance.shuffle(others)
         for member in others[: len(self.voters) // 2]:
@@ -338,16 +336,12 @@ class Group:
         if leader is None or member is leader:
             return
         mine, theirs = member.directory.values, leader.directory.values
+        member.directory.state = leader.directory.state
         if len(mine) < len(theirs):
-            self._append(member, leader.directory.logged(len(mine)))
+            rows = leader.directory.logged(len(mine))
+            member.directory.apply(rows, refused=member.host.refuses(len(rows)))
         elif len(mine) > len(theirs):
             del mine[len(theirs) :]  # Raft overwrites entries that the leader does not have
-
-    def _append(self, member: Member, rows: list[int]) -> None:
-        if rows:
-            member.directory.apply(
-                rows, refused=member is not self.leader and member.host.refuses(len(rows))
-            )
 
     def _advance(self, entries: int) -> None:
         self.index += entries
@@ -356,3 +350,8 @@ class Group:
             leader.directory.index = self.index
             self._moved_at = leader.host.schedule.now
             self._moves.append((self._moved_at, self.index))
+
+
+def _log_length(member: Member) -> tuple[int, int]:
+    """Orders members by their logs: each entry that matters adds rows or raises the epoch."""
+    return len(member.directory.values), member.directory.state.epoch

@@ -24,6 +24,7 @@ from protocol.inputs import Cause
 from sim import timings
 from sim.rqlite import forward
 from sim.rqlite.disk import Directory
+from sim.rqlite.entries import Entry
 from sim.rqlite.host import Host
 from sim.rqlite.member import NO_ROWS, Member, Outcome, Reply
 from sim.rqlite.raft import Group, Groups
@@ -205,18 +206,35 @@ class Rqlited(Member):
         number = self._numbers = self._numbers + 1
         self.flying[number] = (reply, asker)
         if self.replicated:
-            forward.pass_on(self.group, self, number, strong, lasts, 0)
+            forward.pass_on(self.group, self, number, strong, lasts, None)
         elif not self.leader:
             self.work(timings.WEAK_READ, self._fail, number)
         elif strong:
             self.in_order(lasts, self._strong_done, number)
         else:
-            delay = lasts or _READ_FROM + int(self._random() * _READ_SPAN)
-            self.reading_until = max(self.reading_until, self._schedule.now + lasts)
-            self.host.after(self, delay, timings.REQUEST_WORK, self._weak_done, number)
+            self._read_here(number, lasts)
 
-    def write(self, reply: Reply, asker: object, value: int, lasts: int = 0) -> None:
-        """Insert one row. The answer comes once its log entry is synced and applied."""
+    def read_copy(self, reply: Reply, asker: object, lasts: int = 0) -> None:
+        """A session of the gateway reads this process's files for ``lasts`` µs. That is no request,
+        so it is not counted, but a snapshot has to wait for it. It fails if the process ends."""
+        if not self.listening:
+            reply(asker, "refused", NO_ROWS, 0)
+            return
+        number = self._numbers = self._numbers + 1
+        self.flying[number] = (reply, asker)
+        self._read_here(number, lasts)
+
+    def _read_here(self, number: int, lasts: int) -> None:
+        delay = lasts or _READ_FROM + int(self._random() * _READ_SPAN)
+        self.reading_until = max(self.reading_until, self._schedule.now + lasts)
+        self.host.after(self, delay, timings.REQUEST_WORK, self._weak_done, number)
+
+    def write(self, reply: Reply, asker: object, value: int) -> None:
+        """Insert one row, without a gateway."""
+        self.append(reply, asker, Entry((value,)))
+
+    def append(self, reply: Reply, asker: object, entry: Entry) -> None:
+        """Append an entry to the log. The answer comes once it is synced and applied."""
         if not self.listening:
             reply(asker, "refused", NO_ROWS, 0)
             return
@@ -224,13 +242,13 @@ class Rqlited(Member):
         number = self._numbers = self._numbers + 1
         self.flying[number] = (reply, asker)
         if self.replicated:
-            forward.pass_on(self.group, self, number, True, lasts, value)
+            forward.pass_on(self.group, self, number, True, 0, entry)
             return
         if not self.leader or self.host.disk.full:
             self.work(timings.WEAK_READ, self._fail, number)
             return
-        self.directory.unsynced.append(value)
-        self.in_order(lasts, self._write_done, number)
+        self.directory.unsynced.append(entry)
+        self.in_order(0, self._write_done, number)
 
     def look(self, reply: Reply, asker: object) -> None:
         """Read what the process knows about itself: counters, configuration, applied index. This
@@ -274,9 +292,8 @@ class Rqlited(Member):
         flying = self.flying.pop(number, None)
         if flying is not None:
             directory = self.directory
-            directory.values.append(directory.unsynced.pop(0))
+            directory.commit(directory.unsynced.pop(0))
             directory.index += 1
-            directory.dirty = True
             flying[0](flying[1], "ok", NO_ROWS, 0)
             if self.sentenced:
                 self._drain()
@@ -287,13 +304,6 @@ class Rqlited(Member):
             flying[0](flying[1], "error", NO_ROWS, 0)
             if self.sentenced:
                 self._drain()
-
-    def forget(self, asker: object) -> None:
-        """The asker has closed its connection, so the answer is dropped. The statement itself runs
-        on (F89)."""
-        for number, (_, other) in self.flying.items():
-            if other is asker:
-                self.flying[number] = (_nobody, None)
 
     # Ending.
 
@@ -353,7 +363,3 @@ class Rqlited(Member):
         for call, arguments in self.host.forget(self):
             call(*arguments)  # another member may wait for this one's answer
         self._gone(self, code, cause, detail)
-
-
-def _nobody(_asker: object, _outcome: Outcome, _rows: list[int], _count: int) -> None:
-    return None

@@ -56,6 +56,7 @@ from protocol.wire.messages import (
 from sim.safeguards import switches as off
 from sim.safeguards.birth_switches import count_nobody
 from sim.safeguards.dropping import DROPPING
+from sim.safeguards.gateway import GATEWAY
 from sim.safeguards.overload import OVERLOAD
 from sim.safeguards.rebuilding import REBUILDING, REPLACEMENT
 from sim.safeguards.safeguard import Safeguard, Twin
@@ -366,6 +367,7 @@ SAFEGUARDS: Final[tuple[Safeguard, ...]] = (
     *REBUILDING,
     *REPLACEMENT,
     *OVERLOAD,
+    *GATEWAY,
     *DROPPING,
     Safeguard(
         "F156",

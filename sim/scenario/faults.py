@@ -31,7 +31,6 @@ from sim.world.machine import Machine
 from sim.world.moments import Watch
 from sim.world.network import FAIR, Link, Weather, links
 from sim.world.node import NodeProcess
-from sim.world.query import Query
 from sim.world.world import World
 
 GOODBYE: Final = 50 * MILLISECOND
@@ -184,10 +183,6 @@ class Faults:
         self._tell(machine, fault, event, "SIGSTOP" if rqlited else NOBODY)
         if rqlited is not None and not rqlited.paused:
             rqlited.pause()
-            for _, asker in list(rqlited.flying.values()):
-                if isinstance(asker, Query):
-                    for worker in machine.workers.values():
-                        worker.watch(asker)
             self._after(fault.lasts, rqlited.resume)
 
     def crash(self, machine: Machine, fault: Fault) -> None:

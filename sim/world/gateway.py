@@ -9,13 +9,19 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections.abc import Callable
 from random import Random
-from typing import Any
+from typing import Any, Final
 
 from sim import timings
 from sim.rqlite.host import Host
 from sim.rqlite.member import NO_ROWS
 from sim.streams import between
 from sim.world.query import Query, Verdict
+
+_FIRST_PAUSE: Final = 20_000
+_LONGEST_PAUSE: Final = 250_000
+"""Backoff in microseconds before a query that has not run is retried. By then the node may have
+changed the door, or rqlited may have a leader. Each pause is twice the last one, as in the real
+gateway."""
 
 
 class Gateway(ABC):
@@ -66,6 +72,29 @@ class Gateway(ABC):
     @abstractmethod
     def submit(self, query: Query) -> None:
         """Handle a request that has arrived, or that is tried again."""
+
+    @abstractmethod
+    def watch(self, query: Query) -> None:
+        """The answer may never come, so end the query after its own timeout (R37, F89)."""
+
+    @abstractmethod
+    def ask_members(self, database: tuple[str, str]) -> None:
+        """Ask the node for the gateways of the other members of a database that it hosts."""
+
+    def retry(self, query: Query, deadline: int) -> bool:
+        """Submit a query again after a backoff. False: that would be after ``deadline``."""
+        pause = min(_FIRST_PAUSE << min(query.tries, 8), _LONGEST_PAUSE)
+        query.tries += 1
+        if self._schedule.now + pause >= min(deadline, query.begun + timings.QUERY_TIMEOUT):
+            return False
+        self._schedule.after(pause, self._retry, query)
+        return True
+
+    def _retry(self, query: Query) -> None:
+        if self.alive:
+            self.submit(query)
+        else:
+            query.end("unknown", "the worker died", NO_ROWS, 0)
 
     def refuse(self, query: Query, verdict: Verdict, detail: str) -> None:
         """Answer a client that its query was not carried out, or that this is unknown."""

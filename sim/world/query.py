@@ -29,17 +29,21 @@ class Query:
     __slots__ = (
         "as_of",
         "asked_again",
+        "at_member",
         "begun",
         "client",
         "cold",
         "current",
         "database",
         "detail",
+        "followers",
         "forwarded",
         "incarnation",
         "lasts",
         "max_stale",
         "number",
+        "searching_since",
+        "stand_in",
         "strong",
         "tries",
         "value",
@@ -65,7 +69,7 @@ class Query:
         """The number that it writes; 0 for a read."""
         self.strong = strong
         self.lasts = lasts
-        """How long rqlited needs for the statement; 0: the usual time."""
+        """How long the statement takes; 0: the usual time."""
         self.begun = begun
         self.max_stale = max_stale
         """While the database sleeps, the client accepts a copy that is no older than this. 0: the
@@ -80,7 +84,15 @@ class Query:
         self.forwarded = False
         """It came from another node's gateway (``sim.world.hop``)."""
         self.tries = 0
-        """How often an rqlited refused it so that it could be tried again."""
+        """How often it was retried after a backoff."""
+        self.searching_since = -1
+        """When its gateway began to search for the leader. -1: it has not."""
+        self.at_member = False
+        """In this round of the search it has passed the door of its own node."""
+        self.followers: tuple[str, ...] = ()
+        """The members that have answered ``not-leading`` in this round of the search."""
+        self.stand_in = False
+        """The member that gets it runs it even as a follower."""
         self.asked_again = False
         """Its gateway has asked its node a second time where to send it."""
         self.incarnation = ""

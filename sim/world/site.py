@@ -25,6 +25,7 @@ from sim.rqlite.host import Host, Ports
 from sim.rqlite.rqlited import Rqlited
 from sim.world.environment import Environment
 from sim.world.gateway import Gateway
+from sim.world.sessions import Sessions
 
 
 @frozen
@@ -140,6 +141,8 @@ class Site(ABC):
         (``sim.checks.lost``)."""
         self.processes: dict[int, Rqlited] = {}
         """Pid → every rqlited that runs on this machine, whichever node process started it."""
+        self.sessions: dict[int, Sessions] = {}
+        """Pid of an rqlited → the sessions of the gateway on its files."""
         self.started: dict[str, int] = {}
         """Internal name → how often an rqlited was started for it."""
         self.accepting: list[Gateway] = []
@@ -197,11 +200,13 @@ class Site(ABC):
 
         def ended(rqlited: Rqlited, code: int | None, cause: Cause, detail: str) -> None:
             self.processes.pop(rqlited.pid, None)
+            self.sessions.pop(rqlited.pid, None)
             gone(rqlited, code, cause, detail)
 
         self.started[start.internal] = self.started.get(start.internal, 0) + 1
         rqlited = Rqlited(self.world.groups, self.host, start, ready, ended)
         self.processes[rqlited.pid] = rqlited
+        self.sessions[rqlited.pid] = Sessions(rqlited)
         return rqlited
 
     def running(self, internal: str) -> Rqlited | None:

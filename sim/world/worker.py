@@ -1,9 +1,12 @@
-"""Gateway workers: they keep the doors, and pass queries to rqlited as the real ones do.
+"""Gateway workers: they keep the doors, and run or forward queries as the real ones do.
 
 A closed door lets nothing in, and the worker's acknowledgement says how many queries are still
 inside (P30, F56). All queries that wait for one database share one Ask (F51). A worker reports
 queries at most once a second (R41). It never sends a statement again that may have been carried out
 (F86).
+
+Behind the door a query runs in ``sim.world.sessions`` if the local rqlited leads. Otherwise it
+leaves the door again, which has counted it, and ``sim.world.hop`` searches for the leader.
 """
 
 from __future__ import annotations
@@ -14,19 +17,15 @@ from protocol.effects import Door, Problem, Route, SealedCopy
 from protocol.inputs import Ask, DoorAck, Used, WorkerJoined
 from protocol.wire.records import ApiKey
 from sim import timings
-from sim.rqlite.member import NO_ROWS, Outcome
+from sim.rqlite.member import NO_ROWS
 from sim.streams import between
 from sim.world.gateway import Gateway
-from sim.world.hop import Hops
+from sim.world.hop import NOT_LEADING, Hops
 from sim.world.query import Query
 from sim.world.sealed import Copies
+from sim.world.sessions import Result
 from sim.world.site import Life, Site
 
-_FIRST_PAUSE: Final = 20_000
-_LONGEST_PAUSE: Final = 250_000
-"""Microseconds before a refused query, or a read whose connection broke, is tried again. By then
-the node may have changed the door, or rqlited may have a leader. Each pause is twice the last one,
-as in the real gateway (``runtime/gateway/routing/queues.py``)."""
 Database = tuple[str, str]
 Key = tuple[Database, bool]
 """The database that queries wait for, and whether they came from another node's gateway: such
@@ -83,6 +82,9 @@ class Worker(Gateway):
         self._waiting: dict[Key, list[Query]] = {}
         self._asked: dict[int, Key] = {}
         self._asking: set[Key] = set()
+        self._asked_members: dict[int, Database] = {}
+        self._expires_at: int | None = None
+        """When the one timer for the timeouts of all queries fires."""
         self._inside: dict[Query, Gate] = {}
         self._questions = 0
         took = between(self._chance, timings.WORKER_UP)
@@ -120,6 +122,9 @@ class Worker(Gateway):
             del self._gates[incarnation]
 
     def on_answer(self, request: int, problem: Problem | None, detail: str) -> None:
+        if request in self._asked_members:
+            self.hops.learn_members(self._asked_members.pop(request), ())
+            return
         key = self._asked.pop(request)
         self._asking.discard(key)
         if problem is None:
@@ -133,6 +138,9 @@ class Worker(Gateway):
     def on_route(self, route: Route) -> None:
         """Other nodes serve this database: send the waiting queries there, unless their time is
         over."""
+        if route.request in self._asked_members:
+            self.hops.learn_members(self._asked_members.pop(route.request), route.hops)
+            return
         key = self._asked.pop(route.request)
         self._asking.discard(key)
         assert not key[1], "what came from a gateway is never sent on (F93)"
@@ -160,8 +168,18 @@ class Worker(Gateway):
             self._enter(gate, query)
         elif not query.current and self.leased:
             self.copies.take(query)
+        elif query.forwarded and not self.leased:
+            self.refuse(query, "problem", "stopping: this gateway has lost its node")
+        elif not self._may_wait(query):
+            self.refuse(query, "problem", "not-a-member: its door is closed")
         elif not self.leased or not self.hops.take(query):
             self._wait(query)
+
+    def _may_wait(self, query: Query) -> bool:
+        """A forwarded query does not wait at a closed door once another member has answered
+        ``not-leading``. The database is awake then, and a member whose rqlited does not start would
+        hold up the search for the leader."""
+        return not (query.forwarded and query.followers)
 
     def _wait(self, query: Query) -> None:
         key = (query.database, query.forwarded)
@@ -174,11 +192,19 @@ class Worker(Gateway):
             self._ask(key)
 
     def _ask(self, key: Key) -> None:
-        self._questions += 1
-        request = self.number << 32 | self._questions
+        request = self._next_request()
         self._asked[request] = key
         self._asking.add(key)
         self.tell_node(Ask, request, *key[0], key[1])
+
+    def ask_members(self, database: Database) -> None:
+        request = self._next_request()
+        self._asked_members[request] = database
+        self.tell_node(Ask, request, *database, False, True)
+
+    def _next_request(self) -> int:
+        self._questions += 1
+        return self.number << 32 | self._questions
 
     def _waited(self, query: Query) -> None:
         waiting = self._waiting.get((query.database, query.forwarded), [])
@@ -202,7 +228,7 @@ class Worker(Gateway):
         self._after(_LOOP_FROM + int(self._random() * _LOOP_SPAN), self._send, query)
 
     def _send(self, query: Query) -> None:
-        """The request reaches the rqlited's port."""
+        """The query reaches the rqlited at the door's port, or its files."""
         if self.paused:
             self._held.append((self._send, (query,)))
             return
@@ -216,15 +242,14 @@ class Worker(Gateway):
             return
         if rqlited.start.incarnation != gate.incarnation or rqlited.sentenced:
             machine.checks.passes(rqlited, gate.incarnation)
-        if rqlited.paused or query.lasts:
-            self.watch(query)
-        if query.value:
-            rqlited.write(self._answered, query, query.value, query.lasts)
-        else:
-            rqlited.read(self._answered, query, query.strong, query.lasts)
+        self.watch(query)
+        machine.sessions[rqlited.pid].run(self, self._answered, query)
 
-    def _answered(self, query: Query, outcome: Outcome, rows: list[int], count: int) -> None:
-        """The rqlited's answer, or the end of its connection, is on its way back."""
+    def _answered(self, query: Query, outcome: Result, rows: list[int], count: int) -> None:
+        """The session's answer is on its way back."""
+        if outcome == "not-leading":  # most queries at a follower: this saves an event
+            self._replied(query, outcome, rows, count)
+            return
         self._after(
             _LOOP_FROM + int(self._random() * _LOOP_SPAN),
             self._replied,
@@ -235,17 +260,25 @@ class Worker(Gateway):
         )
 
     def watch(self, query: Query) -> None:
-        """The answer may never come, so end the query after its own timeout (R37, F89)."""
-        self._schedule.at(query.begun + timings.QUERY_TIMEOUT, self.do, self._expire, query)
+        due = query.begun + timings.QUERY_TIMEOUT
+        if self._expires_at is None or due < self._expires_at:
+            self._expires_at = due
+            self._schedule.at(max(due, self._schedule.now), self.do, self._expire, due)
 
-    def _expire(self, query: Query) -> None:
-        if query in self._inside:
-            for rqlited in self.machine.processes.values():
-                rqlited.forget(query)
-            self._leave(query)
-            self.refuse(query, "timeout", "rqlited did not answer in time")
+    def _expire(self, due: int) -> None:
+        if due != self._expires_at:
+            return  # an earlier timer has replaced this one
+        self._expires_at = None
+        oldest = self._schedule.now - timings.QUERY_TIMEOUT
+        for query in list(self._inside):
+            if query.begun > oldest:
+                self.watch(query)
+            else:
+                self._leave(query)
+                self.refuse(query, "timeout", "rqlited did not answer in time")
+        self.hops.expire(oldest)
 
-    def _replied(self, query: Query, outcome: Outcome, rows: list[int], count: int) -> None:
+    def _replied(self, query: Query, outcome: Result, rows: list[int], count: int) -> None:
         if self.paused:
             self._held.append((self._replied, (query, outcome, rows, count)))
             return
@@ -257,25 +290,18 @@ class Worker(Gateway):
             self._after(taken, query.end, "ok", "", rows, count)
         elif outcome == "reset" and query.value:
             self.refuse(query, "unknown", "rqlited ended under the write")
-        else:
-            self._again_or_refuse(query, outcome)
-
-    def _again_or_refuse(self, query: Query, outcome: Outcome) -> None:
-        """Nothing was carried out: there may be no leader yet (F50)."""
-        pause = min(_FIRST_PAUSE << min(query.tries, 8), _LONGEST_PAUSE)
-        query.tries += 1
-        if self._schedule.now + pause < query.begun + timings.QUERY_TIMEOUT:
-            self._schedule.after(pause, self._try_again, query)
+        elif outcome in ("not-leading", "stalled") or query.stand_in:
+            follows = outcome != "stalled"
+            if query.forwarded:
+                self.refuse(query, "problem", NOT_LEADING if follows else "not-a-member: stalled")
+            else:
+                self.hops.search(query, follows)
+        elif self.retry(query, query.begun + timings.QUERY_TIMEOUT):
+            pass  # it has not run, and the next try may find another leader (F50)
         elif outcome == "error":
             self.refuse(query, "problem", "rqlited refused")
         else:
             self.refuse(query, "timeout", "no connection")
-
-    def _try_again(self, query: Query) -> None:
-        if self.alive:
-            self.submit(query)
-        else:
-            query.end("unknown", "the worker died", NO_ROWS, 0)
 
     def _leave(self, query: Query) -> None:
         gate = self._inside.pop(query)
@@ -342,7 +368,7 @@ class Worker(Gateway):
         self._stop_when_empty()
 
     def _stop_when_empty(self) -> None:
-        if self._inside and not self.paused:
+        if (self._inside or self.hops.busy) and not self.paused:
             self._schedule.after(10_000, self._stop_when_empty)
         elif not self.paused:
             self.die()
@@ -360,4 +386,7 @@ class Worker(Gateway):
         self._waiting.clear()
         for query in (*stopped, *waiting, *inside, *self.hops.die(), *self.copies.die()):
             query.end("unknown", "the worker died", NO_ROWS, 0)
+        for sessions in self.machine.sessions.values():
+            if sessions.writer is not None and sessions.writer.worker is self:
+                sessions.writer.die()
         self.machine.worker_gone(self.number)

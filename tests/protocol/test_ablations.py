@@ -444,6 +444,11 @@ PROOFS: Final[dict[str, Callable[[], None]]] = {
         test_leftovers.test_F80_what_no_node_knows_stays_until_an_operator_drops_it
     ),
     "R3 underscores are not doubled": (test_names.test_R3_the_classic_collision),
+    "F86 a batch of an earlier epoch is not fenced": story("stale_writer_is_fenced"),
+    "F86 a writer does not wait for its local copy": story("follower_stands_in"),
+    "F86 writes with an unknown outcome are run again": story("batch_in_doubt"),
+    "F61 no follower stands in for the leader's gateway": story("follower_stands_in"),
+    "F93 the search for the leader waits at a closed door": story("former_leader_does_not_start"),
 }
 """What a safeguard is called → the test that fails without it."""
 

@@ -1,0 +1,72 @@
+"""The log entries that change a database, and the state row that fences its writers.
+
+A writer computes a batch from its local copy, so the batch is only right on top of exactly the
+batches that this copy had. Applying it anywhere else would overwrite newer rows. The model does not
+overwrite them and wait for a read to notice: it reports the lost update when the batch is applied.
+"""
+
+from __future__ import annotations
+
+from attrs import define, frozen
+
+from sim.violation import Violation
+
+
+@frozen
+class StateRow:
+    """The row that every database has for its writers."""
+
+    epoch: int = 0
+    """The fencing token: each takeover raises it."""
+    batches: int = 0
+    """How many batches were applied."""
+    began: int = 0
+    """The value of ``batches`` when this epoch began."""
+
+
+@define(eq=False)
+class Entry:
+    """Rows that a client inserts directly at rqlited (F40). They bypass the state row."""
+
+    rows: tuple[int, ...] = ()
+    result: StateRow = StateRow()
+    """The state row after this entry, as rqlited's response has it. Valid only after an ``ok``."""
+
+    def apply(self, state: StateRow) -> tuple[StateRow, tuple[int, ...]]:
+        """Returns the new state row, and the rows to insert."""
+        return state, self.rows
+
+
+@define(eq=False, kw_only=True)
+class Takeover(Entry):
+    """``epoch += 1, began = batches``; with ``where``, only if that is the stored epoch."""
+
+    where: int | None = None
+
+    def apply(self, state: StateRow) -> tuple[StateRow, tuple[int, ...]]:
+        if self.where in (None, state.epoch):
+            state = StateRow(state.epoch + 1, state.batches, state.batches)
+        return state, ()
+
+
+@define(eq=False, kw_only=True)
+class Batch(Entry):
+    """The change set of some writes."""
+
+    epoch: int
+    base: int
+    """How many batches the copy had from which it was computed. Only the check reads this."""
+
+    def fenced(self, state: StateRow) -> bool:
+        return state.epoch > self.epoch
+
+    def apply(self, state: StateRow) -> tuple[StateRow, tuple[int, ...]]:
+        if self.fenced(state):
+            return state, ()
+        if self.base != state.batches:
+            raise Violation(
+                "F86",
+                f"lost update: writes {list(self.rows)} were computed from a copy with "
+                f"{self.base} batches, and are applied after {state.batches}",
+            )
+        return StateRow(state.epoch, state.batches + 1, state.began), self.rows

@@ -1,0 +1,210 @@
+"""How a node runs queries on its own copy of a database: reads, and the one writer.
+
+A query runs only if the local rqlited leads, or if the query asks this member to stand in for a
+leader whose gateway does not answer (``sim.world.hop``). Reads come from the local copy, and
+rqlited does not count them. Writes are computed from the local copy, and sent to the log as fenced
+batches (``sim.rqlite.entries``).
+
+Two things are simplified. The number of rows stands for the batch count that a stand-in waits for.
+And a copy knows whether it has missed a batch, where the real writer asks another member.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final, Literal, TypeVar
+
+from sim import timings
+from sim.rqlite.entries import Batch, Entry, StateRow, Takeover
+from sim.rqlite.member import NO_ROWS, Outcome
+from sim.rqlite.raft import LAG
+from sim.rqlite.rqlited import Rqlited
+from sim.world.gateway import Gateway
+from sim.world.query import Query
+
+Result = Outcome | Literal["not-leading", "stalled"]
+"""``not-leading`` and ``stalled`` (the local rqlited does not respond): the query has not run."""
+Respond = Callable[[Query, Result, list[int], int], None]
+Call = tuple[Respond, Query]
+_E = TypeVar("_E", bound=Entry)
+
+_POLLS: Final = timings.COPY_TIMEOUT // LAG
+"""How often a member polls its copy for an entry before it gives up."""
+
+
+class Sessions:
+    """The sessions of one node on the files of one rqlited process."""
+
+    def __init__(self, rqlited: Rqlited) -> None:
+        self.writer: Writer | None = None
+        self._rqlited = rqlited
+        self._schedule = rqlited.host.schedule
+        self._term = -1
+        """The term in which this member last passed the barrier as the leader."""
+        self._stalled_at: int | None = None
+
+    def run(self, worker: Gateway, respond: Respond, query: Query) -> None:
+        """Run a query that has passed the door of ``worker``. ``respond`` is called at most once.
+        If it is not, the query times out."""
+        rqlited, now = self._rqlited, self._schedule.now
+        if rqlited.paused and rqlited.replicated and rqlited.alive:
+            if self._stalled_at is None:
+                self._stalled_at = now + timings.STALL_TIMEOUT
+            if now >= self._stalled_at:
+                respond(query, "stalled", NO_ROWS, 0)
+            else:
+                self._schedule.after(LAG, worker.do, self.run, worker, respond, query)
+            return
+        self._stalled_at = None
+        group, leads = rqlited.group, rqlited.leader and rqlited.replayed
+        if not rqlited.listening or group is None:
+            respond(query, "refused", NO_ROWS, 0)
+        elif not (leads or query.stand_in):
+            respond(query, "not-leading", NO_ROWS, 0)
+        elif query.value:
+            if self.writer is None or not self.writer.worker.alive:
+                self.writer = Writer(worker, rqlited)
+            self.writer.write(respond, query)
+        elif leads and self._term == group.term and not query.strong:
+            rqlited.read_copy(respond, query, query.lasts)
+        else:
+            term = group.term if leads else -1
+            rqlited.read(self._barrier_passed, ((respond, query), term), strong=True)
+
+    def _barrier_passed(
+        self, asker: tuple[Call, int], outcome: Outcome, _rows: list[int], count: int
+    ) -> None:
+        (respond, query), term = asker
+        if outcome == "ok":
+            self._term = max(self._term, term)
+            self._read(respond, query, count, _POLLS)
+        else:
+            respond(query, outcome, NO_ROWS, 0)
+
+    def _read(self, respond: Respond, query: Query, count: int, polls: int) -> None:
+        """Read the local copy once it has the ``count`` rows that the leader had."""
+        rqlited = self._rqlited
+        copy = rqlited.directory
+        if rqlited.leader or (len(copy.values) >= count and copy.complete):
+            rqlited.read_copy(respond, query, query.lasts)
+        elif polls:
+            self._schedule.after(LAG, self._read, respond, query, count, polls - 1)
+        else:
+            respond(query, "error", NO_ROWS, 0)
+
+
+class Writer:
+    """The one writer of a database on a node. It lives in the worker that needed it first, and has
+    at most one entry in flight. Writes that arrive meanwhile form the next batch."""
+
+    def __init__(self, worker: Gateway, rqlited: Rqlited) -> None:
+        self.worker = worker
+        self._rqlited = rqlited
+        self._schedule = rqlited.host.schedule
+        self._own: StateRow | None = None
+        """The state row after this writer's last entry. None: it has to take over."""
+        self._queue: list[Call] = []
+        self._running: list[Call] = []
+        self._busy = False
+
+    def write(self, respond: Respond, query: Query) -> None:
+        self._queue.append((respond, query))
+        if not self._busy:
+            self._busy = True
+            self.worker.do(self._next)
+
+    def _next(self, polls: int = _POLLS) -> None:
+        oldest = self._schedule.now - timings.QUERY_TIMEOUT
+        self._queue = [call for call in self._queue if call[1].begun > oldest]
+        own, copy = self._own, self._rqlited.directory
+        if not self._queue:
+            self._busy = False
+        elif own is None or copy.state.epoch > own.epoch:
+            self._send(Takeover(), self._taken_over)
+        elif self._copy_shows(own):
+            self._running, self._queue = self._queue, []
+            rows = tuple(query.value for _, query in self._running)
+            batch = Batch(rows, epoch=own.epoch, base=copy.state.batches)
+            if lasts := sum(query.lasts for _, query in self._running):
+                self._rqlited.read_copy(self._responded, (self._computed, batch), lasts)
+            else:
+                self._computed(batch, "ok")
+        elif polls:
+            self._schedule.after(LAG, self.worker.do, self._next, polls - 1)
+        else:
+            self.reject("error")
+
+    def _copy_shows(self, own: StateRow) -> bool:
+        """Whether the local copy has everything up to this writer's last entry. A follower's copy
+        lags, and writes computed from it would overwrite newer rows."""
+        copy = self._rqlited.directory
+        return copy.state == own and copy.complete
+
+    def _taken_over(self, takeover: Takeover, outcome: Outcome) -> None:
+        if outcome == "ok":
+            self._own = takeover.result
+            self._next()
+        else:
+            self.reject("error" if outcome == "reset" else outcome)  # no write was sent
+
+    def _computed(self, batch: Batch, outcome: Outcome) -> None:
+        if outcome == "ok":
+            self._send(batch, self._committed)
+        else:
+            self._finish("refused")
+
+    def _committed(self, batch: Batch, outcome: Outcome) -> None:
+        if outcome == "reset":
+            self._resolve(batch, self._schedule.now + timings.LEADER_TIMEOUT)
+        elif outcome != "ok":
+            self._finish(outcome)
+        elif batch.fenced(batch.result):
+            self._own = None
+            self._running, self._queue = [], self._running + self._queue
+            self._next()
+        else:
+            self._own = batch.result
+            self._finish("ok")
+
+    def _resolve(self, batch: Batch, deadline: int) -> None:
+        """The outcome of a batch is unknown, and it is never sent again (F86). End its epoch, so
+        that it cannot be applied later. The next epoch may be another writer's, so this writer
+        takes over again before its next batch."""
+        self._own = None
+
+        def resolved(takeover: Takeover, outcome: Outcome) -> None:
+            state = takeover.result
+            if outcome == "ok" and state.epoch == batch.epoch + 1:
+                self._finish("ok" if state.began > batch.base else "error")
+            elif outcome in ("ok", "refused") or self._schedule.now >= deadline:
+                self._finish("reset")
+            else:
+                self._schedule.after(LAG, self.worker.do, self._resolve, batch, deadline)
+
+        self._send(Takeover(where=batch.epoch), resolved)
+
+    def _send(self, entry: _E, then: Callable[[_E, Outcome], None]) -> None:
+        self._rqlited.append(self._responded, (then, entry), entry)
+
+    def _responded(
+        self, asker: tuple[Callable[..., None], Entry], outcome: Outcome, _rows: list[int], _n: int
+    ) -> None:
+        self.worker.do(*asker, outcome)
+
+    def reject(self, outcome: Outcome) -> None:
+        """This member cannot write now: end all its writes, which have had no effect."""
+        self._own = None
+        self._running, self._queue = self._running + self._queue, []
+        self._finish(outcome)
+
+    def _finish(self, outcome: Outcome) -> None:
+        running, self._running = self._running, []
+        for respond, query in running:
+            respond(query, outcome, NO_ROWS, 0)
+        self._next()
+
+    def die(self) -> None:
+        """Its worker is gone. Other workers cannot know what became of their writes."""
+        for respond, query in (*self._running, *self._queue):
+            respond(query, "reset", NO_ROWS, 0)
+        self._running, self._queue = [], []
