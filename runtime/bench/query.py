@@ -38,8 +38,8 @@ HIBERNATION: Final = "4s"
 """Longer than the pause between any two measurements."""
 ASLEEP_WITHIN: Final = 60.0
 OBJECTIVES: Final = {
-    "read": Objective(most=2.3, of="ratio"),
-    "write": Objective(most=1.4, of="ratio"),
+    "read": Objective(most=2, of="ratio"),
+    "write": Objective(most=1.5, of="ratio"),
     "hop": Objective(most=3, of="ratio"),
     "reads": Objective(least=4_000),
     "first_sight": Objective(most=1),

@@ -4,7 +4,8 @@ client.
 
 First one client alone: the first step, a further one, and the commit beside a raw write. Then eight
 clients at the same time, each on a row of its own: read it, change it, commit. Beside them stand
-the same statements as raw atomic batches.
+the same statements as raw atomic batches. Last, all eight do that with one row, under BEGIN
+IMMEDIATE: a hot counter. A transaction that fails ends the benchmark.
 """
 
 from __future__ import annotations
@@ -31,7 +32,7 @@ OBJECTIVES: Final = {
     "commit": Objective(most=1.5, of="ratio"),
     "together": Objective(least=0.4, of="ratio"),
 }
-"""The goals (R63). Decision 0038 says why the last one is missed on two cores."""
+"""The goals (R63). Transactions that write wait for each other, so the last one is missed."""
 _READ: Final = "SELECT value FROM floor WHERE id = ?"
 _CHANGE: Final = "UPDATE floor SET value = ? WHERE id = ?"
 
@@ -63,6 +64,7 @@ async def transactions(directory: Path, runs: int, seconds: int, console: Consol
             OBJECTIVES["together"],
             f"{CLIENTS} clients, each on its own row; beside are raw atomic batches",
         ),
+        Figure("counter", rates["counter"], "/s", rates["raw"], note=f"{CLIENTS} clients, one row"),
     ]
 
 
@@ -81,12 +83,18 @@ async def _sides(ours: Measured) -> tuple[dict[str, Side], dict[str, Side]]:
     begin = of_ours("step", "value", database=DATABASE, queries=[{"sql": _READ, "args": [OWN]}])
     step = of_ours("step", changed, transaction=TOKEN, queries=[{"sql": _CHANGE, "args": values}])
     commit = of_ours("commit", '"committed":true', transaction=TOKEN)
+    locking = ["BEGIN IMMEDIATE", {"sql": _READ, "args": [1]}]
+    lock = of_ours("step", "value", database=DATABASE, queries=locking)
+    count = of_ours(
+        "step", changed, transaction=TOKEN, queries=[{"sql": _CHANGE, "args": [values[0], 1]}]
+    )
     write = Side(raw, "/db/execute", written([[_CHANGE, *values]]), "", changed)
     batch = written([[_READ, OWN], [_CHANGE, *values]])
     return (
         {"begin": begin, "step": step, "commit": commit, "raw": write},
         {
             "ours": evolve(begin, then=(step, commit)),
+            "counter": evolve(lock, then=(count, commit)),
             "raw": evolve(write, target="/db/execute?transaction", body=batch),
         },
     )

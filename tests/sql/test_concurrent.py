@@ -56,14 +56,12 @@ def statement(random: Random) -> Step:
             ("INSERT INTO seat VALUES (?)", [n]),
             ("DELETE FROM seat WHERE n = ? RETURNING n", [n]),
             (
-                "INSERT OR IGNORE INTO booking SELECT n, ? FROM seat WHERE n NOT IN "
-                "(SELECT seat FROM booking) ORDER BY n LIMIT 1 RETURNING seat",
+                "INSERT OR IGNORE INTO booking SELECT n, ? FROM seat WHERE n NOT IN (SELECT seat FROM booking) ORDER BY n LIMIT 1 RETURNING seat",
                 [who],
             ),
             ("INSERT OR REPLACE INTO booking VALUES (?, ?)", [n, who]),
             (
-                "INSERT INTO lease VALUES ('x', ?1), ('y', ?1) ON CONFLICT (name) "
-                "DO UPDATE SET owner = excluded.owner WHERE owner IS NULL RETURNING name",
+                "INSERT INTO lease VALUES ('x', ?1), ('y', ?1) ON CONFLICT (name) DO UPDATE SET owner = excluded.owner WHERE owner IS NULL RETURNING name",
                 [who],
             ),
             ("UPDATE lease SET owner = NULL WHERE owner <= ?", [who]),

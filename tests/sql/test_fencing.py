@@ -57,19 +57,22 @@ def counter(three: SharedCluster) -> Iterator[Counter]:
 
 @contextmanager
 def deposed(three: SharedCluster, leader: World, name: str) -> Generator[None]:
-    """The leader's rqlited is frozen, and another member has been elected."""
+    """The leader's rqlited is frozen, and the other gateways have found its successor."""
     (process,) = leader.rqliteds(f"{APP}_{name}")
     process.suspend()
     try:
-        three.run(until_leader, [node for node in three.nodes if node is not leader], name)
+        for other in (node for node in three.nodes if node is not leader):
+            with closing(Database([other], name)) as database:
+                database.must("database/query", sql=COUNT, consistency="strong")
         yield
     finally:
         process.resume()
 
 
-def miss_a_batch(database: Database, node: World) -> None:
+def miss_a_batch(three: SharedCluster, name: str, node: World) -> None:
     """Undo the last increment on one member, as if its disk had been full."""
-    database.replicas()
+    with closing(Database(three.nodes, name)) as database:
+        database.replicas()
     (file,) = [file for file in database.files() if file.is_relative_to(node.data)]
     with closing(apsw.Connection(str(file))) as connection:
         connection.execute(
@@ -100,10 +103,12 @@ def test_rule_6_a_replaced_writer_cannot_commit(
         raise AssertionError("the commit has failed without the fence, too")
 
 
-def test_rule_6_a_member_that_has_missed_a_batch_still_applies_later_ones(counter: Counter) -> None:
+def test_rule_6_a_member_that_has_missed_a_batch_still_applies_later_ones(
+    three: SharedCluster, counter: Counter
+) -> None:
     database, _, others = counter("token")
     database.run(INCREMENT)
-    miss_a_batch(others, others.nodes[0])
+    miss_a_batch(three, "token", others.nodes[0])
     database.run("INSERT INTO counter VALUES (7)")
     follower = Database(others.nodes[:1], "token")
     until = time.monotonic() + 20
@@ -147,12 +152,12 @@ def test_rule_8_a_batch_that_arrives_late_has_no_effect(
 
 @pytest.mark.parametrize("name", ["comparison", "without-comparison"])
 def test_rule_9_a_leader_that_has_missed_a_batch_does_not_write(
-    counter: Counter, name: str
+    three: SharedCluster, counter: Counter, name: str
 ) -> None:
     database, leader, others = counter(name)
     since = len(leader.lines)
     database.run(INCREMENT)
-    miss_a_batch(others, leader)
+    miss_a_batch(three, name, leader)
     others.run(INCREMENT)
     assert (others.run(COUNT) == [(2,)]) == (name == "comparison")
     assert bool(leader.count(event("replica has missed a write"), since=since)) == (

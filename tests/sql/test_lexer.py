@@ -58,4 +58,4 @@ def test_the_functions_that_rqlited_lacks_are_known(tmp_path: Path, rqlited_path
     theirs = {name for (name,) in answer["results"][0]["values"]}
     with closing(plain()) as connection:
         ours = {name for (name,) in connection.execute(scalar)}
-    assert {*filter(is_unavailable, ours)} == ours - theirs | {"concat_ws"}
+    assert {*filter(is_unavailable, ours)} == ours - theirs | {"concat_ws", "quote"}

@@ -267,6 +267,7 @@ def test_a_cursor_gives_a_million_rows_of_one_state(db: Database) -> None:
         ("CREATE TRIGGER g AFTER DELETE ON c BEGIN DELETE FROM sqlite_torpor; END; DELETE FROM c", "sql-refused"),
         ("ALTER TABLE c RENAME TO _torpor_c", "sql-refused"),
         ("CREATE INDEX i ON p (floor(n))", "sql-refused"),
+        ("CREATE TABLE x (d, week AS (strftime('%G-%V', d)) STORED)", "sql-refused"),
         ("ALTER TABLE p ADD g AS (concat_ws(n, 1))", "sql-refused"),
         ("DELETE FROM c; CREATE TABLE x (a CHECK (iif(a, 1)))", "sql-refused"),
         ("CREATE TABLE x (rowid, _rowid_, oid)", "sql-refused"),

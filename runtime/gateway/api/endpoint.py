@@ -110,8 +110,9 @@ class Endpoint:
     gives: type | None = None
     """The type of the answer's JSON body."""
     writes: bool = False
-    keyed: bool = False
-    """It accepts an ``Idempotency-Key``."""
+    keyed: bool | None = False
+    """Whether it accepts an ``Idempotency-Key``. False: a repetition does no harm, so a key is
+    ignored. None: a key is rejected, since its client would rely on it."""
     file: File | None = None
     problems: tuple[str, ...] = ()
     """The problems that it can answer with, besides those that every endpoint can."""
@@ -196,6 +197,8 @@ class Endpoint:
         ):
             # Without this, `?database=…` would lead to another database in silence.
             raise Refusal("bad-request", "this request takes no parameters in its address")
+        if self.keyed is None and IDEMPOTENCY_KEY in scope[GIVEN]:
+            raise Refusal("bad-request", f"{self.path} takes no Idempotency-Key")
         if scope["method"] == "POST":
             body = await body_of_request(
                 receive, self.bounds.body_bytes, "file-too-large" if self.file else "body-too-large"

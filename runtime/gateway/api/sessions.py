@@ -56,7 +56,12 @@ class SessionEndpoints:
 
         return (
             endpoint(
-                "session", self.session, bodies.SessionStep, bodies.SessionAnswer, problems=step
+                "session",
+                self.session,
+                bodies.SessionStep,
+                bodies.SessionAnswer,
+                keyed=None,
+                problems=step,
             ),
             endpoint("transaction/step", self.step, bodies.Step, bodies.Stepped, problems=step),
             endpoint(

@@ -163,6 +163,7 @@ def endpoints_of(sql: Endpoints) -> tuple[Endpoint, ...]:
             json,
             bodies.Named,
             bodies.Success,
+            keyed=None,
             problems=DATABASE,
         ),
         Endpoint(
