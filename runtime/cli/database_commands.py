@@ -1,4 +1,4 @@
-"""The commands for one database: ``torpor sql``, ``export``, ``undrop``.
+"""The commands for one database: ``torpor sql``, ``settings``, ``export``, ``undrop``.
 
 When one of them cannot do its work, it prints one line and ends with an exit code (R61): 0 done; 1
 refused; 2 no gateway could be asked, or not with this key.
@@ -18,7 +18,7 @@ import click
 from rich.console import Console
 
 from protocol.ids import DatabaseName, InvalidName
-from runtime.cli.asker import Asker, Unreachable
+from runtime.cli.asker import Asker, Unreachable, json_too
 from runtime.cli.results import MODES
 from runtime.cli.session import Quit, Session
 from runtime.cli.statements import joined, statements
@@ -94,11 +94,11 @@ def _read(session: Session, lines: Iterable[str]) -> None:
     try:
         # Each command of its own is a whole statement, even without a semicolon.
         for each in [lines] if lines is sys.stdin else [[command] for command in lines]:
-            for statement in joined(statements(each), lambda: not session.connection.autocommit):
+            for statement in joined(statements(each), lambda: session.connection.in_transaction):
                 session.carry_out(statement)
     except Quit:
         pass
-    if not session.connection.autocommit:
+    if session.connection.in_transaction:
         raise Failed("the script has ended without COMMIT: nothing since its BEGIN has happened")
 
 
@@ -111,6 +111,40 @@ def _typed(session: Session) -> None:
     prompt = terminal.prompt_session(terminal.history_file(), words)
     session.console.print(".help lists what there is beside SQL", style="dim")
     terminal.talk(session, prompt, words)
+
+
+@click.command("settings")
+@click.argument("database", metavar="APP/NAME")
+@click.option(
+    "--foreign-keys",
+    type=click.Choice(["on", "off"]),
+    help="Whether foreign keys are enforced, unless a connection's own pragma says otherwise.",
+)
+@options
+@json_too
+@click.pass_context
+def settings(
+    context: click.Context,
+    database: str,
+    foreign_keys: str | None,
+    url: str | None,
+    key: str | None,
+    key_file: Path | None,
+) -> None:
+    """Show the SQL settings of a database, or change them. A change needs a key of scope admin."""
+    where = _target(context, database, url, key, key_file)
+    try:
+        with where.client() as client:
+            one = client.database(where.database)
+            if foreign_keys is None:
+                current = one.settings()
+            else:
+                current = one.configure(foreign_keys=foreign_keys == "on")
+    except TorporError as error:
+        raise failed(error) from None
+    it: Asker = context.obj
+    shown = "on" if current.foreign_keys else "off"
+    it.show({"foreign_keys": current.foreign_keys}, f"{database}: foreign keys are {shown}")
 
 
 @click.command("export")

@@ -1,30 +1,31 @@
 """Prints results as ``table``, ``csv``, ``json`` or ``line``.
 
-Programs get exact values: in JSON, NULL and an empty text differ, and blobs are base64, as from the
-gateway. A terminal gets no control characters from the data.
+Programs get exact values: in JSON, NULL and an empty text differ, and blobs and infinity are
+objects, as from the gateway. A terminal gets no control characters from the data. Only ``table``
+holds all rows in memory.
 """
 
 from __future__ import annotations
 
 import base64
 import csv
-import io
 import json
-from collections.abc import Sequence
-from typing import Any, Final
+from collections.abc import Iterable, Sequence
+from typing import Final
 
 from rich import box
 from rich.console import Console
 from rich.table import Table
 
-from runtime.client.values import Value
+from runtime.client.values import Value, json_value
 
 MODES: Final = ("table", "csv", "json", "line")
 
 
 def write(
-    console: Console, mode: str, columns: Sequence[str], rows: Sequence[Sequence[Value]]
+    console: Console, mode: str, columns: Sequence[str], rows: Iterable[Sequence[Value]]
 ) -> None:
+    out = console.file
     if mode == "table":
         table = Table(*columns, box=box.SIMPLE_HEAD, pad_edge=False)
         for column in table.columns:
@@ -33,14 +34,15 @@ def write(
             table.add_row(*map(_shown, row))
         console.print(table, markup=False, highlight=False)
     elif mode == "csv":
-        text = io.StringIO()
-        writer = csv.writer(text, lineterminator="\n")
+        writer = csv.writer(out, lineterminator="\n")
         writer.writerow(columns)
-        writer.writerows([["" if value is None else _text(value) for value in row] for row in rows])
-        _plain(console, text.getvalue())
+        writer.writerows(["" if value is None else _text(value) for value in row] for row in rows)
     elif mode == "json":
-        items = [dict(zip(columns, map(_json, row), strict=True)) for row in rows]
-        _plain(console, json.dumps(items, ensure_ascii=False) + "\n")
+        out.write("[")
+        for number, row in enumerate(rows):
+            item = dict(zip(columns, map(json_value, row), strict=True))
+            out.write((", " if number else "") + json.dumps(item, ensure_ascii=False))
+        out.write("]\n")
     else:
         width = max(map(len, columns), default=0)
         for row in rows:
@@ -48,20 +50,12 @@ def write(
                 f"{name:>{width}} = {_shown(value)}"
                 for name, value in zip(columns, row, strict=True)
             )
-            _plain(console, "\n".join(lines) + "\n\n")
-
-
-def _plain(console: Console, text: str) -> None:
-    console.file.write(text)
-    console.file.flush()
+            out.write("\n".join(lines) + "\n\n")
+    out.flush()
 
 
 def _text(value: Value) -> str:
     return base64.b64encode(value).decode() if isinstance(value, bytes) else str(value)
-
-
-def _json(value: Value) -> Any:
-    return {"base64": _text(value)} if isinstance(value, bytes) else value
 
 
 def _shown(value: Value) -> str:

@@ -6,8 +6,8 @@ come from a script, the caller decides whether to continue.
 
 from __future__ import annotations
 
-import re
 import time
+from contextlib import closing
 from typing import Final
 
 from attrs import define
@@ -30,11 +30,10 @@ HELP: Final = """\
 A statement ends with a semicolon. Each one is committed when it has been carried out, unless BEGIN
 came before: then COMMIT or ROLLBACK ends the transaction."""
 
-_ENDS: Final = r"(?:\s+TRANSACTION)?\s*;?"
-_BEGIN: Final = re.compile(rf"BEGIN(?:\s+(?:DEFERRED|IMMEDIATE|EXCLUSIVE))?{_ENDS}", re.IGNORECASE)
-_END: Final = re.compile(rf"(COMMIT|END|ROLLBACK){_ENDS}", re.IGNORECASE)
-_OF_DUMPS: Final = re.compile(r"PRAGMA\s+foreign_keys\s*=\s*OFF\s*;?", re.IGNORECASE)
-"""Each dump of sqlite3 begins with this. Foreign keys are not enforced here anyway."""
+_TABLES: Final = r"""
+    SELECT name, sql FROM (SELECT * FROM sqlite_schema UNION ALL SELECT * FROM sqlite_temp_schema)
+    WHERE type = 'table' AND name NOT LIKE 'sqlite\_%' ESCAPE '\' ORDER BY name
+"""
 
 
 class Quit(Exception):
@@ -57,47 +56,27 @@ class Session:
     def carry_out(self, text: str) -> None:
         """Carry out a statement, or one of the shell's own commands. Raises
         :class:`~runtime.cli.target.Failed` and :class:`Quit`."""
-        if text.startswith("."):
-            self._command(*text[1:].rstrip(";").split())
-            return
-        began = time.monotonic()
         try:
-            if self._bounds(text):
-                return
-            cursor = self.connection.cursor().execute(text)
+            if text.startswith("."):
+                self._command(*text[1:].rstrip(";").split())
+            else:
+                self._statement(text)
         except Error as error:
-            failure = (
-                Failed(str(error)) if error.problem is None else failed(error_of(error.problem))
-            )
-            raise failure from None
-        took = time.monotonic() - began
-        if cursor.description is not None:
-            columns = [column[0] for column in cursor.description]
-            results.write(self.console, self.mode, columns, cursor.fetchall())
-        elif self.mode == "table" and self.console.is_terminal:
-            self.console.print(f"{cursor.rowcount} rows affected", highlight=False)
+            if error.problem is None:
+                raise Failed(str(error)) from None
+            raise failed(error_of(error.problem)) from None
+
+    def _statement(self, text: str) -> None:
+        began = time.monotonic()
+        with closing(self.connection.execute(text)) as cursor:
+            took = time.monotonic() - began
+            if cursor.description is not None:
+                columns = [column[0] for column in cursor.description]
+                results.write(self.console, self.mode, columns, cursor)
+            elif cursor.rowcount >= 0 and self.mode == "table" and self.console.is_terminal:
+                self.console.print(f"{cursor.rowcount} rows affected", highlight=False)
         if self.timing:
             self.console.print(f"{took * 1000:.1f} ms", highlight=False)
-
-    def _bounds(self, text: str) -> bool:
-        """Carry out a statement that begins or ends a transaction. False: it is no such one."""
-        if _BEGIN.fullmatch(text):
-            if not self.connection.autocommit:
-                raise Failed("there is a transaction already: COMMIT or ROLLBACK ends it")
-            self.connection.autocommit = False
-        elif end := _END.fullmatch(text):
-            if self.connection.autocommit:
-                raise Failed("there is no transaction: BEGIN begins one")
-            try:
-                if end[1].upper() == "ROLLBACK":
-                    self.connection.rollback()
-                else:
-                    self.connection.commit()
-            finally:
-                self.connection.autocommit = True
-        else:
-            return _OF_DUMPS.fullmatch(text) is not None
-        return True
 
     def _command(self, name: str = "", *words: str) -> None:
         match (name, *words):
@@ -130,8 +109,5 @@ class Session:
         )
 
     def _schema(self) -> dict[str, str]:
-        try:
-            tables = self.client.database(self.target.database).schema().tables
-        except TorporError as error:
-            raise failed(error) from None
-        return {table.name: table.sql for table in tables}
+        """Read in the session, so with its temporary and uncommitted tables."""
+        return dict(self.connection.execute(_TABLES))

@@ -10,11 +10,13 @@ library imports no event loop, server or libp2p.
 ...     users.query("SELECT * FROM people").dicts()
 """
 
-from runtime.client.awaiting import AsyncClient, AsyncDatabase, AsyncTransaction
-from runtime.client.blocking import Client, Database, Transaction
+from runtime.client.awaiting import AsyncClient, AsyncDatabase, AsyncStream, AsyncTransaction
+from runtime.client.blocking import Client, Database, Stream, Transaction
 from runtime.client.errors import (
+    AlreadyCommitted,
     Conflict,
     Forbidden,
+    LimitExceeded,
     MayHaveCommitted,
     NoSuchDatabase,
     Problem,
@@ -29,16 +31,19 @@ from runtime.client.errors import (
     Unavailable,
     Unreachable,
 )
-from runtime.client.values import Rows, Schema, Table, Value, Written
+from runtime.client.values import Rows, Schema, Settings, Table, Value, Written
 
 __all__ = [
+    "AlreadyCommitted",
     "AsyncClient",
     "AsyncDatabase",
+    "AsyncStream",
     "AsyncTransaction",
     "Client",
     "Conflict",
     "Database",
     "Forbidden",
+    "LimitExceeded",
     "MayHaveCommitted",
     "NoSuchDatabase",
     "Problem",
@@ -48,6 +53,8 @@ __all__ = [
     "SQLRefused",
     "Schema",
     "ServerFailed",
+    "Settings",
+    "Stream",
     "Table",
     "Timeout",
     "TooLarge",

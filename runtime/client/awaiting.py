@@ -21,8 +21,18 @@ from runtime.client import calls
 from runtime.client.calls import Call, Consistency, Key, Statement
 from runtime.client.errors import Conflict, TorporError
 from runtime.client.policy import Answered, Failed, Gateways, Pause, Rested, Send, conversation
-from runtime.client.steps import TRIES, Steps, Talk, pauses, rows_of_step, written_of_step
-from runtime.client.values import Arguments, Rows, Schema, Written
+from runtime.client.steps import TRIES, Steps, Talk, pauses
+from runtime.client.stream import Pages
+from runtime.client.values import (
+    Arguments,
+    Row,
+    Rows,
+    Schema,
+    Settings,
+    Written,
+    as_rows,
+    as_written,
+)
 from runtime.client.wire import failed, late, timeouts, wire
 
 T = TypeVar("T")
@@ -57,31 +67,33 @@ class AsyncTransaction:
     """An open transaction, from :meth:`AsyncDatabase.begin`. It begins with its first statement. In
     an ``async with`` block it commits at the end, or is rolled back after an exception."""
 
-    def __init__(self, client: AsyncClient, database: str, consistency: Consistency | None) -> None:
+    def __init__(self, client: AsyncClient, steps: Steps) -> None:
         self._client = client
-        self._steps = Steps(database, consistency)
+        self._steps = steps
         self._turn = anyio.Lock()
 
     async def query(self, sql: str, args: Arguments = None) -> Rows:
         """Read, and see what this transaction has written. Raises
         :class:`~runtime.client.errors.TorporError`."""
-        return rows_of_step(await self.run([(sql, args)]))
+        return as_rows((await self.run([(sql, args)]))[-1])
 
     async def execute(self, sql: str, args: Arguments = None) -> Written:
-        """Write. Nobody else sees it before the commit."""
-        return written_of_step(await self.run([(sql, args)]))
+        """Write. Nobody else sees it before the commit. The first write waits for the write lock,
+        and raises :class:`~runtime.client.errors.Conflict` if earlier reads are no longer true."""
+        return as_written((await self.run([(sql, args)]))[-1])
 
     async def run(self, statements: Iterable[Statement]) -> tuple[Rows | Written, ...]:
         """Carry out several statements at once. The first that fails is the last one."""
         return await self._carry_out(self._steps.run(statements))
 
     async def commit(self) -> None:
-        """Make it happen. Raises :class:`~runtime.client.errors.Conflict` if others have changed
-        what it has seen: then nothing has happened. After another error, call it again."""
+        """Commit. Raises :class:`~runtime.client.errors.Conflict` if the transaction was rolled
+        back. After any other error, call it again to learn the outcome."""
         await self._carry_out(self._steps.commit())
 
     async def rollback(self) -> None:
-        """Give it up."""
+        """Roll back. Raises :class:`~runtime.client.errors.AlreadyCommitted` if an earlier commit,
+        whose answer was lost, has succeeded."""
         await self._carry_out(self._steps.rollback())
 
     async def _carry_out(self, talk: Talk[T]) -> T:
@@ -112,6 +124,59 @@ class AsyncTransaction:
             # Also when it is cancelled. Without it, the transaction keeps its place for 30 s.
             with anyio.move_on_after(FAREWELL_S, shield=True), contextlib.suppress(TorporError):
                 await self.rollback()
+
+
+class AsyncStream:
+    """The rows of a query, from :meth:`AsyncDatabase.stream`.
+
+    Use it in an ``async with`` block, which runs the query and finally frees the server's cursor.
+    Iteration raises :class:`~runtime.client.errors.TorporError`."""
+
+    def __init__(self, client: AsyncClient, pages: Pages) -> None:
+        self._client = client
+        self._pages = pages
+
+    @property
+    def columns(self) -> tuple[str, ...]:
+        return self._pages.columns
+
+    @property
+    def types(self) -> tuple[str, ...]:
+        return self._pages.types
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> Row:
+        await self._fill()
+        if not self._pages.rows:
+            raise StopAsyncIteration
+        return self._pages.rows.popleft()
+
+    async def _fill(self) -> None:
+        while not self._pages.rows and (call := self._pages.request()) is not None:
+            self._pages.receive(await self._client.carry_out(call))
+
+    async def aclose(self) -> None:
+        if (call := self._pages.close()) is not None:
+            with (
+                anyio.CancelScope(shield=True),
+                contextlib.suppress(TorporError),
+            ):  # then it expires
+                await self._client.carry_out(call, calls.CLOSE_S)
+
+    async def __aenter__(self) -> Self:
+        await self._fill()
+        return self
+
+    async def __aexit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        trace: TracebackType | None,
+    ) -> None:
+        if kind is not GeneratorExit:
+            await self.aclose()
 
 
 class AsyncDatabase:
@@ -174,19 +239,38 @@ class AsyncDatabase:
             calls.transaction(self.name, statements, idempotency_key), timeout
         )
 
-    def begin(self, *, consistency: Consistency | None = None) -> AsyncTransaction:
+    def stream(
+        self,
+        sql: str,
+        args: Arguments = None,
+        *,
+        consistency: Consistency | None = None,
+        page: int = calls.PAGE,
+    ) -> AsyncStream:
+        """Read any number of rows from one snapshot, with at most ``page`` of them in memory.
+        Raises ValueError unless ``sql`` is one statement that only reads."""
+        return AsyncStream(self._client, Pages(self.name, sql, args, consistency, page))
+
+    def begin(
+        self, *, consistency: Consistency | None = None, immediate: bool = False
+    ) -> AsyncTransaction:
         """A transaction that stays open while the program reads, decides and writes. With
-        ``strong``, it sees all that was acknowledged before its first statement."""
-        return AsyncTransaction(self._client, self.name, consistency)
+        ``strong``, it sees all that was acknowledged before its first statement. ``immediate``: it
+        takes the write lock before its first statement, so nobody can invalidate its reads."""
+        return AsyncTransaction(self._client, Steps(self.name, consistency, immediate))
 
     async def atomically(
-        self, work: Callable[[AsyncTransaction], Awaitable[T]], *, tries: int = TRIES
+        self,
+        work: Callable[[AsyncTransaction], Awaitable[T]],
+        *,
+        tries: int = TRIES,
+        immediate: bool = True,
     ) -> T:
-        """Run ``work`` in a transaction, and commit. If others have changed what it has seen, run
-        it again from the beginning. Returns what ``work`` has returned."""
+        """Run ``work`` in a transaction, commit, and return its result. After a conflict, run it
+        again from the beginning. Work that only reads needs no write lock: ``immediate=False``."""
         for pause in pauses(tries):
             try:
-                async with self.begin() as transaction:
+                async with self.begin(immediate=immediate) as transaction:
                     return await work(transaction)
             except Conflict:
                 if pause is None:
@@ -218,6 +302,14 @@ class AsyncDatabase:
     async def schema(self, *, timeout: float | None = None) -> Schema:
         """The tables of the database, and their columns."""
         return await self._client.carry_out(calls.schema(self.name), timeout)
+
+    async def settings(self, *, timeout: float | None = None) -> Settings:
+        """The settings of the database."""
+        return await self._client.carry_out(calls.settings(self.name), timeout)
+
+    async def configure(self, *, foreign_keys: bool, timeout: float | None = None) -> Settings:
+        """Change the settings of the database, and return them. The key needs the scope admin."""
+        return await self._client.carry_out(calls.configure(self.name, foreign_keys), timeout)
 
 
 class AsyncClient:

@@ -20,8 +20,18 @@ from runtime.client import calls
 from runtime.client.calls import Call, Consistency, Key, Statement
 from runtime.client.errors import Conflict, Problem, Refused, TorporError
 from runtime.client.policy import Answered, Failed, Gateways, Pause, Rested, Send, conversation
-from runtime.client.steps import TRIES, Steps, Talk, pauses, rows_of_step, written_of_step
-from runtime.client.values import Arguments, Rows, Schema, Written
+from runtime.client.steps import TRIES, Steps, Talk, pauses
+from runtime.client.stream import Pages
+from runtime.client.values import (
+    Arguments,
+    Row,
+    Rows,
+    Schema,
+    Settings,
+    Written,
+    as_rows,
+    as_written,
+)
 from runtime.client.wire import failed, late, timeouts, wire
 
 T = TypeVar("T")
@@ -31,31 +41,33 @@ class Transaction:
     """An open transaction, from :meth:`Database.begin`. It begins with its first statement. In a
     ``with`` block it commits at the end, or is rolled back after an exception."""
 
-    def __init__(self, client: Client, database: str, consistency: Consistency | None) -> None:
+    def __init__(self, client: Client, steps: Steps) -> None:
         self._client = client
-        self._steps = Steps(database, consistency)
+        self._steps = steps
         self._turn = threading.Lock()
 
     def query(self, sql: str, args: Arguments = None) -> Rows:
         """Read, and see what this transaction has written. Raises
         :class:`~runtime.client.errors.TorporError`."""
-        return rows_of_step(self.run([(sql, args)]))
+        return as_rows((self.run([(sql, args)]))[-1])
 
     def execute(self, sql: str, args: Arguments = None) -> Written:
-        """Write. Nobody else sees it before the commit."""
-        return written_of_step(self.run([(sql, args)]))
+        """Write. Nobody else sees it before the commit. The first write waits for the write lock,
+        and raises :class:`~runtime.client.errors.Conflict` if earlier reads are no longer true."""
+        return as_written((self.run([(sql, args)]))[-1])
 
     def run(self, statements: Iterable[Statement]) -> tuple[Rows | Written, ...]:
         """Carry out several statements at once. The first that fails is the last one."""
         return self._carry_out(self._steps.run(statements))
 
     def commit(self) -> None:
-        """Make it happen. Raises :class:`~runtime.client.errors.Conflict` if others have changed
-        what it has seen: then nothing has happened. After another error, call it again."""
+        """Commit. Raises :class:`~runtime.client.errors.Conflict` if the transaction was rolled
+        back. After any other error, call it again to learn the outcome."""
         self._carry_out(self._steps.commit())
 
     def rollback(self) -> None:
-        """Give it up."""
+        """Roll back. Raises :class:`~runtime.client.errors.AlreadyCommitted` if an earlier commit,
+        whose answer was lost, has succeeded."""
         self._carry_out(self._steps.rollback())
 
     def _carry_out(self, talk: Talk[T]) -> T:
@@ -89,6 +101,55 @@ class Transaction:
         else:
             with contextlib.suppress(TorporError):  # without it, the transaction ends later
                 self.rollback()
+
+
+class Stream:
+    """The rows of a query, from :meth:`Database.stream`.
+
+    Use it in a ``with`` block, which runs the query and finally frees the server's cursor.
+    Iteration raises :class:`~runtime.client.errors.TorporError`."""
+
+    def __init__(self, client: Client, pages: Pages) -> None:
+        self._client = client
+        self._pages = pages
+
+    @property
+    def columns(self) -> tuple[str, ...]:
+        return self._pages.columns
+
+    @property
+    def types(self) -> tuple[str, ...]:
+        return self._pages.types
+
+    def __iter__(self) -> Self:
+        return self
+
+    def __next__(self) -> Row:
+        self._fill()
+        if not self._pages.rows:
+            raise StopIteration
+        return self._pages.rows.popleft()
+
+    def _fill(self) -> None:
+        while not self._pages.rows and (call := self._pages.request()) is not None:
+            self._pages.receive(self._client.carry_out(call))
+
+    def close(self) -> None:
+        if (call := self._pages.close()) is not None:
+            with contextlib.suppress(TorporError):  # then it expires
+                self._client.carry_out(call, calls.CLOSE_S)
+
+    def __enter__(self) -> Self:
+        self._fill()
+        return self
+
+    def __exit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        trace: TracebackType | None,
+    ) -> None:
+        self.close()
 
 
 class Database:
@@ -148,17 +209,34 @@ class Database:
             calls.transaction(self.name, statements, idempotency_key), timeout
         )
 
-    def begin(self, *, consistency: Consistency | None = None) -> Transaction:
-        """A transaction that stays open while the program reads, decides and writes. With
-        ``strong``, it sees all that was acknowledged before its first statement."""
-        return Transaction(self._client, self.name, consistency)
+    def stream(
+        self,
+        sql: str,
+        args: Arguments = None,
+        *,
+        consistency: Consistency | None = None,
+        page: int = calls.PAGE,
+    ) -> Stream:
+        """Read any number of rows from one snapshot, with at most ``page`` of them in memory.
+        Raises ValueError unless ``sql`` is one statement that only reads."""
+        return Stream(self._client, Pages(self.name, sql, args, consistency, page))
 
-    def atomically(self, work: Callable[[Transaction], T], *, tries: int = TRIES) -> T:
-        """Run ``work`` in a transaction, and commit. If others have changed what it has seen, run
-        it again from the beginning. Returns what ``work`` has returned."""
+    def begin(
+        self, *, consistency: Consistency | None = None, immediate: bool = False
+    ) -> Transaction:
+        """A transaction that stays open while the program reads, decides and writes. With
+        ``strong``, it sees all that was acknowledged before its first statement. ``immediate``: it
+        takes the write lock before its first statement, so nobody can invalidate its reads."""
+        return Transaction(self._client, Steps(self.name, consistency, immediate))
+
+    def atomically(
+        self, work: Callable[[Transaction], T], *, tries: int = TRIES, immediate: bool = True
+    ) -> T:
+        """Run ``work`` in a transaction, commit, and return its result. After a conflict, run it
+        again from the beginning. Work that only reads needs no write lock: ``immediate=False``."""
         for pause in pauses(tries):
             try:
-                with self.begin() as transaction:
+                with self.begin(immediate=immediate) as transaction:
                     return work(transaction)
             except Conflict:
                 if pause is None:
@@ -188,6 +266,14 @@ class Database:
     def schema(self, *, timeout: float | None = None) -> Schema:
         """The tables of the database, and their columns."""
         return self._client.carry_out(calls.schema(self.name), timeout)
+
+    def settings(self, *, timeout: float | None = None) -> Settings:
+        """The settings of the database."""
+        return self._client.carry_out(calls.settings(self.name), timeout)
+
+    def configure(self, *, foreign_keys: bool, timeout: float | None = None) -> Settings:
+        """Change the settings of the database, and return them. The key needs the scope admin."""
+        return self._client.carry_out(calls.configure(self.name, foreign_keys), timeout)
 
 
 class Client:

@@ -15,16 +15,20 @@ from urllib.parse import quote
 import orjson
 from attrs import frozen
 
+from runtime.client.errors import PREFIX, Problem
 from runtime.client.values import (
     Arguments,
+    Row,
     Rows,
     Schema,
+    Settings,
     Table,
     Written,
+    as_rows,
+    as_written,
     decoded,
     json_of,
-    rows_of,
-    written_of,
+    result_of,
 )
 
 T = TypeVar("T")
@@ -35,9 +39,12 @@ Statement: TypeAlias = "str | tuple[str, Arguments]"
 Key: TypeAlias = "bool | str"
 """An idempotency key: a text, or True for a new one."""
 
+PAGE: Final = 5_000
+"""The rows of a cursor that one request fetches."""
+CLOSE_S: Final = 2.0
+"""The timeout for closing a session. One that is not closed expires."""
+
 _KEY: Final = re.compile(r"[!-~]{1,128}")
-OWN_TABLES: Final = "_torpor_"
-"""The names of the gateway's own tables begin so. No client may name them."""
 _BASE: Final = "/v1/database/"
 _OPEN: Final = "/v1/transaction/"
 
@@ -163,6 +170,68 @@ def outcome(transaction: str) -> Call[bool]:
     return Call("POST", f"{_OPEN}outcome", _committed, orjson.dumps({"transaction": transaction}))
 
 
+@frozen
+class SessionStep:
+    """The answer to one step of a session."""
+
+    results: tuple[Rows | Written, ...]
+    """One for each statement that succeeded."""
+    error: Problem | None
+    """The failure that stopped the step."""
+    in_transaction: bool
+    state: dict[str, Any]
+    session: str | None
+    """None if the server holds nothing for this connection."""
+    more: bool
+    """The last statement may have more rows."""
+
+    @property
+    def rows(self) -> tuple[Row, ...]:
+        """The rows of the last statement."""
+        return as_rows(self.results[-1]).rows if self.results and self.error is None else ()
+
+
+def session_step(
+    database: str,
+    statements: Iterable[Statement],
+    *,
+    state: Mapping[str, Any],
+    session: str | None,
+    number: int,
+    consistency: Consistency | None,
+    commits: bool = False,
+    fetch: int | None = None,
+    close: bool = False,
+    implicit: bool = False,
+) -> Call[SessionStep]:
+    """``commits``: it may commit a write. Then it is repeatable only with a ``session``, which
+    recognizes it by its ``number``. ``fetch``: the most rows of the last statement, or without
+    statements, of the next page. ``implicit``: the program has not asked for the open
+    transaction, so ``PRAGMA foreign_keys`` takes effect inside it."""
+    members: dict[str, Any] = {
+        "database": database,
+        "queries": _queries(statements),
+        "format": "rows",
+        "n": number,
+    }
+    optional = {"state": state, "session": session, "consistency": consistency, "fetch": fetch}
+    flags = {"close": close, "implicit": implicit}
+    members |= {name: value for name, value in (optional | flags).items() if value}
+    body = orjson.dumps(members)
+    return Call(
+        "POST", f"{_BASE}session", _session_step, body, writes=commits, once=session is not None
+    )
+
+
+def settings(database: str) -> Call[Settings]:
+    return Call("GET", f"{_BASE}settings?database={quote(database, safe='')}", _settings)
+
+
+def configure(database: str, foreign_keys: bool) -> Call[Settings]:
+    body = orjson.dumps({"database": database, "foreign_keys": foreign_keys})
+    return Call("POST", f"{_BASE}settings", _settings, body, writes=True, once=True)
+
+
 def create(database: str) -> Call[bool]:
     return Call("POST", f"{_BASE}create", _success, orjson.dumps({"database": database}))
 
@@ -219,26 +288,47 @@ def _key(given: Key) -> str | None:
 
 
 def _rows(body: bytes) -> Rows:
-    members, blobs = decoded(body)
-    return rows_of(members, blobs=blobs)
+    members, tagged = decoded(body)
+    return as_rows(result_of(members, tagged=tagged))
 
 
 def _written(body: bytes) -> Written:
-    members, blobs = decoded(body)
-    return written_of(members, blobs=blobs)
+    members, tagged = decoded(body)
+    return as_written(result_of(members, tagged=tagged))
 
 
 def _results(body: bytes) -> tuple[Rows | Written, ...]:
-    members, blobs = decoded(body)
+    return _results_in(*decoded(body))
+
+
+def _results_in(members: Mapping[str, Any], tagged: bool) -> tuple[Rows | Written, ...]:
     results = cast("list[Mapping[str, Any]]", members["results"])
-    return tuple(
-        written_of(one, blobs=blobs) if "rows_affected" in one else rows_of(one, blobs=blobs)
-        for one in results
-    )
+    return tuple(result_of(one, tagged=tagged) for one in results)
 
 
 def _stepped(body: bytes) -> Stepped:
-    return Stepped(orjson.loads(body)["transaction"], _results(body))
+    members, tagged = decoded(body)
+    return Stepped(members["transaction"], _results_in(members, tagged))
+
+
+def _session_step(body: bytes) -> SessionStep:
+    members, tagged = decoded(body)
+    problem = None
+    if error := members.get("error"):
+        kind = error["type"].removeprefix(PREFIX)
+        problem = Problem(kind, error["detail"], error.get("status", 400), code=error.get("code"))
+    return SessionStep(
+        _results_in(members, tagged),
+        problem,
+        members["in_transaction"],
+        members["state"],
+        members["session"],
+        more=any(result.get("more") for result in members["results"][-1:]),
+    )
+
+
+def _settings(body: bytes) -> Settings:
+    return Settings(orjson.loads(body)["foreign_keys"])
 
 
 def _committed(body: bytes) -> bool:

@@ -1,21 +1,24 @@
 """The database interface of Python, DB-API 2.0 (PEP 249), on top of the synchronous client.
 
-The first statement begins a transaction, which sees its own writes and ends with ``commit`` or
-``rollback``. If others have changed what it has seen, its commit raises :class:`OperationalError`,
-and the program has to run it again, as with SERIALIZABLE in other databases (decisions/0038). With
-``autocommit=True``, each statement is committed when ``execute`` returns.
+It behaves like Python's sqlite3, with these differences:
+
+- Any statement begins a transaction, not only INSERT, UPDATE and DELETE. PRAGMA, VACUUM and
+  transaction control do not. With ``autocommit=True`` or ``isolation_level=None``, only BEGIN does.
+- The server can roll a transaction back. Then everything raises :class:`OperationalError` until
+  ``rollback()``, and the program has to run the transaction again.
+- SQLite runs in another process, so it cannot call functions, collations or hooks in Python.
 """
 
 from __future__ import annotations
 
 import datetime as dt
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Final
 
 from runtime.client.blocking import Client
 from runtime.client.calls import Consistency
-from runtime.client.dbapi_connection import Connection, Cursor
+from runtime.client.dbapi_connection import Connection, Cursor, Row
 from runtime.client.dbapi_errors import (
     DatabaseError,
     DataError,
@@ -29,6 +32,7 @@ from runtime.client.dbapi_errors import (
     Warning,  # noqa: A004  (PEP 249 names it)
 )
 from runtime.client.dsn import parsed
+from runtime.client.session import Session
 
 __all__ = [
     "BINARY",
@@ -50,6 +54,7 @@ __all__ = [
     "NotSupportedError",
     "OperationalError",
     "ProgrammingError",
+    "Row",
     "Time",
     "TimeFromTicks",
     "Timestamp",
@@ -58,6 +63,7 @@ __all__ = [
     "apilevel",
     "connect",
     "paramstyle",
+    "sqlite_version",
     "sqlite_version_info",
     "threadsafety",
 ]
@@ -67,8 +73,9 @@ threadsafety: Final = 1
 """Threads may share the module, but not a connection, because it has one transaction."""
 paramstyle: Final = "qmark"
 """``:name`` works too, with a mapping of arguments."""
-sqlite_version_info: Final = (3, 45, 1)
-"""The oldest SQLite that a database may have. It comes with rqlite 8.26."""
+sqlite_version_info: Final = (3, 51, 3)
+"""The version of SQLite that runs statements on the server."""
+sqlite_version: Final = ".".join(map(str, sqlite_version_info))
 
 
 class _Kind:
@@ -118,23 +125,34 @@ def connect(
     key: str = "",
     peers: Sequence[str] = (),
     autocommit: bool = False,
+    isolation_level: str | None = "",
     timeout: float = 40.0,
     consistency: Consistency | None = None,
+    foreign_keys: bool | None = None,
     create: bool = True,
+    client_factory: Callable[..., Client] = Client,
 ) -> Connection:
     """Make a connection from a ``dsn`` (:mod:`runtime.client.dsn`) or from its parts. The options
-    in a ``dsn`` replace the arguments. This sends nothing yet. ``create``: even a read creates
-    the database, if the key may do that. Raises :class:`InterfaceError`."""
+    in a ``dsn`` replace the arguments. This sends nothing yet.
+
+    ``isolation_level``: with ``IMMEDIATE``, each transaction takes the write lock when it begins;
+    None means ``autocommit``. ``foreign_keys``: overrides the database's setting for this
+    connection. ``create``: even a read creates the database, if the key may do that. Raises
+    :class:`InterfaceError`."""
+    autocommit = autocommit or isolation_level is None
     try:
         if dsn is not None:
             where = parsed(dsn)
             app, database, key, peers = where.app, where.database, where.key, where.peers
             autocommit = autocommit if where.autocommit is None else where.autocommit
+            isolation_level = where.transaction_mode or isolation_level
             timeout = where.timeout or timeout
             consistency = where.consistency or consistency
-        client = Client(app, peers, key, timeout=timeout)
+            foreign_keys = foreign_keys if where.foreign_keys is None else where.foreign_keys
+        client = client_factory(app, peers, key, timeout=timeout)
+        session = Session(client, database, consistency=consistency, create=create)
+        if foreign_keys is not None:
+            session.set_foreign_keys(foreign_keys)
+        return Connection(session, autocommit=autocommit, isolation_level=isolation_level or "")
     except ValueError as error:
         raise InterfaceError(str(error)) from None
-    return Connection(
-        client, database, autocommit=autocommit, consistency=consistency, create=create
-    )

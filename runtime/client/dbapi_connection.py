@@ -1,122 +1,124 @@
-"""The connections and cursors of the DB-API module.
+"""The connections and cursors of the DB-API module, with the interface of Python's sqlite3.
 
-:mod:`runtime.client.dbapi` explains the rules.
+:mod:`runtime.client.dbapi` lists the differences. :mod:`runtime.client.session` has the state of
+the transaction.
 """
 
 from __future__ import annotations
 
 import contextlib
 import datetime as dt
-import re
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
+from itertools import islice
 from types import TracebackType
-from typing import Any, Final, ParamSpec, Self, TypeAlias, TypeVar, cast
+from typing import Any, Final, Self, TypeAlias, cast
 
-from runtime.client import calls
-from runtime.client.blocking import Client, Transaction
-from runtime.client.calls import Consistency, Statement
-from runtime.client.dbapi_errors import (
-    Error,
-    InterfaceError,
-    InternalError,
-    ProgrammingError,
-    translated,
-)
-from runtime.client.errors import Forbidden, MayHaveCommitted, NoSuchDatabase, TorporError
-from runtime.client.values import Arguments, Rows, Value, Written
-
-P = ParamSpec("P")
-T = TypeVar("T")
+from runtime.client.dbapi_errors import ProgrammingError, translated
+from runtime.client.errors import TorporError
+from runtime.client.row_buffer import RowBuffer
+from runtime.client.session import Bound, Session
+from runtime.client.sql_text import Kind, Sql, split
+from runtime.client.values import Arguments, Value, Written, stored
 
 Column: TypeAlias = tuple[str, str, None, None, None, None, None]
 """The name and the declared type. The other five values of PEP 249 are not known."""
+RowFactory: TypeAlias = "Callable[[Cursor, tuple[Value, ...]], Any]"
 
-_LEADING: Final = re.compile(r"(?:\s|\ufeff|;|--[^\n]*(?:\n|$)|/\*.*?\*/)*(\w*)", re.DOTALL)
-_READS: Final = frozenset({"SELECT", "VALUES", "WITH", "PRAGMA", "EXPLAIN"})
-"""Statements that begin with these words are first sent as reads. The gateway parses them, and
-reports when one writes."""
-_BATCH: Final = 200
-"""The most statements in one request of ``executemany``."""
+_BEGIN: Final = {
+    level: next(split(f"BEGIN {level}")) for level in ("", "DEFERRED", "IMMEDIATE", "EXCLUSIVE")
+}
+_BATCH: Final = 500
+"""The most statements in one request of ``executemany`` or ``executescript``."""
 _BATCH_CHARACTERS: Final = 200_000
-"""The most characters of SQL and arguments in one request. This is a fifth of what a gateway
-accepts by default, since JSON and base64 make the request longer."""
+"""The most characters of SQL and arguments in such a request, unless one statement has more."""
 
 
 class Connection:
-    """A connection to one database. Without ``autocommit``, its first statement begins a
-    transaction, which :meth:`commit` or :meth:`rollback` ends."""
+    """A connection to one database, from :func:`runtime.client.dbapi.connect`."""
 
-    def __init__(
-        self,
-        client: Client,
-        database: str,
-        *,
-        autocommit: bool,
-        consistency: Consistency | None,
-        create: bool = True,
-    ) -> None:
-        self._client: Client | None = client
-        self._database = database
-        self._create = create
-        self._consistency: Consistency | None = consistency
+    def __init__(self, session: Session, *, autocommit: bool, isolation_level: str = "") -> None:
+        self._session: Session | None = session
         self._autocommit = autocommit
-        self._transaction: Transaction | None = None
-        self._in_vain = False
-        """The commit of this transaction has failed. The next statement begins another one."""
+        self._level = _level(isolation_level)
+        self.row_factory: RowFactory | None = None
+        """For new cursors: makes a row from a cursor and a tuple, as :class:`Row` does."""
 
     @property
     def autocommit(self) -> bool:
+        """Whether a transaction begins only with BEGIN. Setting it to True commits."""
         return self._autocommit
 
     @autocommit.setter
     def autocommit(self, value: bool) -> None:
-        """Setting it commits, as sqlite3 does."""
-        self._leave_failed()
-        self.commit()
+        if value:
+            self.commit()
         self._autocommit = value
 
-    def cursor(self) -> Cursor:
-        self._open()
-        return Cursor(self)
+    @property
+    def isolation_level(self) -> str | None:
+        """The word after an implicit BEGIN, such as ``IMMEDIATE``. None means autocommit."""
+        return None if self._autocommit else self._level
+
+    @isolation_level.setter
+    def isolation_level(self, value: str | None) -> None:
+        if value is not None:
+            self._level = _level(value)
+        self.autocommit = value is None
+
+    @property
+    def in_transaction(self) -> bool:
+        """Also True while an aborted transaction waits for :meth:`rollback`."""
+        return self.session.in_transaction
+
+    @property
+    def total_changes(self) -> int:
+        return self.session.state.get("total_changes", 0)
+
+    @property
+    def session(self) -> Session:
+        """For cursors. Raises :class:`ProgrammingError` after :meth:`close`."""
+        if self._session is None:
+            raise ProgrammingError("Cannot operate on a closed database.")
+        return self._session
+
+    def cursor(self, factory: Callable[[Connection], Cursor] | None = None) -> Cursor:
+        _ = self.session
+        return (factory or Cursor)(self)
+
+    def execute(self, operation: str, parameters: Any = None) -> Cursor:
+        return self.cursor().execute(operation, parameters)
+
+    def executemany(self, operation: str, seq_of_parameters: Iterable[Any]) -> Cursor:
+        return self.cursor().executemany(operation, seq_of_parameters)
+
+    def executescript(self, script: str) -> Cursor:
+        return self.cursor().executescript(script)
+
+    def begin(self) -> None:
+        """Begin the transaction that the next statement would begin, if any. A SAVEPOINT needs
+        this: outside a transaction, its RELEASE commits."""
+        if not self._autocommit and not self.in_transaction:
+            Cursor(self).execute(_BEGIN[self._level].text)
 
     def commit(self) -> None:
-        """Make the transaction happen. Raises :class:`OperationalError` if nothing has happened, as
-        when others have changed what it has seen: run it again. Raises :class:`InternalError` if
-        nobody knows: call this again."""
-        self._open()
-        if self._transaction is None:
-            return
-        self._in_vain = True
-        try:
-            self._transaction.commit()
-        except MayHaveCommitted as error:
-            raise translated(error, InternalError) from error
-        except TorporError as error:
-            raise translated(error) from error
-        self._transaction, self._in_vain = None, False
+        """Commit the transaction, if there is one.
 
-    def _leave_failed(self) -> None:
-        if self._in_vain:
-            self._transaction, self._in_vain = None, False
+        Raises :class:`OperationalError` if nothing was committed: roll back, and run it again.
+        Raises :class:`InternalError` if the outcome is unknown: call this again to learn it."""
+        with _errors():
+            self.session.commit()
 
     def rollback(self) -> None:
-        """Undo the transaction. With ``autocommit`` there is nothing to undo."""
-        self._open()
-        self._leave_failed()
-        transaction, self._transaction = self._transaction, None
-        if transaction is not None:
-            self._translated(transaction.rollback)
+        """Undo the transaction, if there is one. Raises :class:`InternalError` if the outcome of
+        its commit is unknown; the connection can be used again afterwards."""
+        with _errors():
+            self.session.rollback()
 
     def close(self) -> None:
-        """Close the connection, and roll back, as PEP 249 demands."""
-        self._leave_failed()
-        client, self._client = self._client, None
-        transaction, self._transaction = self._transaction, None
-        if transaction is not None:
-            with contextlib.suppress(TorporError):  # without it, the transaction ends later
-                transaction.rollback()
-        if client is not None:
-            client.disconnect()
+        """Roll back, and close the connection."""
+        session, self._session = self._session, None
+        if session is not None:
+            session.close()
 
     def __enter__(self) -> Self:
         return self
@@ -127,203 +129,223 @@ class Connection:
         error: BaseException | None,
         trace: TracebackType | None,
     ) -> None:
-        """Commit, or roll back after an exception. Then close."""
+        """Commit, or roll back after an exception. As in sqlite3, the connection stays open."""
         try:
             if kind is None:
                 self.commit()
         finally:
-            self.close()
-
-    def _open(self) -> Client:
-        if self._client is None:
-            raise InterfaceError("the connection is closed")
-        return self._client
-
-    @staticmethod
-    def _translated(work: Callable[P, T], *args: P.args, **named: P.kwargs) -> T:
-        try:
-            return work(*args, **named)
-        except TorporError as error:
-            raise translated(error) from error
-        except (TypeError, ValueError) as error:  # arguments that SQLite cannot store
-            raise InterfaceError(str(error)) from None
-
-    # Used by cursors.
-
-    def run(self, sql: str, args: Arguments) -> Rows | Written:
-        """Carry out one statement. An ORM reads the schema before its first write, so a connection
-        creates its database, as one of sqlite3 creates its file. It does that only at first: what
-        was dropped meanwhile does not come back by a read."""
-        try:
-            result = self._run(sql, args)
-        except Error as error:
-            missing = self._create and isinstance(error.__cause__, NoSuchDatabase)
-            if not missing or not self._translated(self._created):
-                raise
-            result = self._run(sql, args)
-        self._create = False
-        return result
-
-    def _created(self) -> bool:
-        try:
-            return self._open().carry_out(calls.create(self._database))
-        except Forbidden:
-            return False
-
-    def _run(self, sql: str, args: Arguments) -> Rows | Written:
-        if not self._autocommit:
-            (result,) = self._step([(sql, args)])
-            return result
-        client = self._open()
-        if _first_word(sql) in _READS:
-            try:
-                query = self._translated(
-                    calls.query, self._database, sql, args, self._consistency, None
-                )
-                return self._translated(client.carry_out, query)
-            except ProgrammingError as error:
-                if error.problem is None or error.problem.type != "wrong-endpoint":
-                    raise
-        execute = self._translated(calls.execute, self._database, sql, args, False)
-        return self._translated(client.carry_out, execute)
-
-    def _step(self, statements: list[Statement]) -> tuple[Rows | Written, ...]:
-        """Carry out statements of the transaction, which begins if there is none."""
-        self._leave_failed()
-        if self._transaction is None:
-            database = self._open().database(self._database)
-            self._transaction = database.begin(consistency=self._consistency)
-        return self._translated(self._transaction.run, statements)
-
-    def many(self, sql: str, all_args: Iterable[Arguments]) -> int:
-        """Carry out the same write with many arguments. Returns the rows affected. With
-        ``autocommit``, each batch is a transaction of its own."""
-        if _first_word(sql) in _READS - {"WITH"}:
-            raise ProgrammingError("executemany is for statements that write")
-        affected = 0
-        for batch in _batches(sql, all_args):
-            if self._autocommit:
-                call = self._translated(calls.transaction, self._database, batch, False)
-                results = self._translated(self._open().carry_out, call)
-            else:
-                results = self._step(batch)
-            affected += sum(
-                result.rows_affected for result in results if isinstance(result, Written)
-            )
-        return affected
+            self.rollback()
 
 
 class Cursor:
-    """Carries out statements one after the other, and holds the rows of the last one."""
+    """Runs statements, and fetches the rows of the last one page by page."""
 
     arraysize = 1
 
     def __init__(self, connection: Connection) -> None:
         self.connection = connection
+        self.row_factory = connection.row_factory
         self.description: tuple[Column, ...] | None = None
         self.rowcount = -1
         self.lastrowid: int | None = None
-        self._rows: tuple[tuple[Value, ...], ...] | None = None
-        self._at = 0
+        self._buffer = RowBuffer(())
         self._closed = False
 
     def execute(self, operation: str, parameters: Any = None) -> Self:
-        """Carry out a statement. ``parameters``: a sequence for ``?``, a mapping for ``:name``.
+        """Run one statement. ``parameters``: a sequence for ``?``, a mapping for ``:name``.
         Raises :class:`Error`."""
-        self._reset()
-        result = self.connection.run(operation, _adapted(parameters))
+        session = self._reset()
+        if (sql := _single(operation)) is None:
+            return self
+        args = _adapted(parameters)
+        with _errors():
+            result, self._buffer = session.execute(sql, args, self._begin())
+        self.lastrowid = session.state.get("last_insert_rowid", 0)
         rows = result.returned if isinstance(result, Written) else result
-        if isinstance(result, Written):
+        if isinstance(result, Written) and sql.kind is Kind.DML:
             self.rowcount = result.rows_affected
-            self.lastrowid = result.last_insert_id or None
         if rows is not None and rows.columns:
             named = zip(rows.columns, rows.types, strict=True)
             self.description = tuple(
                 (name, declared, None, None, None, None, None) for name, declared in named
             )
-            self._rows = rows.rows
         return self
 
     def executemany(self, operation: str, seq_of_parameters: Iterable[Any]) -> Self:
-        """Carry out a statement that writes, once for each of the parameters. Raises
+        """Run a write once for each of the parameters, up to the first failure. Raises
         :class:`Error`."""
-        self._reset()
-        self.rowcount = self.connection.many(operation, map(_adapted, seq_of_parameters))
+        session = self._reset()
+        sql = _single(operation)
+        if sql is None or sql.kind not in (Kind.DML, Kind.WRITE):
+            raise ProgrammingError("executemany() can only execute DML statements.")
+        affected = 0
+        for batch in _batches((sql, _adapted(one)) for one in seq_of_parameters):
+            with _errors():
+                affected += session.execute_batch(batch, self._begin())
+        self.rowcount = affected if sql.kind is Kind.DML else -1
         return self
 
-    def fetchone(self) -> tuple[Value, ...] | None:
-        rows = self.fetchmany(1)
-        return rows[0] if rows else None
+    def executescript(self, script: str) -> Self:
+        """Commit, then run the statements up to the first failure. They begin no transaction
+        unless the script has a BEGIN. Raises :class:`Error`."""
+        session = self._reset()
+        with _errors():
+            session.commit()
+            for batch in _batches((sql, None) for sql in split(script)):
+                if len(batch) == 1:
+                    session.execute(*batch[0], None)
+                else:
+                    session.execute_batch(batch, None)
+        return self
 
-    def fetchmany(self, size: int | None = None) -> list[tuple[Value, ...]]:
-        rows = self._fetched()
-        begin, self._at = (
-            self._at,
-            min(self._at + (self.arraysize if size is None else size), len(rows)),
-        )
-        return list(rows[begin : self._at])
+    def __iter__(self) -> Self:
+        return self
 
-    def fetchall(self) -> list[tuple[Value, ...]]:
-        return self.fetchmany(len(self._fetched()))
+    def __next__(self) -> Any:
+        session, buffer = self._open(), self._buffer
+        while not buffer.rows:
+            if not buffer.load() and not session.fetch(buffer):
+                if buffer.error is not None:
+                    raise translated(buffer.error) from buffer.error
+                raise StopIteration
+        row = buffer.rows.popleft()
+        return row if self.row_factory is None else self.row_factory(self, row)
 
-    def __iter__(self) -> Iterator[tuple[Value, ...]]:
-        return iter(self.fetchone, None)
+    def fetchone(self) -> Any:
+        return next(self, None)
+
+    def fetchmany(self, size: int | None = None) -> list[Any]:
+        size = self.arraysize if size is None else size
+        return list(islice(self, size if size >= 0 else None))
+
+    def fetchall(self) -> list[Any]:
+        return list(self)
 
     def setinputsizes(self, sizes: Sequence[Any]) -> None:
         """Does nothing: values carry their types."""
 
     def setoutputsize(self, size: int, column: int | None = None) -> None:
-        """Does nothing: an answer is complete, or there is none."""
+        """Does nothing: values are never truncated."""
 
     def close(self) -> None:
-        self._closed = True
-        self._rows = None
+        buffer, self._buffer, self._closed = self._buffer, RowBuffer(()), True
+        with contextlib.suppress(ProgrammingError):
+            self.connection.session.discard(buffer)
 
-    def _reset(self) -> None:
+    def _begin(self) -> Sql | None:
+        level = self.connection.isolation_level
+        return None if level is None else _BEGIN[level]
+
+    def _open(self) -> Session:
         if self._closed:
-            raise InterfaceError("the cursor is closed")
-        self.description = self._rows = self.lastrowid = None
-        self.rowcount = -1
-        self._at = 0
+            raise ProgrammingError("Cannot operate on a closed cursor.")
+        return self.connection.session
 
-    def _fetched(self) -> tuple[tuple[Value, ...], ...]:
-        if self._closed:
-            raise InterfaceError("the cursor is closed")
-        if self._rows is None:
-            raise ProgrammingError("the last statement gave no rows")
-        return self._rows
+    def _reset(self) -> Session:
+        session = self._open()
+        self.description, self.rowcount, self._buffer = None, -1, RowBuffer(())
+        return session
 
 
-def _first_word(sql: str) -> str:
-    leading = _LEADING.match(sql)
-    return "" if leading is None else leading[1].upper()
+class Row(Sequence[Value]):
+    """A row factory like ``sqlite3.Row``: values by position, or by name in any case."""
+
+    def __init__(self, cursor: Cursor, values: tuple[Value, ...]) -> None:
+        self._description = cursor.description or ()
+        self._values = values
+
+    def keys(self) -> list[str]:
+        return [column[0] for column in self._description]
+
+    def __getitem__(self, key: Any) -> Any:
+        if not isinstance(key, str):
+            return cast("Any", self._values[key])
+        for column, value in zip(self._description, self._values, strict=True):
+            if column[0].lower() == key.lower():
+                return value
+        raise IndexError("No item with that key")
+
+    def __len__(self) -> int:
+        return len(self._values)
+
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, Row) and (self.keys(), *self) == (other.keys(), *other)
+
+    def __hash__(self) -> int:
+        return hash(self._values)
+
+
+@contextlib.contextmanager
+def _errors() -> Generator[None]:
+    try:
+        yield
+    except TorporError as error:
+        raise translated(error) from error
+
+
+def _level(value: str) -> str:
+    if value.upper() not in _BEGIN:
+        raise ValueError("isolation_level must be '', 'DEFERRED', 'IMMEDIATE', 'EXCLUSIVE' or None")
+    return value.upper()
+
+
+def _single(operation: str) -> Sql | None:
+    """The only statement of a text, or None if it is empty."""
+    try:
+        found = list(islice(split(operation), 2))
+    except ValueError as error:
+        raise ProgrammingError(str(error)) from None
+    if len(found) > 1:
+        raise ProgrammingError("You can only execute one statement at a time.")
+    return found[0] if found else None
 
 
 def _adapted(parameters: Any) -> Arguments:
-    """Turn dates and times into the texts that SQLite's own functions accept, as sqlite3 does."""
+    """A checked copy, so that a wrong value fails before anything is sent."""
+    if parameters is None:
+        return None
     if isinstance(parameters, Mapping):
         given = cast("Mapping[str, Any]", parameters)
-        return {name: _stored(value) for name, value in given.items()}
-    if parameters is None or isinstance(parameters, (str, bytes)):
-        return parameters  # a text or bytes are refused later, when arguments become JSON
-    return [_stored(value) for value in parameters]
+        return {name: _adapted_value(value) for name, value in given.items()}
+    if not hasattr(parameters, "__getitem__"):
+        raise ProgrammingError("parameters are of unsupported type")
+    return [_adapted_value(value) for value in parameters]
 
 
-def _stored(value: Any) -> Any:
+def _adapted_value(value: Any) -> Value:
+    """Dates and times become the texts that SQLite's functions accept, as in sqlite3."""
     if isinstance(value, dt.datetime):
         return value.isoformat(" ")
-    return value.isoformat() if isinstance(value, (dt.date, dt.time)) else value
+    if isinstance(value, (dt.date, dt.time)):
+        return value.isoformat()
+    try:
+        return stored(value)
+    except TypeError as error:
+        raise ProgrammingError(str(error)) from None
+    except ValueError as error:
+        raise OverflowError(str(error)) from None
 
 
-def _batches(sql: str, all_args: Iterable[Arguments]) -> Iterator[list[Statement]]:
-    batch: list[Statement] = []
-    weight = 0
-    for args in all_args:
-        weighs = len(sql) + len(repr(args))
-        if batch and (len(batch) >= _BATCH or weight + weighs > _BATCH_CHARACTERS):
+def _batches(statements: Iterable[Bound]) -> Iterator[list[Bound]]:
+    """Groups statements into requests. Transaction control is sent alone, so that the session can
+    follow it. So is a read, which may have more rows than fit into an answer."""
+    batch: list[Bound] = []
+    characters = 0
+    try:
+        for sql, args in statements:
+            alone = sql.controls_transaction or sql.kind is Kind.READ
+            size = len(sql.text) + len(repr(args))
+            if batch and (alone or len(batch) >= _BATCH or characters + size > _BATCH_CHARACTERS):
+                yield batch
+                batch, characters = [], 0
+            if alone:
+                yield [(sql, args)]
+            else:
+                batch.append((sql, args))
+                characters += size
+    except Exception:
+        if batch:  # as in sqlite3, the statements before a wrong parameter have their effect
             yield batch
-            batch, weight = [], 0
-        batch.append((sql, args))
-        weight += weighs
+        raise
     if batch:
         yield batch

@@ -6,13 +6,14 @@ find out whether a write may have happened.
 
 from __future__ import annotations
 
+import sqlite3
 from typing import Final
 
 from runtime.client.errors import (
+    Conflict,
+    MayHaveCommitted,
     Problem,
-    Refused,
     ServerFailed,
-    SQLError,
     SQLRefused,
     TooLarge,
     TorporError,
@@ -28,6 +29,10 @@ class Error(Exception):
 
     problem: Problem | None = None
     """What the gateway reported; None when it was not asked."""
+    sqlite_errorname: str | None = None
+    """SQLite's extended result code, such as ``SQLITE_CONSTRAINT_UNIQUE``. A conflict has
+    ``SQLITE_BUSY``. None for an error that SQLite does not have."""
+    sqlite_errorcode: int | None = None
 
     @property
     def may_have_committed(self) -> bool:
@@ -35,8 +40,7 @@ class Error(Exception):
 
 
 class InterfaceError(Error):
-    """This module was used in a wrong way, such as with a closed cursor or a value that SQLite
-    cannot store."""
+    """The address or the options of a connection are wrong."""
 
 
 class DatabaseError(Error):
@@ -48,8 +52,8 @@ class DataError(DatabaseError):
 
 
 class OperationalError(DatabaseError):
-    """No gateway was reached, the answer did not come in time, the key is not valid, the database
-    is full or not there, or the outcome of a write is not known."""
+    """SQLite cannot run the statement (syntax, an unknown table), the transaction was rolled back,
+    no gateway answered, the key is not valid, or the database is full or missing."""
 
 
 class IntegrityError(DatabaseError):
@@ -57,37 +61,44 @@ class IntegrityError(DatabaseError):
 
 
 class InternalError(DatabaseError):
-    """The gateway or the database's storage failed, or the outcome of a commit is not known."""
+    """The gateway or the database's storage failed, or the outcome of a write is not known."""
 
 
 class ProgrammingError(DatabaseError):
-    """The statement is wrong: not SQL, an unknown table, or a wrong number of arguments."""
+    """The arguments do not fit the statement, or the cursor or connection is closed."""
 
 
 class NotSupportedError(DatabaseError):
     """The gateway does not allow this statement, or cannot do what a method asks."""
 
 
-_CONSTRAINTS: Final = ("constraint failed", "datatype mismatch")
+_BY_CODE: Final[dict[str, type[Error]]] = {
+    "CONSTRAINT": IntegrityError,
+    "MISMATCH": IntegrityError,
+    "TOOBIG": DataError,
+    "RANGE": ProgrammingError,
+    "INTERNAL": InternalError,
+    "CORRUPT": DatabaseError,
+}
+"""The classes that sqlite3 raises, by primary result code. All others are operational errors."""
 
 
-def translated(error: TorporError, otherwise: type[Error] = OperationalError) -> Error:
+def translated(error: TorporError) -> Error:
     """The DB-API exception for a failed call."""
+    code = "SQLITE_BUSY" if isinstance(error, Conflict) else error.code
     match error:
-        case SQLError() if any(words in error.detail.lower() for words in _CONSTRAINTS):
-            kind = IntegrityError
+        # Not an OperationalError, after which programs run their transaction again.
+        case MayHaveCommitted() | ServerFailed():
+            kind = InternalError
         case SQLRefused():
             kind = NotSupportedError
         case TooLarge():
             kind = DataError
-        case ServerFailed():
-            kind = InternalError
-        case SQLError():
-            kind = ProgrammingError
-        case Refused() if error.status not in (401, 403, 404) and error.type != "quota-reached":
-            kind = ProgrammingError
         case _:
-            kind = otherwise
-    made = kind(str(error))
+            primary = (code or "").removeprefix("SQLITE_").partition("_")[0]
+            kind = _BY_CODE.get(primary, OperationalError)
+    # Programs compare the message with SQLite's.
+    made = kind(error.detail if error.type == "sql-error" else str(error))
     made.problem = error.problem
+    made.sqlite_errorname, made.sqlite_errorcode = code, getattr(sqlite3, code or "", None)
     return made

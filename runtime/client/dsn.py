@@ -2,7 +2,8 @@
 
 It has the form ``torpor://KEY@HOST:PORT/APP/DATABASE``. Options follow after a question mark:
 ``peer=HOST:PORT`` (another gateway, any number of them), ``tls=true``, ``autocommit=true``,
-``timeout=SECONDS``, ``consistency=strong``.
+``timeout=SECONDS``, ``consistency=strong``, ``transaction_mode=immediate``,
+``foreign_keys=false``.
 
 An unknown option is refused. If it were ignored, a safeguard could be off without notice.
 """
@@ -33,6 +34,9 @@ class Where:
     autocommit: bool | None = None
     timeout: float | None = None
     consistency: Consistency | None = None
+    transaction_mode: str | None = None
+    """In upper case: the word after BEGIN."""
+    foreign_keys: bool | None = None
 
 
 def parsed(dsn: str) -> Where:
@@ -57,6 +61,8 @@ def where(
     autocommit: bool | None = None
     timeout: float | None = None
     consistency: Consistency | None = None
+    mode: str | None = None
+    foreign_keys: bool | None = None
     scheme = "http"
     for name, value in query:
         match name:
@@ -72,12 +78,18 @@ def where(
                     raise ValueError(f"timeout is a number of seconds above 0, not {value}")
             case "consistency" if value in ("weak", "strong", "none"):
                 consistency = value
+            case "transaction_mode" if value.upper() in ("DEFERRED", "IMMEDIATE", "EXCLUSIVE"):
+                mode = value.upper()
+            case "foreign_keys":
+                foreign_keys = _switch(name, value)
             case _:
                 raise ValueError(f"{name}={value} is not understood")
     bracketed = f"[{host}]" if ":" in host else host
     peers = (f"{bracketed}:{port or DEFAULT_PORT}", *others)
     addresses = tuple(f"{scheme}://{peer}" for peer in peers)
-    return Where(app, database, key, addresses, autocommit, timeout, consistency)
+    return Where(
+        app, database, key, addresses, autocommit, timeout, consistency, mode, foreign_keys
+    )
 
 
 def _switch(name: str, value: str) -> bool:

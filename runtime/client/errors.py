@@ -30,6 +30,8 @@ class Problem:
     """Seconds; None when the gateway gives none."""
     idempotency_key: str | None = None
     """The key of the write. With this key, it may be repeated."""
+    code: str | None = None
+    """SQLite's extended result code, such as ``SQLITE_CONSTRAINT_UNIQUE``."""
 
 
 class TorporError(Exception):
@@ -67,6 +69,10 @@ class TorporError(Exception):
     def idempotency_key(self) -> str | None:
         return self.problem.idempotency_key
 
+    @property
+    def code(self) -> str | None:
+        return self.problem.code
+
     def __str__(self) -> str:
         quoted = f" (request {self.request_id})" if self.request_id else ""
         return f"{self.type}: {self.detail}{quoted}"
@@ -100,6 +106,14 @@ class TooLarge(Refused):
     """The request or its result is larger than the gateway allows."""
 
 
+class LimitExceeded(Refused):
+    """A statement took too much time or memory, or changed too much. It had no effect."""
+
+
+class AlreadyCommitted(Refused):
+    """A rollback came after the transaction had committed."""
+
+
 class Unavailable(TorporError):
     """Nothing was done, and the cause may pass."""
 
@@ -113,8 +127,8 @@ class Timeout(Unavailable):
 
 
 class Conflict(TorporError):
-    """The transaction is over, and nothing of it has happened: others have changed what it had
-    seen, or it was open for too long. Run it again from its beginning."""
+    """The transaction was rolled back: what it had read has changed, the write lock did not come in
+    time, or it was idle for too long. Run it again from its beginning."""
 
 
 class MayHaveCommitted(TorporError):
@@ -138,6 +152,8 @@ _BY_TYPE: Final[dict[str, type[TorporError]]] = {
     "too-many-statements": TooLarge,
     "too-many-rows": TooLarge,
     "result-too-large": TooLarge,
+    "limit-exceeded": LimitExceeded,
+    "already-committed": AlreadyCommitted,
     "conflict": Conflict,
     "transaction-gone": Conflict,
     "unreachable": Unreachable,
@@ -160,3 +176,9 @@ def error_of(problem: Problem) -> TorporError:
     if status == 504:
         return Timeout(problem)
     return Unavailable(problem) if status in (502, 503) else ServerFailed(problem)
+
+
+def rejected(error: TorporError) -> bool:
+    """Whether a step of a transaction certainly had no effect. An error about the key or the rate
+    does not show that: an earlier try of the same step may have run."""
+    return isinstance(error, Refused) and error.status not in (401, 403, 429)

@@ -205,9 +205,10 @@ def problem_of(answer: Answered, *, unsure: bool) -> Problem:
         known = kind.startswith(PREFIX)
         detail = str(document["detail"])
         request_id, unknown = document.get("request_id"), document.get("may_have_committed") is True
+        code = document.get("code")
     except (ValueError, LookupError, TypeError, AttributeError):
         known = unknown = False
-        kind = detail = request_id = None
+        kind = detail = request_id = code = None
     if kind is None or detail is None or not known:
         passes = answer.status in _UNKNOWN or answer.status == 429
         return Problem(
@@ -223,6 +224,7 @@ def problem_of(answer: Answered, *, unsure: bool) -> Problem:
         request_id,
         unknown,
         _seconds(answer.headers.get("retry-after")),
+        code=code,
     )
 
 

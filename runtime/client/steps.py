@@ -14,9 +14,9 @@ from runtime.client.errors import (
     Conflict,
     MayHaveCommitted,
     Problem,
-    Refused,
     SQLError,
     TorporError,
+    rejected,
 )
 from runtime.client.values import Rows, Written
 
@@ -30,9 +30,6 @@ Results = tuple[Rows | Written, ...]
 Talk = Generator[Call[Any], Any, T]
 """Yields calls, and takes the result or the :class:`~runtime.client.errors.TorporError` of each."""
 
-_NOT_OF_THE_STATEMENT: Final = (401, 403, 429)
-"""An earlier try of the same step may have passed."""
-
 
 @define
 class Steps:
@@ -40,6 +37,8 @@ class Steps:
 
     database: str
     consistency: Consistency | None = None
+    immediate: bool = False
+    """It takes the write lock before its first statement."""
     transaction: str | None = field(default=None, init=False)
     """None: it has not begun, or is over. After a commit that has failed it stays."""
     _number: int = field(default=0, init=False)
@@ -65,18 +64,19 @@ class Steps:
         if (error := self._doubt or self._lost) is not None:
             raise error
         self._number += 1
+        opening = ["BEGIN IMMEDIATE"] if self.immediate and self.transaction is None else []
         call = calls.step(
-            self.database, self.transaction, self._number, statements, self.consistency
+            self.database, self.transaction, self._number, opening + statements, self.consistency
         )
         if self.transaction is not None:
             self._lost = _gone("one of its statements has got no answer")
         stepped: Stepped | TorporError = yield call
         if not isinstance(stepped, TorporError):
             self.transaction, self._lost = stepped.transaction, None
-            return stepped.results
-        if isinstance(stepped, Refused) and stepped.status not in _NOT_OF_THE_STATEMENT:
+            return stepped.results[len(opening) :]
+        if rejected(stepped):
             self._lost = None
-        elif isinstance(stepped, Conflict) and self.transaction is not None:
+        elif isinstance(stepped, Conflict):
             self._lost = stepped
         raise stepped
 
@@ -91,11 +91,12 @@ class Steps:
     def commit(self) -> Talk[None]:
         """If the answer to the commit is lost, it asks for the outcome. After an error it may be
         called again, and then tells what has become of the same transaction."""
+        if self._lost is not None:
+            if self.transaction is not None:
+                yield calls.rollback(self.transaction)
+            raise self._lost
         if self.transaction is None:
             return
-        if self._lost is not None:
-            yield calls.rollback(self.transaction)
-            raise self._lost
         committed = yield calls.commit(self.transaction)
         if isinstance(committed, MayHaveCommitted):
             self._doubt = committed
@@ -120,17 +121,3 @@ def pauses(tries: int) -> Iterator[float | None]:
     for n in range(tries):
         longest = min(_LONGEST_PAUSE, _FIRST_PAUSE * 2**n)
         yield random.uniform(0, longest) if n + 1 < tries else None
-
-
-def rows_of_step(results: Results) -> Rows:
-    """The rows of its only statement."""
-    (result,) = results
-    if isinstance(result, Written):
-        return result.returned or Rows((), (), ())
-    return result
-
-
-def written_of_step(results: Results) -> Written:
-    """The effect of its only statement."""
-    (result,) = results
-    return result if isinstance(result, Written) else Written(0, returned=result)

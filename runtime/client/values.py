@@ -1,24 +1,14 @@
 """Converts values between Python and the gateway's JSON, and defines the results of calls.
 
-Python gets what SQLite stores, and SQLite stores what Python gives. Integers are exact to 64 bits,
-texts stay texts, blobs are bytes, and NULL is None. Reals are floats: JSON writes 1.0 as 1, and in
-a column of REAL affinity it becomes a float again. A value that SQLite cannot store exactly is
-refused before anything is sent.
-
-There are three exceptions, which come from rqlited:
-
-- A column declared BOOLEAN gives bools.
-- A time in a column declared DATE, DATETIME or TIMESTAMP comes in UTC. It is returned in the format
-  of SQLite's own functions (2026-01-31 12:00:00), whatever its format was when it was written.
-- Bytes in a column that is not declared BLOB are refused by the gateway, since it cannot return
-  them exactly.
+Python gets what SQLite stores, and SQLite stores what Python gives, whatever the declared type of
+the column: integers of 64 bits, floats, str, bytes and None. A value that SQLite cannot store
+exactly is rejected before anything is sent.
 """
 
 from __future__ import annotations
 
 import base64
 import math
-import re
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final, TypeAlias, cast
 
@@ -27,13 +17,13 @@ from attrs import frozen
 
 Value: TypeAlias = int | float | str | bytes | None
 """A value in a row, or an argument."""
+Row: TypeAlias = tuple[Value, ...]
 Arguments: TypeAlias = Sequence[Any] | Mapping[str, Any] | None
 """A sequence for ``?``, or a mapping for ``:name``. Besides the types of :data:`Value`, bool,
 bytearray and memoryview are allowed."""
 
 _BLOB: Final = "base64"
-_TIMES: Final = ("date", "datetime", "timestamp")
-_ISO_TIME: Final = re.compile(r"(\d{4}-\d\d-\d\d)T(\d\d:\d\d:\d\d(?:\.\d+)?)Z")
+_REAL: Final = "real"
 _LEAST, _MOST = -(1 << 63), (1 << 63) - 1
 
 
@@ -45,7 +35,7 @@ class Rows:
     """A name may appear more than once."""
     types: tuple[str, ...]
     """The declared types; "" for a column without one."""
-    rows: tuple[tuple[Value, ...], ...]
+    rows: tuple[Row, ...]
     age_s: float | None = None
     """How old the answer may be, in seconds, if it is an old one from the copy of a sleeping
     database; otherwise None."""
@@ -55,10 +45,10 @@ class Rows:
     def __len__(self) -> int:
         return len(self.rows)
 
-    def __iter__(self) -> Iterator[tuple[Value, ...]]:
+    def __iter__(self) -> Iterator[Row]:
         return iter(self.rows)
 
-    def __getitem__(self, index: int) -> tuple[Value, ...]:
+    def __getitem__(self, index: int) -> Row:
         return self.rows[index]
 
     def dicts(self) -> list[dict[str, Value]]:
@@ -87,6 +77,14 @@ class Written:
     repeated: bool = False
     """The write was already carried out with the same idempotency key, and not a second time
     now."""
+
+
+@frozen
+class Settings:
+    """The settings of a database."""
+
+    foreign_keys: bool
+    """Whether foreign keys are enforced, unless a connection's own pragma says otherwise."""
 
 
 @frozen
@@ -119,13 +117,14 @@ def json_of(arguments: Arguments) -> list[Any] | dict[str, Any]:
     if arguments is None:
         return []
     if isinstance(arguments, Mapping):
-        return {name: _json(value) for name, value in arguments.items()}
+        return {name: json_value(stored(value)) for name, value in arguments.items()}
     if isinstance(arguments, (str, bytes, bytearray, memoryview)):
         raise TypeError("arguments are a sequence or a mapping of values, not a single value")
-    return [_json(value) for value in arguments]
+    return [json_value(stored(value)) for value in arguments]
 
 
-def _json(value: Any) -> Any:
+def stored(value: Any) -> Value:
+    """What SQLite stores for this value. Raises TypeError, and ValueError for a large integer."""
     if value is None or isinstance(value, str):
         return value
     if isinstance(value, int):
@@ -134,66 +133,65 @@ def _json(value: Any) -> Any:
             raise ValueError("SQLite's integers have 64 bits")
         return number
     if isinstance(value, float):
-        if math.isinf(value):
-            raise ValueError("an infinite number cannot be sent: JSON has none")
         return None if math.isnan(value) else float(value)  # SQLite itself stores NaN as NULL
     if isinstance(value, (bytes, bytearray, memoryview)):
-        return {_BLOB: base64.b64encode(cast("bytes", value)).decode()}
+        return bytes(cast("bytes", value))
     raise TypeError(f"SQLite stores no {type(value).__name__}")
 
 
-def rows_of(members: Mapping[str, Any], *, blobs: bool) -> Rows:
-    """Read rows from an answer in the form ``rows``. ``blobs``: whether it may contain any; if not,
-    nothing searches for them."""
-    columns = tuple(cast("list[str]", members["columns"]))
-    types = tuple(cast("list[str]", members["types"]))
+def json_value(value: Value) -> Any:
+    """A value in the gateway's format. JSON has no bytes and no infinity, so they are objects."""
+    if isinstance(value, bytes):
+        return {_BLOB: base64.b64encode(value).decode()}
+    if isinstance(value, float) and math.isinf(value):
+        return {_REAL: "Infinity" if value > 0 else "-Infinity"}
+    return value
+
+
+def rows_of(members: Mapping[str, Any], *, tagged: bool) -> Rows:
+    """Read rows from a result in the format ``rows``. ``tagged``: whether a value may be an object;
+    if not, nothing searches for them."""
     rows = cast("list[list[Any]]", members["rows"])
-    reals = [index for index, declared in enumerate(types) if _is_real(declared)]
-    times = [index for index, declared in enumerate(types) if declared in _TIMES]
-    for row in rows if blobs or reals or times else ():
-        if blobs:
-            row[:] = map(_cell, row)
-        for index in reals:
-            if type(row[index]) is int:
-                row[index] = float(row[index])
-        for index in times:
-            if isinstance(row[index], str):
-                row[index] = _time(row[index], types[index])
-    return Rows(columns, types, tuple(map(tuple, rows)), members.get("age_s"), "asleep" in members)
+    return Rows(
+        tuple(members["columns"]),
+        tuple(members["types"]),
+        tuple(tuple(map(_value, row)) for row in rows) if tagged else tuple(map(tuple, rows)),
+        members.get("age_s"),
+        "asleep" in members,
+    )
 
 
-def written_of(members: Mapping[str, Any], *, blobs: bool) -> Written:
-    returned = rows_of(members, blobs=blobs) if "columns" in members else None
+def result_of(members: Mapping[str, Any], *, tagged: bool) -> Rows | Written:
+    """Read the result of any statement."""
+    if "rows_affected" not in members:
+        return rows_of(members, tagged=tagged)
     return Written(
         members["rows_affected"],
         members["last_insert_id"],
-        returned,
+        rows_of(members, tagged=tagged) if "columns" in members else None,
         repeated=members.get("repeated") is True,
     )
 
 
+def as_rows(result: Rows | Written) -> Rows:
+    """The rows of a statement, also if it has written."""
+    if isinstance(result, Written):
+        return Rows((), (), ()) if result.returned is None else result.returned
+    return result
+
+
+def as_written(result: Rows | Written) -> Written:
+    """The effect of a statement, also if it has only read."""
+    return result if isinstance(result, Written) else Written(0, returned=result)
+
+
 def decoded(body: bytes) -> tuple[Any, bool]:
-    """A decoded JSON body, and whether it may contain blobs."""
-    return orjson.loads(body), b'"base64"' in body
+    """A decoded JSON body, and whether it may contain values that are objects."""
+    return orjson.loads(body), b'"base64"' in body or b'Infinity"' in body
 
 
-def _cell(cell: Any) -> Value:
-    return base64.b64decode(cast("dict[str, str]", cell)[_BLOB]) if type(cell) is dict else cell
-
-
-def _time(text: str, declared: str) -> str:
-    """The time in the format of SQLite's own functions."""
-    match = _ISO_TIME.fullmatch(text)
-    if match is None:
-        return text
-    day, time = match.groups()
-    return day if declared == "date" and time == "00:00:00" else f"{day} {time}"
-
-
-def _is_real(declared: str) -> bool:
-    """Whether a column has REAL affinity, by the rules of SQLite
-    (https://www.sqlite.org/datatype3.html, 3.1)."""
-    name = declared.upper()
-    if "INT" in name or any(part in name for part in ("CHAR", "CLOB", "TEXT", "BLOB")):
-        return False
-    return any(part in name for part in ("REAL", "FLOA", "DOUB"))
+def _value(cell: Any) -> Value:
+    if type(cell) is not dict:
+        return cell
+    tagged = cast("dict[str, str]", cell)
+    return base64.b64decode(tagged[_BLOB]) if _BLOB in tagged else float(tagged[_REAL])

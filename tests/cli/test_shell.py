@@ -79,6 +79,8 @@ def test_what_a_program_reads_is_exact() -> None:
         {"n": 2, "t": "a,b", "u": 'say "x"', "b": {"base64": ""}, "r": -1.0},
     ]
     assert shown("csv") == 'n,t,u,b,r\n1,,,AP8=,1.5\n2,"a,b","say ""x""",,-1.0\n'
+    assert json.loads(shown("json", [])) == []
+    assert json.loads(shown("json", [(1, 2, 3, 4, float("-inf"))]))[0]["r"] == {"real": "-Infinity"}
     assert "t = NULL" in shown("line")
     assert "x'00ff'" in shown("table")
 
@@ -199,6 +201,34 @@ def _scripts(node: World, tmp_path: Path) -> None:
     assert torpor(node, *found, key="") == (0, "x\n1\n", "")
 
 
+def _a_session(node: World, tmp_path: Path) -> None:
+    script = """
+        PRAGMA foreign_keys = OFF;
+        CREATE TABLE p (id INTEGER PRIMARY KEY);
+        CREATE TABLE c (p REFERENCES p);
+        INSERT INTO c VALUES (7);
+        CREATE TEMP TABLE scratch AS SELECT 2.0 AS x;
+        BEGIN IMMEDIATE; DELETE FROM c; SAVEPOINT s; ROLLBACK TO s; ROLLBACK;
+        SELECT p, x FROM c, scratch;
+        .tables
+    """
+    name = f"{APP}/session"
+    assert torpor(node, "sql", name, stdin=script) == (0, "p,x\n7,2.0\nc\np\nscratch\n", "")
+    code, _, err = torpor(node, "sql", name, stdin="BEGIN; DELETE FROM c;")
+    assert (code, "without COMMIT" in err) == (1, True)
+    orphan = ("sql", name, "-c", "INSERT INTO c VALUES (8)", "-c", "SELECT count(*) AS n FROM c")
+    code, _, err = torpor(node, *orphan)
+    assert (code, "FOREIGN KEY constraint failed" in err) == (1, True)
+    assert torpor(node, "settings", name) == (0, f"{name}: foreign keys are on\n", "")
+    code, out, _ = torpor(node, "settings", name, "--foreign-keys", "off", "--json")
+    assert (code, json.loads(out)) == (0, {"foreign_keys": False})
+    assert torpor(node, *orphan) == (0, "n\n2\n", "")
+    many = "WITH c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c LIMIT 25000) SELECT x FROM c"
+    assert torpor(node, "sql", name, "-c", many)[1].split()[1:] == [
+        str(n + 1) for n in range(25000)
+    ]
+
+
 def _a_large_dump(node: World, tmp_path: Path) -> None:
     """One by one, these rows would be more statements than a transaction may have."""
     file = tmp_path / "out.sqlite"
@@ -268,7 +298,7 @@ def _another_application(node: World, tmp_path: Path) -> None:
 
 @pytest.mark.real
 @pytest.mark.parametrize(
-    "story", [_typed, _scripts, _a_large_dump, _out_and_in, _another_application]
+    "story", [_typed, _scripts, _a_session, _a_large_dump, _out_and_in, _another_application]
 )
 async def test_R61_the_shell_on_a_real_node(story: Any, tmp_path: Path, rqlited_path: Path) -> None:
     async with world(tmp_path) as node:

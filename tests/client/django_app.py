@@ -72,6 +72,11 @@ def main(address: str) -> None:
             todos.create(title="write", due=timezone.now())
         todos.create(title="read", due=timezone.now())
     assert todos.count() == 22
+    with suppress(IntegrityError):
+        todos.create(title="orphan", due=due, owner_id=99)
+    with connection.cursor() as cursor:  # the migration below rebuilds its parent table
+        cursor.execute("CREATE TABLE notes (todo REFERENCES todo_todo (id) ON DELETE CASCADE)")
+        cursor.execute("INSERT INTO notes SELECT id FROM todo_todo")
     with connection.schema_editor() as editor:
         field = models.CharField(max_length=20, default="none")
         field.set_attributes_from_name("colour")
@@ -81,7 +86,10 @@ def main(address: str) -> None:
         longer.model = Todo
         editor.alter_field(Todo, Todo._meta.get_field("title"), longer)
     assert todos.count() == 22
+    todos.filter(owner=ada).delete()
     ada.delete()
+    with connection.cursor() as cursor:
+        assert cursor.execute("SELECT count(*) FROM notes").fetchone() == (21,)
     assert not Group.objects.get().user_set.exists()
     connection.close()
 

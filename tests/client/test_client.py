@@ -19,6 +19,7 @@ from runtime.client import (
     MayHaveCommitted,
     Refused,
     Rows,
+    Settings,
     SQLError,
     SQLRefused,
     Timeout,
@@ -35,6 +36,9 @@ from tests.gateway.gateway_world import World
 pytestmark = pytest.mark.real
 
 PEOPLE = "CREATE TABLE people (id INTEGER PRIMARY KEY, name TEXT, weight REAL, photo BLOB)"
+COUNT = "WITH c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c LIMIT ?) SELECT x FROM c"
+MANY = 100
+"""More than the sessions that a database may have."""
 
 
 def speak(world: World) -> Client:
@@ -65,12 +69,24 @@ def _a_life(world: World) -> None:
         with pytest.raises(SQLError) as caught:
             users.transaction(["DELETE FROM people", "DELETE FROM nowhere"])
         assert caught.value.status == 400
+        assert caught.value.code == "SQLITE_ERROR"
         assert caught.value.request_id
         assert not caught.value.may_have_committed
         assert users.query("SELECT count(*) FROM people").scalar() == 2
         returned = users.execute("DELETE FROM people WHERE id = 2 RETURNING name").returned
         assert returned is not None
         assert returned.rows == (("Grace",),)
+        script = users.execute("UPDATE people SET weight = 2; SELECT weight FROM people")
+        assert script.returned is not None
+        assert script.returned.rows == ((2.0,),)
+        assert users.settings() == Settings(foreign_keys=True)
+        with users.stream(COUNT, [25], page=10) as rows:
+            assert (rows.columns, list(rows)) == (("x",), [(n + 1,) for n in range(25)])
+        for _ in range(MANY):  # each frees its session
+            with users.stream(COUNT, [25], page=10) as rows:
+                assert next(rows) == (1,)
+        with pytest.raises(ValueError, match="only reads"):
+            users.stream("DELETE FROM people RETURNING id")
         assert users.drop_table("people") == 0
         assert "people" not in users.schema()
 
@@ -98,6 +114,12 @@ async def _an_async_life(world: World) -> None:
         assert (await users.schema())["people"].columns[0] == "id"
         with pytest.raises(SQLRefused):
             await users.query("ATTACH 'x' AS y")
+        async with users.stream(COUNT, [25], page=10) as stream:
+            assert [x async for (x,) in stream] == list(range(1, 26))
+        with pytest.raises(SQLError):
+            async with users.stream("SELECT * FROM nowhere"):
+                pass
+        assert (await users.settings()).foreign_keys
         await users.drop_table("people")
 
 
@@ -110,12 +132,20 @@ VALUES = [
     1.0,
     -0.5,
     1e300,
+    math.inf,
+    -math.inf,
+    b"\x00\xff",
     "",
     "é€😀\n",
     "2026-01-31T00:00:00Z",
 ]
 BLOBS = [b"", b"text", b"\x00\xff" * 100]
-TIMES = ["2026-01-31 12:00:00", "2026-01-31 12:00:00.5", "0099-12-31 23:59:59"]
+TIMES = [
+    "2026-01-31 12:00:00",
+    "2026-01-31 12:00:00.5",
+    "0001-01-01 00:00:00",
+    "2026-01-31T00:00:00Z",
+]
 
 
 async def test_what_is_stored_is_what_comes_back(tmp_path: Path, rqlited_path: Path) -> None:
@@ -127,12 +157,13 @@ def _values_and_back(world: World) -> None:
     with speak(world) as client:
         users = client.database("users")
         users.create_table("CREATE TABLE t (v, r REAL, b BLOB, w DATETIME, d DATE, y BOOLEAN)")
-        kinds = {type(None): "null", int: "integer", float: "real", str: "text"}
+        kinds = {type(None): "null", int: "integer", float: "real", str: "text", bytes: "blob"}
         for value in VALUES:
             users.execute("DELETE FROM t")
             users.execute("INSERT INTO t (v, r) VALUES (?, ?)", [value, value])
             (found,) = users.query("SELECT v, typeof(v), r FROM t")
             assert found[:2] == (value, kinds[type(value)])
+            assert type(found[0]) is type(value)
             if isinstance(value, float):
                 assert found[2] == value
                 assert type(found[2]) is float
@@ -143,10 +174,10 @@ def _values_and_back(world: World) -> None:
             )
         for time in TIMES:
             users.execute(
-                "UPDATE t SET w = :w, d = :d, y = :y", {"w": time, "d": time[:10], "y": True}
+                "UPDATE t SET w = :w, d = :d, y = :y", {"w": time, "d": time[:10], "y": -1}
             )
             assert users.query("SELECT w, d, y, typeof(y) FROM t").rows == (
-                (time, time[:10], True, "integer"),
+                (time, time[:10], -1, "integer"),
             )
         users.execute(
             "UPDATE t SET v = ?, r = ?, b = ?", [math.nan, True, memoryview(bytearray(b"cd"))]
@@ -155,7 +186,7 @@ def _values_and_back(world: World) -> None:
         assert users.query("SELECT 1 AS a, 2 AS a").columns == ("a", "a")
 
 
-@pytest.mark.parametrize("value", [1 << 63, math.inf, object(), {1: 2}, ["x"]])
+@pytest.mark.parametrize("value", [1 << 63, object(), {1: 2}, ["x"]])
 def test_what_sqlite_cannot_store_is_refused_before_it_is_sent(value: object) -> None:
     client = Client("one", ["http://127.0.0.1:1"], "torpor_key")
     with pytest.raises((TypeError, ValueError)):

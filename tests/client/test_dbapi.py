@@ -1,160 +1,372 @@
-"""DB-API 2.0 against a real gateway: what PEP 249 asks, and that a transaction is one or is refused
-(R20)."""
+"""DB-API 2.0 against a real gateway (R20). Python's sqlite3 gives the expected values, except for
+what a file does not have: sessions that expire, and answers that are lost."""
 
 from __future__ import annotations
 
 import datetime as dt
-from collections.abc import Callable
-from contextlib import closing
+import math
+import sqlite3
+import tracemalloc
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, closing
 from pathlib import Path
+from typing import Any
 
 import pytest
 import trio
 
-from runtime.client import dbapi
+from runtime.client import Client, MayHaveCommitted, Timeout, TorporError, dbapi
+from runtime.client.calls import Call, session_step
 from runtime.client.dbapi import Connection
 from runtime.client.dbapi_errors import translated
 from runtime.client.dsn import Where, parsed
 from runtime.client.errors import Problem, error_of
+from runtime.client.sql_text import Kind, split
 from tests.client.users import users
-from tests.gateway.gateway_world import World
 
-pytestmark = pytest.mark.real
-
-Story = Callable[[World], None]
-
-
-def connection(world: World, options: str = "") -> Connection:
-    host = world.address.removeprefix("http://")
-    return dbapi.connect(f"torpor://{world.keys['one']}@{host}/one/users{options}")
+COUNT = "WITH c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c LIMIT ?) SELECT x FROM c"
+ADD = "UPDATE t SET n = n + 1"
+READ = "SELECT n FROM t"
 
 
-def _a_cursor(world: World) -> None:
-    with connection(world) as it:
-        cursor = it.cursor()
-        cursor.execute(
-            "CREATE TABLE people (id INTEGER PRIMARY KEY, name TEXT, born DATE, photo BLOB)"
-        )
-        assert cursor.description is None
-        with pytest.raises(dbapi.ProgrammingError):
-            cursor.fetchone()
-        cursor.execute(
-            "INSERT INTO people (name, born, photo) VALUES (?, ?, ?)",
-            ("Ada", dbapi.Date(1815, 12, 10), dbapi.Binary(b"\xff\xd8")),
-        )
-        assert (cursor.rowcount, cursor.lastrowid) == (1, 1)
-        cursor.executemany(
-            "INSERT INTO people (name) VALUES (:name)", ({"name": str(n)} for n in range(450))
-        )
-        assert (cursor.rowcount, cursor.lastrowid) == (450, None)
-        cursor.execute("-- who\nSELECT * FROM people ORDER BY id")
-        assert cursor.description is not None
-        assert [column[0] for column in cursor.description] == ["id", "name", "born", "photo"]
-        types = [column[1] for column in cursor.description]
+class Network(Client):
+    """A client whose answers can be lost, and whose session can expire at once."""
+
+    lose: TorporError | None = None
+    """Raised in place of the next answer."""
+    _last: Any = None
+
+    def carry_out(self, call: Call[Any], timeout: float | None = None) -> Any:
+        answer = super().carry_out(call, timeout)
+        self._last = answer
+        error, self.lose = self.lose, None
+        if error is not None:
+            raise error
+        return answer
+
+    def expire(self) -> None:
+        answer = self._last
+        assert answer.session is not None
+        given = {"state": answer.state, "session": answer.session, "number": 1 << 50}
+        super().carry_out(session_step("users", [], **given, consistency=None, close=True))
+
+
+class Connections(ExitStack):
+    """Makes connections to one database, and closes them at the end."""
+
+    def __init__(self, address: str) -> None:
+        super().__init__()
+        self.address = address
+
+    def __call__(self, options: str = "", **more: Any) -> Connection:
+        return self.enter_context(closing(dbapi.connect(self.address + options, **more)))
+
+    def counter(self) -> tuple[Connection, Network, Connection]:
+        """A connection with its network, and another one in autocommit."""
+        other = self(autocommit=True)
+        other.executescript("DROP TABLE IF EXISTS t; CREATE TABLE t (n); INSERT INTO t VALUES (0)")
+        made: list[Network] = []
+
+        def network(*args: Any, **named: Any) -> Network:
+            made.append(Network(*args, **named))
+            return made[0]
+
+        return self(client_factory=network), made[0], other
+
+
+def failing_parameters() -> Iterator[tuple[int]]:
+    yield (70,)
+    raise KeyError
+
+
+PROGRAM: list[Any] = [
+    "PRAGMA foreign_keys = ON",
+    "CREATE TABLE p (id INTEGER PRIMARY KEY, a UNIQUE, at DATETIME, yes BOOLEAN CHECK (yes < 9))",
+    "CREATE TABLE c (p REFERENCES p ON DELETE CASCADE DEFERRABLE INITIALLY DEFERRED)",
+    "PRAGMA foreign_keys = OFF",
+    "PRAGMA foreign_keys",
+    "PRAGMA foreign_keys = ON",
+    lambda it: it.commit(),
+    ("INSERT INTO p VALUES (NULL, ?, ?, ?)", (2.0, "2026-01-31T00:00:00Z", -1)),
+    ("INSERT INTO p (a) VALUES (:_a) RETURNING id, a", {"_a": b"\x00\xff"}),
+    ("INSERT INTO p (a) VALUES (?), (?), (?)", (math.inf, math.nan, (1 << 63) - 1)),
+    lambda it: it.in_transaction,
+    "PRAGMA foreign_keys = OFF",
+    "PRAGMA foreign_keys",
+    "-- all\nSELECT * FROM p; -- of them",
+    "SELECT last_insert_rowid(), changes(), ';'",
+    "UPDATE p SET yes = 1 WHERE id > 3",
+    "INSERT INTO p (a) VALUES (2)",
+    "INSERT INTO p (id) VALUES (1)",
+    "INSERT INTO p (id) VALUES ('x')",
+    "UPDATE p SET yes = 9",
+    "SELECT * FROM nowhere",
+    "SELEC 1",
+    "BEGIN",
+    "",
+    "SELECT 1; SELECT 2",
+    ("SELECT ?, ?", (1,)),
+    ("SELECT ?", (1, 2)),
+    ("SELECT ?", (object(),)),
+    ("SELECT ?", (1 << 64,)),
+    lambda it: it.commit(),
+    lambda it: it.in_transaction,
+    "COMMIT",
+    "ROLLBACK",
+    # A deferred foreign key fails the commit, and leaves the transaction open.
+    "INSERT INTO c VALUES (99)",
+    lambda it: it.commit(),
+    "UPDATE c SET p = 1",
+    "COMMIT",
+    # A table rebuild after a read.
+    "SELECT count(*) FROM c",
+    "PRAGMA foreign_keys = OFF",
+    "BEGIN IMMEDIATE",
+    "DELETE FROM p",
+    "SELECT count(*) FROM c",
+    "ROLLBACK",
+    "PRAGMA foreign_keys",
+    "PRAGMA foreign_keys = ON",
+    "SELECT count(*) FROM p",
+    "BEGIN",
+    "DELETE FROM p WHERE id = 1",
+    "SELECT count(*) FROM c",
+    "INSERT OR ROLLBACK INTO p (id) VALUES (2)",
+    lambda it: it.in_transaction,
+    "SAVEPOINT a",
+    "INSERT INTO p (a) VALUES ('kept')",
+    "SAVEPOINT b",
+    "DELETE FROM p",
+    "ROLLBACK TO b",
+    "RELEASE a",
+    lambda it: (it.in_transaction, it.rollback()),
+    lambda it: it.executemany("INSERT INTO p (a) VALUES (?)", ((-n,) for n in range(600))).rowcount,
+    lambda it: it.executemany("INSERT INTO p (a) VALUES (?)", [(50,), (50,), (51,)]),
+    lambda it: it.executemany("INSERT INTO p (a) VALUES (?)", failing_parameters()),
+    lambda it: it.executemany("SELECT ?", [(1,)]),
+    lambda it: it.executescript(
+        """CREATE TEMP TABLE log (a); PRAGMA user_version = 3;
+        CREATE TEMP TRIGGER g AFTER INSERT ON p BEGIN INSERT INTO log VALUES (new.a); END;
+        BEGIN; INSERT INTO p (a) VALUES ('x;'); COMMIT; SELECT 1;
+        INSERT INTO p (a) VALUES ('y'); INSERT INTO nowhere VALUES (1); DELETE FROM p"""
+    ),
+    lambda it: (it.in_transaction, it.rollback()),
+    "PRAGMA user_version",
+    "SELECT * FROM log",
+    "SELECT count(*), max(id) FROM p",
+    lambda it: it.total_changes,
+    lambda it: [len(it.execute(COUNT, [5]).fetchmany(size)) for size in (1, 3, 9)],
+    lambda it: it.cursor().fetchone(),
+    lambda it: setattr(it, "isolation_level", "immediate"),
+    lambda it: it.isolation_level,
+    "DELETE FROM c",
+    lambda it: setattr(it, "isolation_level", None),
+    lambda it: (it.in_transaction, it.rollback()),
+    "SELECT count(*) FROM c",
+    lambda it: it.close(),
+    "SELECT 1",
+]
+
+
+def outcome(connection: Any, step: Any) -> str:
+    try:
+        if callable(step):
+            return repr(step(connection))
+        cursor = connection.execute(*([step] if isinstance(step, str) else step))
+        names = cursor.description and [column[0] for column in cursor.description]
+        inserted = cursor.lastrowid if "INSERT" in str(step) else None
+        return repr((names, cursor.fetchall(), cursor.rowcount, inserted))
+    except (sqlite3.DatabaseError, dbapi.DatabaseError) as error:
+        name = type(error).__name__
+        if name == "ProgrammingError":  # the words are those of the driver
+            return name
+        return repr((name, str(error), error.sqlite_errorname, error.sqlite_errorcode))
+    except (sqlite3.InterfaceError, OverflowError, KeyError) as error:
+        return type(error).__name__
+
+
+def _the_same_as_sqlite3(connect: Connections) -> None:
+    ours, theirs = connect(), sqlite3.connect(":memory:")
+    for number, step in enumerate(PROGRAM):
+        assert outcome(ours, step) == outcome(theirs, step), (number, step)
+
+
+def _what_sqlite3_does_not_have(connect: Connections) -> None:
+    it, _, other = connect.counter()
+    it.row_factory = dbapi.Row
+    with it:
+        it.execute("CREATE TABLE d (id INTEGER, name TEXT, born DATE, photo BLOB)")
+        it.execute("INSERT INTO d (born) VALUES (?)", [dbapi.Date(1815, 12, 10)])
+        cursor = it.execute("SELECT * FROM d")
+        types = [column[1] for column in cursor.description or ()]
         assert types == [dbapi.ROWID, dbapi.STRING, dbapi.DATETIME, dbapi.BINARY]
-        assert cursor.fetchone() == (1, "Ada", "1815-12-10", b"\xff\xd8")
-        assert [row[1] for row in cursor.fetchmany(2)] == ["0", "1"]
-        assert len(cursor.fetchall()) == 448
-        assert cursor.fetchone() is None
-        assert list(cursor.execute("WITH a AS (SELECT 1 AS x) SELECT x FROM a")) == [(1,)]
-        cursor.execute("WITH a AS (SELECT 2 AS x) DELETE FROM people WHERE id > 2")
-        assert cursor.rowcount == 449
-        assert list(cursor.execute("DELETE FROM people WHERE id = 2 RETURNING name")) == [("0",)]
-        cursor.close()
-        with pytest.raises(dbapi.InterfaceError):
-            cursor.execute("SELECT 1")
-    with pytest.raises(dbapi.InterfaceError):
-        it.cursor()
+        row = cursor.fetchone()
+        assert row["BORN"] == row[2] == dict(row)["born"] == "1815-12-10"
+        with pytest.raises(dbapi.NotSupportedError):
+            it.execute("ATTACH 'x' AS y")
+        with pytest.raises(dbapi.OperationalError, match="no such table"):
+            other.execute("SELECT * FROM d")
+    assert other.execute("SELECT count(*) FROM d").fetchall() == [(1,)]
+    assert connect("?foreign_keys=false").execute("PRAGMA foreign_keys").fetchall() == [(0,)]
+    large = bytes(range(256)) * (1 << 16)
+    other.execute("UPDATE d SET photo = ?", [large])
+    assert other.execute("SELECT photo FROM d").fetchone() == (large,)
 
 
-def _errors(world: World) -> None:
-    with connection(world) as it:
-        cursor = it.cursor()
-        cursor.execute("CREATE TABLE t (a UNIQUE, b NOT NULL)")
-        cursor.execute("INSERT INTO t VALUES (1, 1)")
-        for sql, kind in {
-            "INSERT INTO t VALUES (1, 1)": dbapi.IntegrityError,
-            "INSERT INTO t VALUES (2, NULL)": dbapi.IntegrityError,
-            "SELECT * FROM nowhere": dbapi.ProgrammingError,
-            "SELEC 1": dbapi.ProgrammingError,
-            "BEGIN": dbapi.NotSupportedError,
-            "ATTACH 'x' AS y": dbapi.NotSupportedError,
-            "INSERT INTO t VALUES (?, ?)": dbapi.ProgrammingError,
-        }.items():
-            with pytest.raises(dbapi.Error) as caught:
-                cursor.execute(sql)
-            assert type(caught.value) is kind, sql
-            assert caught.value.problem is not None
-            assert not caught.value.may_have_committed
-        for wrong in (object(), 1 << 64):
-            with pytest.raises(dbapi.InterfaceError):
-                cursor.execute("SELECT ?", [wrong])
-        with pytest.raises(dbapi.ProgrammingError):
-            cursor.executemany("SELECT ?", [(1,)])
-    stranger = dbapi.connect(app="one", database="users", key="wrong", peers=[world.address])
-    with closing(stranger), pytest.raises(dbapi.OperationalError):
-        stranger.cursor().execute("SELECT 1")
+def _aborted(it: Connection) -> None:
+    for attempt in (lambda: it.execute(ADD), lambda: it.execute(READ), it.commit, it.commit):
+        with pytest.raises(dbapi.OperationalError) as caught:
+            attempt()
+        assert caught.value.sqlite_errorname == "SQLITE_BUSY"
+    assert it.in_transaction
+    it.rollback()
 
 
-def test_R20_a_full_database_is_an_operational_error_as_in_sqlite() -> None:
-    refused = error_of(Problem("quota-reached", "delete rows", 409))
-    assert type(translated(refused)) is dbapi.OperationalError
+def _a_lost_transaction_fails_until_its_rollback(connect: Connections) -> None:
+    it, network, other = connect.counter()
+    it.execute(READ)
+    other.execute(ADD)
+    _aborted(it)
+    it.execute(ADD)
+    network.expire()
+    _aborted(it)
+    it.execute(ADD)
+    network.lose = Timeout(Problem("timeout", ""))
+    with pytest.raises(dbapi.OperationalError):
+        it.execute(ADD)
+    _aborted(it)
+    it.execute("BEGIN IMMEDIATE")
+    network.expire()
+    _aborted(it)
+    assert it.execute(READ).fetchall() == [(1,)]
 
 
-def _autocommit(world: World) -> None:
-    with connection(world, "?autocommit=true") as it, connection(world) as other:
-        it.cursor().execute("CREATE TABLE t (a)")
-        it.cursor().execute("INSERT INTO t VALUES (1)")
-        it.rollback()
-        assert list(other.cursor().execute("SELECT a FROM t")) == [(1,)]
+def _a_reader_outlives_its_session(connect: Connections) -> None:
+    it, network, other = connect.counter()
+    it.execute("PRAGMA foreign_keys = OFF")
+    it.execute(READ)
+    assert next(it.execute(COUNT, [20_000])) == (1,)
+    it.execute("SAVEPOINT s")
+    network.expire()
+    it.execute(ADD).execute("RELEASE s")
+    it.commit()
+    assert it.execute(READ).fetchall() == [(1,)]
+    network.expire()
+    other.execute(ADD)
+    for _ in range(2):
+        assert it.execute(READ).fetchall() == [(2,)]
+        network.expire()
+    _aborted(it)
+    assert it.execute(READ).fetchall() == [(2,)]
+    network.expire()
+    it.commit()
+    assert it.execute("PRAGMA foreign_keys").fetchall() == [(0,)]
 
 
-def _transactions(world: World) -> None:
-    with connection(world, "?autocommit=true") as setup:
-        setup.cursor().execute("CREATE TABLE t (id INTEGER PRIMARY KEY, a UNIQUE)")
-    with connection(world) as it, connection(world, "?autocommit=true") as other:
-
-        def seen() -> list[object]:
-            return [a for (a,) in other.cursor().execute("SELECT a FROM t ORDER BY a")]
-
-        cursor = it.cursor()
-        cursor.execute("INSERT INTO t(a) VALUES (1)")
-        assert (cursor.rowcount, cursor.lastrowid) == (1, 1)
-        cursor.executemany("INSERT INTO t(a) VALUES (?)", [(2,), (3,)])
-        assert cursor.rowcount == 2
-        assert list(cursor.execute("SELECT a FROM t")) == [(1,), (2,), (3,)]
-        assert seen() == []
-        it.rollback()
-        it.commit()
-        assert seen() == []
-        assert list(cursor.execute("INSERT INTO t(a) VALUES (5) RETURNING a")) == [(5,)]
-        it.commit()
-        assert seen() == [5]
-        with pytest.raises(dbapi.IntegrityError):
-            cursor.execute("INSERT INTO t(a) VALUES (5)")
-        cursor.execute("INSERT INTO t(a) VALUES (6)")
-        it.autocommit = True
-        assert seen() == [5, 6]
+def _lost_temporary_tables_are_reported(connect: Connections) -> None:
+    it, network, other = connect.counter()
+    it.executescript("CREATE TEMP TABLE t AS SELECT 7 AS n")
+    network.expire()
+    with pytest.raises(dbapi.OperationalError, match="temporary"), it:
+        it.execute("DELETE FROM t")
+    assert it.execute(READ).fetchall() == other.execute(READ).fetchall() == [(0,)]
 
 
-def _a_transaction_that_others_were_in_the_way_of(world: World) -> None:
-    with connection(world, "?autocommit=true") as other, connection(world) as it:
-        other.cursor().execute("CREATE TABLE t (a)")
-        it.cursor().execute("INSERT INTO t SELECT count(*) FROM t")
-        other.cursor().execute("INSERT INTO t VALUES (7), (8)")
-        it.commit()  # it was told nothing but that one row came
-        assert list(it.cursor().execute("SELECT count(*) FROM t")) == [(3,)]
-        it.cursor().execute("DELETE FROM t")
-        other.cursor().execute("INSERT INTO t VALUES (9)")
-        with pytest.raises(dbapi.OperationalError, match="changed"):
-            it.commit()
-        assert list(it.cursor().execute("SELECT count(*) FROM t")) == [(4,)]
+def _a_commit_without_an_answer_can_be_repeated(connect: Connections) -> None:
+    it, network, other = connect.counter()
+    for n, resolve in enumerate((it.commit, it.rollback), 1):
+        it.execute(ADD)
+        network.lose = MayHaveCommitted(Problem("broken", "", may_have_committed=True))
+        for attempt in (it.commit, lambda: it.execute(ADD)):
+            with pytest.raises(dbapi.InternalError):
+                attempt()
+        if resolve == it.commit:
+            resolve()
+        else:
+            with pytest.raises(dbapi.InternalError):
+                resolve()
+        assert not it.in_transaction
+        assert other.execute(READ).fetchall() == [(n,)]
 
 
-@pytest.mark.parametrize("story", [_a_cursor, _errors, _autocommit, _transactions])
-async def test_R20_a_dbapi_connection(story: Story, tmp_path: Path, rqlited_path: Path) -> None:
-    async with users(tmp_path) as world:
-        await trio.to_thread.run_sync(story, world)
+def _cursors_stream(connect: Connections) -> None:
+    it, network, other = connect.counter()
+    rows = it.execute(COUNT, [12_000])
+    network.expire()
+    with pytest.raises(dbapi.OperationalError):
+        rows.fetchall()
+    it.rollback()
+    for connection, count in ((other, 1_000_000), (it, 200_000)):
+        tracemalloc.start()
+        try:
+            total = 0
+            for (x,) in connection.execute(COUNT, [count]):
+                total += x
+                if x == count // 2:
+                    with connection:
+                        connection.execute(ADD)
+            peak = tracemalloc.get_traced_memory()[1]
+        finally:
+            tracemalloc.stop()
+        assert total == count * (count + 1) // 2
+        assert peak < 10 << 20
+    assert other.execute(READ).fetchall() == [(2,)]
+
+
+@pytest.mark.real
+@pytest.mark.parametrize(
+    "story",
+    [
+        _the_same_as_sqlite3,
+        _what_sqlite3_does_not_have,
+        _a_lost_transaction_fails_until_its_rollback,
+        _a_reader_outlives_its_session,
+        _lost_temporary_tables_are_reported,
+        _a_commit_without_an_answer_can_be_repeated,
+        _cursors_stream,
+    ],
+)
+async def test_R20_a_dbapi_connection(
+    story: Callable[[Connections], None], tmp_path: Path, rqlited_path: Path
+) -> None:
+    def run(address: str) -> None:
+        with Connections(address) as connect:
+            story(connect)
+
+    async with users(tmp_path, body_bytes=32 << 20) as world:
+        host = world.address.removeprefix("http://")
+        await trio.to_thread.run_sync(run, f"torpor://{world.keys['one']}@{host}/one/users")
+
+
+@pytest.mark.parametrize(
+    ("problem", "expected"),
+    [
+        (Problem("quota-reached", "", 409), dbapi.OperationalError),
+        (Problem("unauthorized", "", 401), dbapi.OperationalError),
+        (Problem("limit-exceeded", "", 422), dbapi.OperationalError),
+        (Problem("body-too-large", "", 413), dbapi.DataError),
+        (Problem("timeout", "", may_have_committed=True), dbapi.InternalError),
+    ],
+)
+def test_the_class_of_a_problem(problem: Problem, expected: type[dbapi.Error]) -> None:
+    assert type(translated(error_of(problem))) is expected
+
+
+@pytest.mark.parametrize(
+    ("text", "kinds"),
+    [
+        ("/* ; */ select ';' -- ;", [Kind.READ]),
+        ("WITH a(x) AS (SELECT 1), replace AS (VALUES (')')) SELECT 1", [Kind.READ]),
+        ("WITH a AS (SELECT 1) INSERT INTO t SELECT * FROM a", [Kind.DML]),
+        ("PRAGMA main.user_version; PRAGMA table_info(t)", [Kind.READ, Kind.READ]),
+        ("PRAGMA main.user_version(1); PRAGMA user_version=1", [Kind.WRITE, Kind.WRITE]),
+        ("CREATE TRIGGER g DELETE ON t BEGIN SELECT 1; END;; END", [Kind.WRITE, Kind.COMMIT]),
+        ("ROLLBACK; ROLLBACK TRANSACTION TO a", [Kind.ROLLBACK, Kind.SAVEPOINT]),
+        (" ; -- nothing", []),
+    ],
+)
+def test_statements_are_split_and_classified(text: str, kinds: list[Kind]) -> None:
+    assert [sql.kind for sql in split(text)] == kinds
 
 
 def test_pep_249_names_are_there() -> None:
@@ -168,9 +380,18 @@ def test_pep_249_names_are_there() -> None:
 def test_an_address_says_all() -> None:
     where = parsed(
         "torpor://k%2Fey@host:1/app/db?peer=other:2&tls=true&autocommit=false&timeout=5&consistency=strong"
+        "&transaction_mode=immediate&foreign_keys=false"
     )
     assert where == Where(
-        "app", "db", "k/ey", ("https://host:1", "https://other:2"), False, 5.0, "strong"
+        "app",
+        "db",
+        "k/ey",
+        ("https://host:1", "https://other:2"),
+        False,
+        5.0,
+        "strong",
+        "IMMEDIATE",
+        False,
     )
     assert parsed("torpor://key@[::1]/app/db").peers == ("http://[::1]:8080",)
 
@@ -184,6 +405,7 @@ def test_an_address_says_all() -> None:
         "torpor://key@host/app/db?autocommit=no",
         "torpor://key@host/app/db?peers=other",
         "torpor://key@host/app/db?consistency=eventual",
+        "torpor://key@host/app/db?transaction_mode=soon",
     ],
 )
 def test_an_address_that_is_not_understood_is_refused(address: str) -> None:

@@ -32,9 +32,8 @@ RELATIONS = """
     many_to_one many_to_many one_to_one delete delete_regress prefetch_related select_related
     model_inheritance model_regress bulk_create get_or_create update defer ordering raw_query
     annotations aggregation_regress expressions_case expressions_window dates datetimes
-    multiple_database fixtures serializers
+    multiple_database fixtures serializers field_defaults
 """
-"""Not ``field_defaults``: one of its models has a default that is computed from ``Now()``."""
 APPLICATIONS = "auth_tests contenttypes_tests sessions_tests admin_changelist model_forms"
 
 

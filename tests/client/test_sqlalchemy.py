@@ -13,17 +13,21 @@ from typing import Any
 
 import pytest
 import trio
+from alembic.migration import MigrationContext
+from alembic.operations import Operations
 from sqlalchemy import Engine, ForeignKey, create_engine, exc, inspect, select, text
 from sqlalchemy.dialects import registry
 from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column, relationship
 
 from runtime.client.sqlalchemy import TorporDialect
-from runtime.gateway.interactive.open_ones import OPEN_OF_ONE
 from tests.client.users import users
 from tests.gateway.gateway_world import World
 
 ROOT = Path(__file__).parents[2]
+MANY = 100
+"""More than the sessions that a database may have."""
+COUNT = text("WITH c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c LIMIT 12000) SELECT x FROM c")
 
 
 class Named(DeclarativeBase):
@@ -111,13 +115,15 @@ def _asynchronous(world: World) -> None:
             await session.rollback()
             assert len((await session.scalars(select(Person))).all()) == 5
             assert (await session.execute(text("SELECT 1"))).all() == [(1,)]
+            assert len((await session.execute(COUNT)).all()) == 12_000
+            assert len([row async for row in await session.stream(COUNT)]) == 12_000
 
         async def request(begun: asyncio.Event) -> None:
             async with it.begin() as connection:
                 while await connection.scalar(text("SELECT 1")):
                     begun.set()
 
-        for _ in range(OPEN_OF_ONE + 1):  # each gives its place back (F313)
+        for _ in range(MANY):  # each gives its place back (F313)
             task = asyncio.create_task(request(begun := asyncio.Event()))
             task.add_done_callback(lambda _, begun=begun: begun.set())
             await begun.wait()
@@ -132,20 +138,62 @@ def _asynchronous(world: World) -> None:
 def _reflection(world: World) -> None:
     it = engine(world)
     with it.begin() as connection:
-        connection.execute(text("DELETE FROM pets"))  # each commit leaves a row in a table of ours
-    with it.begin() as connection:
-        names = connection.execute(
-            text("SELECT name FROM sqlite_schema WHERE type = 'table' ORDER BY name")
-        ).scalars()
-        assert next(iter(names)) == "_torpor_idempotency"
         assert inspect(connection).get_table_names() == ["people", "pets"]
         assert inspect(connection).get_schema_names() == ["main"]
         assert inspect(connection).get_table_names(schema="main") == ["people", "pets"]
     it.dispose()
 
 
+def _a_transaction_ends_where_sqlalchemy_thinks_it_does(world: World) -> None:
+    it = engine(world, pool_size=1, pool_pre_ping=True)
+    with it.connect() as connection:
+        with connection.begin_nested():
+            connection.execute(text("INSERT INTO people (name) VALUES ('undone')"))
+        connection.rollback()
+        connection.execute(text("INSERT INTO people (name) VALUES ('undone')"))
+        connection.execute(text("PRAGMA defer_foreign_keys = ON"))
+        connection.execute(text("INSERT INTO pets VALUES ('id', 'orphan', 99)"))
+        with pytest.raises(exc.IntegrityError):
+            connection.commit()
+    with it.connect() as connection:
+        assert connection.scalar(text("SELECT count(*) FROM people")) == 0
+    it.dispose()
+
+
+def _alembic_keeps_child_rows(world: World) -> None:
+    it = engine(world)
+    with it.begin() as connection:
+        connection.exec_driver_sql("CREATE TABLE p (id INTEGER PRIMARY KEY, a TEXT, b TEXT)")
+        connection.exec_driver_sql("CREATE TABLE c (p INTEGER REFERENCES p ON DELETE CASCADE)")
+        connection.exec_driver_sql("CREATE TABLE r (p INTEGER REFERENCES p)")
+        connection.exec_driver_sql("INSERT INTO p (id) VALUES (1), (2)")
+        connection.exec_driver_sql("INSERT INTO c VALUES (1), (2)")
+        connection.exec_driver_sql("INSERT INTO r VALUES (1)")
+    for level, column in (("SERIALIZABLE", "a"), ("AUTOCOMMIT", "b")):
+        with it.execution_options(isolation_level=level).begin() as connection:
+            connection.exec_driver_sql("UPDATE p SET b = 'a data migration'")
+            with Operations(MigrationContext.configure(connection)).batch_alter_table("p") as batch:
+                batch.drop_column(column)
+    with it.begin() as connection:
+        assert connection.exec_driver_sql("SELECT * FROM p").all() == [(1,), (2,)]
+        assert connection.exec_driver_sql("SELECT * FROM c").all() == [(1,), (2,)]
+        connection.exec_driver_sql("DELETE FROM p WHERE id = 2")
+        assert connection.exec_driver_sql("SELECT * FROM c").all() == [(1,)]
+    it.dispose()
+
+
 @pytest.mark.real
-@pytest.mark.parametrize("story", [_autocommit, _transactions, _asynchronous, _reflection])
+@pytest.mark.parametrize(
+    "story",
+    [
+        _autocommit,
+        _transactions,
+        _asynchronous,
+        _reflection,
+        _a_transaction_ends_where_sqlalchemy_thinks_it_does,
+        _alembic_keeps_child_rows,
+    ],
+)
 async def test_R20_sqlalchemy(
     story: Callable[[World], None], tmp_path: Path, rqlited_path: Path
 ) -> None:

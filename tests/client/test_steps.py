@@ -3,19 +3,18 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager, closing
+from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
 
 import pytest
 import trio
 
-from runtime.client import AsyncClient, Conflict, dbapi
+from runtime.client import AlreadyCommitted, AsyncClient, AsyncTransaction, Conflict
 from runtime.client.awaiting import AsyncDatabase
 from runtime.client.errors import (
     MayHaveCommitted,
     Problem,
-    Refused,
     SQLError,
     Timeout,
     TorporError,
@@ -103,88 +102,57 @@ async def test_F313_a_commit_that_has_failed_can_be_repeated(
         assert await count(database) == 1
 
 
-async def test_F313_a_constraint_that_the_first_statement_violates_counts(tmp_path: Path) -> None:
+async def test_a_rollback_after_a_lost_commit_is_an_error(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with counter(tmp_path) as (client, database):
+        transaction = database.begin()
+        await transaction.execute(ADD)
+        with monkeypatch.context() as cut, pytest.raises(MayHaveCommitted):  # noqa: PT012
+            lossy = failing(client, MayHaveCommitted(Problem("", "")), sent=True)
+            cut.setattr(client, "carry_out", lossy)
+            await transaction.commit()
+        with pytest.raises(AlreadyCommitted):
+            await transaction.rollback()
+
+
+async def test_F313_a_first_statement_fails_inside_the_transaction(tmp_path: Path) -> None:
     async with counter(tmp_path) as (_, database):
         transaction = database.begin()
         with pytest.raises(SQLError, match="UNIQUE"):
             await transaction.execute("INSERT INTO t VALUES ('k', 1)")
-        await database.execute("DELETE FROM t")
-        await transaction.execute("INSERT INTO t VALUES ('since k is there', 1)")
-        with pytest.raises(Conflict):
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(database.execute, "DELETE FROM t")  # waits for the write lock
+            await trio.sleep(0.3)
+            await transaction.execute("INSERT INTO t VALUES ('since k is there', 1)")
             await transaction.commit()
+        assert (await database.query("SELECT * FROM t")).rows == ()
 
 
-async def test_F313_what_a_trigger_raises_in_the_first_statement_counts(tmp_path: Path) -> None:
+async def test_a_write_after_an_outdated_read_ends_the_transaction(tmp_path: Path) -> None:
     async with counter(tmp_path) as (_, database):
-        await database.execute(
-            "CREATE TRIGGER g BEFORE DELETE ON t BEGIN SELECT RAISE(ABORT, 'kept'); END"
-        )
         transaction = database.begin()
-        with pytest.raises(SQLError, match="kept"):
-            await transaction.execute("DELETE FROM t")
+        await transaction.query("SELECT n FROM t")
         await database.execute(ADD)
-        assert (await transaction.query("SELECT n FROM t")).rows == ((0,),), (
-            "its state is as it was"
-        )
-        await transaction.rollback()
-
-
-async def test_F313_a_write_whose_rows_are_refused_does_not_commit(tmp_path: Path) -> None:
-    async with counter(tmp_path) as (_, database):
-        await database.execute("CREATE TABLE times (at DATETIME)")
-        transaction = database.begin()
-        await transaction.execute(ADD)
-        with pytest.raises(Refused, match="value-not-exact"):
-            await transaction.execute("INSERT INTO times VALUES ('0001-01-01') RETURNING at")
-        with pytest.raises(Refused, match="and then failed"):
-            await transaction.commit()
-
-
-async def test_F313_a_second_commit_after_a_conflict_fails_too(tmp_path: Path) -> None:
-    def story(address: str) -> None:
-        with closing(dbapi.connect(address)) as one, dbapi.connect(address) as other:
-            one.cursor().execute("CREATE TABLE t (n)").execute("INSERT INTO t VALUES (0)")
-            one.commit()
-            one.cursor().execute("SELECT n FROM t").execute(ADD)
-            other.cursor().execute(ADD)
-            other.commit()
-            for _ in range(2):
-                with pytest.raises(dbapi.OperationalError):
-                    one.commit()
-            assert one.cursor().execute(ADD).execute("SELECT n FROM t").fetchall() == [(2,)]
-            one.commit()
-
-    async with users(tmp_path) as world:
-        host = world.address.removeprefix("http://")
-        await trio.to_thread.run_sync(story, f"torpor://{world.keys['one']}@{host}/one/users")
-
-
-@pytest.mark.parametrize(
-    "insert",
-    [
-        "INSERT INTO people VALUES (NULL, ?) ON CONFLICT DO NOTHING RETURNING id",
-        "INSERT OR IGNORE INTO people (mail) SELECT ? RETURNING id",
-    ],
-)
-async def test_F312_two_are_not_both_told_the_same_new_id(tmp_path: Path, insert: str) -> None:
-    async with counter(tmp_path) as (_, database):
-        await database.execute("CREATE TABLE people (id INTEGER PRIMARY KEY, mail)")
-        ann, bob = database.begin(), database.begin()
-        assert (await ann.query(insert, ["ann"])).rows == (await bob.query(insert, ["bob"])).rows
-        await ann.commit()
-        with pytest.raises(Conflict):
-            await bob.commit()
-
-
-async def test_F312_an_upsert_has_to_meet_the_same_row_again(tmp_path: Path) -> None:
-    async with counter(tmp_path) as (_, database):
-        await database.execute("CREATE TABLE people (id INTEGER PRIMARY KEY, mail, n)")
-        await database.execute("CREATE UNIQUE INDEX mails ON people (lower(mail))")
-        await database.execute("INSERT INTO people VALUES (1, 'ann', 0)")
-        transaction = database.begin()
-        await transaction.execute(
-            "INSERT INTO people VALUES (NULL, 'Ann', 0) ON CONFLICT DO UPDATE SET n = 1 RETURNING id"
-        )
-        await database.execute("UPDATE people SET mail = 'bob'")
+        for _ in range(2):
+            with pytest.raises(Conflict):
+                await transaction.execute(ADD)
         with pytest.raises(Conflict):
             await transaction.commit()
+        assert await count(database) == 1
+
+
+async def test_atomically_waits_for_the_write_lock_instead_of_failing(tmp_path: Path) -> None:
+    async def increment(transaction: AsyncTransaction) -> None:
+        ((n,),) = await transaction.query("SELECT n + 1 FROM t")
+        await transaction.execute("UPDATE t SET n = ?", [n])
+
+    async def ten_times() -> None:
+        for _ in range(10):
+            await database.atomically(increment, tries=1)
+
+    async with counter(tmp_path) as (_, database):
+        async with trio.open_nursery() as nursery:
+            for _ in range(8):
+                nursery.start_soon(ten_times)
+        assert await count(database) == 80

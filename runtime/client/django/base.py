@@ -1,9 +1,8 @@
 """Connects Django's backend for SQLite with our DB-API module.
 
-Outside of ``atomic`` each statement commits by itself. ``atomic`` is a real transaction, with
-savepoints. If others have changed what it has seen, its end raises ``OperationalError``, and it has
-to be run again. Foreign keys are not enforced by the database, but Django deletes dependent rows by
-itself.
+Outside of ``atomic`` each statement commits by itself. Inside, a write raises ``OperationalError``
+if what the block has read is no longer true, and the block has to be run again. With the option
+``"transaction_mode": "IMMEDIATE"``, blocks wait for each other instead.
 """
 
 # Django carries no annotations.
@@ -11,25 +10,25 @@ itself.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Mapping
 from decimal import Decimal
 from itertools import tee
 from typing import Any, ClassVar, Final
 
 from django.core.exceptions import ImproperlyConfigured
-from django.db import InterfaceError
 from django.db.backends.sqlite3 import base as sqlite
 from django.db.backends.sqlite3.features import DatabaseFeatures as SQLiteFeatures
 from django.db.backends.sqlite3.introspection import DatabaseIntrospection as SQLiteIntrospection
-from django.db.backends.utils import debug_transaction
 from django.utils.dateparse import parse_date, parse_datetime, parse_time
 
 from runtime.client import dbapi
-from runtime.client.calls import OWN_TABLES
 from runtime.client.django.creation import DatabaseCreation
 from runtime.client.django.operations import DatabaseOperations
+from runtime.client.dsn import parsed
 
-_PARSERS: Final = {
+_CONVERTERS: Final = {
+    "bool": "1".__eq__,
     "date": parse_date,
     "time": parse_time,
     "datetime": parse_datetime,
@@ -38,28 +37,34 @@ _PARSERS: Final = {
 
 
 class _Cursor(dbapi.Cursor):
-    """Takes parameters in Django's form, ``%s``."""
+    """Takes parameters in Django's form, ``%s``, and converts values by the declared type of their
+    column, as Django has sqlite3 do."""
+
+    _converters: tuple[Any, ...] = ()
 
     def execute(self, operation: str, parameters: Any = None) -> _Cursor:
         if parameters is None:
-            return super().execute(operation)
-        return super().execute(_converted(operation, parameters), _plain(parameters))
+            super().execute(operation)
+        else:
+            super().execute(_converted(operation, parameters), _plain(parameters))
+        names = (re.split(r"[ (]", column[1])[0] for column in self.description or ())
+        converters = tuple(map(_CONVERTERS.get, names))
+        self._converters = converters if any(converters) else ()
+        return self
 
     def executemany(self, operation: str, seq_of_parameters: Iterable[Any]) -> _Cursor:
         peeked, every = tee(seq_of_parameters)
         return super().executemany(_converted(operation, next(peeked, ())), map(_plain, every))
 
-    def fetchmany(self, size: int | None = None) -> list[Any]:
-        """As in Django's own backend, columns that are declared as times give such objects."""
-        rows = super().fetchmany(size)
-        parsers = [_PARSERS.get(str(column[1]).lower()) for column in self.description or ()]
-        if not any(parsers):
-            return rows
-        return [tuple(map(_parsed, parsers, row)) for row in rows]
+    def __next__(self) -> Any:
+        row = super().__next__()
+        return tuple(map(_parsed, self._converters, row)) if self._converters else row
 
 
-def _parsed(parse: Any, value: Any) -> Any:
-    return (parse(value) or value) if parse and isinstance(value, str) else value
+def _parsed(convert: Any, value: Any) -> Any:
+    if convert is None or value is None:
+        return value
+    return convert(value.decode() if isinstance(value, bytes) else str(value))
 
 
 def _converted(operation: str, parameters: Any) -> str:
@@ -79,17 +84,15 @@ def _value(value: Any) -> Any:
 
 
 class DatabaseFeatures(SQLiteFeatures):
-    can_defer_constraint_checks = False
     can_clone_databases = False
-    closed_cursor_error_class = InterfaceError
     test_db_allows_multiple_connections = True
 
 
 class DatabaseIntrospection(SQLiteIntrospection):
     def get_table_list(self, cursor: Any) -> list[Any]:
-        """Without the gateway's own tables, which no client may name."""
+        """Without the gateway's own tables, whose names SQLite reserves."""
         tables = super().get_table_list(cursor)
-        return [table for table in tables if not table.name.startswith(OWN_TABLES)]
+        return [table for table in tables if not table.name.startswith("sqlite_")]
 
 
 class DatabaseWrapper(sqlite.DatabaseWrapper):
@@ -105,35 +108,38 @@ class DatabaseWrapper(sqlite.DatabaseWrapper):
     }
 
     def get_connection_params(self) -> dict[str, Any]:
-        name = self.settings_dict["NAME"]
-        if not name:
+        if not self.settings_dict["NAME"]:
             raise ImproperlyConfigured("NAME is the address: torpor://KEY@HOST:PORT/APP/DATABASE")
-        return {"dsn": str(name), "autocommit": True} | self.settings_dict["OPTIONS"]
+        params = super().get_connection_params()  # reads transaction_mode and init_command
+        for only_for_files in ("detect_types", "check_same_thread", "uri"):
+            del params[only_for_files]
+        dsn = str(params.pop("database"))
+        try:
+            self.transaction_mode = parsed(dsn).transaction_mode or self.transaction_mode
+        except ValueError as error:
+            raise ImproperlyConfigured(str(error)) from None
+        return {"dsn": dsn, "autocommit": True, "foreign_keys": True} | params
 
     def get_new_connection(self, conn_params: dict[str, Any]) -> Any:
-        return dbapi.connect(**conn_params)
+        connection = dbapi.connect(**conn_params)
+        for command in filter(str.strip, self.init_commands):
+            connection.execute(command)
+        return connection
 
     def create_cursor(self, name: str | None = None) -> Any:
-        return _Cursor(self.connection)
+        return self.connection.cursor(_Cursor)
 
     def _set_autocommit(self, autocommit: bool) -> None:
         with self.wrap_database_errors:
-            self.connection.autocommit = autocommit
+            self.connection.isolation_level = None if autocommit else self.transaction_mode or ""
 
-    def _start_transaction_under_autocommit(self) -> None:
-        with debug_transaction(self, "BEGIN"):
-            self._set_autocommit(False)
-
-    def disable_constraint_checking(self) -> bool:
-        """The database never checks them."""
-        return True
-
-    def enable_constraint_checking(self) -> None:
-        """See :meth:`disable_constraint_checking`."""
+    def _savepoint(self, sid: str) -> None:
+        self.connection.begin()
+        super()._savepoint(sid)
 
     def is_usable(self) -> bool:
         try:
-            self.connection.cursor().execute("SELECT 1")
+            self.connection.execute("PRAGMA user_version")
         except dbapi.Error:
             return False
         return True

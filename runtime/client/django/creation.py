@@ -29,7 +29,7 @@ class DatabaseCreation(BaseDatabaseCreation):
         wrapper: Any = type(self.connection)
         own = wrapper({**self.connection.settings_dict, "NAME": name}, "empties")
         try:
-            with own.cursor() as cursor:
+            with own.constraint_checks_disabled(), own.cursor() as cursor:
                 for table in own.introspection.table_names(cursor):
                     cursor.execute(f"DROP TABLE IF EXISTS {own.ops.quote_name(table)}")
         finally:

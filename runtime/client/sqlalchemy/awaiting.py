@@ -9,9 +9,10 @@ synchronous connection is used as it is, but with a client that waits in this wa
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any, TypeVar, cast
+from typing import Any, Self, TypeVar, cast
 
 import anyio
+from sqlalchemy.dialects.sqlite.base import SQLiteExecutionContext
 from sqlalchemy.engine.interfaces import DBAPIModule
 from sqlalchemy.pool import AsyncAdaptedQueuePool
 from sqlalchemy.util import await_only
@@ -20,7 +21,7 @@ from sqlalchemy.util.concurrency import greenlet_spawn, in_greenlet
 from runtime.client import dbapi
 from runtime.client.awaiting import FAREWELL_S, AsyncClient
 from runtime.client.blocking import Client
-from runtime.client.calls import Call, Consistency
+from runtime.client.calls import Call
 from runtime.client.sqlalchemy.dialect import TorporDialect
 
 T = TypeVar("T")
@@ -40,15 +41,28 @@ class _Client(Client):
         await_only(self._awaited.disconnect())
 
 
-class _Cursor(dbapi.Cursor):
+class _StreamingCursor(dbapi.Cursor):
+    """For ``AsyncConnection.stream``, which fetches in a greenlet."""
+
     async def _async_soft_close(self) -> None:
-        """SQLAlchemy calls this after a statement. All rows are here already."""
+        """SQLAlchemy calls this after a statement."""
 
 
-class _Connection(dbapi.Connection):
-    def cursor(self) -> dbapi.Cursor:
-        self._open()
-        return _Cursor(self)
+class _BufferedCursor(_StreamingCursor):
+    """SQLAlchemy fetches its rows outside a greenlet, where no request can be made."""
+
+    def execute(self, operation: str, parameters: Any = None) -> Self:
+        super().execute(operation, parameters)
+        self.connection.session.drain()
+        return self
+
+
+class _ExecutionContext(SQLiteExecutionContext):
+    def create_default_cursor(self) -> Any:
+        return cast("Any", self._dbapi_connection).cursor(_BufferedCursor)
+
+    def create_server_side_cursor(self) -> Any:
+        return cast("Any", self._dbapi_connection).cursor(_StreamingCursor)
 
 
 class _Module:
@@ -57,25 +71,16 @@ class _Module:
     def __getattr__(self, name: str) -> Any:
         return getattr(dbapi, name)
 
-    def connect(
-        self,
-        *,
-        app: str,
-        database: str,
-        key: str,
-        peers: Sequence[str],
-        autocommit: bool,
-        timeout: float = 40.0,
-        consistency: Consistency | None = None,
-    ) -> dbapi.Connection:
-        client = _Client(app, peers, key, timeout=timeout)
-        return _Connection(client, database, autocommit=autocommit, consistency=consistency)
+    def connect(self, **options: Any) -> dbapi.Connection:
+        return dbapi.connect(client_factory=_Client, **options)
 
 
 class AsyncTorporDialect(TorporDialect):
     driver = "async"
     is_async = True
     has_terminate = True
+    execution_ctx_cls = _ExecutionContext
+    supports_server_side_cursors = True
     supports_statement_cache = True
 
     @classmethod

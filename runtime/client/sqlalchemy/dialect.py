@@ -3,47 +3,39 @@
 A database is SQLite, so the dialect's name is ``sqlite``, and everything made for SQLite works.
 :mod:`runtime.client.dbapi` carries out the statements.
 
-Transactions are serializable. A commit can fail because others have changed what the transaction
-has seen. Then it raises :class:`sqlalchemy.exc.OperationalError`, and has to be run again. An
-engine or a connection with the isolation level AUTOCOMMIT commits each statement by itself.
-
-Unlike a SQLite file, a database has only the schema ``main`` and no temporary tables. Torpor's own
-tables are not reflected.
+Transactions are serializable. A write raises :class:`sqlalchemy.exc.OperationalError` if what the
+transaction has read is no longer true, and the transaction has to be run again. With
+``transaction_mode=immediate`` in the URL, transactions wait for each other instead. With the
+isolation level AUTOCOMMIT, each statement commits by itself.
 """
 
 from __future__ import annotations
 
-from typing import Any, Final, LiteralString, cast
+import contextlib
+from typing import Any, Final, cast
 
 from sqlalchemy import exc
-from sqlalchemy.dialects.sqlite.base import SQLiteCompiler, SQLiteDialect
-from sqlalchemy.engine import URL, Connection, reflection
+from sqlalchemy.dialects.sqlite.base import SQLiteDialect
+from sqlalchemy.engine import URL, Connection
 from sqlalchemy.engine.interfaces import DBAPIModule
+from sqlalchemy.schema import DropTable
 
 from runtime.client import dbapi
-from runtime.client.calls import OWN_TABLES
 from runtime.client.dsn import where
+from runtime.client.session import TEMPORARY_LOST
 
 AUTOCOMMIT: Final = "AUTOCOMMIT"
 SERIALIZABLE: Final = "SERIALIZABLE"
 
-
-class _Compiler(SQLiteCompiler):
-    def visit_empty_set_expr(self, element_types: Any, **kw: Any) -> LiteralString:
-        """Write ``IN ()``, which SQLite allows. With a query in its place, rqlited's own parser
-        would not recognize the RETURNING of the statement."""
-        return ""
-
-    def visit_floordiv_binary(self, binary: Any, operator: Any, **kw: Any) -> str:
-        """Use CAST, because rqlited's SQLite has no FLOOR."""
-        parent: Any = super()
-        quotient: str = parent.visit_truediv_binary(binary, operator, **kw)
-        return f"(CAST({quotient} AS INTEGER) - (({quotient}) < CAST({quotient} AS INTEGER)))"
+_BEING_REBUILT: Final = """
+    SELECT 1 FROM sqlite_schema, pragma_foreign_keys
+    WHERE foreign_keys AND name = substr('_alembic_tmp_' || ?, 1, 50)
+"""
+"""Whether foreign keys are on, and Alembic has made the copy that will replace this table."""
 
 
 class TorporDialect(SQLiteDialect):
     driver = "torpor"
-    statement_compiler = _Compiler
     supports_statement_cache = True
     returns_native_bytes = True
     default_paramstyle = "qmark"
@@ -75,7 +67,25 @@ class TorporDialect(SQLiteDialect):
         given |= {"autocommit": bool(found.autocommit)}
         given |= {} if found.timeout is None else {"timeout": found.timeout}
         given |= {} if found.consistency is None else {"consistency": found.consistency}
+        given |= {
+            "isolation_level": found.transaction_mode or "",
+            "foreign_keys": found.foreign_keys,
+        }
         return [], given
+
+    def do_execute(self, cursor: Any, statement: str, parameters: Any, context: Any = None) -> None:
+        """Alembic's batch mode copies a table, drops it and renames the copy. It expects foreign
+        keys to be off, as they are for a SQLite file. Otherwise the drop deletes child rows."""
+        element = context.compiled.statement if context is not None and context.isddl else None
+        table = cast("Any", element).element.name if isinstance(element, DropTable) else None
+        if table is None or not cursor.execute(_BEING_REBUILT, [table]).fetchall():
+            cursor.execute(statement, parameters)
+            return
+        cursor.connection.session.set_foreign_keys(False)
+        try:
+            cursor.execute(statement, parameters)
+        finally:
+            cursor.connection.session.set_foreign_keys(True)
 
     # Transactions.
 
@@ -94,65 +104,28 @@ class TorporDialect(SQLiteDialect):
     def detect_autocommit_setting(self, dbapi_conn: Any) -> bool:
         return bool(dbapi_conn.autocommit)
 
+    def do_savepoint(self, connection: Connection, name: str) -> None:
+        cast("Any", connection.connection.dbapi_connection).begin()
+        super().do_savepoint(connection, name)
+
+    def do_commit(self, dbapi_connection: Any) -> None:
+        try:
+            dbapi_connection.commit()
+        except dbapi.Error:
+            # SQLAlchemy takes the transaction for ended, and would return it to the pool like this.
+            with contextlib.suppress(dbapi.Error):
+                dbapi_connection.rollback()
+            raise
+
     def do_ping(self, dbapi_connection: Any) -> bool:
-        """Its statement must not begin the program's transaction, which would be older then."""
-        alive = super().do_ping(dbapi_connection)
-        dbapi_connection.rollback()
-        return alive
+        """A pragma begins no transaction, and so takes no lock."""
+        dbapi_connection.execute("PRAGMA user_version")
+        return True
 
     def is_disconnect(self, e: Any, connection: Any, cursor: Any) -> bool:
-        """Always False: if its transaction is lost, the connection can begin another one."""
-        return False
-
-    # Reflection.
+        """A connection that has lost only its transaction can begin another one."""
+        problem = e.problem if isinstance(e, dbapi.Error) else None
+        return problem is not None and problem.type == TEMPORARY_LOST
 
     def _get_server_version_info(self, connection: Connection) -> tuple[int, ...]:
-        version = cast("str", connection.exec_driver_sql("SELECT sqlite_version()").scalar())
-        return tuple(map(int, version.split(".")))
-
-    @reflection.cache
-    def get_schema_names(self, connection: Connection, **kw: Any) -> list[str]:
-        return ["main"]
-
-    @reflection.cache
-    def get_table_names(
-        self,
-        connection: Connection,
-        schema: str | None = None,
-        sqlite_include_internal: bool = False,
-        **kw: Any,
-    ) -> list[str]:
-        parent: Any = super()
-        names: list[str] = parent.get_table_names(connection, schema, sqlite_include_internal, **kw)
-        return [name for name in names if not name.startswith(OWN_TABLES)]
-
-    @reflection.cache
-    def get_temp_table_names(
-        self, connection: Connection, sqlite_include_internal: bool = False, **kw: Any
-    ) -> list[str]:
-        return []
-
-    @reflection.cache
-    def get_temp_view_names(
-        self, connection: Connection, sqlite_include_internal: bool = False, **kw: Any
-    ) -> list[str]:
-        return []
-
-    def _get_table_pragma(
-        self, connection: Connection, pragma: str, table_name: str, schema: str | None = None
-    ) -> list[Any]:
-        """Use the pragma's table-valued form, and read ``sqlite_schema`` in the same statement.
-        rqlited keeps several connections, and a pragma alone does not notice that the schema has
-        changed since its connection last read it."""
-        if schema not in (None, "main"):
-            return []
-        seen = "(SELECT count(*) FROM sqlite_schema) >= 0"
-        # Only SQLAlchemy's own pragmas get here, and the table's name is an argument.
-        sql = f"SELECT told.* FROM pragma_{pragma}(?) AS told WHERE {seen}"  # noqa: S608
-        return list(connection.exec_driver_sql(sql, (table_name,)).fetchall())
-
-    def _get_table_sql(
-        self, connection: Connection, table_name: str, schema: str | None = None, **kw: Any
-    ) -> Any:
-        parent: Any = super()
-        return parent._get_table_sql(connection, table_name, schema or "main", **kw)
+        return dbapi.sqlite_version_info

@@ -168,7 +168,8 @@ class SessionStep(Struct, frozen=True, forbid_unknown_fields=True):
     """Statements of an SQLite connection. ``state`` and ``session``: what the last step has
     answered. ``n``: the number of the step, with which it may be repeated. ``fetch``: the last
     query returns at most so many rows, and a step without queries the next ones. ``close``: the
-    session ends after the queries, and an open transaction is rolled back."""
+    session ends after the queries, and an open transaction is rolled back. ``implicit``: a driver
+    began the transaction, not the program, so ``PRAGMA foreign_keys`` takes effect inside it."""
 
     database: Name
     queries: list[Writing | Statement] = []
@@ -177,6 +178,7 @@ class SessionStep(Struct, frozen=True, forbid_unknown_fields=True):
     n: Annotated[int, Meta(ge=0, le=2**53)] = 0
     fetch: Annotated[int, Meta(ge=0, le=2**53)] = 0
     close: bool = False
+    implicit: bool = False
     consistency: Consistency = "weak"
     format: Format = "items"
     big_integers: BigIntegers = "number"

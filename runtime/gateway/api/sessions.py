@@ -116,6 +116,7 @@ class SessionEndpoints:
         name = checked(call, body.database)
         parsed = await self._parse(call, body)
         request = Request(parsed, statements.form_of(body), body.state or State(), fetch=body.fetch)
+        request.implicit = body.implicit
         call = msgspec.structs.replace(call, writes=_may_commit(parsed, body.session is not None))
 
         def render(outcome: Outcome, session: Session | None = None) -> bytes:

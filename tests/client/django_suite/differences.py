@@ -6,19 +6,6 @@ import re
 from typing import Final
 
 FUNCTIONS: Final = [
-    "acos",
-    "asin",
-    "atan",
-    "atan2",
-    "cos",
-    "cot",
-    "exp",
-    "ln",
-    "log",
-    "power",
-    "sin",
-    "sqrt",
-    "tan",
     "stddev_pop",
     "stddev_samp",
     "var_pop",
@@ -32,7 +19,7 @@ FUNCTIONS: Final = [
     "reverse",
 ]
 """Django gives them to SQLite as functions in Python, and no pattern of SQL can stand for them."""
-_MISSING: Final = re.compile(r"no such function: (\w+)|the function '(\w+)' is not allowed")
+_MISSING: Final = re.compile(r"no such function: (\w+)")
 
 TESTS: Final = {
     "it tests Django's own backend": ("backends.sqlite.",),
@@ -41,21 +28,7 @@ TESTS: Final = {
         ".test_extract_year_greaterthan_lookup",
         ".test_extract_year_lessthan_lookup",
     ),
-    "foreign keys are not enforced": (
-        "model_fields.test_uuid.TestAsPrimaryKeyTransactionTests.test_unsaved_fk",
-        "schema.tests.SchemaTests.test_fk",
-    ),
-    "an open transaction cannot read in a random order": (
-        ".test_aggregation_random_ordering",
-        "ordering.tests.OrderingTests.test_random_ordering",
-    ),
-    "it wants a transaction to commit that has read a row which another one has deleted": (
-        ".test_concurrent_delete",
-    ),
     "it times a parser of XML, without any database": (".test_crafted_xml_performance",),
-    "after a failed CHECK, a transaction cannot write without a rollback to a savepoint": (
-        "model_fields.test_integerfield.PositiveIntegerFieldTests.test_types",
-    ),
     "times must be stored in UTC to be shown in another zone": (".test_query_convert_timezones",),
 }
 
@@ -63,7 +36,7 @@ TESTS: Final = {
 def explained(test: str, trace: str) -> bool:
     """Whether this failure is one of the known differences."""
     if missing := _MISSING.search(trace):
-        if (missing[1] or missing[2]).lower() in FUNCTIONS:
+        if missing[1].lower() in FUNCTIONS:
             return True
     named = (name for names in TESTS.values() for name in names)
     return "knows no regular expressions" in trace or any(

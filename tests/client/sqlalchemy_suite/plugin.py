@@ -20,7 +20,7 @@ from sqlalchemy.testing import config  # noqa: E402
 from sqlalchemy.testing.plugin.pytestplugin import *  # noqa: E402, F403
 from sqlalchemy.testing.plugin.pytestplugin import pytest_collection_modifyitems as collected  # noqa: E402
 from sqlalchemy.testing.plugin.pytestplugin import pytest_sessionstart as started  # noqa: E402
-from sqlalchemy.testing.provision import upsert  # noqa: E402
+from sqlalchemy.testing.provision import temp_table_keyword_args, upsert  # noqa: E402
 
 from tests.client.sqlalchemy_suite.requirements import REFUSED  # noqa: E402
 
@@ -58,6 +58,11 @@ def pytest_runtest_logfinish() -> None:
         ask, answer = map(int, RESTS.split(","))
         os.write(ask, b"?")
         assert os.read(answer, 1) == b"!"
+
+
+@temp_table_keyword_args.for_db("sqlite")
+def _temporary(cfg: Any, engine: Any) -> dict[str, Any]:
+    return {"prefixes": ["TEMPORARY"]}
 
 
 @upsert.for_db("sqlite")

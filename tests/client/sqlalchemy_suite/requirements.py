@@ -11,22 +11,12 @@ from sqlalchemy.testing import exclusions
 from sqlalchemy.testing.requirements import SuiteRequirements
 
 WITHOUT: Final = {
-    "temporary_tables": "a connection is nothing on the gateway's side, so nothing can be its own; they "
-    "would vanish with a sleep",
-    "temporary_views": "as temporary tables",
-    "temp_table_reflection": "as temporary tables",
-    "temp_table_reflect_indexes": "as temporary tables",
-    "temp_table_names": "as temporary tables",
-    "has_temp_table": "as temporary tables",
-    "create_temp_table_as": "as temporary tables",
     "schemas": "ATTACH leaves the database's own file: a database has the schema main alone",
-    "regexp_match": "rqlited has no function REGEXP",
-    "infinity_floats": "JSON has no infinite numbers",
+    "regexp_match": "SQLAlchemy gives SQLite a function in Python for it",
 }
 
 REFUSED: Final = {
     "test_dialect_user_setting_is_restored": "it needs two levels beside AUTOCOMMIT, and there is one",
-    "test_server_defaults[DateTime": "a pragma shows a mark in the place of CURRENT_TIMESTAMP (specs/sql.md)",
 }
 """Single tests, by how their names begin, for which the suite knows no requirement."""
 
@@ -39,6 +29,11 @@ NOT_SQLITE: Final = [
 
 SQLITE: Final = [
     "savepoints",
+    "temporary_views",
+    "temp_table_names",
+    "has_temp_table",
+    "create_temp_table_as",
+    "infinity_floats",
     "isolation_level",
     "autocommit",
     "independent_connections",

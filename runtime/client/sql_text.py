@@ -1,0 +1,122 @@
+"""Splits SQL text into statements, and classifies each by its effect on a transaction.
+
+This is a tokenizer, not a parser. A statement that it does not recognize counts as a write, so it
+is never retried, and SQLite reports what is wrong with it.
+"""
+
+from __future__ import annotations
+
+import re
+import sqlite3
+from collections.abc import Iterator
+from enum import Enum, auto
+from itertools import islice
+from typing import Final
+
+from attrs import frozen
+
+_COMMENT: Final = r"--[^\n]*+|/\*.*?(?:\*/|\Z)"
+_QUOTED: Final = r"""'[^']*+'|"[^"]*+"|`[^`]*+`|\[[^\]]*+\]"""
+_TOKEN: Final = re.compile(rf"{_COMMENT}|({_QUOTED}|[\w$]++|[^\s;\ufeff])", re.DOTALL)
+_SEMICOLON: Final = re.compile(rf"{_COMMENT}|{_QUOTED}|(;)", re.DOTALL)
+
+_QUERIES: Final = frozenset({"SELECT", "VALUES", "EXPLAIN"})
+_DML: Final = frozenset({"INSERT", "UPDATE", "DELETE", "REPLACE"})
+_DEFERRED: Final = ("", "DEFERRED", "TRANSACTION", "DEFERRED TRANSACTION")
+_INSPECTING: Final = ("_INFO", "_XINFO", "_LIST", "_CHECK")
+"""A pragma whose name ends like this only reads, even with an argument."""
+_OUTSIDE_TRANSACTIONS: Final = frozenset({"FOREIGN_KEYS", "JOURNAL_MODE", "SYNCHRONOUS"})
+"""SQLite changes these settings only while no transaction is open."""
+
+
+class Kind(Enum):
+    READ = auto()
+    DML = auto()
+    """INSERT, UPDATE, DELETE or REPLACE."""
+    WRITE = auto()
+    """Anything else that may write: a definition, a pragma with a value, VACUUM."""
+    BEGIN = auto()
+    COMMIT = auto()
+    ROLLBACK = auto()
+    SAVEPOINT = auto()
+    """SAVEPOINT, RELEASE or ROLLBACK TO."""
+
+
+@frozen
+class Sql:
+    """One statement."""
+
+    text: str
+    kind: Kind
+    verb: str
+    """In upper case. After WITH, that of the main statement."""
+    pragma: str = ""
+    """The name of a pragma, in upper case."""
+    deferred: bool = False
+    """A BEGIN that takes no lock."""
+
+    @property
+    def controls_transaction(self) -> bool:
+        return self.kind in (Kind.BEGIN, Kind.COMMIT, Kind.ROLLBACK, Kind.SAVEPOINT)
+
+    @property
+    def begins_implicitly(self) -> bool:
+        """Whether it begins a transaction on a DB-API connection without autocommit."""
+        return not self.controls_transaction and self.verb not in ("PRAGMA", "VACUUM")
+
+    @property
+    def needs_autocommit(self) -> bool:
+        """Whether it fails or has no effect inside a transaction."""
+        setting = self.kind is Kind.WRITE and self.pragma in _OUTSIDE_TRANSACTIONS
+        return setting or self.verb in ("BEGIN", "VACUUM")
+
+
+def split(text: str) -> Iterator[Sql]:
+    """The statements of a text, without empty ones. Raises ValueError for a NUL character."""
+    if "\0" in text:
+        raise ValueError("the query contains a null character")
+    start = 0
+    for found in _SEMICOLON.finditer(text) if ";" in text else ():
+        # The body of a trigger has semicolons too, and SQLite knows where it ends.
+        if found[1] and sqlite3.complete_statement(part := text[start : found.end()]):
+            yield from _classified(part)
+            start = found.end()
+    yield from _classified(text[start:])
+
+
+def _classified(text: str) -> Iterator[Sql]:
+    tokens = (found[1].upper() for found in _TOKEN.finditer(text) if found[1])
+    verb = next(tokens, None)
+    if verb == "WITH":
+        verb = _main_verb(tokens)
+    match verb:
+        case None:
+            return
+        case "BEGIN":
+            yield Sql(text, Kind.BEGIN, verb, deferred=" ".join(tokens) in _DEFERRED)
+        case "COMMIT" | "END":
+            yield Sql(text, Kind.COMMIT, verb)
+        case "ROLLBACK":
+            yield Sql(text, Kind.SAVEPOINT if "TO" in tokens else Kind.ROLLBACK, verb)
+        case "SAVEPOINT" | "RELEASE":
+            yield Sql(text, Kind.SAVEPOINT, verb)
+        case "PRAGMA":
+            words = list(islice(tokens, 4))
+            name, *value = (words[2:] if words[1:2] == ["."] else words) or [""]
+            name = name.strip("\"'`[]")
+            reads = not value or name.endswith(_INSPECTING)
+            yield Sql(text, Kind.READ if reads else Kind.WRITE, verb, pragma=name)
+        case _:
+            kind = Kind.READ if verb in _QUERIES else Kind.DML if verb in _DML else Kind.WRITE
+            yield Sql(text, kind, verb)
+
+
+def _main_verb(tokens: Iterator[str]) -> str:
+    """The verb that follows the common table expressions."""
+    depth, previous = 0, ""
+    for token in tokens:
+        if depth == 0 and previous == ")" and (token in _QUERIES or token in _DML):
+            return token
+        depth += (token == "(") - (token == ")")
+        previous = token
+    return "WITH"
