@@ -12,6 +12,7 @@ import trio
 
 from runtime.node import ask
 from tests.cli.command import torpor
+from tests.node import features
 from tests.node.node_world import APP, event, until_asleep, world
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
@@ -53,6 +54,40 @@ async def test_R8_F10_F263_a_dropped_database_is_gone_and_can_be_brought_back(
         code, text = await torpor(w, "undrop", name, "--copy=2", "--replace", *keyed)
         assert code == 0, text
         assert await w.rows("orders", "SELECT n FROM t") == [{"n": 1}, {"n": 2}]
+
+
+async def test_R8_R80_export_import_and_undrop_keep_the_setting_and_virtual_tables(
+    tmp_path: Path,
+) -> None:
+    async with (
+        world(tmp_path, hibernation_timeout="1h", database={"wake_on": "write"}) as w,
+        w.client() as client,
+    ):
+
+        async def run(*command: str) -> None:
+            code, text = await torpor(w, *command, "--key", w.key, "--url", w.node.gateway)
+            assert code == 0, text
+
+        name, awake, asleep = f"{APP}/orders", tmp_path / "awake.db", tmp_path / "asleep.db"
+        await features.create(w, "orders")
+        await run("export", name, str(awake))
+        await torpor(w, "sleep", name)
+        await until_asleep([w], "orders", sealed=True)
+        await run("export", name, str(asleep))
+        reply = await client.post(
+            "/v1/database/import?database=whole",
+            content=asleep.read_bytes(),
+            headers={"Content-Type": "application/vnd.sqlite3"},
+        )
+        assert reply.status_code == 200, reply.text
+        await features.check(w, "whole")
+        for options in ((), ("--replace",)):
+            await run("import", str(awake), f"{APP}/steps", *options)
+            await features.check(w, "steps")
+        await w.execute("orders", "CREATE TABLE last (n)")  # the trash gets it in the log
+        assert (await torpor(w, "drop", name, "--yes"))[0] == 0
+        await run("undrop", name)
+        await features.check(w, "orders")
 
 
 async def test_R8_R36_a_client_drops_a_database_of_its_application(tmp_path: Path) -> None:

@@ -24,6 +24,7 @@ from runtime.cli.importing.sources import opened
 from runtime.cli.target import Failed, Target
 from runtime.cli.transfers import export
 from runtime.client import Client, TorporError, calls
+from runtime.gateway.sql.messages import KEYS, STATE
 from tests.cluster.cluster_world import cluster
 from tests.gateway.odd_file import contents, the_file
 from tests.node.node_world import APP
@@ -84,13 +85,13 @@ def everything_comes_in_exactly(where: Target, place: Path) -> None:
     for file in place.glob("node*/data/*/*/rqlite/db.sqlite*"):  # an export would give new rowids
         shutil.copy(file, place)
     given, got = contents(place / "given.db"), contents(place / "db.sqlite")
-    del got["_torpor_idempotency"]
+    del got[KEYS], got[STATE]
     for one in (given, got):
         # A table that was renamed has its name in quotes.
         one["schema"] = [
             str(row).replace('"', "").replace("'", "").replace("\\", "")
             for row in one["schema"]
-            if "_torpor_idem" not in row[1]
+            if row[2] not in (KEYS, STATE)
         ]
     assert got.keys() == given.keys()
     for name in given:
@@ -134,8 +135,8 @@ def what_fails_changes_nothing(where: Target, place: Path) -> None:
     def interrupt(_rows: int) -> None:
         assert hidden(where)
         assert values(where) == [1]
-        with pytest.raises(TorporError, match="the gateway's own"):
-            values(where, f"SELECT * FROM {hidden(where)[-1]}")
+        with pytest.raises(TorporError, match="may not be modified"):
+            execute(where, f"DELETE FROM {hidden(where)[-1]}")
         raise KeyboardInterrupt
 
     with pytest.raises(Failed, match="nothing was imported: it was interrupted"):
@@ -194,9 +195,7 @@ def a_stranger_brings_in_nothing_else(where: Target, place: Path) -> None:
 
     where = evolve(where, database="other")
     with where.client() as client:
-        assert (
-            step("begin", "CREATE VIEW v AS SELECT * FROM pragma_database_list") == "invalid-file"
-        )
+        assert step("begin", "CREATE TABLE t (a CHECK (sqrt(a)))") == "invalid-file"
         assert step("abandon") == "no-such-database"
         assert step("begin", id="a (a); --") == "bad-request"
         assert step("begin") == "done"

@@ -35,6 +35,7 @@ from tests.cluster.cluster_world import (
     until_rows,
     until_unheard,
 )
+from tests.node import features
 from tests.node.node_world import APP, World, event, inspected, until_asleep, until_one
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
@@ -69,6 +70,7 @@ async def test_F67_F297_F299_a_database_comes_back_from_one_copy_while_its_clien
     tmp_path: Path,
 ) -> None:
     async with cluster(tmp_path, 5, database={"replication_factor": 3}) as nodes:
+        await features.create(nodes[0], "users")
         await fill(nodes[0], 7, 8)
         view = await until_one(nodes[0], lambda one: one["phase"] == "active")
         (one, *lost), others = members(nodes, view)
@@ -96,6 +98,7 @@ async def test_F67_F297_F299_a_database_comes_back_from_one_copy_while_its_clien
             nursery.cancel_scope.cancel()
         assert (code, "back again" in text) == (0, True), text
         assert await rows_of(others[0]) == [7, 8]
+        await features.check(others[0], "users")
         assert (await answer(one, "inspect", NAME))[0]["sleep_after"] == 0
         with pytest.raises(Refused, match="no incarnation"):  # another command had waited
             await ask(

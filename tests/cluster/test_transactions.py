@@ -12,6 +12,7 @@ import trio
 
 from runtime.client import AsyncClient, AsyncTransaction, Conflict
 from runtime.client.errors import TorporError
+from runtime.gateway.sql.messages import KEYS
 from runtime.machine.directories import Directories
 from tests.cli.command import torpor
 from tests.cluster.cluster_world import cluster, die, members, until_leader
@@ -131,20 +132,21 @@ async def test_F314_a_gateway_without_a_copy_tells_what_became_of_a_transaction(
         async with outside.client() as http:
             done, open_ = Tx(http), Tx(http)
             await done.do("INSERT INTO t VALUES (1)")
-            await open_.do("INSERT INTO t VALUES (2)")
             await done.commit()
+            await open_.do("INSERT INTO t VALUES (2)")
             await done.commit()  # its answer was lost
             (holder,) = (one for one in having if open_.token.startswith(one.peer))
             await die(holder)
             await until_leader([one for one in having if one is not holder])
             await done.commit()
             assert kind_of(await open_.send("SELECT 1")) == "transaction-gone"
-        kept = "SELECT digest FROM _torpor_idempotency ORDER BY digest"
+        kept = f"SELECT count(*) FROM {KEYS}"  # one has committed, and the other never can
         left = next(one for one in having if one is not holder)
         (place,) = Directories(left.data).instances()
         with trio.fail_after(20), closing(sqlite3.connect(place.database)) as copy:
-            while copy.execute(kept).fetchall() != [("committed",), ("given up",)]:
+            while copy.execute(kept).fetchall() != [(2,)]:
                 await trio.lowlevel.checkpoint()
+            assert copy.execute("SELECT n FROM t").fetchall() == [(1,)]
 
 
 async def test_F315_a_transaction_does_not_commit_into_the_next_database_of_its_name(

@@ -143,8 +143,8 @@ class Database:
     async def insert_hungry(self, megabytes: int) -> bool:
         """A small row whose making takes some times ``megabytes`` of memory, on each member."""
         write = self.ledger.begin("entries", megabytes << 20)
-        sql = "INSERT INTO entries (tag, size) VALUES (?, length(hex(zeroblob(?))))"
-        return await self.write(write, "exec", _sql(sql, write.tag, megabytes << 19))
+        sql = "INSERT INTO entries (tag, size) VALUES (?, ?)"
+        return await self.write(write, "exec", _sql(sql, write.tag, *write.values))
 
     async def note(self) -> bool:
         write = self.ledger.begin("notes", self.chance.randint(1, NOTES))

@@ -29,7 +29,12 @@ SLOTS = 24
 grow."""
 
 TABLES = {
-    "entries": ("tag TEXT, size INTEGER", "tag, size"),
+    # Each rqlited computes a generated column itself, so a large size takes its memory.
+    "entries": (
+        "tag TEXT, size INTEGER, "
+        "cost AS (iif(size < 1 << 20, 0, length(hex(zeroblob(size / 2))))) STORED",
+        "tag, size",
+    ),
     "notes": ("tags TEXT", "tags"),
     "moves": (
         "tag TEXT, source INTEGER, target INTEGER, amount INTEGER",
