@@ -98,6 +98,8 @@ class Door:
     """The path of the database itself."""
     replicated: bool = False
     """It had other members when its rqlited started."""
+    run: int = 0
+    """Tells this rqlited from earlier ones, which may have had other files at that path."""
 
 
 @frozen

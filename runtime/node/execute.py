@@ -95,10 +95,10 @@ class Executor:
         self._raft_host = raft_host
         self._transport = transport
         self._runs: dict[str, int] = {}
-        self._urls: dict[str, tuple[str, str, bool]] = {}
+        self._urls: dict[str, tuple[str, str, bool, int]] = {}
         """Incarnation → where its rqlited answered when it was last ready, with its password;
-        its file; and whether it has other members. The engine knows no passwords, so no recording
-        has one."""
+        its file; whether it has other members; and its run. The engine knows no passwords, so no
+        recording has one."""
         self._resting = Resting()
         self._readers = trio.CapacityLimiter(READERS)
         self._all_ended = trio.Event()
@@ -251,7 +251,8 @@ class Executor:
         )
 
         def on_ready(ready: Ready) -> None:
-            self._urls[action.incarnation] = ready.http_url, str(place.database), spec.replicated
+            file = str(place.database)
+            self._urls[action.incarnation] = ready.http_url, file, spec.replicated, action.run
             self._tell(
                 inputs.InstanceReady(
                     0,
@@ -373,7 +374,7 @@ class Executor:
 
     def _door(self, action: effects.Door) -> None:
         # A door opens only after readiness.
-        where = self._urls.get(action.incarnation, ("", "", False))
+        where = self._urls.get(action.incarnation, ("", "", False, 0))
         whose = (action.incarnation, action.app, action.name)
         door = frames.Door(*whose, action.generation, action.open, *where)
         self._gateway.tell(action.worker, door)

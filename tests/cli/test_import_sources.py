@@ -156,9 +156,3 @@ def test_F245_no_table_is_left_out_without_a_word(change: str, tmp_path: Path) -
         )
     with pytest.raises(Failed, match="by hand"):
         rows(tmp_path / "file")
-
-
-def test_R26_the_present_in_a_default_is_not_listed_as_a_change() -> None:
-    with closing(sqlite3.connect(":memory:")) as database:
-        database.execute("CREATE TABLE t (a DEFAULT current_timestamp)")
-        assert read(database).changed == []

@@ -28,13 +28,10 @@ SLOTS = 24
 """Rows of ``ballast``, which are written over and over: the database stays small, and its logs
 grow."""
 
+COSTLY = "cost AS (iif(size < 1 << 20, 0, length(hex(zeroblob(size / 2))))) STORED"
+"""Each rqlited computes a generated column itself, so a large size takes its memory."""
 TABLES = {
-    # Each rqlited computes a generated column itself, so a large size takes its memory.
-    "entries": (
-        "tag TEXT, size INTEGER, "
-        "cost AS (iif(size < 1 << 20, 0, length(hex(zeroblob(size / 2))))) STORED",
-        "tag, size",
-    ),
+    "entries": (f"tag TEXT, size INTEGER, {COSTLY}", "tag, size"),
     "notes": ("tags TEXT", "tags"),
     "moves": (
         "tag TEXT, source INTEGER, target INTEGER, amount INTEGER",

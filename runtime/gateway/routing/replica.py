@@ -55,7 +55,7 @@ class Replica:
 
     def __init__(self, door: Door, doors: Doors, upstream: Upstream) -> None:
         self.door, self._doors, self._upstream = door, doors, upstream
-        self.source = Source.running(door.file)
+        self.source = Source.running(door.file, door.run)
         self.trusted = False
         """It has led, with its log applied, and nothing has suggested a change since."""
         self._doubts = 0

@@ -29,6 +29,7 @@ from runtime.gateway.routing.forwarding import Forwarding, NotEntered
 from runtime.gateway.routing.hops import ROUTES, Routes
 from runtime.gateway.routing.queues import Queues
 from runtime.gateway.routing.replica import Replica
+from runtime.gateway.routing.sandboxes import Source
 from runtime.gateway.routing.siblings import Siblings
 from runtime.gateway.routing.storage import recovers
 from runtime.gateway.routing.writer import FINAL, Services, Writer
@@ -98,8 +99,13 @@ class Router:
     def opened(self, door: Door) -> None:
         """A door has opened, perhaps to an rqlited that has restarted."""
         if (local := self._locals.get(door.incarnation)) and local.replica.door != door:
-            local.replica.door = door
-            local.replica.doubt()
+            replica = local.replica
+            if door.run != replica.door.run:
+                # Files that were moved away look like those of a database that nobody writes to.
+                self._services.sandboxes.forget(replica.source)
+                replica.source = Source.running(door.file, door.run)
+            replica.door = door
+            replica.doubt()
 
     def new_leader(self, incarnation: str) -> None:
         if local := self._locals.get(incarnation):

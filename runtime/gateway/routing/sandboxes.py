@@ -52,9 +52,9 @@ class Source:
     """A sandbox may keep them open for the next request."""
 
     @classmethod
-    def running(cls, file: str) -> Source:
-        """The database at this path, which an rqlited has open."""
-        return cls(file, (file, f"{file}-wal", f"{file}-shm"))
+    def running(cls, file: str, run: int) -> Source:
+        """The database at this path, which this run of rqlited has open."""
+        return cls(f"{file} {run}", (file, f"{file}-wal", f"{file}-shm"))
 
 
 EMPTY: Final = Source("empty", ())
@@ -192,7 +192,7 @@ class Sandboxes:
         self._processes = Processes(_PROCESS, (msgspec.json.encode(limits).decode(),), IDLE)
         self._most = 4 * limits.result_bytes + 2 * limits.change_bytes + (16 << 20)
         self._requests, self._sessions = Slots(REQUESTS), Slots(SESSIONS)
-        self._running: dict[Sandbox, tuple[str, float]] = {}
+        self._running: dict[Sandbox, tuple[Source, float]] = {}
         """Those with a request: its source, and when it began."""
         self._sources = WeakKeyDictionary[Confined, set[Source]]()
 
@@ -206,7 +206,7 @@ class Sandboxes:
         for last in (False, True):
             await self._requests.take(tenant, deadline)
             sandbox = await self._start(self._requests, tenant)
-            self._running[sandbox] = source.name, time.monotonic()
+            self._running[sandbox] = source, time.monotonic()
             try:
                 return await sandbox.run(source, run, deadline)
             except Crashed as crashed:  # something else may have killed it
@@ -220,7 +220,7 @@ class Sandboxes:
     def reads_long(self, file: str) -> bool:
         """Whether a request without a session has been running for a while on this database."""
         before = time.monotonic() - _LONG_S
-        return any(name == file and began < before for name, began in self._running.values())
+        return any(file in one.paths and began < before for one, began in self._running.values())
 
     async def for_session(self, app: str, name: str) -> Sandbox:
         """A sandbox until :meth:`release`. Raises :class:`Refusal`."""

@@ -28,7 +28,7 @@ from runtime.gateway.calls import Call
 from runtime.gateway.problems import Refusal, Retry
 from runtime.gateway.routing.doors import Passage
 from runtime.gateway.routing.router import Local, Router
-from runtime.gateway.routing.sandboxes import Crashed, Sandbox, seconds_until
+from runtime.gateway.routing.sandboxes import Crashed, Sandbox, Source, seconds_until
 from runtime.gateway.routing.siblings import Siblings
 from runtime.gateway.routing.storage import growth_of
 from runtime.gateway.routing.writer import Services, origin
@@ -91,6 +91,7 @@ class Session:
     token: Token
     app: str
     local: Local
+    source: Source
     passage: Passage
     sandbox: Sandbox | None
     """None: it has ended."""
@@ -144,7 +145,8 @@ class Sessions:
         id_ = f"{int(time.time()):x}-{secrets.token_hex(12)}"
         token = Token(self._config.peer, self._place, id_, name)
         own = self._services.doors.again(passage)
-        session = Session(token, call.app, local, own, sandbox, call.stand_in, self._clock())
+        source, now = local.replica.source, self._clock()
+        session = Session(token, call.app, local, source, own, sandbox, call.stand_in, now)
         self._open[token] = session
         return session
 
@@ -243,6 +245,8 @@ class Sessions:
         mode = "open" if session.last is None else "resume"
 
         def run(lock: Position | None, batches: int = 0) -> Awaitable[Reply]:
+            if session.source is not replica.source:
+                raise Retry(Refusal("unavailable", "its replica has restarted"))
             request.seconds = seconds_until(call.deadline)
             message = Run(replica.source.name, [request], lock, batches, mode)
             return sandbox.run(replica.source, message, call.deadline)
