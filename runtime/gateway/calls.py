@@ -26,7 +26,8 @@ APPLICATION: Final = b"x-torpor-application"
 """Between gateways it names the application. From a client it only says which one is meant."""
 MILLISECONDS: Final = b"x-torpor-milliseconds-left"
 FORWARDED: Final = b"x-torpor-call"
-"""Between gateways: the scope, ``stand_in``, ``settling`` and the id of the key."""
+"""Between gateways: the scope, the id of the key, and those of these flags that are set."""
+_FLAGS: Final = ("awake", "stand_in", "settling")
 REQUEST_ID: Final = b"x-request-id"
 IDEMPOTENCY_KEY: Final = b"idempotency-key"
 JSON: Final = "application/json"
@@ -78,16 +79,11 @@ class Caller(msgspec.Struct, frozen=True):
         return SCOPES.index(self.scope) >= SCOPES.index(scope)
 
 
-def forwarded_with(headers: ByName) -> tuple[str, bool, bool, str]:
+def forwarded_with(headers: ByName) -> tuple[str, str, list[str]]:
     """What the first gateway has said of a call: see :data:`FORWARDED`."""
-    scope, stand_in, settling, key_id = [*headers.get(FORWARDED, b"").split(b" "), *[b""] * 3][:4]
-    known = scope.decode("latin-1")
-    return (
-        known if known in SCOPES else "admin",
-        stand_in == b"1",
-        settling == b"1",
-        unquote(key_id),
-    )
+    scope, _, rest = headers.get(FORWARDED, b"").decode("latin-1").partition(" ")
+    key_id, *flags = rest.split(" ")
+    return scope if scope in SCOPES else "admin", unquote(key_id), flags
 
 
 @define
@@ -124,6 +120,9 @@ class Call(msgspec.Struct, frozen=True):
     the settings let writes create."""
     once: bool = False
     """It has one effect however often it is sent, without a key of its client's."""
+    awake: bool = False
+    """Another member has its database awake, so it waits only briefly at a closed door. A member
+    whose rqlited does not start would otherwise hold up the search for the leader."""
     stand_in: bool = False
     """A follower may serve it, because nobody has answered as the leader."""
     settling: bool = False
@@ -159,18 +158,18 @@ class Call(msgspec.Struct, frozen=True):
         """This call with what the first gateway has said of it, if there is one."""
         if not self.caller.forwarded:
             return self
-        _, stand_in, settling, key_id = forwarded_with(headers)
+        _, key_id, flags = forwarded_with(headers)
         return msgspec.structs.replace(
-            self, stand_in=stand_in, settling=settling, first_key_id=key_id
+            self, first_key_id=key_id, **{flag: flag in flags for flag in _FLAGS}
         )
 
     def hop_headers(self, seconds_left: float) -> str:
         """The headers for a member's gateway, each with its line end."""
+        flags = " ".join(flag for flag in _FLAGS if getattr(self, flag))
         headers = (
             f"{APPLICATION.decode()}: {self.app}\r\n{REQUEST_ID.decode()}: {self.request_id}\r\n"
             f"{MILLISECONDS.decode()}: {max(1, int(seconds_left * 1000))}\r\n"
-            f"{FORWARDED.decode()}: {self.caller.scope} {self.stand_in:d} {self.settling:d} "
-            f"{quote(self.key_id)}\r\n"
+            f"{FORWARDED.decode()}: {self.caller.scope} {quote(self.key_id) or '-'} {flags}\r\n"
         )
         return headers + (
             f"{IDEMPOTENCY_KEY.decode()}: {self.idempotency_key}\r\n"

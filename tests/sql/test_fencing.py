@@ -89,6 +89,9 @@ def test_rule_6_a_replaced_writer_cannot_commit(
     session.run("BEGIN IMMEDIATE", INCREMENT)
     with deposed(three, leader, name):
         others.run(INCREMENT)
+    old.must("database/query", sql=COUNT, consistency="strong")
+    with closing(Database(three.nodes, name)) as everywhere:
+        everywhere.replicas()  # now the old leader follows, and passes the batch on
     try:
         session.run("COMMIT")
         acknowledged = 2

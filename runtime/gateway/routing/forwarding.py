@@ -19,6 +19,7 @@ import asyncio
 from collections import Counter
 from typing import Any, Final
 
+import msgspec
 import orjson
 from attrs import define, field, frozen
 
@@ -81,7 +82,8 @@ class Forwarding:
                 raise refusal
             call.doubt.there = call.doubt.there or refusal.may_have_committed
             left.remove(hop)
-            follower = refusal if refusal.type == "not-leading" else follower
+            if refusal.type == "not-leading":
+                follower, call = refusal, msgspec.structs.replace(call, awake=True)
             if not left:
                 raise NotEntered(follower or refusal)
 

@@ -23,7 +23,7 @@ from attrs import frozen
 
 from runtime.gateway.calls import Call
 from runtime.gateway.frames import Door, Hop
-from runtime.gateway.problems import Refusal, Retry
+from runtime.gateway.problems import NODE, Refusal, Retry
 from runtime.gateway.routing.doors import Passage
 from runtime.gateway.routing.forwarding import Forwarding, NotEntered
 from runtime.gateway.routing.hops import ROUTES, Routes
@@ -41,6 +41,8 @@ STAND_IN_S: Final = 5.0
 """How long a stand-in is used before the leader's gateway is tried again."""
 _LAST_WORD_S: Final = 0.5
 """With less time left, a call is not tried again. Its client gets the cause, not just a timeout."""
+_OPENS_S: Final = 0.25
+"""After a wake, the doors of the members open at about the same time."""
 _PEER_S: Final = 3.0
 _POLL_S: Final = 0.05
 
@@ -193,6 +195,7 @@ class Router:
             return await self._here(call, passage, place, work)
         if passage is not None:
             self.local(passage)  # so that it hears of a new leader
+            call = msgspec.structs.replace(call, awake=True)
 
         async def ask(members: tuple[Hop, ...] | None, stands_in_until: float = 0.0) -> bytes:
             sent = msgspec.structs.replace(call, stand_in=True) if stands_in_until else call
@@ -296,13 +299,15 @@ class Router:
             way = await self._queues.way(
                 call.app,
                 name,
-                call.deadline,
+                min(call.deadline, self._clock() + _OPENS_S) if call.awake else call.deadline,
                 forwarded=call.caller.forwarded,
                 # A database takes room on several nodes for good (F128, F144).
                 creates=wanted and call.caller.may("write") and room,
                 refused=tries,
             )
         except Refusal as refusal:
+            if call.awake and refusal.type in NODE:
+                raise Refusal("not-leading", refusal.detail) from None
             if refusal.type != "no-such-database":
                 raise
             storage.admit(call, name)  # a recovery may have dropped it meanwhile

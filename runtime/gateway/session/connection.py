@@ -285,6 +285,8 @@ class Connection:
                     cursor = self.open(statement, form, sql)
                 if cursor is not None:
                     rows = self.read(cursor, max_rows, max_bytes, page=page)
+            except Aborted:
+                raise
             except Failed as failure:
                 if self.snapshot.wants_lock:
                     raise NeedsLock from None

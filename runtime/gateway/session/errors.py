@@ -8,6 +8,11 @@ import apsw
 
 from runtime.gateway.sql.messages import Failure
 
+NO_MEMORY: Final = Failure(
+    "limit-exceeded",
+    "it needs more memory than gateway.max_session_memory allows: do less at a time",
+    "SQLITE_NOMEM",
+)
 _BY_TEXT: Final = (
     ("Expression tree is too large", "sql-too-deep"),
     ("Recursion limit", "sql-too-deep"),
@@ -43,6 +48,8 @@ def failed(error: apsw.Error) -> Failed:
     code = str(names[0].get(number) or names[1].get(number & 0xFF, ""))
     if isinstance(error, apsw.InterruptError):
         return Failed("query-timeout", "the statement was ended by its timeout", code)
+    if isinstance(error, apsw.NoMemError):
+        return Aborted(NO_MEMORY.type, NO_MEMORY.detail, code)
     if isinstance(error, apsw.FullError):
         return Failed("quota-reached", f"{text}: it would grow beyond database.max_size", code)
     if code in ("SQLITE_CORRUPT", "SQLITE_NOTADB") or isinstance(error, apsw.IOError):

@@ -20,7 +20,7 @@ from attrs import frozen
 
 from runtime.gateway.session import pragmas
 from runtime.gateway.session.connection import Connection
-from runtime.gateway.session.errors import Aborted, Failed, NeedsLock
+from runtime.gateway.session.errors import NO_MEMORY, Aborted, Failed, NeedsLock
 from runtime.gateway.session.results import Cursor
 from runtime.gateway.session.snapshot import FilesReplaced, SnapshotLost
 from runtime.gateway.sql import lexer
@@ -47,11 +47,6 @@ SLOW_S: Final = 0.25
 _HISTORY_BYTES: Final = 16 << 20
 _CHANGED: Final = "another transaction has changed what this one has read: run it again"
 _TOO_OLD: Final = "the snapshot that this transaction was reading is too old: run it again"
-_MEMORY: Final = Failure(
-    "limit-exceeded",
-    "it needs more memory than gateway.max_session_memory allows: do less at a time",
-    "SQLITE_NOMEM",
-)
 
 
 def _bug(error: Exception) -> Failure:
@@ -117,7 +112,7 @@ class Runner:
                 outcomes[-1].error = None if slow else error.failure
             except Exception as error:  # noqa: BLE001 (a sandbox has no log: its client is told)
                 self.broken = True
-                outcomes[-1].error = _MEMORY if isinstance(error, MemoryError) else _bug(error)
+                outcomes[-1].error = NO_MEMORY if isinstance(error, MemoryError) else _bug(error)
                 return Reply("aborted", outcomes)
             finally:
                 self._connection.deadline = math.inf
