@@ -1,4 +1,4 @@
-"""SQLAlchemy's own dialect suite against three real nodes, whose database falls asleep every 250
+"""SQLAlchemy's own dialect suite against three real nodes, whose database falls asleep every 200
 tests.
 
 The suite's pytest plugin wants a process of its own; what it left out is counted here, and named
@@ -17,7 +17,14 @@ from pathlib import Path
 import pytest
 import trio
 
-from tests.client.sqlalchemy_suite.requirements import NOT_SQLITE, REFUSED, SQLITE, WITHOUT
+from tests.client.sqlalchemy_suite.requirements import (
+    EVERY,
+    NOT_SQLITE,
+    REFUSED,
+    SQLITE,
+    WITHOUT,
+    counts,
+)
 from tests.cluster.cluster_world import cluster
 from tests.node.node_world import APP, until_asleep
 
@@ -80,14 +87,14 @@ async def test_R20_sqlalchemys_own_suite_passes_on_three_nodes_that_sleep_now_an
         os.close(answering)
     output = done.stdout.decode(errors="replace").replace(nodes[0].key, "KEY")
     assert done.returncode == 0, output[-20_000:]
-    counts = ET.parse(report).getroot().find("testsuite")
-    assert counts is not None
+    suite = ET.parse(report).getroot().find("testsuite")
+    assert suite is not None
     run, failed, errors, skipped = (
-        int(counts.attrib[name]) for name in ("tests", "failures", "errors", "skipped")
+        int(suite.attrib[name]) for name in ("tests", "failures", "errors", "skipped")
     )
     assert (failed, errors) == (0, 0)
     assert run - skipped >= PASSED
-    assert sleeps == run // 250
+    assert sleeps == sum(counts(test.attrib["classname"]) for test in suite) // EVERY
 
 
 def test_what_the_suite_may_not_ask_is_named_once() -> None:

@@ -22,11 +22,10 @@ from sqlalchemy.testing.plugin.pytestplugin import pytest_collection_modifyitems
 from sqlalchemy.testing.plugin.pytestplugin import pytest_sessionstart as started  # noqa: E402
 from sqlalchemy.testing.provision import temp_table_keyword_args, upsert  # noqa: E402
 
-from tests.client.sqlalchemy_suite.requirements import REFUSED  # noqa: E402
+from tests.client.sqlalchemy_suite.requirements import EVERY, REFUSED, counts  # noqa: E402
 
 RESTS = os.environ.get("TORPOR_SUITE_RESTS", "")
 """Two descriptors, for a question and its answer."""
-EVERY = 250
 _runs = itertools.count(1)
 
 
@@ -47,20 +46,20 @@ def pytest_collection_modifyitems(
     collected(session, config, items)
     for item in items:
         for name, reason in REFUSED.items():
-            if item.name.startswith(name):
+            if f"::{name}" in item.nodeid:
                 item.add_marker(pytest.mark.skip(reason=reason))
 
 
-def pytest_runtest_logfinish() -> None:
+def pytest_runtest_logfinish(nodeid: str) -> None:
     """After some tests: ask whoever started us to see to it that the database sleeps, and wait for
     that."""
-    if next(_runs) % EVERY == 0 and RESTS:
+    if counts(nodeid) and next(_runs) % EVERY == 0 and RESTS:
         ask, answer = map(int, RESTS.split(","))
         os.write(ask, b"?")
         assert os.read(answer, 1) == b"!"
 
 
-@temp_table_keyword_args.for_db("sqlite")
+@temp_table_keyword_args.for_db("torpor")
 def _temporary(cfg: Any, engine: Any) -> dict[str, Any]:
     return {"prefixes": ["TEMPORARY"]}
 

@@ -17,8 +17,10 @@ WITHOUT: Final = {
 
 REFUSED: Final = {
     "test_dialect_user_setting_is_restored": "it needs two levels beside AUTOCOMMIT, and there is one",
+    "UnicodeSchemaTest": "its foreign key refers to a column that is not unique, which SQLite "
+    "rejects when foreign keys are on",
 }
-"""Single tests, by how their names begin, for which the suite knows no requirement."""
+"""Single tests and classes, by how their names begin, for which the suite knows no requirement."""
 
 NOT_SQLITE: Final = [
     "implicitly_named_constraints",
@@ -86,6 +88,16 @@ SQLITE: Final = [
     "supports_bitwise_shift",
 ]
 """What not every database has, and SQLite does."""
+
+
+EVERY: Final = 200
+"""The database has to sleep after so many tests."""
+
+
+def counts(test: str) -> bool:
+    """Whether a test counts towards that. These classes keep temporary tables between their tests,
+    and so keep the database awake."""
+    return "ComponentReflectionTest_" not in test and "HasTableTest_" not in test
 
 
 class Requirements(SuiteRequirements):
