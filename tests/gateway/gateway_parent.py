@@ -1,5 +1,5 @@
 """A process that hosts a gateway, for tests that kill or stop it: ``python -m
-tests.gateway.gateway_parent LISTEN LEASE_S URL KEY_DIGEST``.
+tests.gateway.gateway_parent LISTEN LEASE_S URL FILE KEY_DIGEST``.
 
 Opens the door of any database to the rqlited at URL when asked. Prints the address and the worker's
 pid, a line each.
@@ -18,12 +18,12 @@ from runtime.gateway.node_side.workers import GatewayHost
 from runtime.gateway.worker_config import WorkerConfig
 
 
-async def main(listen: str, lease_s: str, url: str, digest: str) -> None:
+async def main(listen: str, lease_s: str, url: str, file: str, digest: str) -> None:
     def deliver(frame: FromWorker) -> None:
         if isinstance(frame, WorkerJoined):
             print(psutil.Process().children()[0].pid, flush=True)
         if isinstance(frame, Ask):
-            host.tell(None, Door("i", frame.app, frame.name, 1, True, url))
+            host.tell(None, Door("i", frame.app, frame.name, 1, True, url, file))
             host.tell(frame.worker, Answer(frame.request))
 
     config = WorkerConfig({digest: "one"}, lease_s=float(lease_s))

@@ -8,6 +8,7 @@ from __future__ import annotations
 import functools
 import os
 import resource
+import ssl
 import subprocess
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import asynccontextmanager, contextmanager
@@ -42,6 +43,7 @@ from runtime.gateway.frames import (
     ReadSealed,
     Routed,
     SealedCopy,
+    Used,
     WorkerJoined,
 )
 from runtime.gateway.node_side.bind import bound, reached_at
@@ -63,6 +65,10 @@ ENDLESS = "WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c) SELEC
 
 MEMORY = 1 << 30
 """Of each rqlited; a machine that runs tests has little."""
+
+
+NO_TLS = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+"""For clients of plain HTTP. Without it, each of them would load the system's certificates."""
 
 
 databases: dict[str, str] = {}
@@ -108,7 +114,7 @@ class Rqlited:
         )  # hostile statements ask for all there is
 
     async def ready(self) -> None:
-        async with httpx.AsyncClient(base_url=self.url) as client:
+        async with httpx.AsyncClient(base_url=self.url, verify=NO_TLS) as client:
             with trio.fail_after(20):
                 while True:
                     try:
@@ -214,12 +220,22 @@ class Keeper:
     def of(self, kind: type[Any]) -> list[Any]:
         return [frame for frame in self.frames if isinstance(frame, kind)]
 
+    def ways(self) -> list[Ask]:
+        """The requests for the way to a database, without those for its other members."""
+        return [ask for ask in self.of(Ask) if not ask.elsewhere]
+
     async def until(self, holds: Callable[[], Any], seconds: float = 20) -> Any:
         """Wait until frames make something hold; what held."""
         with trio.fail_after(seconds):
             while not (what := holds()):
                 await self._changed.wait()
             return what
+
+    async def acknowledged(self, generation: int) -> DoorAck:
+        """The first acknowledgement of this generation. Its worker has read all earlier frames."""
+        return await self.until(
+            lambda: next((a for a in self.of(DoorAck) if a.generation == generation), None)
+        )
 
     async def drained(self, generation: int) -> DoorAck:
         """The acknowledgement that would enable this generation's vote."""
@@ -252,9 +268,18 @@ class World:
     @asynccontextmanager
     async def client(self, app: str = "one", **options: Any) -> AsyncIterator[httpx.AsyncClient]:
         headers = {"Authorization": f"Bearer {self.keys[app]}"} if app else {}
-        given = {"base_url": self.address, "headers": headers, "timeout": 40} | options
+        given = {"base_url": self.address, "headers": headers, "timeout": 40, "verify": NO_TLS}
+        given |= options
         async with httpx.AsyncClient(**given) as client:
             yield client
+
+    def sandboxes(self) -> list[psutil.Process]:
+        """The processes that run SQL for its workers, without the fork servers."""
+        found: list[psutil.Process] = []
+        for worker in self.workers():
+            for server in children(worker.pid, "runtime.gateway.session.process"):
+                found += children(server.pid, "runtime.gateway.session.process")
+        return found
 
     def workers(self) -> list[psutil.Process]:
         return _workers()
@@ -305,18 +330,27 @@ async def gateway(
         await keeper.until(lambda: len(keeper.of(WorkerJoined)) == workers)
         with trio.fail_after(within):
             if config.keys() & {"query_timeout_s", "transaction_timeout_s"}:
-                await _checks_statements(world)
+                await _sandboxes_ready(world)
             yield world
         nursery.cancel_scope.cancel()
     assert not alone or not _workers()
 
 
-async def _checks_statements(world: World) -> None:
-    """Wait for the process that checks statements. On a busy machine its start takes longer than a
-    short timeout, and a test of that timeout would never reach rqlited."""
-    async with world.client() as client:
-        while (await post(client, "query", sql="no SQL")).status_code == 504:
+async def _sandboxes_ready(world: World) -> None:
+    """Wait until a sandbox can run SQL. On a busy machine its start takes longer than a short
+    timeout, and a test of that timeout would never reach its statement."""
+    keeper, auth = world.keeper, ("nothing", world.keys["one"])
+    async with world.client("", base_url=world.host.rqlite_url, auth=auth) as client:
+        while (await client.post("/db/query", json=["SELECT 1"])).status_code == 504:
             pass
+    keeper.frames[:] = [frame for frame in keeper.frames if not isinstance(frame, Ask)]
+
+
+async def in_flight(world: World) -> Used:
+    """The first report that a query has passed a door."""
+    return await world.keeper.until(
+        lambda: next((u for u in world.keeper.of(Used) if u.in_flight), None)
+    )
 
 
 async def post(client: httpx.AsyncClient, endpoint: str, **members: Any) -> httpx.Response:
@@ -325,15 +359,24 @@ async def post(client: httpx.AsyncClient, endpoint: str, **members: Any) -> http
 
 
 @asynccontextmanager
-async def one_database(directory: Path, *schema: str) -> AsyncIterator[World]:
+async def one_database(directory: Path, *schema: str, **config: Any) -> AsyncIterator[World]:
     """``users`` on an rqlited of its own, once these statements have passed."""
     with rqliteds(directory, "one") as running:
         await running["one"].ready()
-        async with gateway({("one", "users"): running["one"].url}) as world:
+        async with gateway({("one", "users"): running["one"].url}, **config) as world:
             async with world.client() as client:
                 for sql in schema:
                     assert (await post(client, "exec", sql=sql)).status_code == 200, sql
             yield world
+
+
+async def keyed(
+    client: httpx.AsyncClient, key: str, endpoint: str, **members: Any
+) -> httpx.Response:
+    """Like :func:`post`, with this idempotency key unless it is empty."""
+    headers = {"Idempotency-Key": key} if key else {}
+    body = {"database": "users"} | members
+    return await client.post(f"/v1/database/{endpoint}", json=body, headers=headers)
 
 
 def kind_of(answer: httpx.Response) -> str:

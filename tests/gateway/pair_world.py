@@ -8,7 +8,7 @@ from pathlib import Path
 
 from attrs import frozen
 
-from runtime.gateway.frames import Ask, Believe, Hop
+from runtime.gateway.frames import Believe, Hop
 from runtime.gateway.node_side.certificates import Certificate, provide
 from runtime.machine.ports import free_port
 from tests.gateway.gateway_world import World, gateway
@@ -33,7 +33,8 @@ class Pair:
     member: World
 
     def asks(self) -> tuple[int, int]:
-        return len(self.outside.keeper.of(Ask)), len(self.member.keeper.of(Ask))
+        """How often each has asked its node for the way to the database."""
+        return len(self.outside.keeper.ways()), len(self.member.keeper.ways())
 
 
 @asynccontextmanager

@@ -25,8 +25,16 @@ from runtime.gateway.log import Log
 from runtime.settings.load import SettingsError, load
 from tests.gateway.edge_world import answer as answered
 from tests.gateway.edge_world import rest, serve
-from tests.gateway.gateway_world import SLOW, Problem, Rqlited, gateway, kind_of, post, rqliteds
-from tests.gateway.slow_writes import in_flight
+from tests.gateway.gateway_world import (
+    SLOW,
+    Problem,
+    Rqlited,
+    gateway,
+    in_flight,
+    kind_of,
+    post,
+    rqliteds,
+)
 
 SITE = "https://app.example.org"
 MARKER = "marker-in-no-log"

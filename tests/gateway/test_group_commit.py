@@ -15,6 +15,7 @@ import httpx
 import orjson
 import pytest
 import trio
+from tests.gateway.writes_world import Server
 
 from runtime.gateway.routing.group_commit import BYTES, STALLED_S, TOGETHER, GroupCommit
 from runtime.gateway.sql.arguments import Bound
@@ -23,7 +24,6 @@ from runtime.gateway.sql.statements import body_of
 from runtime.gateway.upstream.client import Upstream
 from runtime.gateway.upstream.connection import Attempt, Broken, NotSent, Response
 from tests.gateway.gateway_world import gateway, kind_of, post, rqliteds
-from tests.gateway.writes_world import Server
 
 Write = asyncio.Task[Response]
 

@@ -31,12 +31,13 @@ from tests.gateway.gateway_world import (
     Rqlited,
     World,
     gateway,
+    in_flight,
     kind_of,
     post,
     rqliteds,
 )
 from tests.gateway.pair_world import USERS, certificate, nobody, pair
-from tests.gateway.slow_writes import SLOW_WRITE, counted, in_flight, slow_write_tables
+from tests.gateway.proxy import proxied
 from tests.node import node_world
 
 pytestmark = pytest.mark.real
@@ -274,19 +275,19 @@ async def test_F93_F14_one_hop_only_and_a_stale_directory_is_asked_once_more(
             written = await post(client, "exec", sql="CREATE TABLE t (v)")
             assert written.status_code == 200
             assert two.asks() == (2, 1)
-            assert len(third.keeper.of(Ask)) == 1
-            assert third.keeper.of(Ask)[0].forwarded
+            assert len(third.keeper.ways()) == 1
+            assert third.keeper.ways()[0].forwarded
         async with two.outside.client("two") as client:
             two.outside.keeper.hops["two", "users"] = [stale]
             third.keeper.hops["two", "users"] = [right]
             refused = await post(client, "query", sql="SELECT 1")
             assert kind_of(refused) == "not-a-member"
-            assert len(third.keeper.of(Ask)) == 3, "twice, and then the client is told"
+            assert len(third.keeper.ways()) == 3, "twice, and then the client is told"
             two.outside.keeper.hops["two", "users"] = [right]
             assert kind_of(await post(client, "query", sql="SELECT 1")) == "no-such-database", (
                 "what the right one says"
             )
-            assert len(third.keeper.of(Ask)) == 3, "a route that was wrong is not tried again"
+            assert len(third.keeper.ways()) == 3, "a route that was wrong is not tried again"
 
 
 async def test_F86_a_member_that_is_gone_before_anything_was_sent_is_passed_over(
@@ -317,7 +318,7 @@ async def test_F54_a_member_that_lost_its_replica_lets_nothing_in_and_the_next_o
             two.outside.keeper.hops[USERS] = [(third.hop, two.member.hop)]
             assert (await post(client, "exec", sql="CREATE TABLE t (v)")).status_code == 200
             assert two.asks() == (1, 1), "the node outside is not asked again"
-            assert len(third.keeper.of(Ask)) == 1
+            assert len(third.keeper.ways()) == 1
 
 
 async def test_F93_a_member_that_cannot_serve_is_tried_last_from_then_on(
@@ -337,7 +338,7 @@ async def test_F93_a_member_that_cannot_serve_is_tried_last_from_then_on(
             assert (kind_of(refused), refused.json()["detail"]) == ("instance-failed", "disk")
             for _ in range(3):
                 assert (await post(client, "query", sql="SELECT 1 AS x")).status_code == 200
-            assert len(third.keeper.of(Ask)) == 1
+            assert len(third.keeper.ways()) == 1
 
 
 async def test_R61_when_no_member_can_be_reached_each_is_named_with_its_cause(
@@ -360,27 +361,27 @@ async def test_F86_a_write_whose_member_dies_may_have_committed_and_is_sent_nowh
     rqlited: Rqlited, certificates: list[Certificate]
 ) -> None:
     async with (
-        pair(certificates, rqlited.url) as two,
+        proxied(rqlited) as proxy,
+        pair(certificates, proxy.url) as two,
         gateway({USERS: rqlited.url}, certificate=certificates[2]) as third,
         two.outside.client() as client,
     ):
         third.host.tell(None, Believe((certificates[0].fingerprint,)))
         two.outside.keeper.hops[USERS] = [(two.member.hop, third.hop)]
-        await slow_write_tables(rqlited)
-        executions = await counted(rqlited)
+        await post(client, "exec", sql="CREATE TABLE big (n)")
+        batch = proxy.inject(hold="response")
         answers: list[httpx.Response] = []
 
         async def write() -> None:
-            answers.append(await post(client, "exec", sql=SLOW_WRITE))
+            answers.append(await post(client, "exec", sql="INSERT INTO big VALUES (1), (2)"))
 
         async with trio.open_nursery() as nursery:
             nursery.start_soon(write)
-            await in_flight(two.member)
-            await counted(rqlited, executions)
+            await batch.held.wait()
             await kill_workers(two.member, third, two.outside)
         assert kind_of(answers[0]) == "may-have-committed"
         assert answers[0].json()["may_have_committed"] is True
-        assert not third.keeper.of(Ask)
+        assert not third.keeper.ways()
         assert two.asks()[0] == 1
         two.outside.keeper.hops[USERS] = [(third.hop,)]
         assert (await post(client, "query", sql="SELECT 1 AS x")).status_code == 200
@@ -391,31 +392,31 @@ async def test_F86_with_an_idempotency_key_such_a_write_is_sent_again_and_has_on
     rqlited: Rqlited, certificates: list[Certificate]
 ) -> None:
     async with (
-        pair(certificates, rqlited.url) as two,
+        proxied(rqlited) as proxy,
+        pair(certificates, proxy.url) as two,
         gateway({USERS: rqlited.url}, certificate=certificates[2]) as third,
         two.outside.client() as client,
     ):
         third.host.tell(None, Believe((certificates[0].fingerprint,)))
         two.outside.keeper.hops[USERS] = [(two.member.hop, third.hop)]
-        await slow_write_tables(rqlited)
-        executions = await counted(rqlited)
+        await post(client, "exec", sql="CREATE TABLE big (n)")
+        batch = proxy.inject(hold="response")
         answers: list[httpx.Response] = []
-        slow = {"database": "users", "sql": SLOW_WRITE}
+        insert = {"database": "users", "sql": "INSERT INTO big VALUES (1), (2)"}
 
         async def write() -> None:
             headers = {"Idempotency-Key": "once"}
-            answers.append(await client.post("/v1/database/exec", json=slow, headers=headers))
+            answers.append(await client.post("/v1/database/exec", json=insert, headers=headers))
 
         async with trio.open_nursery() as nursery:
             nursery.start_soon(write)
-            await in_flight(two.member)
-            await counted(rqlited, executions)
+            await batch.held.wait()
             await kill_workers(two.member, third, two.outside)
         answer = answers[0].json()
         assert answer["repeated"] is True, "the first one had been taken in"
         found = await post(client, "query", sql="SELECT count(*) AS n FROM big")
         assert found.json()["items"] == [{"n": answer["rows_affected"]}]
-        assert len(third.keeper.of(Ask)) == 1
+        assert len(third.keeper.ways()) == 1
 
 
 async def test_F50_a_read_whose_member_dies_is_answered_by_the_next_one(
@@ -431,17 +432,17 @@ async def test_F50_a_read_whose_member_dies_is_answered_by_the_next_one(
         answers: list[httpx.Response] = []
 
         async def read() -> None:
-            answers.append(await post(client, "query", sql=SLOW.format(rows=10_000_000)))
+            answers.append(await post(client, "query", sql=SLOW.format(rows=3_000_000)))
 
         async with trio.open_nursery() as nursery:
             nursery.start_soon(read)
             await in_flight(two.member)
             await kill_workers(two.member, third, two.outside)
-        assert answers[0].json()["items"] == [{"n": 10_000_000}]
+        assert answers[0].json()["items"] == [{"n": 3_000_000}]
         assert two.asks() == (2, 1), (
             "the route was dropped with the connection, and the dead member is tried last"
         )
-        assert len(third.keeper.of(Ask)) == 1
+        assert len(third.keeper.ways()) == 1
 
 
 async def test_F86_a_read_whose_only_member_dies_is_told_what_its_node_knows(
@@ -482,7 +483,7 @@ async def test_F50_a_read_whose_member_stands_still_is_answered_by_the_next_one(
             # It takes the query on the kept connection, and never answers.
             assert (await post(client, "query", sql="SELECT 1 AS x")).status_code == 200
             assert not two.member.keeper.of(WorkerLeft), "it was not its end that showed it"
-            assert len(third.keeper.of(Ask)) == 1
+            assert len(third.keeper.ways()) == 1
         finally:
             for worker in stopped:
                 worker.resume()

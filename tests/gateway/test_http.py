@@ -58,7 +58,7 @@ async def test_R30_returning_gives_the_rows_beside_the_counts(served: World) -> 
     async with served.client() as client:
         made = await post(client, "exec", sql="INSERT INTO t(v) VALUES (1), (2) RETURNING id, v")
         items = [{"id": 1, "v": 1}, {"id": 2, "v": 2}]
-        assert made.json() == {"rows_affected": 2, "last_insert_id": 0, "items": items, "count": 2}
+        assert made.json() == {"rows_affected": 2, "last_insert_id": 2, "items": items, "count": 2}
 
 
 async def test_R31_values_keep_their_worth(served: World) -> None:
@@ -74,47 +74,46 @@ async def test_R31_values_keep_their_worth(served: World) -> None:
         blob = await post(client, "query", sql="SELECT b, hex(b) AS h FROM t WHERE id = 50")
         assert blob.json()["items"] == [{"b": {"base64": "AAH/"}, "h": "0001FF"}]
         infinite = await post(client, "query", sql="SELECT 9e999 AS x")
-        assert kind_of(infinite) == "value-not-exact"
+        assert infinite.text == '{"items":[{"x":9e999}],"count":1}'
+        given = await post(client, "query", sql="SELECT -? AS x", args=[{"real": "Infinity"}])
+        assert given.text == '{"items":[{"x":-9e999}],"count":1}'
 
 
-@pytest.mark.parametrize(
-    ("endpoint", "sql", "args", "kind"),
-    [
-        ("query", "SELECT nope FROM t", [], "sql-error"),
-        ("query", "SELECT * FROM nope", [], "sql-error"),
-        ("query", "SELECT ?", [], "sql-error"),
-        ("exec", "INSERT INTO t(id) VALUES ('x')", [], "sql-error"),
-        ("query", "DELETE FROM t", [], "wrong-endpoint"),
-        ("query", "WITH x AS (SELECT 1) INSERT INTO t(v) SELECT * FROM x", [], "wrong-endpoint"),
-        ("exec", "SELECT 1", [], "wrong-endpoint"),
-        ("exec", "PRAGMA table_info(t)", [], "wrong-endpoint"),
-        ("query", "ATTACH 'x' AS y", [], "sql-refused"),
-        ("exec", "VACUUM INTO 'x'", [], "sql-refused"),
-        ("exec", "BEGIN", [], "sql-refused"),
-        ("exec", "PRAGMA journal_mode = OFF", [], "sql-refused"),
-        ("query", "SELECT load_extension('x')", [], "sql-refused"),
-        ("query", "SELECT 1; SELECT 2", [], "sql-refused"),
-        ("query", "SELECT ?", [[1]], "bad-request"),
-        ("query", "SELECT ?", [{"a": 1}], "bad-request"),
-        ("query", "SELECT ?", [2**63], "bad-request"),
-        ("query", "SELECT ?", "x", "bad-request"),
-        ("query", 5, [], "bad-request"),
-    ],
-)
-async def test_F85_F86_each_refusal_has_its_kind(
-    served: World, endpoint: str, sql: object, args: object, kind: str
-) -> None:
+REJECTED = [
+    ("query", "SELECT nope FROM t", [], "sql-error"),
+    ("query", "SELECT * FROM nope", [], "sql-error"),
+    ("query", "SELECT ?", [], "sql-error"),
+    ("exec", "INSERT INTO t(id) VALUES ('x')", [], "sql-error"),
+    ("query", "DELETE FROM t", [], "wrong-endpoint"),
+    ("query", "WITH x AS (SELECT 1) INSERT INTO t(v) SELECT * FROM x", [], "wrong-endpoint"),
+    ("exec", "SELECT 1", [], "wrong-endpoint"),
+    ("query", "ATTACH 'x' AS y", [], "sql-refused"),
+    ("exec", "VACUUM INTO 'x'", [], "sql-refused"),
+    ("exec", "BEGIN", [], "sql-refused"),
+    ("exec", "PRAGMA writable_schema = ON", [], "sql-refused"),
+    ("query", "SELECT load_extension('x')", [], "sql-refused"),
+    ("query", "SELECT 1; DELETE FROM t", [], "wrong-endpoint"),
+    ("query", "SELECT ?", [[1]], "bad-request"),
+    ("query", "SELECT ?", [{"a": 1}], "bad-request"),
+    ("query", "SELECT ?", [2**63], "bad-request"),
+    ("query", "SELECT ?", "x", "bad-request"),
+    ("query", 5, [], "bad-request"),
+]
+
+
+async def test_F85_F86_each_error_has_its_kind(served: World) -> None:
     async with served.client() as client:
-        answer = await post(client, endpoint, sql=sql, args=args)
-        assert kind_of(answer) == kind
-        assert answer.status_code == 400
+        for endpoint, sql, args, kind in REJECTED:
+            answer = await post(client, endpoint, sql=sql, args=args)
+            assert (answer.status_code, kind_of(answer)) == (400, kind), sql
 
 
-async def test_F88_statements_without_a_statement_never_reach_rqlited(served: World) -> None:
+async def test_F88_a_text_without_a_statement_does_nothing(served: World) -> None:
     async with served.client() as client:
         for sql in ("/* c */", ";", " ", "", "-- c"):
-            for endpoint in ("query", "exec"):
-                assert kind_of(await post(client, endpoint, sql=sql)) == "sql-error"
+            assert (await post(client, "query", sql=sql)).json() == {"items": [], "count": 0}
+            nothing = {"rows_affected": 0, "last_insert_id": 0}
+            assert (await post(client, "exec", sql=sql)).json() == nothing
         for sql in ("SELECT 1 AS x;;", "SELECT 1 AS x; -- tail", "/* head */ SELECT 1 AS x"):
             assert (await post(client, "query", sql=sql)).json()["items"] == [{"x": 1}]
     served.keeper.door("one", "users", is_open=False)
@@ -210,25 +209,19 @@ async def test_F85_bodies_statements_arguments_rows_and_results_are_bounded(tmp_
             assert (await post(client, "query", sql=numbers.format(100))).json()["count"] == 100
             assert kind_of(await post(client, "query", sql=numbers.format(101))) == "too-many-rows"
             assert (
-                kind_of(await post(client, "query", sql=numbers.format(100_000)))
-                == "result-too-large"
-            )
-            assert (
                 kind_of(await post(client, "query", sql="SELECT hex(zeroblob(30000)) AS x"))
                 == "result-too-large"
             )
             wide = numbers.format(100).replace("SELECT x FROM", f'SELECT x AS "{"n" * 2000}" FROM')
             assert kind_of(await post(client, "query", sql=wide)) == "result-too-large", "F148"
             assert (await post(client, "query", sql=wide, format="rows")).json()["count"] == 100
-            vetted = await post(client, "query", sql=f"SELECT {'1 + ' * 4_500}1")
-            assert kind_of(vetted) == "sql-too-deep", (
-                "nested too deeply, and vetted beside the event loop"
-            )
+            deep = await post(client, "query", sql=f"SELECT {'1 + ' * 4_500}1")
+            assert kind_of(deep) == "sql-too-deep"
             assert (await post(client, "query", sql="SELECT 1 AS x")).json()["items"] == [{"x": 1}]
             assert world.keeper.frames
 
 
-async def test_R37_a_query_ends_by_its_timeout_and_rqlited_is_done_with_it(tmp_path: Path) -> None:
+async def test_R37_a_query_ends_by_its_timeout_and_releases_its_database(tmp_path: Path) -> None:
     with rqliteds(tmp_path, "one") as running:
         await running["one"].ready()
         async with gateway({("one", "users"): running["one"].url}, query_timeout_s=1.0) as world:

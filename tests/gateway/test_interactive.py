@@ -4,13 +4,14 @@ rqlited."""
 from __future__ import annotations
 
 from collections.abc import AsyncIterator
+from contextlib import nullcontext
 from pathlib import Path
 
 import httpx
 import pytest
 from attrs import evolve
 
-from runtime.gateway.interactive.open_ones import WHOLE_S, Token
+from runtime.gateway.routing.sessions import LONG_S, Token
 from runtime.settings.file import SettingsError
 from runtime.settings.load import load
 from tests.gateway.gateway_world import World, databases, kind_of, one_database, post
@@ -60,28 +61,20 @@ async def test_R21_a_rollback_leaves_nothing(served: World) -> None:
         assert (await tx.end("rollback")).json() == {"success": True}
 
 
-@pytest.mark.parametrize(
-    ("told", "change"),
-    [
-        ("SELECT name FROM t WHERE id = 1", "UPDATE t SET name = 'Eve' WHERE id = 1"),
-        ("SELECT count(*) FROM t WHERE age > 5", "INSERT INTO t(name, age) VALUES ('Eve', 6)"),
-        ("UPDATE t SET age = 1 WHERE age = 0", "DELETE FROM t WHERE id = 2"),
-        ("INSERT INTO t(name) VALUES ('Eve')", "INSERT INTO t(name) VALUES ('Eve')"),
-        ("DELETE FROM t WHERE id = 1 RETURNING name", "UPDATE t SET name = 'Eve' WHERE id = 1"),
-        ("PRAGMA table_info(log)", "ALTER TABLE log ADD COLUMN more"),
-    ],
-)
-async def test_R21_a_commit_fails_when_its_client_would_be_told_something_else(
-    served: World, told: str, change: str
+async def test_R21_the_first_write_fails_if_an_earlier_read_is_no_longer_true(
+    served: World,
 ) -> None:
     async with served.client() as client:
-        tx = Tx(client)
-        await tx.do(told)
-        await tx.do("INSERT INTO log VALUES ('so')")
-        assert (await post(client, "exec", sql=change)).status_code == 200
-        answer = await tx.end("commit")
-        assert kind_of(answer) == "conflict"
-        assert told in answer.json()["detail"]
+        for read, change in (
+            ("SELECT name FROM t WHERE id = 1", "UPDATE t SET name = 'Eve' WHERE id = 1"),
+            ("SELECT count(*) FROM t WHERE age > 5", "INSERT INTO t(name, age) VALUES ('Fay', 6)"),
+            ("PRAGMA table_info(log)", "ALTER TABLE log ADD COLUMN more"),
+        ):
+            tx = Tx(client)
+            await tx.do(read)
+            assert (await post(client, "exec", sql=change)).status_code == 200
+            assert kind_of(await tx.send("INSERT INTO log(what) VALUES ('so')")) == "conflict"
+            assert kind_of(await tx.end("commit")) == "transaction-gone"
         assert await rows(client, "SELECT count(*) FROM log") == [[0]]
 
 
@@ -89,8 +82,8 @@ async def test_R21_what_nobody_has_changed_commits_beside_other_writes(served: W
     async with served.client() as client:
         tx = Tx(client)
         await tx.do("SELECT name FROM t WHERE id = 1")
-        await tx.do("UPDATE t SET age = age + 1 WHERE id = 1")
         await post(client, "exec", sql="UPDATE t SET age = age + 10")
+        await tx.do("UPDATE t SET age = age + 1 WHERE id = 1")
         await tx.commit()
         assert await rows(client, "SELECT age FROM t") == [[11], [10]]
 
@@ -114,10 +107,9 @@ async def test_R21_an_error_that_would_not_come_again_is_a_conflict(served: Worl
     async with served.client() as client:
         tx = Tx(client)
         await tx.do("SELECT 1")
-        assert kind_of(await tx.send("INSERT INTO t(name) VALUES ('Ada')")) == "sql-error"
-        await tx.do("INSERT INTO log VALUES ('because Ada is there')")
-        await post(client, "exec", sql="DELETE FROM t WHERE name = 'Ada'")
-        assert kind_of(await tx.end("commit")) == "conflict"
+        assert kind_of(await tx.send("SELECT * FROM later")) == "sql-error"
+        await post(client, "exec", sql="CREATE TABLE later (a)")
+        assert kind_of(await tx.send("INSERT INTO log VALUES ('it is missing')")) == "conflict"
         assert await rows(client, "SELECT count(*) FROM log") == [[0]]
 
 
@@ -161,7 +153,7 @@ async def test_F196_who_has_heard_no_can_rely_on_it(served: World) -> None:
 
 async def test_F196_no_outcome_is_forgotten_while_its_transaction_can_commit(served: World) -> None:
     with pytest.raises(SettingsError, match="idempotency_ttl"):
-        load(None, [f"gateway.idempotency_ttl={2 * WHOLE_S:g}s"])
+        load(None, [f"gateway.idempotency_ttl={2 * LONG_S:g}s"])
     async with served.client() as client:
         tx = Tx(client)
         await tx.do("SELECT 1")
@@ -178,30 +170,22 @@ async def test_R36_nobody_else_can_use_it(served: World) -> None:
         await tx.commit()
 
 
-async def test_F195_P36_it_survives_that_rqlited_folds_its_log(served: World) -> None:
+@pytest.mark.parametrize("announced", [True, False])
+async def test_F195_P36_it_survives_a_snapshot_of_rqlited(served: World, announced: bool) -> None:
+    file = databases[served.keeper.urls["one", "users"]]
     async with served.client() as client:
-        early, during = Tx(client), Tx(client)
-        await early.do("INSERT INTO log VALUES ('a')")
-        async with served.host.folds.announced(databases[served.keeper.urls["one", "users"]]):
-            await during.do("INSERT INTO log VALUES ('b')")
-            await _fold(served, client)
-        for tx in (early, during):
-            assert await tx.do("SELECT name FROM t") == [["Ada"], ["Bob"]]
-            await tx.end("rollback")
-
-
-async def test_F195_without_a_warning_it_is_over(served: World) -> None:
-    async with served.client() as client:
-        tx = Tx(client)
-        await tx.do("INSERT INTO log VALUES ('a')")
-        await _fold(served, client)
-        assert kind_of(await tx.send("SELECT name FROM t")) == "transaction-gone"
-
-
-async def _fold(served: World, client: httpx.AsyncClient) -> None:
-    """Write before and after a snapshot."""
-    await post(client, "exec", sql="INSERT INTO t(id, name) VALUES (9, 'late')")
-    async with httpx.AsyncClient() as http:
-        url = served.keeper.urls["one", "users"]
-        assert (await http.post(f"{url}/snapshot")).status_code == 200
-    await post(client, "exec", sql="UPDATE t SET name = 'later' WHERE id = 9")
+        reader, writer = Tx(client), Tx(client)
+        assert await reader.do("SELECT count(*) FROM log") == [[0]]
+        await writer.do("INSERT INTO log VALUES ('a')")
+        async with served.host.folds.announced(file) if announced else nullcontext():
+            async with served.client("", base_url=served.keeper.urls["one", "users"]) as rqlited:
+                assert (await rqlited.post("/snapshot")).status_code == 200
+        assert await writer.do("SELECT name FROM t ORDER BY id") == [["Ada"], ["Bob"]]
+        assert await reader.do("SELECT name FROM t ORDER BY id") == [["Ada"], ["Bob"]]
+        await writer.commit()
+        assert await rows(client, "SELECT what FROM log") == [["a"]]
+        again = await reader.send("SELECT count(*) FROM log")
+        if again.is_success:
+            assert again.json()["results"][0]["rows"] == [[0]]
+        else:
+            assert kind_of(again) == "conflict", "its snapshot is gone, and its read is not true"

@@ -5,18 +5,10 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator
 from pathlib import Path
-from typing import Any
 
 import httpx
 import pytest
-from attrs import evolve
 
-from runtime.gateway.sql.arguments import Bound
-from runtime.gateway.sql.idempotency import Key
-from runtime.gateway.sql.transactions import Atomic, Preflight, Undone
-from runtime.gateway.sql.values import ITEMS
-from runtime.gateway.sql.vetting import Read, Write
-from runtime.gateway.upstream.connection import Response
 from tests.gateway.gateway_world import ENDLESS, World, gateway, kind_of, post, rqliteds
 
 pytestmark = pytest.mark.real
@@ -97,91 +89,36 @@ async def test_R32_a_transaction_may_read_what_it_writes(served: World) -> None:
         ]
 
 
-@pytest.mark.parametrize(
-    ("last", "kind", "detail"),
-    [
-        ("SELECT * FROM nope", "sql-error", "queries[2]: no such table"),
-        ("INSERT INTO nope VALUES (1)", "sql-error", "queries[2]: no such table"),
-        ("INSERT INTO t(u) VALUES (1)", "sql-error", "queries[2]: UNIQUE"),
-        ("SELECT abs(-9223372036854775808)", "sql-error", "queries[2]: integer overflow"),
-        ({"sql": "SELECT ?", "args": []}, "sql-error", "queries[2]: not enough args"),
-        (
-            {"sql": "DELETE FROM t WHERE id = ?", "args": []},
-            "sql-error",
-            "queries[2]: not enough args",
-        ),
-        ("CREATE TABLE x (y)", "sql-refused", "queries[2]: the schema"),
-        ("PRAGMA table_info(t)", "sql-refused", "queries[2]: in a transaction"),
-        (f"{ENDLESS}", "sql-refused", "queries[2]: in a transaction"),
-    ],
-)
-async def test_R32_what_reads_and_writes_happens_whole_or_not_at_all(
-    served: World, last: object, kind: str, detail: str
-) -> None:
-    """rqlited itself goes on after a statement that it could not prepare, and commits the rest."""
+async def test_R32_a_transaction_that_fails_leaves_nothing(served: World) -> None:
     async with served.client() as client:
         await post(client, "exec", sql="INSERT INTO t(u) VALUES (1)")
-        queries = ["INSERT INTO t(u) VALUES (2)", "SELECT 1", last, "INSERT INTO t(u) VALUES (3)"]
-        refused = await post(client, "transaction", queries=queries)
-        assert kind_of(refused) == kind
-        assert detail in refused.json()["detail"]
-        assert await count(client) == 1
+        for failing, kind, detail in (
+            ("SELECT * FROM nope", "sql-error", "queries[2]: no such table"),
+            ("INSERT INTO nope VALUES (1)", "sql-error", "queries[2]: no such table"),
+            ("INSERT INTO t(u) VALUES (1)", "sql-error", "queries[2]: UNIQUE"),
+            ("INSERT OR FAIL INTO t(u) VALUES (4), (1)", "sql-error", "queries[2]: UNIQUE"),
+            ("SELECT abs(-9223372036854775808)", "sql-error", "queries[2]: integer overflow"),
+            ({"sql": "SELECT ?", "args": []}, "sql-error", "queries[2]: "),
+            ({"sql": "DELETE FROM t WHERE id = ?", "args": []}, "sql-error", "queries[2]: "),
+            ("BEGIN", "sql-refused", "queries[2]: "),
+            ("COMMIT", "sql-refused", "queries[2]: "),
+            ("nonsense", "sql-error", "queries[2]: "),
+            ({"sql": "SELECT 1", "nonsense": 1}, "bad-request", "nonsense"),
+        ):
+            queries = ["INSERT INTO t(u) VALUES (2)", "SELECT 1", failing, "DELETE FROM t"]
+            failed = await post(client, "transaction", queries=queries)
+            assert kind_of(failed) == kind, failing
+            assert detail in failed.json()["detail"]
+            assert "may_have_committed" not in failed.json()
+            assert await count(client) == 1
 
 
-async def test_R32_a_schema_that_changes_under_a_transaction_undoes_it(tmp_path: Path) -> None:
-    """Between the preflight and the transaction: as if the preflight had been for another
-    schema."""
-    with rqliteds(tmp_path, "one") as running:
-        await running["one"].ready()
-        async with httpx.AsyncClient(base_url=running["one"].url) as rqlited:
-            made = await rqlited.post(
-                "/db/execute", json=["CREATE TABLE t (v)", "CREATE TABLE _torpor_x (v)"]
-            )
-            assert "error" not in made.text
-            statements = (Bound("INSERT INTO t VALUES (?)", [1]), Bound("SELECT v FROM t", []))
-            verdicts = (Write("", insert=True), Read("", ends=True))
-
-            async def ask(question: Any) -> Any:
-                got = await rqlited.post(question.target(5.0), content=question.body)
-                return question.answer(Response(got.status_code, got.content))
-
-            schema = await ask(Preflight(statements))
-            assert schema == "CREATE TABLE t (v)"
-            for key in (None, Key("k", "digest", 0, 60)):
-                other = Atomic(statements, verdicts, 10, ITEMS, key, f"{schema} ")
-                assert await ask(other) is Undone.MOVED
-            assert [r.get("count") for r in await ask(evolve(other, schema=schema))] == [None, 1]
-            assert await ask(other) is Undone.REPEATED, (
-                "it has happened, whatever the schema is by now"
-            )
-
-
-@pytest.mark.parametrize(
-    ("last", "kind", "detail"),
-    [
-        ("INSERT INTO nope VALUES (1)", "sql-error", "queries[1]: no such table"),
-        ("INSERT INTO t(u) VALUES (1)", "sql-error", "queries[1]: UNIQUE"),
-        (
-            {"sql": "INSERT INTO t(v) VALUES (?)", "args": []},
-            "sql-error",
-            "queries[1]: not enough args",
-        ),
-        ("INSERT INTO t(v) VALUES (1) RETURNING id", "sql-refused", "queries[1]: RETURNING"),
-        ("BEGIN", "sql-refused", "queries[1]: "),
-        ("nonsense", "sql-error", "queries[1]: "),
-        ({"sql": "SELECT 1", "nonsense": 1}, "bad-request", "nonsense"),
-    ],
-)
-async def test_R32_or_nothing(served: World, last: object, kind: str, detail: str) -> None:
+async def test_R32_a_transaction_may_mix_definitions_pragmas_and_returning(served: World) -> None:
+    queries = ["CREATE TABLE x (y)", "PRAGMA table_info(x)", "INSERT INTO x VALUES (5) RETURNING y"]
     async with served.client() as client:
-        await post(client, "exec", sql="INSERT INTO t(u) VALUES (1)")
-        refused = await post(
-            client, "transaction", queries=["INSERT INTO t(u) VALUES (2)", last, "DELETE FROM t"]
-        )
-        assert kind_of(refused) == kind
-        assert detail in refused.json()["detail"]
-        assert "may_have_committed" not in refused.json()
-        assert await count(client) == 1
+        _, columns, row = (await post(client, "transaction", queries=queries)).json()["results"]
+        assert [column["name"] for column in columns["items"]] == ["y"]
+        assert row == {"rows_affected": 1, "last_insert_id": 1, "items": [{"y": 5}], "count": 1}
 
 
 async def test_F85_the_statements_of_a_transaction_are_bounded(served: World) -> None:
@@ -221,7 +158,7 @@ async def test_R33_R34_tables_and_their_schema(served: World) -> None:
             ("", "bad-request"),
             ("nope", "sql-error"),
             ("a\0b", "bad-request"),
-            ("_torpor_x", "sql-refused"),
+            ("sqlite_torpor", "sql-refused"),
         ):
             assert kind_of(await post(client, "drop-table", table_name=name)) == kind
         for schema in ("DROP TABLE t", "SELECT 1", "CREATE INDEX i ON t(v)"):
@@ -264,28 +201,19 @@ async def test_R31_forms_of_rows_and_values(served: World) -> None:
         assert returned.json()["rows"] == [[1, {"base64": "AP8="}]]
 
 
-async def test_R31_what_cannot_be_told_exactly_is_refused(served: World) -> None:
+async def test_R31_F118_only_a_text_that_is_not_UTF_8_cannot_be_returned(served: World) -> None:
+    sql = "INSERT INTO t(id, v) VALUES (1, CAST(x'00ff' AS TEXT)), (2, ?), (3, x'00ff')"
     async with served.client() as client:
-        await post(
-            client,
-            "exec",
-            sql="INSERT INTO t(id, v) VALUES (1, x'00ff'), (2, ?)",
-            args=["\\ufffd \ufffd \\"],
-        )
+        await post(client, "exec", sql=sql, args=["\\ufffd \ufffd \\"])
         refused = await post(client, "query", sql="SELECT v FROM t WHERE id = 1")
         assert (kind_of(refused), refused.status_code) == ("value-not-exact", 422)
-        assert (await post(client, "query", sql="SELECT hex(v) AS v FROM t WHERE id = 1")).json()[
-            "items"
-        ] == [{"v": "00FF"}]
-        text = await post(client, "query", sql="SELECT v FROM t WHERE id = 2")
-        assert text.json()["items"] == [{"v": "\\ufffd \ufffd \\"}]
-        await post(client, "create-table", schema="CREATE TABLE times (at DATETIME)")
-        await post(client, "exec", sql="INSERT INTO times VALUES ('2020-01-01'), ('tomorrow')")
-        assert kind_of(await post(client, "query", sql="SELECT at FROM times")) == "value-not-exact"
-        again = await post(client, "exec", sql="UPDATE times SET at = at RETURNING at")
-        assert (kind_of(again), again.json()["may_have_committed"]) == ("value-not-exact", True)
-        cast = await post(client, "query", sql="SELECT CAST(at AS TEXT) AS at FROM times")
-        assert cast.json()["items"] == [{"at": "2020-01-01"}, {"at": "tomorrow"}]
+        cast = await post(client, "query", sql="SELECT CAST(v AS BLOB) AS v FROM t WHERE id = 1")
+        assert cast.json()["items"] == [{"v": {"base64": "AP8="}}]
+        others = await post(client, "query", sql="SELECT v FROM t WHERE id > 1")
+        assert others.json()["items"] == [{"v": "\\ufffd \ufffd \\"}, {"v": {"base64": "AP8="}}]
+        deleted = await post(client, "exec", sql="DELETE FROM t RETURNING v")
+        assert kind_of(deleted) == "value-not-exact"
+        assert await count(client) == 3
 
 
 async def test_consistency_is_the_caller_s_choice(served: World) -> None:
@@ -316,12 +244,11 @@ async def test_F125_a_misspelled_argument_writes_no_null(served: World) -> None:
         await post(client, "exec", sql="CREATE TABLE named (a, b)")
         sql = "INSERT INTO named VALUES (:one, @two)"
         refused = await post(client, "exec", sql=sql, args={"one": 1, "tow": 2})
-        assert (kind_of(refused), refused.json()["detail"]) == (
-            "bad-request",
-            "no argument for two",
-        )
+        assert kind_of(refused) == "sql-error"
+        assert "two" in refused.json()["detail"]
         unnamed = await post(client, "exec", sql=sql.replace("@two", "?"), args={"one": 1})
-        assert unnamed.json()["detail"] == "no argument for ?"
+        assert kind_of(unnamed) == "sql-error"
+        assert (await post(client, "query", sql="SELECT * FROM named")).json()["count"] == 0
         for args in ({"one": 1, "two": None}, {"one": 1, "two": 2, "unused": 3}):
             assert (await post(client, "exec", sql=sql, args=args)).status_code == 200
 

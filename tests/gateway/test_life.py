@@ -28,12 +28,14 @@ from tests.gateway.gateway_world import (
     ENDLESS,
     SLOW,
     Rqlited,
+    databases,
     gateway,
+    in_flight,
     kind_of,
     post,
     rqliteds,
 )
-from tests.gateway.slow_writes import SLOW_WRITE, counted, in_flight, slow_write_tables
+from tests.gateway.proxy import behind_proxy
 
 pytestmark = pytest.mark.real
 
@@ -161,53 +163,21 @@ async def test_F60_a_dead_rqlited_is_asked_for_again_and_reads_and_writes_arrive
         ]
 
 
-async def test_F86_a_write_whose_rqlited_dies_may_have_committed_and_is_not_repeated(
-    rqlited: Rqlited,
-) -> None:
-    async with gateway({("one", "users"): rqlited.url}) as world, world.client() as client:
-        await slow_write_tables(rqlited)
-        executions = await counted(rqlited)
-        asked = len(world.keeper.of(Ask))
-        answers: list[httpx.Response] = []
-
-        async def write() -> None:
-            answers.append(await post(client, "exec", sql=SLOW_WRITE))
-
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(write)
-            await in_flight(world)
-            await counted(
-                rqlited, executions
-            )  # killed before a byte of it was sent, the write could safely be tried again
-            rqlited.kill()
-        assert kind_of(answers[0]) == "may-have-committed"
-        assert answers[0].status_code == 503
-        assert answers[0].json()["may_have_committed"] is True
-        assert len(world.keeper.of(Ask)) == asked + 1, (
-            "asked for the door once, and not again for a second try"
-        )
-
-
 async def test_R37_F90_a_write_beyond_its_deadline_is_told_and_stays_counted(
-    rqlited: Rqlited,
+    tmp_path: Path,
 ) -> None:
-    async with (
-        gateway({("one", "users"): rqlited.url}, query_timeout_s=0.5) as world,
-        world.client() as client,
-    ):
-        await slow_write_tables(rqlited)
-        rqlited.signal(signal.SIGSTOP)  # so the write is late on a machine of any speed
-        late = await post(client, "exec", sql="INSERT INTO big VALUES (1)")
+    schema = "CREATE TABLE t (v)"
+    async with behind_proxy(tmp_path, schema, query_timeout_s=2.0) as (world, client, proxy):
+        batch = proxy.inject(hold="request")
+        late = await post(client, "exec", sql="INSERT INTO t VALUES (1)")
         assert (kind_of(late), late.status_code) == ("query-timeout", 504)
         assert late.json()["may_have_committed"] is True
         closed = world.keeper.door("one", "users", is_open=False)
         first = await world.keeper.until(
             lambda: [a for a in world.keeper.of(DoorAck) if a.generation == closed]
         )
-        assert first[0].in_flight == 1, (
-            "rqlited still runs it: the database must not fall asleep now"
-        )
-        rqlited.signal(signal.SIGCONT)
+        assert first[0].in_flight, "rqlited still has it: the database must not hibernate now"
+        batch.release.set()
         await world.keeper.drained(closed)
 
 
@@ -294,6 +264,7 @@ def parent(
         listen,
         str(lease_s),
         url,
+        databases[url],
         digest,
     ]
     process = subprocess.Popen(command, stdout=subprocess.PIPE, stdin=subprocess.DEVNULL, text=True)

@@ -6,19 +6,16 @@ from __future__ import annotations
 import asyncio
 from typing import Any
 
-import apsw
 import pytest
 from attrs import define, evolve, field
 
 from runtime.gateway.calls import Call, Caller
 from runtime.gateway.frames import ReadSealed, SealedCopy
-from runtime.gateway.log import Log
 from runtime.gateway.routing import sealed
 from runtime.gateway.routing.doors import Doors
 from runtime.gateway.routing.hops import Routes
-from runtime.gateway.sql.arguments import Bound
-from runtime.gateway.untrusted.sealed_process import Question
-from runtime.gateway.untrusted.sealed_readers import SealedReaders
+from runtime.gateway.routing.sandboxes import Source
+from runtime.gateway.sql.messages import Outcome, Reply
 from runtime.gateway.worker_config import WorkerConfig
 from runtime.machine import clock as since_boot
 
@@ -36,28 +33,25 @@ class Node:
         return sum(isinstance(frame, ReadSealed) for frame in self.frames)
 
 
-class Readers(SealedReaders):
-    """Notes what it would read. ``node``: where."""
-
-    def __init__(self, node: Node) -> None:
-        super().__init__(Log("info", 0), 0)
-        self._node = node
-
-    async def read(self, app: str, question: Question) -> dict[str, Any]:
-        self._node.read.append(question.path)
-        return {}
+@pytest.fixture(autouse=True)
+def every_file_is_sealed(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(sealed, "is_sealed", lambda _path, _stamp: True)
 
 
 def copies(node: Node) -> sealed.Copies:
     clock = asyncio.get_running_loop().time
     doors = Doors(1, 1e6, node.frames.append, clock)
-    config = WorkerConfig(worker=1, keys={}, sqlite=apsw.sqlite_lib_version())
-    return sealed.Copies(config, doors, Routes(clock), node.frames.append, Readers(node))
+    config = WorkerConfig(worker=1, keys={})
+    return sealed.Copies(config, doors, Routes(clock), node.frames.append)
 
 
-async def read(here: sealed.Copies, max_stale_s: float | None = None) -> object:
+async def read(here: sealed.Copies, node: Node, max_stale_s: float | None = None) -> object:
+    async def run(source: Source) -> Reply:
+        node.read += source.paths
+        return Reply("done", [Outcome()])
+
     call = Call(Caller("one"), "", "query", b"", 1e6, asyncio.get_running_loop().time() + 1e6)
-    return await here.read(call, "users", Bound("SELECT 1", []), 1, max_stale_s)
+    return await here.read(call, "users", max_stale_s, run)
 
 
 async def turns() -> None:
@@ -72,9 +66,9 @@ def test_F172_a_late_answer_does_not_count_for_a_client_that_came_later(
         node = Node()
         here = copies(node)
         monkeypatch.setattr(sealed, "NEWEST_S", 0)
-        assert await read(here) is None, "the node is too slow"
+        assert await read(here, node) is None, "the node is too slow"
         monkeypatch.setattr(sealed, "NEWEST_S", 1e6)
-        later = asyncio.create_task(read(here))
+        later = asyncio.create_task(read(here, node))
         await turns()
         here.learn(COPY)
         await turns()
@@ -94,7 +88,7 @@ def test_F51_many_who_ask_at_once_are_one_question(monkeypatch: pytest.MonkeyPat
     async def story() -> None:
         node = Node()
         here = copies(node)
-        asking = [asyncio.create_task(read(here, max_stale_s=3600)) for _ in range(20)]
+        asking = [asyncio.create_task(read(here, node, max_stale_s=3600)) for _ in range(20)]
         await turns()
         here.learn(evolve(COPY, current_at=since_boot.microseconds()))
         assert None not in await asyncio.gather(*asking)

@@ -3,7 +3,6 @@ real workers, and how they get out of it."""
 
 from __future__ import annotations
 
-import asyncio
 import sqlite3
 from collections.abc import AsyncIterator
 from contextlib import closing
@@ -12,12 +11,14 @@ from typing import Any
 
 import httpx
 import pytest
+import trio
 
 from runtime.gateway.frames import Ask
 from runtime.machine.quota import KEYED, NOTHING, TRIGGERED, Full
 from tests.gateway.gateway_world import World, gateway, kind_of, post, rqliteds
 from tests.gateway.pair_world import USERS, certificate, pair
-from tests.gateway.writes_world import Clock, Server, Worker, play, turns
+from tests.gateway.proxy import behind_proxy
+from tests.gateway.transactions_world import rows
 
 USERS_FULL = Full({"one-users": KEYED})
 """By the incarnation that the keeper gives."""
@@ -172,32 +173,31 @@ async def test_F144_a_write_through_the_gateway_of_another_node_meets_the_limit(
             await write(client, "DELETE FROM t")
 
 
-def test_F144_writes_that_wait_when_their_database_becomes_full_are_not_sent() -> None:
+@pytest.mark.real
+async def test_F144_writes_that_wait_when_their_database_becomes_full_are_not_sent(
+    tmp_path: Path,
+) -> None:
     """A thousand clients may wait. What they would add has passed the limit once already."""
+    outcomes: dict[str, str] = {}
+    expected = {
+        "INSERT INTO t VALUES (1), (2)": "done",
+        "INSERT INTO t VALUES (3)": "quota-reached",
+        "CREATE TABLE u (n)": "quota-reached",
+        "DELETE FROM t WHERE n = 1": "done",
+    }
 
-    async def story() -> None:
-        loop = asyncio.get_running_loop()
-        assert isinstance(loop, Clock)
-        server = Server()
-        async with await asyncio.start_server(server, "127.0.0.1", 0) as listening:
-            host, port = listening.sockets[0].getsockname()
-            worker = Worker(loop, f"http://{host}:{port}", connections=1)
-            first = worker.write("INSERT INTO t VALUES (1)")
-            await turns(lambda: server.held == 1)
-            texts = ("INSERT INTO t VALUES (2)", "CREATE TABLE u (n)", "DELETE FROM t")
-            others = [worker.write(text) for text in texts]
-            await turns(lambda: worker.doors.in_flight == 4)
-            worker.storage.full = Full({"incarnation": KEYED})
-            server.open.set()
-            await turns(lambda: all(one.done() for one in (first, *others)))
-            assert [one.result() for one in (first, *others)] == [
-                "done",
-                "not done",
-                "not done",
-                "done",
-            ]
-            assert server.heard == [["INSERT INTO t VALUES (1)"], ["DELETE FROM t"]]
-            assert worker.doors.in_flight == 0
-            worker.close()
+    async def send(sql: str) -> None:
+        outcomes[sql] = await outcome(client, "exec", False, sql=sql)
 
-    play(story())
+    async with behind_proxy(tmp_path, "CREATE TABLE t (n)") as (world, client, proxy):
+        batch = proxy.inject(hold="request")
+        async with trio.open_nursery() as nursery:
+            for sql in expected:
+                nursery.start_soon(send, sql)
+                await batch.held.wait()
+            await trio.sleep(0.2)
+            world.host.limit(USERS_FULL)
+            await world.keeper.acknowledged(world.keeper.door("one", "users", is_open=True))
+            batch.release.set()
+        assert outcomes == expected
+        assert await rows(client, "SELECT n FROM t") == [[2]]

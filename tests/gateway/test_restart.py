@@ -21,8 +21,7 @@ from runtime.gateway.node_side import workers as host_module
 from runtime.gateway.node_side.process import WorkerProcess
 from runtime.gateway.node_side.public_tls import PublicTls
 from runtime.gateway.node_side.workers import NotRestarted
-from tests.gateway.gateway_world import Rqlited, gateway, post, rqliteds
-from tests.gateway.slow_writes import in_flight
+from tests.gateway.gateway_world import Rqlited, gateway, in_flight, post, rqliteds
 from tests.gateway.tls_world import Authority
 
 pytestmark = pytest.mark.real

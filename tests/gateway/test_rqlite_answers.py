@@ -5,18 +5,17 @@ from __future__ import annotations
 import pytest
 
 from runtime.gateway.problems import Refusal
-from runtime.gateway.sql.answers import results_of, statement_error
+from runtime.gateway.sql.answers import is_local, results_of
 from runtime.gateway.upstream.connection import Response
 
 
 @pytest.mark.parametrize("text", ["out of memory", "database or disk is full", "disk I/O error"])
 def test_F86_what_one_member_had_no_room_for_may_have_happened_on_the_others(text: str) -> None:
-    assert statement_error(text, write=True).may_have_committed
-    assert not statement_error(text, write=False).may_have_committed
+    assert is_local(text)
 
 
 def test_F86_what_sqlite_refuses_everywhere_did_not_happen() -> None:
-    assert not statement_error("UNIQUE constraint failed: t.id", write=True).may_have_committed
+    assert not is_local("UNIQUE constraint failed: t.id")
 
 
 def test_F126_a_write_whose_password_was_refused_did_not_happen() -> None:

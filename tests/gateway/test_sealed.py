@@ -14,11 +14,11 @@ import httpx
 import psutil
 import pytest
 import trio
-from attrs import evolve
+from attrs import astuple, evolve
 
 from runtime.gateway.frames import Ask, ReadSealed, SealedAck, SealedCopy, WorkerLeft
 from runtime.gateway.routing.sealed import OLDEST_S, READERS
-from runtime.gateway.untrusted import sealed_process
+from runtime.gateway.stamp import Stamp
 from tests.gateway.gateway_world import ENDLESS, World, gateway, kind_of, post
 from tests.gateway.sealed_world import ASLEEP, sealed_copy
 
@@ -73,8 +73,6 @@ async def test_P34_an_old_answer_has_its_age_and_wakes_nothing(asleep: World) ->
         {"sql": "SELECT count(*) FROM t"},
         {"sql": "SELECT count(*) FROM t", "max_stale": 0},
         {"sql": "SELECT count(*) FROM t", "max_stale": "4s"},
-        {"sql": "SELECT count(*) FROM nowhere", "max_stale": "1h"},
-        {"sql": "PRAGMA schema_version", "max_stale": "1h"},
     ],
     ids=str,
 )
@@ -94,12 +92,33 @@ async def test_F53_a_file_that_is_not_the_one_of_the_stop_answers_nothing(
         assert kind_of(await post(client, "query", sql="SELECT 1", max_stale="1h")) == ASLEEP.type
 
 
-async def test_F53_another_SQLite_than_rqlited_s_reads_no_copy(copy: SealedCopy) -> None:
-    async with gateway(sqlite="3.50.4") as world, world.client() as client:
-        world.keeper.refuse = ASLEEP
-        world.keeper.copies["one", "users"] = copy
-        assert kind_of(await post(client, "query", sql="SELECT 1", max_stale="1h")) == ASLEEP.type
-    assert world.keeper.of(ReadSealed) == []
+async def test_F53_a_copy_that_is_gone_or_damaged_or_has_a_log_answers_nothing(
+    asleep: World, tmp_path: Path
+) -> None:
+    gone, logged, damaged = (sealed_copy(tmp_path, name) for name in ("gone", "logged", "damaged"))
+    await trio.Path(gone.path).unlink()
+    await trio.Path(f"{logged.path}-wal").write_bytes(b"frames")
+    await trio.Path(damaged.path).write_bytes(b"no database" * 1000)
+    damaged = evolve(damaged, stamp=astuple(Stamp.of(damaged.path)))
+    async with asleep.client() as client:
+        for n, copy in enumerate((gone, logged, damaged)):
+            asleep.keeper.copies["one", f"db{n}"] = evolve(copy, name=f"db{n}")
+            sql = "SELECT count(*) FROM t"
+            answer = await post(client, "query", database=f"db{n}", sql=sql, max_stale="1h")
+            assert kind_of(answer) == ASLEEP.type, copy.path
+
+
+async def test_P34_reading_a_copy_changes_no_file_and_errors_wake_nothing(
+    asleep: World, copy: SealedCopy, tmp_path: Path
+) -> None:
+    async with asleep.client() as client:
+        missing = await post(client, "query", sql="SELECT * FROM nowhere", max_stale="1h")
+        assert kind_of(missing) == "sql-error"
+        checked = await post(client, "query", sql="PRAGMA integrity_check", max_stale="1h")
+        assert checked.json()["items"] == [{"integrity_check": "ok"}]
+    assert asleep.keeper.of(Ask) == []
+    assert astuple(Stamp.of(copy.path)) == copy.stamp
+    assert [path.name for path in await trio.Path(tmp_path).iterdir()] == ["db.sqlite"]
 
 
 async def test_R36_another_application_reads_nothing_of_it(asleep: World) -> None:
@@ -117,13 +136,11 @@ async def test_F188_no_copy_is_read_for_ever_whatever_a_client_accepts(copy: Sea
             assert kind_of(answer) == ASLEEP.type
 
 
-@pytest.mark.parametrize("max_stale", ["soon", "30", "-1s", -1, "", True, [1]])
-async def test_F85_an_age_that_is_none_is_refused(asleep: World, max_stale: object) -> None:
+async def test_F85_an_age_that_is_none_is_refused(asleep: World) -> None:
     async with asleep.client() as client:
-        assert (
-            kind_of(await post(client, "query", sql="SELECT 1", max_stale=max_stale))
-            == "bad-request"
-        )
+        for max_stale in ("soon", "30", "-1s", -1, "", True, [1]):
+            answer = await post(client, "query", sql="SELECT 1", max_stale=max_stale)
+            assert kind_of(answer) == "bad-request", max_stale
 
 
 async def test_F85_a_strong_read_accepts_no_age_and_an_old_answer_is_bounded_like_any(
@@ -164,12 +181,10 @@ async def test_P34_closing_cuts_every_reader_off_and_says_when_none_is_left(
 
 def used(world: World) -> float:
     """Seconds of processor time that the processes have used that read for its worker."""
-    (worker,) = world.workers()
     seconds = 0.0
-    for one in worker.children(recursive=True):
+    for one in world.sandboxes():
         with contextlib.suppress(psutil.NoSuchProcess):
-            if sealed_process.__name__ in one.cmdline():
-                seconds += one.cpu_times().user
+            seconds += one.cpu_times().user
     return seconds
 
 

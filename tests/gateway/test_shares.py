@@ -6,9 +6,10 @@ import asyncio
 import itertools
 import socket
 import time
+from collections.abc import Coroutine
 from functools import partial
 from pathlib import Path
-from typing import cast
+from typing import Any, cast
 
 import pytest
 import trio
@@ -22,9 +23,26 @@ from runtime.gateway.routing.forwarding import SHARED
 from runtime.machine.spare import Spare
 from tests.gateway.gateway_world import gateway, kind_of, post, rqliteds
 from tests.gateway.pair_world import certificate, pair
-from tests.gateway.writes_world import LONG, Clock, play
 
 pytestmark = pytest.mark.slow
+
+
+LONG = 1e6
+"""Seconds that no leap reaches."""
+
+
+class Clock(asyncio.SelectorEventLoop):
+    """An event loop whose time is ``now``."""
+
+    now = 1000.0
+
+    def time(self) -> float:
+        return self.now
+
+
+def play(story: Coroutine[Any, Any, None]) -> None:
+    with asyncio.Runner(loop_factory=Clock) as runner:
+        runner.run(story)
 
 
 async def leap(seconds: float) -> None:
@@ -75,7 +93,7 @@ def test_F276_who_is_alone_waits_for_nothing_whatever_strangers_do() -> None:
     play(story())
 
 
-def test_F276_heavy_work_rests_and_holds_up_only_its_own_kind() -> None:
+def test_F276_heavy_work_rests_and_holds_up_only_its_own_application() -> None:
     async def story() -> None:
         shares = Shares(1, lambda: True)
         shares.turn("good")
@@ -87,7 +105,6 @@ def test_F276_heavy_work_rests_and_holds_up_only_its_own_kind() -> None:
             for one in (
                 work(shares, "bad", "file", within=1),
                 work(shares, "bad", "file"),
-                work(shares, "bad", "new statement"),
                 work(shares, "good", "file"),
             )
         ]

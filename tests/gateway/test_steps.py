@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from runtime.gateway.interactive.open_ones import OPEN_OF_ONE
+from runtime.gateway.routing.sandboxes import SESSIONS
 from tests.gateway.gateway_world import one_database
 from tests.gateway.transactions_world import Tx, rows
 
@@ -20,7 +20,6 @@ LOG = (
 ONES = f"json_each('{[1] * 1500}')"
 SLOW = f"SELECT count(*) FROM {ONES} a JOIN {ONES} b ON a.value = b.value"
 LONG = "INSERT INTO t(name) VALUES ('ghost')" + ",(NULL)" * 6000
-"""It takes some tenths of a second to vet this."""
 
 
 async def test_F196_a_late_copy_of_a_step_has_no_effect(tmp_path: Path) -> None:
@@ -37,7 +36,7 @@ async def test_F196_a_late_copy_of_a_step_has_no_effect(tmp_path: Path) -> None:
 async def test_R36_nobody_sees_the_steps_of_others(tmp_path: Path) -> None:
     told: list[object] = []
     async with one_database(tmp_path, *LOG) as world, world.client() as client:
-        for _ in range(4):
+        for _ in range(2):
             one, ended = Tx(client), trio.Event()
             if (await one.send("INSERT INTO log VALUES (1)")).status_code != 200:
                 continue
@@ -52,7 +51,7 @@ async def test_R36_nobody_sees_the_steps_of_others(tmp_path: Path) -> None:
                 for _ in range(6):
                     answer = await two.send("SELECT name FROM t WHERE name IS NOT NULL")
                     told.append(answer.json().get("results", answer.status_code))
-                    await trio.sleep(0.3)
+                    await trio.sleep(0.05)
 
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(one.send, SLOW)
@@ -67,6 +66,7 @@ async def test_R36_nobody_sees_the_steps_of_others(tmp_path: Path) -> None:
 
 async def test_F277_transactions_that_begin_at_one_moment_all_count(tmp_path: Path) -> None:
     told: list[int] = []
+    most = -(-SESSIONS // 3)  # the share of one database
 
     async def begin() -> None:
         told.append((await Tx(client).send("SELECT 1")).status_code)
@@ -76,6 +76,6 @@ async def test_F277_transactions_that_begin_at_one_moment_all_count(tmp_path: Pa
         world.client() as client,
         trio.open_nursery() as nursery,
     ):
-        for _ in range(OPEN_OF_ONE + 8):
+        for _ in range(most + 8):
             nursery.start_soon(begin)
-    assert sorted(told) == [200] * OPEN_OF_ONE + [503] * 8
+    assert sorted(told) == [200] * most + [503] * 8

@@ -1,0 +1,155 @@
+"""An HTTP proxy in front of a real rqlited, which delays, drops or answers chosen requests."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
+from functools import partial
+from pathlib import Path
+from typing import Any, Literal
+
+import h11
+import httpx
+import trio
+from attrs import Factory, define
+
+from tests.gateway.gateway_world import (
+    NO_TLS,
+    Rqlited,
+    World,
+    databases,
+    gateway,
+    post,
+    rqliteds,
+)
+
+Response = tuple[int, str]
+"""A status and a body."""
+CLOSED: Response = (0, "")
+"""The connection ends without a response."""
+BATCH = "/db/execute"
+
+
+@define(eq=False)
+class Fault:
+    """What happens to the next request whose target begins with ``target``."""
+
+    response: Response | None = None
+    """Replaces rqlited's response."""
+    forwarded: bool = True
+    """Whether rqlited gets the request."""
+    hold: Literal["", "request", "response"] = ""
+    """Which of the two waits for ``release``."""
+    target: str = BATCH
+    held: trio.Event = Factory(trio.Event)
+    release: trio.Event = Factory(trio.Event)
+    done: trio.Event = Factory(trio.Event)
+
+    async def passes(self, part: str) -> None:
+        if part == self.hold:
+            self.held.set()
+            await self.release.wait()
+
+
+@define(eq=False)
+class Proxy:
+    rqlited: Rqlited
+    _client: httpx.AsyncClient
+    url: str = ""
+    faults: list[Fault] = Factory(list)
+    always: Response | None = None
+    """The response to every request for the database."""
+    requests: list[tuple[str, bytes]] = Factory(list)
+    """The target and the body of each."""
+
+    def inject(self, *given: Any, **options: Any) -> Fault:
+        self.faults.append(Fault(*given, **options))
+        return self.faults[-1]
+
+    def batches(self) -> list[bytes]:
+        return [body for target, body in self.requests if target.startswith(BATCH)]
+
+    async def serve(self, stream: trio.SocketStream) -> None:
+        with suppress(trio.BrokenResourceError, h11.RemoteProtocolError):
+            http = h11.Connection(h11.SERVER)
+            while request := await _receive(http, stream):
+                status, body = await self._respond(*request)
+                if not status:
+                    return
+                length = [("Content-Length", str(len(body)))]
+                head = http.send(h11.Response(status_code=status, headers=length))
+                await stream.send_all(head + http.send(h11.Data(body)))
+                http.send(h11.EndOfMessage())
+                http.start_next_cycle()
+
+    async def _respond(self, method: str, target: str, body: bytes) -> tuple[int, bytes]:
+        self.requests.append((target, body))
+        fault = Fault()
+        if self.always is not None and target.startswith("/db/"):
+            fault = Fault(self.always, forwarded=False)
+        elif self.faults and target.startswith(self.faults[0].target):
+            fault = self.faults.pop(0)
+        await fault.passes("request")
+        status, content = 0, b""
+        if fault.forwarded:
+            headers = {"Content-Type": "application/json"}
+            real = await self._client.request(method, target, content=body, headers=headers)
+            status, content = real.status_code, real.content
+        await fault.passes("response")
+        fault.done.set()
+        if fault.response is not None:
+            return fault.response[0], fault.response[1].encode()
+        return status, content
+
+
+async def _receive(
+    http: h11.Connection, stream: trio.SocketStream
+) -> tuple[str, str, bytes] | None:
+    method, target, body = "", "", b""
+    while True:
+        match event := http.next_event():
+            case h11.Request():
+                method, target = event.method.decode(), event.target.decode()
+            case h11.Data():
+                body += event.data
+            case h11.EndOfMessage():
+                return method, target, body
+            case h11.ConnectionClosed():
+                return None
+            case _:
+                http.receive_data(await stream.receive_some())
+
+
+@asynccontextmanager
+async def proxied(rqlited: Rqlited) -> AsyncIterator[Proxy]:
+    async with (
+        httpx.AsyncClient(base_url=rqlited.url, timeout=60, verify=NO_TLS) as client,
+        trio.open_nursery() as nursery,
+    ):
+        proxy = Proxy(rqlited, client)
+        serve = partial(trio.serve_tcp, host="127.0.0.1")
+        listener, *_ = await nursery.start(serve, proxy.serve, 0)
+        proxy.url = f"http://127.0.0.1:{listener.socket.getsockname()[1]}"
+        databases[proxy.url] = databases[rqlited.url]
+        yield proxy
+        nursery.cancel_scope.cancel()
+
+
+@asynccontextmanager
+async def behind_proxy(
+    directory: Path, *schema: str, **config: Any
+) -> AsyncIterator[tuple[World, httpx.AsyncClient, Proxy]]:
+    """The database ``users`` with this schema, a client of its gateway, and the proxy."""
+    with rqliteds(directory, "one") as running:
+        await running["one"].ready()
+        async with (
+            proxied(running["one"]) as proxy,
+            gateway({("one", "users"): proxy.url}, **config) as world,
+            world.client() as client,
+        ):
+            for sql in schema:
+                while (answer := await post(client, "exec", sql=sql)).status_code == 504:
+                    pass  # a test's short timeout, on a busy machine
+                assert answer.status_code == 200, answer.text
+            proxy.requests.clear()
+            yield world, client, proxy
