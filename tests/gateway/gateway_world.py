@@ -358,15 +358,22 @@ async def post(client: httpx.AsyncClient, endpoint: str, **members: Any) -> http
     return await client.post(f"/v1/database/{endpoint}", json={"database": "users"} | members)
 
 
+async def prepare(world: World, *schema: str) -> None:
+    """Run these statements in the database ``users``."""
+    async with world.client() as client:
+        for sql in schema:
+            while (answer := await post(client, "exec", sql=sql)).status_code == 504:
+                pass  # a test's short timeout, on a busy machine
+            assert answer.status_code == 200, answer.text
+
+
 @asynccontextmanager
 async def one_database(directory: Path, *schema: str, **config: Any) -> AsyncIterator[World]:
     """``users`` on an rqlited of its own, once these statements have passed."""
     with rqliteds(directory, "one") as running:
         await running["one"].ready()
         async with gateway({("one", "users"): running["one"].url}, **config) as world:
-            async with world.client() as client:
-                for sql in schema:
-                    assert (await post(client, "exec", sql=sql)).status_code == 200, sql
+            await prepare(world, *schema)
             yield world
 
 

@@ -28,7 +28,7 @@ TABLES = (
     "sqlite_sequence",
 )
 TRAPS = (
-    "sqlite_dbpage", "dbstat", "sqlite_stmt", "temp.t", "other.t", "sqlite_temp_schema", "pragma_database_list", '"pragma_Database_list"', "_torpor_idempotency",
+    "sqlite_dbpage", "dbstat", "sqlite_stmt", "temp.t", "other.t", "sqlite_temp_schema", "pragma_database_list", '"pragma_Database_list"', "sqlite_torpor", "sqlite_torpor_keys",
     "[_TORPOR_x]", "'dbstat'", "generate_series(1, 9223372036854775807)", "json_each('[1, 2]')", "json_tree(?)", "pragma_table_info('t')", "t('x')", "fsdir('/')",
     "pragma_wal_checkpoint('TRUNCATE')", "fts3tokenize('simple', 'a')", "notes('x')", "readfile('/etc/passwd')", "carray(?, 5)",
 )  # fmt: skip
@@ -43,7 +43,8 @@ TARGETS = (
     "scratch",
     "v",
     "sqlite_sequence",
-    "_torpor_idempotency",
+    "sqlite_torpor",
+    "sqlite_torpor_keys",
     "other.t",
     "dbstat",
     "sqlite_schema",

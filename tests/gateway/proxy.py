@@ -19,7 +19,7 @@ from tests.gateway.gateway_world import (
     World,
     databases,
     gateway,
-    post,
+    prepare,
     rqliteds,
 )
 
@@ -147,9 +147,6 @@ async def behind_proxy(
             gateway({("one", "users"): proxy.url}, **config) as world,
             world.client() as client,
         ):
-            for sql in schema:
-                while (answer := await post(client, "exec", sql=sql)).status_code == 504:
-                    pass  # a test's short timeout, on a busy machine
-                assert answer.status_code == 200, answer.text
+            await prepare(world, *schema)
             proxy.requests.clear()
             yield world, client, proxy

@@ -1,5 +1,5 @@
-"""Writes through the gateway of a follower, whose rqlited passes them on to the leader, while what
-is between the two breaks: on real rqlited (F109)."""
+"""Writes through a follower that stands in for its leader's gateway. Its rqlited passes batches on
+to the leader, while the link between the two breaks (F109)."""
 
 from __future__ import annotations
 
@@ -13,13 +13,13 @@ import httpx
 import pytest
 import trio
 
-from tests.gateway.gateway_world import gateway, kind_of, post
+from tests.gateway.gateway_world import gateway, post
 from tests.transport.links_world import Lost, three
 
 pytestmark = pytest.mark.real
 
 INSERT = "INSERT INTO t VALUES (?)"
-LONG = "WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c LIMIT 9000000) SELECT count(*) FROM c"
+LONG = "WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c LIMIT 6000000) SELECT count(*) FROM c"
 
 
 async def insert(
@@ -39,24 +39,17 @@ async def values(client: httpx.AsyncClient, member: str) -> Counter[str]:
 
 
 @pytest.mark.parametrize("lost", ["request", "answer"])
-async def test_F109_a_link_that_breaks_under_a_write_leaves_it_in_doubt_and_doubles_nothing(
+async def test_F109_a_link_that_breaks_under_a_write_loses_and_doubles_nothing(
     tmp_path: Path, lost: Lost
 ) -> None:
     async with three(tmp_path) as group, gateway(group.urls) as world, world.client() as client:
         leader, follower = await group.ends()
         await post(client, "exec", database=follower, sql="CREATE TABLE t (v)")
-        leader.lost = lost
-        answer = await insert(client, follower, "plain")
-        assert (kind_of(answer), answer.json()["may_have_committed"]) == (
-            "may-have-committed",
-            True,
-        )
-        assert leader.inserts == 1, "nobody has sent it again"
-        assert (await values(client, follower))["plain"] == (1 if lost == "answer" else 0)
-        leader.lost = lost
-        assert (await insert(client, follower, "keyed", key="once")).json()["rows_affected"] == 1
-        assert leader.inserts == 3, "a key makes it safe to send it again"
-        assert (await values(client, follower))["keyed"] == 1
+        for value, key in (("plain", ""), ("keyed", "once")):
+            leader.lost, leader.batches = lost, 0
+            assert (await insert(client, follower, value, key=key)).json()["rows_affected"] == 1
+            assert leader.batches == (1 if lost == "answer" else 2), "none is sent twice"
+            assert (await values(client, follower))[value] == 1
 
 
 @pytest.mark.parametrize("how", ["killed", "stopped"])

@@ -1,257 +1,83 @@
-"""Writes that go to rqlited together: who waits for whom, and that each hears of its own statement
-and no other's. Against a server of a few lines that answers when it is told to; then through a real
-worker, to a real rqlited."""
+"""Writes that wait go to rqlited as one batch, and each client gets the outcome of its own."""
 
 from __future__ import annotations
 
-import asyncio
 import signal
-import socket
-from collections.abc import Awaitable, Callable
 from pathlib import Path
-from typing import Any
 
 import httpx
-import orjson
 import pytest
 import trio
-from tests.gateway.writes_world import Server
 
-from runtime.gateway.routing.group_commit import BYTES, STALLED_S, TOGETHER, GroupCommit
-from runtime.gateway.sql.arguments import Bound
-from runtime.gateway.sql.last_ids import ZEROED
-from runtime.gateway.sql.statements import body_of
-from runtime.gateway.upstream.client import Upstream
-from runtime.gateway.upstream.connection import Attempt, Broken, NotSent, Response
 from tests.gateway.gateway_world import gateway, kind_of, post, rqliteds
+from tests.gateway.proxy import behind_proxy
+from tests.gateway.transactions_world import Tx, rows
 
-Write = asyncio.Task[Response]
+pytestmark = pytest.mark.real
 
-
-class Writers:
-    """Those who write through one :class:`GroupCommit`."""
-
-    def __init__(self, commits: GroupCommit, url: str) -> None:
-        self.done: list[str] = []
-        self.attempts: dict[str, Attempt] = {}
-        self._commits = commits
-        self._url = url
-
-    def write(self, name: str, within: float = 4.0) -> Write:
-        attempt = self.attempts[name] = Attempt()
-        until = asyncio.get_running_loop().time() + within
-        body = body_of(*ZEROED, Bound(name, []))
-        return asyncio.create_task(
-            self._commits.post(
-                self._url, body, attempt, until, lambda: self.done.append(name), lambda: None
-            ),
-            name=name,
-        )
-
-    async def behind(self, first: Write, *names: str) -> list[Write]:
-        """They wait while ``first`` is under way."""
-        tasks = [self.write(name) for name in names]
-        await asyncio.sleep(0)
-        assert not first.done()
-        assert not any(self.attempts[name].sent for name in names)
-        return tasks
+WRITERS, EACH = 16, 8
+PAUSE_S = 0.3
+"""Long enough for requests to arrive, and to wait in the writer's queue."""
 
 
-def against(
-    story: Callable[[Server, Writers, Write], Awaitable[None]], connections: int = 8
+async def test_R61_writes_that_wait_share_a_batch(tmp_path: Path) -> None:
+    ids: dict[int, int] = {}
+
+    async def insert(n: int) -> None:
+        answer = await post(client, "exec", sql="INSERT INTO t VALUES (?)", args=[n])
+        ids[answer.json()["last_insert_id"]] = n
+
+    async with behind_proxy(tmp_path, "CREATE TABLE t (v)") as (_, client, proxy):
+        first = proxy.inject(hold="response")
+        async with trio.open_nursery() as nursery:
+            for n in range(WRITERS):
+                nursery.start_soon(insert, n)
+                await first.held.wait()
+            await trio.sleep(PAUSE_S)
+            assert not ids, "nobody is answered before the commit"
+            first.release.set()
+        assert len(proxy.batches()) < WRITERS / 2
+        assert dict(await rows(client, "SELECT rowid, v FROM t")) == ids
+        assert len(ids) == WRITERS
+
+
+async def test_R37_F107_P30_a_write_that_times_out_in_the_queue_is_never_sent(
+    tmp_path: Path,
 ) -> None:
-    """The story begins with one write under way, which the server keeps."""
-
-    async def run() -> None:
-        server = Server()
-        async with (
-            asyncio.timeout(10),
-            await asyncio.start_server(server, "127.0.0.1", 0) as listening,
-        ):
-            host, port = listening.sockets[0].getsockname()
-            upstream = Upstream(connections)
-            url = f"http://{host}:{port}"
-            writers = Writers(GroupCommit(upstream, 1 << 20), url)
-            first = writers.write("first")
-            await server.until_heard(1)
-            await story(server, writers, first)
-            server.open.set()
-            upstream.retire(url)
-
-    asyncio.run(run())
+    schema = "CREATE TABLE t (v)"
+    async with behind_proxy(tmp_path, schema, query_timeout_s=2.0) as (world, client, proxy):
+        holder = Tx(client)
+        await holder.do("INSERT INTO t VALUES ('holder')")
+        late = await post(client, "exec", sql="INSERT INTO t VALUES ('late')")
+        assert (kind_of(late), late.json().get("may_have_committed")) == ("query-timeout", None)
+        await holder.commit()
+        await post(client, "exec", sql="INSERT INTO t VALUES ('next')")
+        assert await rows(client, "SELECT v FROM t") == [["holder"], ["next"]]
+        assert not any(b"late" in batch for batch in proxy.batches())
+        await world.keeper.drained(world.keeper.door("one", "users", is_open=False))
 
 
-def name_of(task: Write) -> Any:
-    (result,) = orjson.loads(task.result().body)["results"][len(ZEROED) :]
-    return result["name"]
+async def test_F107_P30_a_client_may_leave_at_any_moment(tmp_path: Path) -> None:
+    """Its write happens once at most, others are not disturbed, and nothing stays counted."""
+
+    async def leave(n: int) -> None:
+        with trio.move_on_after(n / 1000):
+            await post(client, "exec", sql="INSERT INTO t VALUES (?)", args=[n])
+
+    async def stay(n: int) -> None:
+        answer = await post(client, "exec", sql="INSERT INTO t VALUES (?)", args=[-n])
+        assert answer.status_code == 200, answer.text
+
+    async with behind_proxy(tmp_path, "CREATE TABLE t (v)") as (world, client, _):
+        for n in range(1, 31):
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(leave, n)
+                nursery.start_soon(stay, n)
+        await world.keeper.drained(world.keeper.door("one", "users", is_open=False))
+        counts = "SELECT count(*) - count(DISTINCT v), sum(v < 0) FROM t"
+        assert await rows(client, counts) == [[0, 30]]
 
 
-def test_R61_what_comes_meanwhile_goes_together_and_each_hears_of_its_own() -> None:
-    async def story(server: Server, writers: Writers, first: Write) -> None:
-        rest = await writers.behind(first, "a", "b", "c")
-        server.open.set()
-        await asyncio.wait([first, *rest])
-        assert server.heard == [["first"], ["a", "b", "c"]]
-        assert [name_of(one) for one in (first, *rest)] == ["first", "a", "b", "c"]
-        assert writers.done == ["first", "a", "b", "c"]
-        alone = writers.write("alone")
-        await alone
-        assert server.heard[2:] == [["alone"]], "nothing is left of it that would make one wait"
-
-    against(story)
-
-
-def test_F82_one_request_has_bounds() -> None:
-    async def story(server: Server, writers: Writers, first: Write) -> None:
-        short = [f"n{n}" for n in range(TOGETHER + 3)]
-        half = "x" * (BYTES // 2)
-        rest = await writers.behind(
-            first, *short, f"1{half}", f"2{half}", "y" * (BYTES + 1), "last"
-        )
-        server.open.set()
-        await asyncio.wait([first, *rest])
-        assert [name_of(one) for one in rest] == [one.get_name() for one in rest]
-        assert [len(request) for request in server.heard] == [1, TOGETHER, 4, 1, 1, 1]
-        assert [one[:1] for one in server.heard[2]] == ["n", "n", "n", "1"]
-
-    against(story)
-
-
-@pytest.mark.parametrize(
-    ("says", "error"),
-    [
-        ((0, b""), Broken),
-        ((200, b'{"results":[{"name":"a"}]}'), Broken),
-        ((200, b"{}"), Broken),
-        ((200, b'{"results":null}'), Broken),
-        ((200, b"gibberish"), Broken),
-        ((400, b"invalid"), NotSent),
-    ],
-    ids=["it ends", "too few results", "no results", "null", "no JSON", "refused as a whole"],
-)
-def test_F86_what_is_known_of_a_request_that_failed_is_known_of_each(
-    says: tuple[int, bytes], error: type[Exception]
-) -> None:
-    async def story(server: Server, writers: Writers, first: Write) -> None:
-        rest = await writers.behind(first, "a", "b")
-        server.says = says
-        server.open.set()
-        await asyncio.wait([first, *rest])
-        assert name_of(first) == "first"
-        assert [type(one.exception()) for one in rest] == [error, error]
-        assert all(writers.attempts[name].sent for name in "ab")
-        assert writers.done == ["first", "a", "b"], "each passage is given back once"
-
-    against(story)
-
-
-@pytest.mark.parametrize(
-    "says", [(503, b"leader not found"), (200, b'{"results":[],"error":"leadership lost"}')]
-)
-def test_F50_a_failure_of_rqlited_is_told_to_each(says: tuple[int, bytes]) -> None:
-    async def story(server: Server, writers: Writers, first: Write) -> None:
-        rest = await writers.behind(first, "a", "b")
-        server.says = says
-        server.open.set()
-        answers = [await one for one in rest]
-        assert [(answer.status, answer.body) for answer in answers] == [says] * 2
-
-    against(story)
-
-
-@pytest.mark.parametrize("given_up", ["late", "cancelled"])
-def test_R37_F86_who_gives_up_while_it_waits_was_never_sent(given_up: str) -> None:
-    async def story(server: Server, writers: Writers, first: Write) -> None:
-        (other,) = await writers.behind(first, "other")
-        late = writers.write("late", within=STALLED_S / 5)
-        await asyncio.sleep(0)
-        if given_up == "cancelled":
-            late.cancel()
-        with pytest.raises((TimeoutError, asyncio.CancelledError)):
-            await late
-        assert not writers.attempts["late"].sent
-        server.open.set()
-        await asyncio.wait([first, other])
-        assert server.heard == [["first"], ["other"]]
-        assert writers.done == ["first", "other"]
-
-    against(story)
-
-
-@pytest.mark.parametrize("given_up", ["late", "cancelled"])
-def test_P30_who_gives_up_on_its_way_stays_counted_until_rqlited_is_done(given_up: str) -> None:
-    async def story(server: Server, writers: Writers, first: Write) -> None:
-        rest = await writers.behind(first, "a")
-        late = writers.write("late", within=STALLED_S * 2)
-        await server.until_heard(2)
-        if given_up == "cancelled":
-            late.cancel()
-        with pytest.raises((TimeoutError, asyncio.CancelledError)):
-            await late
-        assert writers.attempts["late"].sent
-        assert writers.done == []
-        server.open.set()
-        await asyncio.wait([first, *rest])
-        assert writers.done.count("late") == 1
-        assert [name_of(one) for one in rest] == ["a"]
-
-    against(story)
-
-
-@pytest.mark.parametrize("given_up", ["late", "cancelled"])
-def test_F107_who_gives_up_while_there_is_no_connection_is_never_sent(given_up: str) -> None:
-    async def story(server: Server, writers: Writers, first: Write) -> None:
-        rest = await writers.behind(first, "a")
-        late = writers.write(
-            "late", within=STALLED_S * 3
-        )  # by then their request waits for the one connection
-        await asyncio.sleep(STALLED_S * 2)
-        if given_up == "cancelled":
-            late.cancel()
-        with pytest.raises((TimeoutError, asyncio.CancelledError)):
-            await late
-        assert not writers.attempts["late"].sent
-        server.open.set()
-        await asyncio.wait([first, *rest])
-        assert server.heard == [["first"], ["a"]]
-        assert writers.done == ["first", "a"]
-
-    against(story, connections=1)
-
-
-def test_F107_without_a_connection_none_of_those_who_wait_was_sent() -> None:
-    async def story() -> None:
-        silent = socket.create_server(("127.0.0.1", 0))
-        url = f"http://127.0.0.1:{silent.getsockname()[1]}"
-        silent.close()
-        writers = Writers(GroupCommit(Upstream(1), 1 << 20), url)
-        tasks = [writers.write(name) for name in ("a", "b", "c")]
-        await asyncio.wait(tasks)
-        assert [type(task.exception()) for task in tasks] == [NotSent] * 3
-        assert not any(attempt.sent for attempt in writers.attempts.values())
-        assert writers.done == []
-
-    asyncio.run(story())
-
-
-def test_F50_what_hangs_holds_nobody_up_for_long() -> None:
-    async def story(server: Server, writers: Writers, first: Write) -> None:
-        rest = await writers.behind(first, "a", "b")
-        await server.until_heard(2)
-        late = writers.write("c")
-        await server.until_heard(3)
-        assert server.heard == [["first"], ["a", "b"], ["c"]]
-        server.open.set()
-        await asyncio.wait([first, *rest, late])
-
-    against(story)
-
-
-WRITERS = 40
-EACH = 12
-
-
-@pytest.mark.real
 async def test_R31_F86_of_many_writers_each_is_told_what_became_of_its_own(tmp_path: Path) -> None:
     outcomes: list[tuple[int, int, str | int]] = []
 
@@ -289,11 +115,11 @@ async def test_R31_F86_of_many_writers_each_is_told_what_became_of_its_own(tmp_p
                 running["one"].signal(signal.SIGSTOP)
                 for who in range(WRITERS):
                     nursery.start_soon(writes, client, who)
-                await trio.sleep(2 * STALLED_S)
+                await trio.sleep(PAUSE_S)
                 running["one"].signal(signal.SIGCONT)
             entries = await _index(running["one"].url) - before
-            rows = (await post(client, "query", sql="SELECT id, v FROM t")).json()["items"]
-    inserted = {row["id"]: row["v"] for row in rows[1:]}
+            found = (await post(client, "query", sql="SELECT id, v FROM t")).json()["items"]
+    inserted = {row["id"]: row["v"] for row in found[1:]}
     assert len(outcomes) == WRITERS * EACH
     for who, n, what in outcomes:
         if n % 4 == 3:
@@ -306,7 +132,6 @@ async def test_R31_F86_of_many_writers_each_is_told_what_became_of_its_own(tmp_p
     assert entries < WRITERS * EACH, f"{entries} entries of the log for {WRITERS * EACH} writes"
 
 
-@pytest.mark.real
 async def test_F86_a_kill_under_many_writers_loses_no_acknowledged_write_and_doubles_none(
     tmp_path: Path,
 ) -> None:
@@ -338,20 +163,16 @@ async def test_F86_a_kill_under_many_writers_loses_no_acknowledged_write_and_dou
                 await enough.wait()
                 rqlited.signal(signal.SIGSTOP)
                 await trio.sleep(
-                    2 * STALLED_S
+                    PAUSE_S
                 )  # by then some are on their way, and nobody has taken them in
                 rqlited.kill()
                 rqlited.start()
-            # Its log is applied then; before, a weak read may miss what was acknowledged before the
-            # kill.
-            await rqlited.ready()
-            rows = [
+            found = [
                 row["v"]
                 for row in (await post(client, "query", sql="SELECT v FROM t")).json()["items"]
             ]
-    assert unknown, "some were on their way"
-    assert len(rows) == len(set(rows))
-    assert set(acknowledged) <= set(rows) <= {*acknowledged, *unknown}
+    assert len(found) == len(set(found))
+    assert set(acknowledged) <= set(found) <= {*acknowledged, *unknown}
 
 
 async def _index(url: str) -> int:

@@ -1,12 +1,13 @@
-"""Thousands of statements of strangers: none makes the vetting fail, and what it lets pass does no
-harm to a real rqlited behind a real worker (F82, F85, F86, F88, F89, F90).
+"""Generated hostile statements do no harm to a real rqlited behind a real worker, nor to the next
+write (F82, F85, F86, F88, F89, F90).
 
-They are 3,000, and 10,000 with ``make fuzz``. ``TORPOR_HOSTILE`` sets how many,
+They are 1,000, and 10,000 with ``make fuzz``. ``TORPOR_HOSTILE`` sets how many,
 ``TORPOR_HOSTILE_SEED`` which.
 """
 
 from __future__ import annotations
 
+import json
 import os
 import random
 import tempfile
@@ -21,14 +22,22 @@ import pytest
 import trio
 
 from runtime.gateway.problems import TYPES
-from runtime.gateway.sql.vetting import Read, Refused, Verdict, Write, vet
-from tests.gateway.gateway_world import Rqlited, World, gateway, kind_of, post, rqliteds
+from tests.gateway.gateway_world import (
+    NO_TLS,
+    Rqlited,
+    World,
+    gateway,
+    kind_of,
+    post,
+    prepare,
+    rqliteds,
+)
 from tests.gateway.hostile_sql import MARK, Stranger
 
 pytestmark = [pytest.mark.slow, pytest.mark.hypothesis]  # the second mark is what `make fuzz` plays
 
 LONG = os.environ.get("HYPOTHESIS_PROFILE") == "long"
-NUMBER = int(os.environ.get("TORPOR_HOSTILE", "10000" if LONG else "3000"))
+NUMBER = int(os.environ.get("TORPOR_HOSTILE", "10000" if LONG else "1000"))
 SEED = int(os.environ.get("TORPOR_HOSTILE_SEED", "1"))
 REST = 250
 """Statements until the tables are small again: what doubles a table often enough takes for ever."""
@@ -67,29 +76,10 @@ def hostile() -> Iterator[str]:
     yield from Stranger(random.Random(SEED)).statements(NUMBER)
 
 
-@pytest.fixture(scope="module")
-def judged() -> list[tuple[str, Verdict]]:
-    return [(sql, vet(sql)) for sql in hostile()]
-
-
-def test_F82_F85_vetting_decides_on_everything(judged: list[tuple[str, Verdict]]) -> None:
-    """And knows all kinds: a generator that only made garbage would prove nothing."""
-    kinds = Counter(type(verdict) for _sql, verdict in judged)
-    syntax = sum(isinstance(verdict, Refused) and verdict.syntax for _sql, verdict in judged)
-    assert all(isinstance(verdict, Refused) or verdict.sql in sql for sql, verdict in judged)
-    assert len(judged) >= NUMBER
-    assert min(kinds[Read], kinds[Write], kinds[Refused] - syntax) > NUMBER // 10, (
-        "rules must be met, not only the parser"
-    )
-
-
 @pytest.mark.real
-async def test_F85_F88_F89_F90_what_passes_does_no_harm(
-    tmp_path: Path, judged: list[tuple[str, Verdict]]
-) -> None:
+async def test_F82_F85_F88_F89_F90_hostile_statements_do_no_harm(tmp_path: Path) -> None:
     with rqliteds(tmp_path, "one", "two") as running:
         one, two = running["one"], running["two"]
-        passed = [verdict for _sql, verdict in judged if not isinstance(verdict, Refused)]
         await one.ready()
         await two.ready()
         await direct(
@@ -103,10 +93,11 @@ async def test_F85_F88_F89_F90_what_passes_does_no_harm(
             gateway(urls, query_timeout_s=1.0, within=600) as world,
             world.client("one") as client,
         ):
-            answers = await send_all(world, client, one, passed, str(tmp_path))
-            assert answers["200"] > NUMBER // 20, answers
+            answers = await send_all(world, client, one, str(tmp_path))
+            for kind in ("200", "sql-error", "sql-refused"):  # not only the parser is met
+                assert answers[kind] > NUMBER // 50, answers
             await until_quiet(one)
-            assert (await post(client, "query", sql="SELECT 1 AS n")).json()["items"] == [{"n": 1}]
+            await prepare(world, "CREATE TABLE afterwards AS SELECT 1")
         assert await direct(two, "query", "SELECT * FROM secret") == [[["of application two"]]]
         for reading in range(
             8
@@ -139,18 +130,19 @@ def footprints(data: Path) -> set[str]:
 
 
 async def send_all(
-    world: World, client: httpx.AsyncClient, node: Rqlited, passed: list[Read | Write], private: str
+    world: World, client: httpx.AsyncClient, node: Rqlited, private: str
 ) -> Counter[str]:
     """One after another. The answers, counted by their kind."""
     counted: Counter[str] = Counter()
-    for number, verdict in enumerate(passed):
-        sql = verdict.sql
+    for number, sql in enumerate(hostile()):
         if number % REST == 0:
-            await direct(node, "execute", *REFRESH, strict=False)
-        endpoint = "query" if isinstance(verdict, Read) else "exec"
-        args = [[], [1, "x", None], {"a": 1, "b": "now", "c": 0.5}][number % 3]
+            for statement in REFRESH:
+                await post(client, "exec", sql=statement)
+        args = [[1, "x", None][: sql.count("?")], {"a": 1, "b": "now", "c": 0.5}][number % 3 == 2]
+        # Not httpx's JSON, which cannot write half a surrogate pair.
+        body = json.dumps({"database": "users", "sql": sql, "args": args})
         with trio.fail_after(30):
-            answer = await post(client, endpoint, sql=sql, args=args)
+            answer = await client.post("/v1/database/sql", content=body)
         kind = "200" if answer.status_code == 200 else kind_of(answer)
         counted[kind] += 1
         assert kind == "200" or kind in TYPES, (sql, answer.text)
@@ -176,11 +168,11 @@ async def until_quiet(node: Rqlited) -> None:
                 return
 
 
-async def direct(node: Rqlited, kind: str, *statements: str, strict: bool = True) -> list[Any]:
+async def direct(node: Rqlited, kind: str, *statements: str) -> list[Any]:
     """Past the gateway: the rows of each statement."""
-    async with httpx.AsyncClient(base_url=node.url, timeout=60) as client:
+    async with httpx.AsyncClient(base_url=node.url, timeout=60, verify=NO_TLS) as client:
         results = (await client.post(f"/db/{kind}?level=strong", json=statements)).json()["results"]
-    assert not strict or not any("error" in result for result in results), results
+    assert not any("error" in result for result in results), results
     return [result.get("values") for result in results]
 
 

@@ -11,7 +11,16 @@ import trio
 
 from runtime.gateway.callers.key_ring import new_key
 from runtime.gateway.frames import Ask, Used
-from tests.gateway.gateway_world import ENDLESS, Problem, World, gateway, kind_of, post, rqliteds
+from tests.gateway.gateway_world import (
+    ENDLESS,
+    Problem,
+    World,
+    gateway,
+    kind_of,
+    post,
+    prepare,
+    rqliteds,
+)
 
 pytestmark = pytest.mark.real
 
@@ -32,8 +41,15 @@ async def served(tmp_path: Path) -> AsyncIterator[World]:
             yield world
 
 
-async def test_R30_R31_exec_and_query(served: World) -> None:
-    async with served.client() as client:
+@pytest.fixture
+async def table(empty: World) -> World:
+    """The same table on the shared gateway."""
+    await prepare(empty, "CREATE TABLE t (id INTEGER PRIMARY KEY, v, b BLOB)")
+    return empty
+
+
+async def test_R30_R31_exec_and_query(table: World) -> None:
+    async with table.client() as client:
         made = await post(client, "exec", sql="INSERT INTO t(v) VALUES (?), (?)", args=["a", None])
         assert made.json() == {"rows_affected": 2, "last_insert_id": 2}
         assert made.headers["content-type"] == "application/json"
@@ -54,15 +70,15 @@ async def test_R30_R31_exec_and_query(served: World) -> None:
         assert [row["name"] for row in pragma.json()["items"]] == ["id", "v", "b"]
 
 
-async def test_R30_returning_gives_the_rows_beside_the_counts(served: World) -> None:
-    async with served.client() as client:
+async def test_R30_returning_gives_the_rows_beside_the_counts(table: World) -> None:
+    async with table.client() as client:
         made = await post(client, "exec", sql="INSERT INTO t(v) VALUES (1), (2) RETURNING id, v")
         items = [{"id": 1, "v": 1}, {"id": 2, "v": 2}]
         assert made.json() == {"rows_affected": 2, "last_insert_id": 2, "items": items, "count": 2}
 
 
-async def test_R31_values_keep_their_worth(served: World) -> None:
-    async with served.client() as client:
+async def test_R31_values_keep_their_worth(table: World) -> None:
+    async with table.client() as client:
         values = [2**63 - 1, -(2**63), 0.1, 1e300, "é\n\x01\"'", "", True]
         for value in values:
             assert (
@@ -74,9 +90,9 @@ async def test_R31_values_keep_their_worth(served: World) -> None:
         blob = await post(client, "query", sql="SELECT b, hex(b) AS h FROM t WHERE id = 50")
         assert blob.json()["items"] == [{"b": {"base64": "AAH/"}, "h": "0001FF"}]
         infinite = await post(client, "query", sql="SELECT 9e999 AS x")
-        assert infinite.text == '{"items":[{"x":9e999}],"count":1}'
+        assert infinite.json()["items"] == [{"x": {"real": "Infinity"}}]
         given = await post(client, "query", sql="SELECT -? AS x", args=[{"real": "Infinity"}])
-        assert given.text == '{"items":[{"x":-9e999}],"count":1}'
+        assert given.json()["items"] == [{"x": {"real": "-Infinity"}}]
 
 
 REJECTED = [
@@ -101,23 +117,21 @@ REJECTED = [
 ]
 
 
-async def test_F85_F86_each_error_has_its_kind(served: World) -> None:
-    async with served.client() as client:
+async def test_F85_F86_each_error_has_its_kind(table: World) -> None:
+    async with table.client() as client:
         for endpoint, sql, args, kind in REJECTED:
             answer = await post(client, endpoint, sql=sql, args=args)
             assert (answer.status_code, kind_of(answer)) == (400, kind), sql
 
 
-async def test_F88_a_text_without_a_statement_does_nothing(served: World) -> None:
-    async with served.client() as client:
+async def test_F88_a_text_without_a_statement_does_nothing(table: World) -> None:
+    async with table.client() as client:
         for sql in ("/* c */", ";", " ", "", "-- c"):
             assert (await post(client, "query", sql=sql)).json() == {"items": [], "count": 0}
             nothing = {"rows_affected": 0, "last_insert_id": 0}
             assert (await post(client, "exec", sql=sql)).json() == nothing
         for sql in ("SELECT 1 AS x;;", "SELECT 1 AS x; -- tail", "/* head */ SELECT 1 AS x"):
             assert (await post(client, "query", sql=sql)).json()["items"] == [{"x": 1}]
-    served.keeper.door("one", "users", is_open=False)
-    await served.keeper.drained(served.keeper.generation)
 
 
 async def test_R36_every_endpoint_needs_a_key(served: World) -> None:

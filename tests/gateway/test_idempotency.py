@@ -3,7 +3,6 @@ became of the first answer."""
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
 from contextlib import closing
 from pathlib import Path
 from typing import Any
@@ -16,17 +15,22 @@ import trio
 from runtime.gateway.routing.writer import STORED_BYTES
 from runtime.gateway.sql import batch
 from runtime.gateway.sql.messages import KEYS, STATE
-from tests.gateway.gateway_world import World, gateway, keyed, kind_of, one_database, rqliteds
+from tests.gateway.gateway_world import (
+    World,
+    gateway,
+    keyed,
+    kind_of,
+    prepare,
+    rqliteds,
+)
 
 pytestmark = pytest.mark.real
 
 
 @pytest.fixture
-async def served(tmp_path: Path) -> AsyncIterator[World]:
-    async with one_database(
-        tmp_path, "CREATE TABLE t (id INTEGER PRIMARY KEY, v, u UNIQUE)"
-    ) as world:
-        yield world
+async def served(empty: World) -> World:
+    await prepare(empty, "CREATE TABLE t (id INTEGER PRIMARY KEY, v, u UNIQUE)")
+    return empty
 
 
 async def rows(

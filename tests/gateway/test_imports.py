@@ -4,26 +4,35 @@ from __future__ import annotations
 
 import shutil
 import sqlite3
-from contextlib import closing
-from functools import partial
+from contextlib import closing, suppress
 from pathlib import Path
 
+import httpx
 import pytest
 import trio
-from attrs import define, field
 
-from tests.gateway.gateway_world import gateway, kind_of, one_database, post, rqliteds
+from runtime.gateway.frames import WorkerJoined
+from tests.gateway.gateway_world import (
+    World,
+    gateway,
+    kind_of,
+    one_database,
+    post,
+    prepare,
+    rqliteds,
+)
 from tests.gateway.odd_file import contents, the_file
+from tests.gateway.proxy import behind_proxy
 
 pytestmark = pytest.mark.real
 
 IMPORT = "/v1/database/import?database=users"
 
 
-async def test_an_import_brings_in_everything_exactly(tmp_path: Path) -> None:
+async def test_an_import_brings_in_everything_exactly(empty: World, tmp_path: Path) -> None:
     """Values, rowids, sequences, statistics, and the contents of virtual tables, which work."""
     file = the_file(tmp_path)
-    async with one_database(tmp_path) as world, world.client() as client:
+    async with empty.client() as client:
         assert (await client.post(IMPORT, content=file)).json() == {"success": True}
         for name in ("db.sqlite", "db.sqlite-wal"):  # an export would give new rowids
             shutil.copy(tmp_path / "one" / name, tmp_path)
@@ -46,13 +55,13 @@ async def test_an_import_brings_in_everything_exactly(tmp_path: Path) -> None:
         assert found.json()["items"] == [{"id": 4}], "no id is given twice"
 
 
-async def test_a_file_in_UTF_16_comes_in(tmp_path: Path) -> None:
+async def test_a_file_in_UTF_16_comes_in(empty: World, tmp_path: Path) -> None:
     path = tmp_path / "wide.db"
     with closing(sqlite3.connect(path)) as made:
         made.executescript("PRAGMA encoding = 'UTF-16le'; CREATE TABLE \"tü\" (v);")
         made.execute('INSERT INTO "tü" VALUES (?)', ("grüße 🦊",))
         made.commit()
-    async with one_database(tmp_path) as world, world.client() as client:
+    async with empty.client() as client:
         assert (await client.post(IMPORT, content=path.read_bytes())).status_code == 200
         found = await post(client, "query", sql='SELECT v, hex(v) AS h FROM "tü"')
         assert found.json()["items"] == [{"v": "grüße 🦊", "h": "grüße 🦊".encode().hex().upper()}]
@@ -95,76 +104,32 @@ async def test_F85_a_file_that_is_much_longer_as_statements_is_refused(tmp_path:
             assert "as SQL" in refused.json()["detail"]
 
 
-@define(eq=False)
-class Slow:
-    """The way to an rqlited. It holds an import back until it is released."""
-
-    port: int
-    holds: trio.Event = field(factory=trio.Event)
-    released: trio.Event = field(factory=trio.Event)
-    answered: trio.Event = field(factory=trio.Event)
-
-    async def serve(self, client: trio.SocketStream) -> None:
-        held = False
-
-        async def forth() -> None:
-            nonlocal held
-            async for data in client:
-                if b"/db/execute" in data and b"&transaction" in data:
-                    held = True
-                    self.holds.set()
-                    await self.released.wait()
-                await server.send_all(data)
-            await server.send_eof()
-
-        async def back() -> None:
-            async for data in server:
-                if held:
-                    self.answered.set()
-                await client.send_all(data)
-
-        server = await trio.open_tcp_stream("127.0.0.1", self.port)
-        async with client, server, trio.open_nursery() as nursery:
-            nursery.start_soon(forth)
-            nursery.start_soon(back)
-
-
-@pytest.mark.parametrize("leaves", [False, True], ids=["waits", "leaves"])
+@pytest.mark.parametrize("worker", ["lives", "is killed"])
 async def test_F122_an_import_that_arrives_late_takes_nothing_away(
-    tmp_path: Path, *, leaves: bool
+    tmp_path: Path, worker: str
 ) -> None:
-    """It has seen an empty database. Until rqlited gets it, others have written."""
+    """Writes wait for it. If its worker is gone they go ahead, and then it has no effect."""
     with closing(sqlite3.connect(":memory:")) as made:
         made.executescript("CREATE TABLE t (v); INSERT INTO t VALUES ('imported');")
         file = made.serialize()
-    with rqliteds(tmp_path, "one") as running:
-        await running["one"].ready()
-        way = Slow(running["one"].http)
+
+    async def load() -> None:
+        with suppress(httpx.TransportError):
+            await client.post(IMPORT, content=file)
+
+    async with behind_proxy(tmp_path) as (world, client, proxy):
+        late = proxy.inject(hold="request")
         async with trio.open_nursery() as nursery:
-            (listener, *_) = await nursery.start(
-                partial(trio.serve_tcp, host="127.0.0.1"), way.serve, 0
-            )
-            url = f"http://127.0.0.1:{listener.socket.getsockname()[1]}"
-            async with gateway({("one", "users"): url}) as world, world.client() as client:
-                importing = trio.CancelScope()
-                outcomes: list[str] = []
-
-                async def load() -> None:
-                    async with world.client() as importer:
-                        with importing:
-                            outcomes.append(kind_of(await importer.post(IMPORT, content=file)))
-
-                nursery.start_soon(load)
-                await way.holds.wait()
-                if leaves:
-                    importing.cancel()
-                for sql in ("CREATE TABLE mine (v)", "INSERT INTO mine VALUES (1), (2)"):
-                    assert (await post(client, "exec", sql=sql)).status_code == 200
-                way.released.set()
-                await way.answered.wait()
-                tables = (await post(client, "schema")).json()["tables"]
-                assert [table["name"] for table in tables] == ["mine"]
-                found = await post(client, "query", sql="SELECT count(*) AS n FROM mine")
-                assert found.json()["items"] == [{"n": 2}]
-            assert outcomes == ([] if leaves else ["not-empty"])
-            nursery.cancel_scope.cancel()
+            nursery.start_soon(load)
+            await late.held.wait()
+            if worker == "is killed":
+                world.workers()[0].kill()
+                await world.keeper.until(lambda: len(world.keeper.of(WorkerJoined)) == 2)
+                await prepare(world, "CREATE TABLE mine (v)")
+            else:
+                nursery.start_soon(prepare, world, "CREATE TABLE mine (v)")
+                await trio.sleep(0.2)
+            late.release.set()
+            await late.done.wait()
+        tables = [table["name"] for table in (await post(client, "schema")).json()["tables"]]
+        assert tables == (["mine", "t"] if worker == "lives" else ["mine"])

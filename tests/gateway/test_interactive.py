@@ -3,7 +3,6 @@ rqlited."""
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
 from contextlib import nullcontext
 from pathlib import Path
 
@@ -14,7 +13,7 @@ from attrs import evolve
 from runtime.gateway.routing.sessions import LONG_S, Token
 from runtime.settings.file import SettingsError
 from runtime.settings.load import load
-from tests.gateway.gateway_world import World, databases, kind_of, one_database, post
+from tests.gateway.gateway_world import World, databases, kind_of, one_database, post, prepare
 from tests.gateway.transactions_world import Tx, rows
 
 pytestmark = pytest.mark.real
@@ -27,9 +26,9 @@ SCHEMA = (
 
 
 @pytest.fixture
-async def served(tmp_path: Path) -> AsyncIterator[World]:
-    async with one_database(tmp_path, *SCHEMA) as world:
-        yield world
+async def served(empty: World) -> World:
+    await prepare(empty, *SCHEMA)
+    return empty
 
 
 async def test_R21_own_writes_are_seen_and_others_see_them_after_the_commit(served: World) -> None:
@@ -171,15 +170,17 @@ async def test_R36_nobody_else_can_use_it(served: World) -> None:
 
 
 @pytest.mark.parametrize("announced", [True, False])
-async def test_F195_P36_it_survives_a_snapshot_of_rqlited(served: World, announced: bool) -> None:
-    file = databases[served.keeper.urls["one", "users"]]
-    async with served.client() as client:
+async def test_F195_P36_it_survives_a_snapshot_of_rqlited(tmp_path: Path, announced: bool) -> None:
+    async with one_database(tmp_path, *SCHEMA) as world, world.client() as client:
+        url = world.keeper.urls["one", "users"]
         reader, writer = Tx(client), Tx(client)
         assert await reader.do("SELECT count(*) FROM log") == [[0]]
         await writer.do("INSERT INTO log VALUES ('a')")
-        async with served.host.folds.announced(file) if announced else nullcontext():
-            async with served.client("", base_url=served.keeper.urls["one", "users"]) as rqlited:
-                assert (await rqlited.post("/snapshot")).status_code == 200
+        async with (
+            world.host.folds.announced(databases[url]) if announced else nullcontext(),
+            world.client("", base_url=url) as rqlited,
+        ):
+            assert (await rqlited.post("/snapshot")).status_code == 200
         assert await writer.do("SELECT name FROM t ORDER BY id") == [["Ada"], ["Bob"]]
         assert await reader.do("SELECT name FROM t ORDER BY id") == [["Ada"], ["Bob"]]
         await writer.commit()

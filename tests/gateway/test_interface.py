@@ -3,31 +3,20 @@ real workers, real rqlited."""
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
 from pathlib import Path
 
 import httpx
 import pytest
 
-from tests.gateway.gateway_world import ENDLESS, World, gateway, kind_of, post, rqliteds
+from tests.gateway.gateway_world import ENDLESS, World, gateway, kind_of, post, prepare, rqliteds
 
 pytestmark = pytest.mark.real
 
 
 @pytest.fixture
-async def served(tmp_path: Path) -> AsyncIterator[World]:
-    """The database ``users`` with a table ``t``."""
-    with rqliteds(tmp_path, "one") as running:
-        await running["one"].ready()
-        async with gateway({("one", "users"): running["one"].url}, statements=20) as world:
-            async with world.client() as client:
-                made = await post(
-                    client,
-                    "create-table",
-                    schema="CREATE TABLE t (id INTEGER PRIMARY KEY, v, b BLOB, u UNIQUE)",
-                )
-                assert made.json() == {"rows_affected": 0}
-            yield world
+async def served(empty: World) -> World:
+    await prepare(empty, "CREATE TABLE t (id INTEGER PRIMARY KEY, v, b BLOB, u UNIQUE)")
+    return empty
 
 
 async def count(client: httpx.AsyncClient) -> int:
@@ -124,12 +113,12 @@ async def test_R32_a_transaction_may_mix_definitions_pragmas_and_returning(serve
 async def test_F85_the_statements_of_a_transaction_are_bounded(served: World) -> None:
     async with served.client() as client:
         assert (
-            kind_of(await post(client, "transaction", queries=["DELETE FROM t"] * 21))
+            kind_of(await post(client, "transaction", queries=["DELETE FROM t"] * 1001))
             == "too-many-statements"
         )
         assert kind_of(await post(client, "transaction", queries=[])) == "bad-request"
         assert (
-            await post(client, "transaction", queries=["DELETE FROM t"] * 20)
+            await post(client, "transaction", queries=["DELETE FROM t"] * 1000)
         ).status_code == 200
 
 

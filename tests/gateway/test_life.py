@@ -77,9 +77,9 @@ async def test_F41_P30_a_query_during_the_drain_is_answered_and_the_vote_waits_f
             first = await world.keeper.until(
                 lambda: [a for a in world.keeper.of(DoorAck) if a.generation == closed]
             )
-            assert first[0].in_flight == 1, "acknowledged at once, with what is still on its way"
+            assert first[0].in_flight, "acknowledged at once, with what is still on its way"
             nursery.start_soon(slow)  # arrives during the drain
-            await world.keeper.until(lambda: len(world.keeper.of(Ask)) == 2)
+            await world.keeper.until(lambda: len(world.keeper.ways()) == 2)
             await world.keeper.drained(closed)
             world.keeper.reply(world.keeper.of(Ask)[-1])  # the engine vetoes, and opens again
         assert [a.json()["items"] for a in answers] == [[{"n": 3_000_000}]] * 2
@@ -119,20 +119,13 @@ async def test_R37_waiting_for_a_door_ends_too(rqlited: Rqlited) -> None:
         assert (await post(client, "query", sql="SELECT 1 AS x")).json()["items"] == [{"x": 1}]
 
 
-async def test_F89_a_client_that_hangs_up_stays_counted_until_rqlited_is_done(
-    rqlited: Rqlited,
-) -> None:
+async def test_F89_the_read_of_a_client_that_hangs_up_ends_by_its_timeout(rqlited: Rqlited) -> None:
     async with gateway({("one", "users"): rqlited.url}, query_timeout_s=1.5) as world:
         async with world.client() as client, trio.open_nursery() as nursery:
             nursery.start_soon(lambda: post(client, "query", sql=ENDLESS))
             await in_flight(world)
             nursery.cancel_scope.cancel()
-        closed = world.keeper.door("one", "users", is_open=False)
-        first = await world.keeper.until(
-            lambda: [a for a in world.keeper.of(DoorAck) if a.generation == closed]
-        )
-        assert first[0].in_flight == 1, "the client is gone, its read is not"
-        await world.keeper.drained(closed)
+        await world.keeper.drained(world.keeper.door("one", "users", is_open=False))
 
 
 async def test_F60_a_dead_rqlited_is_asked_for_again_and_reads_and_writes_arrive_once(

@@ -15,6 +15,7 @@ from attrs import frozen
 
 from runtime.gateway.frames import Ask, Believe, Used
 from runtime.gateway.routing.liveness import SILENT_S
+from runtime.gateway.routing.replica import LEASE_S
 from tests.gateway.gateway_world import ENDLESS, Rqlited, World, gateway, kind_of, post, rqliteds
 from tests.gateway.pair_world import USERS, certificate
 
@@ -80,10 +81,12 @@ async def insert(client: httpx.AsyncClient, value: str, *, key: str = "") -> htt
     return await client.post("/v1/database/exec", json=body, headers=headers)
 
 
-@pytest.mark.parametrize("consistency", ["none", "weak", "strong"])
+@pytest.mark.parametrize("consistency", ["weak", "strong"])
 async def test_F160_a_read_is_answered_by_another_member(tmp_path: Path, consistency: str) -> None:
     async with members(tmp_path) as two, two.own.client() as client:
         with stopped(two.still), trio.fail_after(WITHIN):
+            await trio.sleep(LEASE_S)
+            assert await values(client, consistency="none") == ["own"], "it needs no rqlited"
             assert await values(client, consistency=consistency) == ["other"]
             asks = two.asks()
             assert await values(client, consistency=consistency) == ["other"]
@@ -99,29 +102,28 @@ async def test_F160_F86_a_write_goes_to_another_member_only_if_it_cannot_happen_
 ) -> None:
     async with members(tmp_path) as two, two.own.client() as client:
         with stopped(two.still), trio.fail_after(WITHIN):
-            async with trio.open_nursery() as nursery:
-
-                async def plain() -> None:
-                    answer = await insert(client, "plain")
-                    assert kind_of(answer) == "may-have-committed"
-                    assert answer.json()["may_have_committed"] is True
-
-                async def keyed() -> None:
-                    answer = await insert(client, "keyed", key="once")
-                    assert answer.json() == {"rows_affected": 1, "last_insert_id": 2}
-
-                nursery.start_soon(plain)
-                nursery.start_soon(keyed)
+            answer = await insert(client, "plain")
+            assert kind_of(answer) == "may-have-committed"
+            assert answer.json()["may_have_committed"] is True
             assert (await insert(client, "later")).status_code == 200
             async with two.other.client() as there:
-                assert await values(there) == ["other", "keyed", "later"]
+                assert await values(there) == ["other", "later"]
 
 
-async def test_F160_F107_a_write_that_waits_for_a_connection_has_not_happened(
+async def test_F160_F86_a_write_with_a_key_goes_to_another_member(tmp_path: Path) -> None:
+    async with members(tmp_path) as two, two.own.client() as client:
+        with stopped(two.still), trio.fail_after(WITHIN):
+            answer = await insert(client, "keyed", key="once")
+            assert answer.json() == {"rows_affected": 1, "last_insert_id": 2}
+            async with two.other.client() as there:
+                assert await values(there) == ["other", "keyed"]
+
+
+async def test_F160_F107_a_write_that_waits_for_the_writer_has_not_happened(
     tmp_path: Path,
 ) -> None:
     """So another member carries it out, also without a key."""
-    async with members(tmp_path, connections=1) as two, two.own.client() as client:
+    async with members(tmp_path) as two, two.own.client() as client:
         outcomes: list[int] = []
 
         async def write(value: str) -> None:
@@ -131,6 +133,7 @@ async def test_F160_F107_a_write_that_waits_for_a_connection_has_not_happened(
             async with trio.open_nursery() as nursery:
                 for n in range(20):
                     nursery.start_soon(write, str(n))
+                    await trio.sleep(0 if n else SILENT_S / 2)  # the first has a batch of its own
         assert sorted(outcomes) == [200] * 19 + [503]
         async with two.other.client() as there:
             assert len(await values(there)) == 1 + 19
@@ -143,15 +146,17 @@ async def test_F160_a_long_statement_is_no_standstill(tmp_path: Path) -> None:
             answer = await post(client, "query", sql=ENDLESS)
             assert kind_of(answer) == "query-timeout"
 
+        asks = two.asks()
         async with trio.open_nursery() as nursery:
             for _ in range(4):
                 nursery.start_soon(read)
-        assert two.asks() == 0
+        assert two.asks() == asks
 
 
 async def test_F160_nothing_is_given_up_while_nobody_else_can_answer(tmp_path: Path) -> None:
     async with members(tmp_path) as two, two.own.client() as client:
         del two.own.keeper.others[USERS]
+        asks = two.asks()
         async with trio.open_nursery() as nursery:
             with stopped(two.still):
 
@@ -159,7 +164,7 @@ async def test_F160_nothing_is_given_up_while_nobody_else_can_answer(tmp_path: P
                     assert (await insert(client, "patient")).status_code == 200
 
                 nursery.start_soon(write)
-                await two.own.keeper.until(lambda: two.asks() > 1)
+                await two.own.keeper.until(lambda: two.asks() > asks + 1)
         assert await values(client) == ["own", "patient"]
 
 
@@ -172,5 +177,6 @@ async def test_F160_F93_a_forwarded_query_goes_back_and_to_the_next_member(tmp_p
             third.keeper.hops[USERS] = [(two.own.hop, two.other.hop)]
             assert await values(client) == ["own"]
             with stopped(two.still), trio.fail_after(WITHIN):
+                await trio.sleep(LEASE_S)
                 assert await values(client) == ["other"]
                 assert (await insert(client, "keyed", key="once")).status_code == 200

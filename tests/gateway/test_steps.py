@@ -8,7 +8,7 @@ import pytest
 import trio
 
 from runtime.gateway.routing.sandboxes import SESSIONS
-from tests.gateway.gateway_world import one_database
+from tests.gateway.gateway_world import World, one_database, prepare
 from tests.gateway.transactions_world import Tx, rows
 
 pytestmark = pytest.mark.real
@@ -22,8 +22,9 @@ SLOW = f"SELECT count(*) FROM {ONES} a JOIN {ONES} b ON a.value = b.value"
 LONG = "INSERT INTO t(name) VALUES ('ghost')" + ",(NULL)" * 6000
 
 
-async def test_F196_a_late_copy_of_a_step_has_no_effect(tmp_path: Path) -> None:
-    async with one_database(tmp_path, *LOG) as world, world.client() as client:
+async def test_F196_a_late_copy_of_a_step_has_no_effect(empty: World) -> None:
+    await prepare(empty, *LOG)
+    async with empty.client() as client:
         tx = Tx(client)
         await tx.do("INSERT INTO log VALUES ('one')")
         await tx.do("INSERT INTO log VALUES ('two')")
@@ -33,9 +34,10 @@ async def test_F196_a_late_copy_of_a_step_has_no_effect(tmp_path: Path) -> None:
         assert await rows(client, "SELECT what FROM log") == [["one"], ["two"]]
 
 
-async def test_R36_nobody_sees_the_steps_of_others(tmp_path: Path) -> None:
+async def test_R36_nobody_sees_the_steps_of_others(empty: World) -> None:
     told: list[object] = []
-    async with one_database(tmp_path, *LOG) as world, world.client() as client:
+    await prepare(empty, *LOG)
+    async with empty.client() as client:
         for _ in range(2):
             one, ended = Tx(client), trio.Event()
             if (await one.send("INSERT INTO log VALUES (1)")).status_code != 200:

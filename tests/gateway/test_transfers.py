@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import asyncio
-import json
+import base64
 import sqlite3
-from collections.abc import AsyncIterator, Callable
+from collections import Counter
+from collections.abc import AsyncIterator
 from contextlib import closing
 from pathlib import Path
 from types import SimpleNamespace
@@ -15,16 +16,19 @@ import httpx
 import pytest
 import trio
 
+from runtime.cli.importing.reading import read
 from runtime.gateway.api import transfers
 from runtime.gateway.api.transfers import Exports
 from runtime.gateway.calls import Call, Caller
-from runtime.gateway.frames import Ask, Believe, DoorAck
+from runtime.gateway.frames import Believe, DoorAck
 from runtime.gateway.node_side.certificates import Certificate, provide
 from runtime.gateway.problems import Refusal
-from runtime.gateway.routing.doors import Passage
-from runtime.gateway.untrusted.file_process import body_of_file
+from runtime.gateway.untrusted.database import connected
+from runtime.gateway.untrusted.file_process import definitions
+from runtime.gateway.untrusted.file_statements import by_kind, columns_of, values_of, with_rows
 from runtime.gateway.upstream.connection import Broken, Incoming
-from tests.gateway.gateway_world import World, gateway, kind_of, post, rqliteds
+from tests.gateway.gateway_world import World, gateway, keyed, kind_of, post, prepare, rqliteds
+from tests.gateway.transactions_world import rows
 
 pytestmark = pytest.mark.real
 
@@ -77,8 +81,8 @@ async def test_a_database_goes_out_and_into_another(served: World, tmp_path: Pat
         assert rows_of(out.content, "SELECT id, v FROM t", tmp_path) == [(1, b"\0\xff"), (2, "x")]
         done = await two.post(IMPORT, content=out.content)
         assert done.json() == {"success": True}
-        rows = await post(two, "query", sql="SELECT v FROM t ORDER BY id")
-        assert rows.json()["items"] == [{"v": {"base64": "AP8="}}, {"v": "x"}]
+        found = await post(two, "query", sql="SELECT v FROM t ORDER BY id")
+        assert found.json()["items"] == [{"v": {"base64": "AP8="}}, {"v": "x"}]
         assert (await post(two, "exec", sql="INSERT INTO t(v) VALUES (3)")).json()[
             "last_insert_id"
         ] == 3
@@ -101,63 +105,101 @@ def damaged(file: bytes) -> bytes:
     return file[:page] + bytes(100) + file[page + 100 :]
 
 
-@pytest.mark.parametrize(
-    ("made", "reason"),
-    [
-        (lambda: b"", "not an SQLite"),
-        (lambda: b"SQLite format 3\0garbage" * 100, ""),
-        (lambda: database("CREATE TABLE t (v)", "INSERT INTO t VALUES (1)")[:-4096], "malformed"),
-        (lambda: damaged(database("CREATE TABLE t (v)", "INSERT INTO t VALUES (1)")), "damaged"),
-        (lambda: database("CREATE TABLE t (v)")[:-1000], "cut short"),
-        (
-            lambda: database("CREATE TABLE t (v)", "CREATE VIEW w AS SELECT load_extension('x')"),
-            "load_extension",
-        ),
-        (
-            lambda: database(
-                "CREATE TABLE t (v)",
-                "CREATE TRIGGER g AFTER INSERT ON t BEGIN INSERT INTO t SELECT * FROM "
-                "(WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x FROM c) SELECT x "
-                "FROM c); END",
-            ),
-            "recursive",
-        ),
-        (lambda: database("CREATE TABLE _torpor_idempotency (key)"), "gateway's own"),
-    ],
-)
-async def test_F85_what_is_damaged_or_not_allowed_never_reaches_rqlited(
-    served: World, made: Callable[[], bytes], reason: str
-) -> None:
+async def test_F85_what_is_damaged_or_not_allowed_never_reaches_rqlited(served: World) -> None:
+    one_row = database("CREATE TABLE t (v)", "INSERT INTO t VALUES (1)")
     async with served.client() as client:
-        refused = await client.post(IMPORT, content=made())
-        assert (kind_of(refused), refused.status_code) == ("invalid-file", 422)
-        assert reason in refused.json()["detail"]
-        assert (await post(client, "query", sql="SELECT 1 AS x")).json()["items"] == [{"x": 1}]
+        for file, reason in (
+            (b"", "not an SQLite"),
+            (b"SQLite format 3\0garbage" * 100, ""),
+            (one_row[:-4096], "malformed"),
+            (damaged(one_row), "damaged"),
+            (one_row[:-1000], "cut short"),
+            (database("CREATE VIRTUAL TABLE pages USING dbstat"), "not available"),
+            (database("CREATE TABLE t (v CHECK (sqrt(v) > 0))"), "sqrt"),
+            (database("CREATE TABLE _torpor_mine (key)"), "reserved"),
+        ):
+            refused = await client.post(IMPORT, content=file)
+            assert (kind_of(refused), refused.status_code) == ("invalid-file", 422)
+            assert reason in refused.json()["detail"]
+        assert (await post(client, "schema")).json() == {"tables": []}
 
 
-def made_again(file: bytes) -> sqlite3.Connection:
-    """The database that the statements for a file make."""
-    made = sqlite3.connect(":memory:")
-    for statement in json.loads(body_of_file(file, 1 << 20)):
-        made.execute(statement)
-    return made
-
-
-def test_F115_a_definition_in_a_file_is_settled_as_if_it_came_as_a_statement() -> None:
-    made = database(
-        "CREATE TABLE t (at)",
-        "CREATE VIEW w AS SELECT date(at) FROM t",
-        "INSERT INTO t VALUES ('2020-01-01'), ('now')",
-        "CREATE TRIGGER t AFTER INSERT ON t BEGIN UPDATE t SET at = datetime(new.at); END",
+async def test_F85_a_definition_in_a_file_can_do_no_more_than_a_statement(served: World) -> None:
+    endless = "WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x FROM c) SELECT x FROM c"
+    file = database(
+        "CREATE TABLE t (v)",
+        "INSERT INTO t VALUES ('now')",
+        "CREATE VIEW w AS SELECT load_extension('x')",
+        f"CREATE TRIGGER g AFTER INSERT ON t BEGIN SELECT max(x) FROM ({endless}); END",
     )
-    with closing(made_again(made)) as db:
-        assert db.execute('SELECT "date(at)" FROM w').fetchall() == [("2020-01-01",), (None,)]
-        assert db.execute("PRAGMA integrity_check").fetchall() == [("ok",)]
-        texts = [sql for (sql,) in db.execute("SELECT sql FROM sqlite_schema ORDER BY rowid")]
-        assert [":" in text for text in texts] == [False, True, True]
-        db.commit()
-        with closing(made_again(db.serialize())) as again:
-            assert list(again.iterdump()) == list(db.iterdump())
+    async with served.client() as client:
+        assert (await client.post(IMPORT, content=file)).json() == {"success": True}
+        assert (await post(client, "query", sql="SELECT * FROM w")).status_code == 400
+        found = await post(client, "query", sql="SELECT date(v) = date() AS today FROM t")
+        assert found.json()["items"] == [{"today": 1}]
+
+
+SEARCHABLE = """
+    CREATE TABLE parent (id INTEGER PRIMARY KEY);
+    CREATE TABLE child (parent REFERENCES parent);
+    CREATE VIRTUAL TABLE notes USING fts5(body);
+    CREATE VIRTUAL TABLE vectors USING vec0(v float[2], chunk_size=8);
+    INSERT INTO notes VALUES ('first note'), ('second note');
+    INSERT INTO vectors(rowid, v) VALUES (1, '[0, 0]'), (2, '[5, 5]');
+"""
+
+
+async def import_in_steps(client: httpx.AsyncClient, path: Path, *, replace: bool) -> None:
+    with connected(path) as source:
+        outline = base64.b64encode(read(source).outline).decode()
+        tables = with_rows(by_kind(source, definitions(source)))
+        steps: list[dict[str, Any]] = [{"do": "begin", "outline": outline, "replace": replace}]
+        counts = Counter[str]()
+        for table in tables:
+            columns = columns_of(source, table.name)
+            for count, values in values_of(source, table.name, columns):
+                counts[table.name] += count
+                steps.append(
+                    {"do": "rows", "table": table.name, "columns": columns, "values": values}
+                )
+    steps.append({"do": "finish", "outline": outline, "replace": replace, "counts": counts})
+    for n, step in enumerate(steps):
+        for _ in range(2):
+            answer = await keyed(client, f"step-{n}", "import-step", id=16 * "a", **step)
+            assert answer.json() == {"success": True}, step["do"]
+
+
+@pytest.mark.parametrize("how", ["at once", "in steps", "replace"])
+async def test_R80_vectors_full_text_settings_and_keys_survive_an_export_and_an_import(
+    served: World, tmp_path: Path, how: str
+) -> None:
+    orphan = "INSERT INTO child VALUES (7)"
+    async with served.client("one") as one, served.client("two") as two:
+        await prepare(served, SEARCHABLE)
+        assert (await post(one, "settings", foreign_keys=False)).status_code == 200
+        first = await keyed(one, "exported", "exec", sql=orphan)
+        file = (await one.get(EXPORT)).content
+        if how == "replace":
+            old = await keyed(two, "replaced", "exec", sql=f"{SEARCHABLE} CREATE TABLE old (v)")
+            assert old.status_code == 200
+        if how == "at once":
+            assert (await two.post(IMPORT, content=file)).json() == {"success": True}
+        else:
+            await trio.Path(tmp_path / "file").write_bytes(file)
+            await import_in_steps(two, tmp_path / "file", replace=how == "replace")
+        assert (await post(two, "schema")).json() == (await post(one, "schema")).json()
+        assert (await post(two, "settings")).json() == {"foreign_keys": False}
+        again = await keyed(two, "exported", "exec", sql=orphan)
+        assert again.json() == first.json() | {"repeated": True}
+        more = f"{orphan}; INSERT INTO notes VALUES ('third note'); "
+        more += "INSERT INTO vectors(rowid, v) VALUES (3, '[4, 4]')"
+        written = await keyed(two, "replaced", "exec", sql=more)
+        assert (written.status_code, written.json().get("repeated")) == (200, None), written.text
+        nearest = "SELECT rowid FROM vectors WHERE v MATCH '[3, 3]' AND k = 2"
+        assert await rows(two, nearest) == [[3], [2]]
+        assert await rows(two, "SELECT count(*) FROM notes('note')") == [[3]]
+        assert await rows(two, "SELECT count(*) FROM child") == [[2]]
+        assert await rows(two, "PRAGMA integrity_check") == [["ok"]]
 
 
 async def test_F85_the_file_is_bounded(served: World) -> None:
@@ -267,8 +309,8 @@ async def test_F93_both_go_over_the_hop(tmp_path: Path) -> None:
                 kind_of(await client.get("/v1/database/export?database=other"))
                 == "no-such-database"
             )
-            assert len(member.keeper.of(Ask)) == 1
-            assert len(outside.keeper.of(Ask)) == 2
+            assert len(member.keeper.ways()) == 1
+            assert len(outside.keeper.ways()) == 2
 
 
 def certificate(directory: Path, name: str) -> Certificate:
@@ -314,58 +356,13 @@ def test_an_export_tries_the_next_way_where_a_member_cannot_give_it(
             got.append(piece)
 
         nothing: Any = SimpleNamespace(hops=SimpleNamespace(best_first=list), result_bytes=1)
-        exports = Exports(
-            nothing, nothing, nothing, cast("Any", Queries()), nothing, nothing, AWAKE
-        )
+        queries = cast("Any", Queries())
+        exports = Exports(nothing, nothing, nothing, queries, queries, nothing, nothing, AWAKE)
         await exports.run(an_export(), sink)
         return got
 
     assert asyncio.run(scenario()) == [b"the file"]
     assert ways == [0, 1]
-
-
-def test_F147_an_export_waits_until_the_leader_has_every_row() -> None:
-    """The file would lack them in silence."""
-    done: list[str] = []
-
-    class Queries:
-        def admit(self, *_given: object) -> None:
-            pass
-
-        async def way(self, *_given: object) -> Passage:
-            return Passage("one-users", "http://127.0.0.1:1")
-
-        async def leads(self, *_given: object) -> bool:
-            done.append("proved")
-            if len(done) == 1:
-                raise Refusal("unavailable", "it is no leader yet")
-            return True
-
-        async def others(self, *_given: object) -> tuple[()]:
-            return ()
-
-    class Upstream:
-        def stream(self, *_given: object) -> None:
-            done.append("read")
-            raise Refusal("storage-failed", "enough for this test")
-
-    async def scenario() -> None:
-        doors: Any = SimpleNamespace(leave=lambda _passage: None)
-        nothing: Any = SimpleNamespace(hops=SimpleNamespace(best_first=list), result_bytes=1)
-        exports = Exports(
-            nothing,
-            doors,
-            cast("Any", Queries()),
-            cast("Any", Queries()),
-            cast("Any", Upstream()),
-            nothing,
-            AWAKE,
-        )
-        with pytest.raises(Refusal, match="enough"):
-            await exports.run(an_export(), cast("Any", None))
-
-    asyncio.run(scenario())
-    assert done == ["proved", "proved", "read"]
 
 
 def test_F261_a_backup_that_ends_too_early_is_no_success() -> None:

@@ -35,13 +35,13 @@ Lost = Literal["", "request", "answer"]
 
 @define(eq=False)
 class Link:
-    """The way to one member. ``lost``: the next INSERT that is passed on to it ends its connection,
-    before the member has it or after. ``inserts``: how many were passed on."""
+    """The way to one member. ``lost``: the next batch that is passed on to it ends its connection,
+    before the member has it or after. ``batches``: how many were passed on."""
 
     member: Rqlited
     port: int = field(factory=lambda: free_port("127.0.0.1"))
     lost: Lost = ""
-    inserts: int = 0
+    batches: int = 0
 
     async def serve(self, asker: trio.SocketStream) -> None:
         async with asker:
@@ -56,8 +56,8 @@ class Link:
                 try:
                     await member.send_all(first)
                     while data := await asker.receive_some():
-                        if first == _FORWARDS and b"INSERT" in data:
-                            self.inserts += 1
+                        if first == _FORWARDS and b"batches = batches + 1" in data:
+                            self.batches += 1
                             lost, self.lost = self.lost, ""
                             if lost == "request":
                                 break
