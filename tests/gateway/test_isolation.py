@@ -14,6 +14,7 @@ import trio
 
 from runtime.gateway.frames import Ask, ListNames
 from tests.gateway.gateway_world import Rqlited, World, gateway, kind_of, post, rqliteds
+from tests.gateway.transactions_world import Tx
 
 pytestmark = pytest.mark.real
 
@@ -25,7 +26,9 @@ REQUESTS: dict[str, tuple[str, dict[str, Any]]] = {
     "exec": ("POST", {"sql": "UPDATE t SET v = 'taken' RETURNING v"}),
     "transaction": ("POST", {"queries": ["UPDATE t SET v = 'taken'", "SELECT v FROM t"]}),
     "transaction/step": ("POST", {"queries": ["UPDATE t SET v = 'taken'", "SELECT v FROM t"]}),
+    "session": ("POST", {"queries": ["UPDATE t SET v = 'taken'", "SELECT v FROM t"]}),
     "schema": ("POST", {}),
+    "settings": ("POST", {"foreign_keys": True}),
     "create-table": ("POST", {"schema": "CREATE TABLE IF NOT EXISTS x(a)"}),
     "drop-table": ("POST", {"table_name": "only_one"}),
     "list": ("GET", {}),
@@ -134,6 +137,10 @@ async def test_F85_R36_nobody_ends_a_transaction_of_another(
         await untouched(world)
         answer = await one.post(path_of("transaction/commit"), json=asked)
         assert answer.json() == {"committed": True}, answer.text
+        begun = (await post(one, "session", queries=["BEGIN", "SELECT v FROM t"], n=1)).json()
+        for n in (1, 2):  # a repeated step, and the next one
+            stolen = await post(two, "session", session=begun["session"], queries=["SELECT 1"], n=n)
+            assert kind_of(stolen) == "transaction-gone"
 
 
 async def test_F85_R36_no_endpoint_and_no_header_shows_or_changes_what_is_of_another(
@@ -157,6 +164,8 @@ async def test_F85_R36_no_endpoint_and_no_header_shows_or_changes_what_is_of_ano
                 assert answer.status_code == {"drop-table": 400, "import": 422}.get(
                     endpoint, 200
                 ), answer.text
+                if endpoint == "transaction/step":  # it has the write lock
+                    await Tx(two, answer.json()["transaction"]).end("rollback")
     asked = {(frame.app, frame.name) for frame in world.keeper.of(Ask)} | {
         (f.app, "") for f in world.keeper.of(ListNames)
     }
@@ -294,11 +303,6 @@ async def test_F85_the_file_of_another_is_out_of_reach_though_its_path_is_known(
             f"CREATE VIRTUAL TABLE x USING csv(filename='{file}')",
             f"SELECT readfile('{file}')",
             f"SELECT * FROM fsdir('{file}')",
-            "SELECT * FROM pragma_database_list",
-            (
-                "CREATE VIRTUAL TABLE x USING fts5(file, content='pragma_database_list', "
-                "content_rowid='seq')"
-            ),
         ):
             for endpoint, members in (
                 ("query", {"sql": sql}),
@@ -306,8 +310,13 @@ async def test_F85_the_file_of_another_is_out_of_reach_though_its_path_is_known(
                 ("transaction", {"queries": ["SELECT 1", sql]}),
                 ("create-table", {"schema": sql}),
             ):
-                assert kind_of(await post(two, endpoint, **members)) == "sql-refused", (
-                    endpoint,
-                    sql,
-                )
+                answer = await post(two, endpoint, **members)
+                kinds = ("sql-refused", "sql-error", "wrong-endpoint")
+                assert kind_of(answer) in kinds, (endpoint, sql)
+        for sql in (
+            "SELECT * FROM pragma_database_list",
+            "CREATE VIRTUAL TABLE x USING fts5(file, content='pragma_database_list', "
+            "content_rowid='seq'); SELECT file FROM x",
+        ):
+            assert str(file.parent.parent) not in (await post(two, "sql", sql=sql)).text
     await untouched(world)

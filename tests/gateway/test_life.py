@@ -144,11 +144,12 @@ async def test_F60_a_dead_rqlited_is_asked_for_again_and_reads_and_writes_arrive
         async with trio.open_nursery() as nursery:
             nursery.start_soon(send, "exec", "INSERT INTO t VALUES (1)")
             nursery.start_soon(send, "query", "SELECT 1 AS x")
-            ask = await world.keeper.until(lambda: world.keeper.of(Ask)[asked:])
+            await world.keeper.until(lambda: world.keeper.of(Ask)[asked:])
             rqlited.start()
             await rqlited.ready()
             world.keeper.silent = False
-            world.keeper.reply(ask[0])
+            for ask in world.keeper.of(Ask)[asked:]:
+                world.keeper.reply(ask)
         assert answers["exec"].json()["rows_affected"] == 1
         assert answers["query"].json()["items"] == [{"x": 1}]
         assert (await post(client, "query", sql="SELECT count(*) AS n FROM t")).json()["items"] == [
