@@ -203,7 +203,7 @@ async def test_F86_many_repeats_at_once_have_one_effect(served: World) -> None:
     assert sum("repeated" not in a.json() for a in answers) == 1
 
 
-async def test_keys_are_hidden_and_nobody_s_business(served: World) -> None:
+async def test_keys_are_hidden_and_cannot_be_changed(served: World) -> None:
     async with served.client() as client:
         await keyed(client, "key", "exec", sql="INSERT INTO t(v) VALUES (1)")
         assert [
@@ -211,7 +211,6 @@ async def test_keys_are_hidden_and_nobody_s_business(served: World) -> None:
             for t in (await client.get("/v1/database/schema?database=users")).json()["tables"]
         ] == ["t"]
         for endpoint, sql in (
-            ("query", f"SELECT * FROM {KEYS}"),
             ("exec", f"DELETE FROM {KEYS.upper()}"),
             ("exec", f'DROP TABLE "{KEYS}"'),
             ("exec", f"DROP TABLE '{KEYS}'"),

@@ -13,7 +13,6 @@ import trio
 
 from runtime.gateway.frames import WorkerJoined
 from tests.gateway.gateway_world import (
-    World,
     gateway,
     kind_of,
     one_database,
@@ -29,10 +28,10 @@ pytestmark = pytest.mark.real
 IMPORT = "/v1/database/import?database=users"
 
 
-async def test_an_import_brings_in_everything_exactly(empty: World, tmp_path: Path) -> None:
+async def test_an_import_brings_in_everything_exactly(tmp_path: Path) -> None:
     """Values, rowids, sequences, statistics, and the contents of virtual tables, which work."""
     file = the_file(tmp_path)
-    async with empty.client() as client:
+    async with one_database(tmp_path) as world, world.client() as client:
         assert (await client.post(IMPORT, content=file)).json() == {"success": True}
         for name in ("db.sqlite", "db.sqlite-wal"):  # an export would give new rowids
             shutil.copy(tmp_path / "one" / name, tmp_path)
@@ -50,18 +49,20 @@ async def test_an_import_brings_in_everything_exactly(empty: World, tmp_path: Pa
         found = await post(client, "query", sql="SELECT id FROM boxes WHERE a >= 7 AND b <= 7")
         assert sorted(row["id"] for row in found.json()["items"]) == [7, 1000]
         sql = "INSERT INTO seen VALUES ('new')"
+        assert "FOREIGN KEY" in (await post(client, "exec", sql=sql)).json()["detail"]
+        await post(client, "settings", foreign_keys=False)
         assert (await post(client, "exec", sql=sql)).status_code == 200
         found = await post(client, "query", sql="SELECT id FROM counted WHERE v = 'new'")
         assert found.json()["items"] == [{"id": 4}], "no id is given twice"
 
 
-async def test_a_file_in_UTF_16_comes_in(empty: World, tmp_path: Path) -> None:
+async def test_a_file_in_UTF_16_comes_in(tmp_path: Path) -> None:
     path = tmp_path / "wide.db"
     with closing(sqlite3.connect(path)) as made:
         made.executescript("PRAGMA encoding = 'UTF-16le'; CREATE TABLE \"tü\" (v);")
         made.execute('INSERT INTO "tü" VALUES (?)', ("grüße 🦊",))
         made.commit()
-    async with empty.client() as client:
+    async with one_database(tmp_path) as world, world.client() as client:
         assert (await client.post(IMPORT, content=path.read_bytes())).status_code == 200
         found = await post(client, "query", sql='SELECT v, hex(v) AS h FROM "tü"')
         assert found.json()["items"] == [{"v": "grüße 🦊", "h": "grüße 🦊".encode().hex().upper()}]

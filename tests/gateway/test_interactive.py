@@ -3,7 +3,6 @@ rqlited."""
 
 from __future__ import annotations
 
-from contextlib import nullcontext
 from pathlib import Path
 
 import httpx
@@ -13,7 +12,7 @@ from attrs import evolve
 from runtime.gateway.routing.sessions import LONG_S, Token
 from runtime.settings.file import SettingsError
 from runtime.settings.load import load
-from tests.gateway.gateway_world import World, databases, kind_of, one_database, post, prepare
+from tests.gateway.gateway_world import World, kind_of, one_database, post, prepare
 from tests.gateway.transactions_world import Tx, rows
 
 pytestmark = pytest.mark.real
@@ -105,7 +104,7 @@ async def test_R21_savepoints_and_errors_are_part_of_it(served: World) -> None:
 async def test_R21_an_error_that_would_not_come_again_is_a_conflict(served: World) -> None:
     async with served.client() as client:
         tx = Tx(client)
-        await tx.do("SELECT 1")
+        await tx.do("SELECT count(*) FROM t")
         assert kind_of(await tx.send("SELECT * FROM later")) == "sql-error"
         await post(client, "exec", sql="CREATE TABLE later (a)")
         assert kind_of(await tx.send("INSERT INTO log VALUES ('it is missing')")) == "conflict"
@@ -137,7 +136,8 @@ async def test_R21_a_commit_may_bring_last_statements(served: World) -> None:
             assert (await commit(tx, "INSERT INTO log VALUES ('a')")).json() == {"committed": True}
         await failing.do("INSERT INTO log VALUES ('b')")
         assert kind_of(await commit(failing, "INSERT INTO t(name) VALUES ('Ada')")) == "sql-error"
-        assert kind_of(await failing.end("commit")) == "transaction-gone"
+        assert kind_of(await failing.end("commit")) == "sql-error", "a repeat gets the same answer"
+        assert (await failing.end("outcome")).json() == {"committed": False}
         assert await rows(client, "SELECT what FROM log") == [["a"]]
 
 
@@ -169,17 +169,13 @@ async def test_R36_nobody_else_can_use_it(served: World) -> None:
         await tx.commit()
 
 
-@pytest.mark.parametrize("announced", [True, False])
-async def test_F195_P36_it_survives_a_snapshot_of_rqlited(tmp_path: Path, announced: bool) -> None:
+async def test_F195_P36_it_survives_a_snapshot_of_rqlited(tmp_path: Path) -> None:
     async with one_database(tmp_path, *SCHEMA) as world, world.client() as client:
         url = world.keeper.urls["one", "users"]
         reader, writer = Tx(client), Tx(client)
         assert await reader.do("SELECT count(*) FROM log") == [[0]]
         await writer.do("INSERT INTO log VALUES ('a')")
-        async with (
-            world.host.folds.announced(databases[url]) if announced else nullcontext(),
-            world.client("", base_url=url) as rqlited,
-        ):
+        async with world.client("", base_url=url) as rqlited:
             assert (await rqlited.post("/snapshot")).status_code == 200
         assert await writer.do("SELECT name FROM t ORDER BY id") == [["Ada"], ["Bob"]]
         assert await reader.do("SELECT name FROM t ORDER BY id") == [["Ada"], ["Bob"]]

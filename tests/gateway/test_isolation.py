@@ -315,8 +315,10 @@ async def test_F85_the_file_of_another_is_out_of_reach_though_its_path_is_known(
                 assert kind_of(answer) in kinds, (endpoint, sql)
         for sql in (
             "SELECT * FROM pragma_database_list",
-            "CREATE VIRTUAL TABLE x USING fts5(file, content='pragma_database_list', "
-            "content_rowid='seq'); SELECT file FROM x",
+            (
+                "CREATE VIRTUAL TABLE x USING fts5(file, content='pragma_database_list', "
+                "content_rowid='seq'); SELECT file FROM x"
+            ),
         ):
             assert str(file.parent.parent) not in (await post(two, "sql", sql=sql)).text
     await untouched(world)

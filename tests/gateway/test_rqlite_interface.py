@@ -60,9 +60,9 @@ async def test_R31_values_and_forms_of_rows(both: Both) -> None:
     )
     await both.compare(
         ("execute", f"CREATE TABLE t ({columns})"),
-        ("execute", [insert, 1, 1.5, "é", [0, 255, 7], True, "2020-01-02", 1_600_000_000, "x"]),
-        ("execute", [insert, 2**62, 2, "", [], 0, None, "2020-01-02 03:04:05.5", 5]),
-        ("execute", "INSERT INTO t(i, b) VALUES (3, x'deadbeef')"),
+        ("execute", [insert, 1, 1.5, "é", None, True, "2020-01-02", 1_600_000_000, "x"]),
+        ("execute", [insert, 2**62, 2, "", None, 0, None, "2020-01-02 03:04:05.5", 5]),
+        ("execute", "INSERT INTO t(i, b) VALUES (0, x''), (3, x'deadbeef')"),
         *(
             (f"{operation}?{options}", read)
             for operation in ("query", "request")
@@ -73,8 +73,8 @@ async def test_R31_values_and_forms_of_rows(both: Both) -> None:
 
 
 async def test_R30_R32_writes_errors_and_transactions(both: Both) -> None:
-    """Inserts come last in each request: rqlite repeats the last id and count of its connection
-    for other statements, and the gateway leaves them out."""
+    """All writes here are inserts. For other ones rqlite repeats the last id of its connection,
+    which may be another client's, and the gateway leaves it out (F117)."""
     add = "INSERT INTO t(v) VALUES (?)"
     await both.compare(
         ("execute", "CREATE TABLE t (id INTEGER PRIMARY KEY, v TEXT UNIQUE)"),
@@ -88,6 +88,8 @@ async def test_R30_R32_writes_errors_and_transactions(both: Both) -> None:
         ("request?associative", [add, "j"], "SELECT nothing FROM t", "SELECT max(v) AS v FROM t"),
         ("request", "INSERT INTO t(v) VALUES ('k') RETURNING id, v"),
         ("execute", "INSERT INTO t(v) VALUES ('l') RETURNING id, v"),
+        ("execute?associative", "INSERT INTO t(v) VALUES ('n') RETURNING v", [add, "o"]),
+        ("query?transaction", "SELECT * FROM nowhere", "SELECT 1"),
         ("query", "DELETE FROM t"),
         ("query", "SELECT 1", "DELETE FROM t"),
         ("execute", "BEGIN; INSERT INTO t(v) VALUES ('m'); COMMIT"),

@@ -16,7 +16,16 @@ from attrs import frozen
 from runtime.gateway.frames import Ask, Believe, Used
 from runtime.gateway.routing.liveness import SILENT_S
 from runtime.gateway.routing.replica import LEASE_S
-from tests.gateway.gateway_world import ENDLESS, Rqlited, World, gateway, kind_of, post, rqliteds
+from tests.gateway.gateway_world import (
+    ENDLESS,
+    Problem,
+    Rqlited,
+    World,
+    gateway,
+    kind_of,
+    post,
+    rqliteds,
+)
 from tests.gateway.pair_world import USERS, certificate
 
 pytestmark = pytest.mark.slow
@@ -92,9 +101,12 @@ async def test_F160_a_read_is_answered_by_another_member(tmp_path: Path, consist
             assert await values(client, consistency=consistency) == ["other"]
             assert two.asks() - asks <= 1, "it is known now"
         await two.own.keeper.until(lambda: two.own.keeper.of(Used)[-1].in_flight == 0)
+        two.other.keeper.refuse = Problem("not-a-member")  # or both would lead
+        two.other.keeper.door(*USERS, is_open=False)
         with trio.fail_after(WITHIN):
-            while await values(client, consistency=consistency) != ["own"]:  # noqa: ASYNC110
+            while not (await post(client, "query", sql="SELECT 1")).is_success:  # noqa: ASYNC110
                 await trio.sleep(0.05)
+        assert await values(client, consistency=consistency) == ["own"]
 
 
 async def test_F160_F86_a_write_goes_to_another_member_only_if_it_cannot_happen_twice(

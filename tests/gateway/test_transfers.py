@@ -33,6 +33,8 @@ from tests.gateway.transactions_world import rows
 pytestmark = pytest.mark.real
 
 IMPORT = "/v1/database/import?database=users"
+LARGE = "INSERT INTO t VALUES " + ",".join(24 * ["(zeroblob(1000000))"])
+"""More than the buffers of a socket hold."""
 EXPORT = "/v1/database/export?database=users"
 
 
@@ -215,8 +217,7 @@ async def test_P30_an_export_is_counted_until_its_client_has_it_or_has_left(serv
     """A client that reads nothing holds the door; one that leaves does not."""
     async with served.client() as client:
         await post(client, "create-table", schema="CREATE TABLE t (v)")
-        for _ in range(24):
-            await post(client, "exec", sql="INSERT INTO t VALUES (zeroblob(1000000))")
+        await post(client, "exec", sql=LARGE)
         async with client.stream("GET", EXPORT) as out:
             assert out.status_code == 200
             generation = served.keeper.door("one", "users", is_open=False)
@@ -279,8 +280,7 @@ async def test_R37_an_export_that_nobody_reads_ends(tmp_path: Path) -> None:
             world.client() as client,
         ):
             await post(client, "create-table", schema="CREATE TABLE t (v)")
-            for _ in range(24):
-                await post(client, "exec", sql="INSERT INTO t VALUES (zeroblob(1000000))")
+            await post(client, "exec", sql=LARGE)
             async with client.stream("GET", EXPORT) as out:
                 await world.keeper.drained(world.keeper.door("one", "users", is_open=False))
                 with pytest.raises(httpx.RemoteProtocolError):

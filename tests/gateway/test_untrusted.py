@@ -27,7 +27,7 @@ QUOTES = f"CREATE VIRTUAL TABLE t USING fts5(a({40 * chr(39) * 2} (x)))"
 DEEP = f"SELECT * FROM ({','.join(20_000 * ['a'])})"
 ONE_STEP = "SELECT instr(hex(zeroblob(1500000)), hex(zeroblob(750000)) || '1')"
 """A single instruction of SQLite, which takes minutes and cannot be interrupted."""
-HUGE = "SELECT length(zeroblob(200000000) || 'x')"
+HUGE = ENDLESS.replace("count(*)", "zeroblob(1000000) || x AS a") + " ORDER BY a"
 SLOW_FILE = (
     "CREATE TABLE t (a CHECK ((WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c) "
     "SELECT count(*) FROM c) > 0))"

@@ -175,7 +175,7 @@ class ImportSteps:
             await local.writer.execute(call, passage, statements)
         except Rejected as rejected:
             part, error = parts[rejected.index], rejected.error
-            if error == batch.KEY_TAKEN:
+            if error.startswith(batch.KEY_TAKEN):
                 sql = f"SELECT digest FROM {KEYS} WHERE key = ?"
                 if await _select(call, local, passage, sql, key) != [[digest]]:
                     detail = "this key was given for another request"

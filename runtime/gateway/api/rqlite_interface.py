@@ -66,6 +66,7 @@ _LEVELS: Final = {"none": "none", "strong": "strong", "linearizable": "strong"}
 _DURATION: Final = re.compile(r"([0-9]{1,6}(?:\.[0-9]{1,3})?)(ms|s|m|h)")
 _UNITS: Final = {"ms": 0.001, "s": 1.0, "m": 60.0, "h": 3600.0}
 _PRETTY_BYTES: Final = 1 << 20
+_NOT_A_QUERY: Final = b'{"error":"attempt to change database via query operation"}'
 _OF_STATEMENTS: Final = ("sql-error", "sql-refused", "sql-too-long", "sql-too-deep")
 """Refusals that rqlite's clients expect among the results."""
 
@@ -127,14 +128,16 @@ class RqliteInterface:
     ) -> bytes:
         began = time.monotonic()
         parsed = statements.parse(call, texts, self.config)
-        if operation == "query" and statements.writes(parsed):
-            raise Refusal("sql-refused", "attempt to change database via query operation")
-        atomic = "transaction" in options
+        writing: set[int] = set()
+        if operation == "query":  # only those texts fail, and the others read one snapshot anyway
+            writing = {one.entry for one in parsed if statements.writes([one])}
+            parsed = [one for one in parsed if one.entry not in writing]
+        atomic = "transaction" in options and operation != "query"
         if atomic:
             parsed = statements.in_transaction(parsed, begins=True, ends=True)
         statements.check_closed(parsed)
         form = Form(
-            "associative" not in options,
+            "associative" not in options or operation == "execute",
             rqlite=True,
             blob_array="blob_array" in options,
             timings="timings" in options,
@@ -142,7 +145,8 @@ class RqliteInterface:
         request = Request(parsed, form, implicit=atomic, keep_going=not atomic)
 
         def render(outcome: Outcome, _more: bytes) -> bytes:
-            body = b'{"results":[%b]' % b",".join(_results(parsed, outcome, atomic))
+            results = _results(parsed, outcome, atomic) | dict.fromkeys(writing, _NOT_A_QUERY)
+            body = b'{"results":[%b]' % b",".join(results[entry] for entry in sorted(results))
             if form.timings:
                 body += b',"time":%.6f' % (time.monotonic() - began)
             if "queue" in options:  # the write is done, which is more than was asked for
@@ -163,7 +167,7 @@ class RqliteInterface:
         return render(await self.sql.on_empty(call, name, request), b"")
 
 
-def _results(parsed: list[Statement], outcome: Outcome, atomic: bool) -> list[bytes]:
+def _results(parsed: list[Statement], outcome: Outcome, atomic: bool) -> dict[int, bytes]:
     """One for each text: that of its last statement. A transaction ends with its first error."""
     error = outcome.error
     if error is not None and not (atomic and error.type in _OF_STATEMENTS):
@@ -176,7 +180,7 @@ def _results(parsed: list[Statement], outcome: Outcome, atomic: bool) -> list[by
         results[entry if entry >= 0 else max(results, default=0)] = orjson.dumps(
             {"error": error.detail}
         )
-    return [*results.values()]
+    return results
 
 
 def _errors(count: int, detail: str) -> bytes:

@@ -238,9 +238,11 @@ class Runner:
             self._cursor = cursor
         self._note(_Seen(statement, form, counts, cursor))
         members: list[bytes] = []
-        if counts is not None:
+        if counts is not None and not (form.rqlite and rows):
             named = zip((b"rows_affected", b"last_insert_id"), counts, strict=True)
             members = [b'"%b":%d' % pair for pair in named if pair[1] or not form.rqlite]
+        if form.rqlite and not (form.rows or rows):
+            members.append(b'"rows":null')
         if form.timings:
             members.append(b'"time":%.6f' % (time.monotonic() - began))
         return Result(b",".join(members), rows)

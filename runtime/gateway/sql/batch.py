@@ -42,7 +42,8 @@ Sql = list[Any]
 
 FENCED: Final = f"NOT NULL constraint failed: {STATE}.epoch"
 """The error of a batch whose writer has been replaced."""
-KEY_TAKEN: Final = f"UNIQUE constraint failed: {KEYS}.key"
+KEY_TAKEN: Final = f"UNIQUE constraint failed: {KEYS}."
+"""The beginning of the error for a key that exists. SQLite may name either index."""
 POSITION: Final = f"SELECT epoch, batches, began, writer FROM {STATE}"
 """``began``: how many batches there were when the epoch began. ``writer``: a random number that
 names the takeover."""
