@@ -413,6 +413,7 @@ class Session:
         implicit: bool = False,
     ) -> Call[SessionStep]:
         self._number += 1
+        is_open = self._transaction is not None and self._transaction.open
         return calls.session_step(
             self._database,
             [*self._setup, *queries],
@@ -423,7 +424,7 @@ class Session:
             commits=commits,
             fetch=fetch,
             close=close,
-            implicit=implicit or bool(self._setup),
+            implicit=implicit or (bool(self._setup) and is_open),
         )
 
     def _send_within(

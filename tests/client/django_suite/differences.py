@@ -22,7 +22,10 @@ FUNCTIONS: Final = [
 _MISSING: Final = re.compile(r"no such function: (\w+)")
 
 TESTS: Final = {
-    "it tests Django's own backend": ("backends.sqlite.",),
+    "it tests Django's own backend": (
+        "backends.sqlite.test_creation.",
+        "backends.sqlite.tests.Tests.test_check_database_version_supported",
+    ),
     "it looks for the word `extract` in the SQL": (
         ".test_extract_year_exact_lookup",
         ".test_extract_year_greaterthan_lookup",
