@@ -53,7 +53,7 @@ FINAL: Final = ("sql-error", "sql-refused", "transaction-gone")
 """Failures that use up an idempotency key. After any other one the request may be tried again."""
 STORED_BYTES: Final = 64 << 10
 """Rows are stored with an idempotency key only up to this size."""
-SETTLE_S: Final = 3.0
+SETTLE_S: Final = 10.0
 """How long a writer waits for a leader that could tell it an unknown outcome."""
 _POLL_S: Final = 0.05
 _GROUP: Final = 128
