@@ -14,8 +14,9 @@ from typing import Any, cast
 import pytest
 import trio
 
+from runtime.gateway.api.endpoint import CALLER, HELD, SHARES, body_of_request
 from runtime.gateway.callers import shares as module
-from runtime.gateway.callers.shares import AT_A_BEAT, STRANGERS, Places, Shares, Work
+from runtime.gateway.callers.shares import AT_A_BEAT, BODIES, STRANGERS, Places, Shares, Work
 from runtime.gateway.calls import Call, Caller
 from runtime.gateway.frames import Used
 from runtime.gateway.problems import Refusal
@@ -230,3 +231,28 @@ async def test_F281_no_request_has_a_huge_number_of_names() -> None:
         answer = await post(client, "import-step", **step, columns=1_000_000 * ["ab"])
         assert kind_of(answer) == "body-too-large"
         assert "query parameters" in (await client.get("/healthz?" + 1000 * "a&")).text
+
+
+def test_the_large_bodies_of_one_application_are_bounded_together() -> None:
+    async def receive() -> dict[str, object]:
+        return {"type": "http.request", "body": bytes(1 << 20), "more_body": True}
+
+    async def read(shares: Shares, app: str) -> tuple[str, int]:
+        """How a body without an end is rejected, and how much of it counts."""
+        scope: dict[str, Any] = {SHARES: shares, CALLER: Caller(app)}
+        shares.enter(app)
+        with pytest.raises(Refusal) as ended:
+            await body_of_request(receive, 4 << 20, scope=scope)
+        return ended.value.type, scope[HELD]
+
+    async def story() -> None:
+        shares = Shares(10, lambda: False)
+        shares.hold("one", BODIES - (6 << 20))
+        kind, held = await read(shares, "one")
+        assert kind == "body-too-large"
+        assert (await read(shares, "one"))[0] == "busy"
+        assert (await read(shares, "two"))[0] == "body-too-large"
+        shares.leave("one", held)
+        assert (await read(shares, "one"))[0] == "body-too-large"
+
+    asyncio.run(story())

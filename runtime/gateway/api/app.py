@@ -33,6 +33,7 @@ from runtime.gateway.api.endpoint import (
     CALLER,
     CLOCK,
     GIVEN,
+    HELD,
     LEFT,
     REQUEST,
     SHARES,
@@ -206,7 +207,7 @@ class Gateway:
                         await self._shares.give_way(caller.app, scope["query_string"])
                     await application(scope, receive, tracked_send)
             finally:
-                self._shares.leave(caller.app)
+                self._shares.leave(caller.app, scope.get(HELD, 0))
         except Refusal as refused:
             refusal = refused
         except HTTPException as error:  # from Starlette: the path exists, but not with this method

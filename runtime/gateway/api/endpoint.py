@@ -37,10 +37,12 @@ REQUEST: Final = "torpor.request_id"
 GIVEN: Final = "torpor.headers"
 CLOCK: Final = "torpor.clock"
 SHARES: Final = "torpor.shares"
+HELD: Final = "torpor.bytes_held"
 LEFT: Final = "torpor.seconds_left"
 """Keys of what the application adds to an ASGI scope: the :class:`Caller`, the :class:`Call` as
 soon as it exists, the request's id, its headers :func:`by_name`, the event loop's clock, the
-worker's shares, and for a forwarded request the seconds that are left."""
+worker's shares, the bytes of its body that count there, and for a forwarded request the seconds
+that are left."""
 
 _PARAMETERS: Final = 32
 _KEY: Final = re.compile(rb"[!-~]{1,128}")
@@ -200,9 +202,10 @@ class Endpoint:
         if self.keyed is None and IDEMPOTENCY_KEY in scope[GIVEN]:
             raise Refusal("bad-request", f"{self.path} takes no Idempotency-Key")
         if scope["method"] == "POST":
-            body = await body_of_request(
-                receive, self.bounds.body_bytes, "file-too-large" if self.file else "body-too-large"
-            )
+            too_large = "file-too-large" if self.file else "body-too-large"
+            # Transfers are bounded by their number.
+            counted = scope if self.bounds.turns is None else None
+            body = await body_of_request(receive, self.bounds.body_bytes, too_large, counted)
         else:
             body = _members(scope["query_string"])
         return Call(
@@ -248,8 +251,11 @@ def _members(query_string: bytes) -> bytes:
     return orjson.dumps(members)
 
 
-async def body_of_request(receive: Receive, most: int, too_large: str = "body-too-large") -> bytes:
-    """Read the whole body, of at most ``most`` bytes. Raises :class:`Refusal`."""
+async def body_of_request(
+    receive: Receive, most: int, too_large: str = "body-too-large", scope: Scope | None = None
+) -> bytes:
+    """Read the whole body, of at most ``most`` bytes. With ``scope``, a large one counts towards
+    its application's memory until the request is answered. Raises :class:`Refusal`."""
     message = await receive()
     body: bytes = message.get("body", b"")
     if message.get("more_body"):
@@ -259,6 +265,9 @@ async def body_of_request(receive: Receive, most: int, too_large: str = "body-to
             message = await receive()
             parts.append(message.get("body", b""))
             size += len(parts[-1])
+            if scope is not None:
+                scope[SHARES].hold(scope[CALLER].app, len(parts[-1]))
+                scope[HELD] = scope.get(HELD, 0) + len(parts[-1])
         body = b"".join(parts)
     if message["type"] == "http.disconnect":
         raise Refusal("bad-request", "the client left before its request was complete")

@@ -252,7 +252,7 @@ class _Operation:
                 "forbidden", f"this key is for scope {caller.scope}; /db/{self.name} needs more"
             )
         if scope["method"] == "POST":
-            body = await body_of_request(receive, config.body_bytes)
+            body = await body_of_request(receive, config.body_bytes, scope=scope)
         elif self.name == "query" and "q" in options:
             body = orjson.dumps([options.pop("q")])
         else:

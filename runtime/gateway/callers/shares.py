@@ -40,6 +40,8 @@ SMALL: Final = 1_024
 """A body of so many bytes takes less than a millisecond, whatever is in it."""
 STEPS_S: Final = 0.005
 """After so much of a turn, no further step of an application's large requests begins in it."""
+BODIES: Final = 512 << 20
+"""The most bytes that the large requests of one application may have together."""
 _ACCOUNTS: Final = 10_000
 STRANGERS: Final = ""
 """In place of an application: all who have no key. They give way, and nobody gives way to them."""
@@ -81,6 +83,7 @@ class Shares:
         self._most = most
         self._loop = asyncio.get_running_loop()
         self._under_way: dict[str, int] = {}
+        self._held = Counter[str]()
         self._last = STRANGERS
         """The application that has asked last."""
         self._last_at = self._other_at = -math.inf
@@ -158,7 +161,15 @@ class Shares:
             raise Refusal("busy", f"this application has {count} requests under way here")
         self._under_way[app] = count + 1
 
-    def leave(self, app: str) -> None:
+    def hold(self, app: str, size: int) -> None:
+        """Count more bytes of a request's body, until :meth:`leave`. Raises :class:`Refusal`."""
+        if self._held[app] + size > BODIES:
+            raise Refusal("busy", f"this application's requests here have {BODIES} bytes already")
+        self._held[app] += size
+
+    def leave(self, app: str, held: int = 0) -> None:
+        if held:
+            self._held -= Counter({app: held})
         if count := self._under_way.pop(app) - 1:
             self._under_way[app] = count
 

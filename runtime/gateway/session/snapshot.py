@@ -75,7 +75,7 @@ class Snapshot:
     def refresh(self) -> bool:
         """Move to the newest committed state, and forget own writes. Returns whether anything has
         changed. Raises :class:`FilesReplaced` and :class:`SnapshotLost`."""
-        if self._live and not os.fstat(self._files[2]).st_nlink:
+        if self._live and not all(os.fstat(file).st_nlink for file in self._files[::2]):
             raise FilesReplaced
         salt, frames, pages = self._header() if self._live else (b"-", 0, 0)
         if (salt, frames) == (self._salt, self._frames) and self._size and not self._own:
