@@ -52,11 +52,13 @@ gateway:
   transfer_timeout: 10m         # of an export or import
   idempotency_ttl: 1d           # how long the Idempotency-Key of a write is kept
   wake_timeout: 8s              # queries that wait for a sleeping database fail after this
-  max_body: 1MiB                # of a request
-  max_sql: 256KiB               # of a statement
+  max_body: 32MiB               # of a request
+  max_sql: 1MiB                 # of a statement or a script
   max_depth: 1000               # levels to which a statement may be nested
   max_rows: 10000               # of an answer
-  max_result: 16MiB
+  max_result: 32MiB
+  max_change: 64MiB             # of the rows that one transaction changes
+  max_session_memory: 1GiB      # of one statement or transaction
   max_parameters: 32766         # of a statement
   max_statements: 1000          # of a transaction
   max_transfers: 4              # exports of one worker at one time, and as many imports
