@@ -383,9 +383,8 @@ async def test_F86_a_write_whose_member_dies_may_have_committed_and_is_sent_nowh
         assert answers[0].json()["may_have_committed"] is True
         assert not third.keeper.ways()
         assert two.asks()[0] == 1
-        two.outside.keeper.hops[USERS] = [(third.hop,)]
-        assert (await post(client, "query", sql="SELECT 1 AS x")).status_code == 200
-        assert two.asks()[0] == 2, "the route was dropped with the connection"
+        assert (await post(client, "query", sql="SELECT * FROM big")).json()["count"] == 2
+        assert len(third.keeper.ways()) == 1, "the member that has failed is tried last"
 
 
 async def test_F86_with_an_idempotency_key_such_a_write_is_sent_again_and_has_one_effect(

@@ -34,7 +34,7 @@ def test_F265_a_healthy_database_is_not_refused(script: str, tmp_path: Path) -> 
         given.execute(f"CREATE TABLE t (a); INSERT INTO t VALUES (1); {script}")
         at_once = json.loads(body_of_file(given.serialize("main"), 1 << 20))
         outline.deserialize("main", read(given).outline)
-        steps = plan(outline, definitions(outline), "id")
+        steps = plan(outline, definitions(outline, rows=False), "id")
         for statements in (at_once, [*(one.sql for one in steps.tables), *steps.finish]):
             with connected() as made:
                 made.execute(";".join(statements)).fetchall()

@@ -93,8 +93,12 @@ async def test_R31_F85_the_gateway_answers_as_its_document_says(tmp_path: Path) 
                 transaction = Tx(client)
                 await transaction.do("INSERT INTO t(a) VALUES (1)")
                 await transaction.commit()  # it may be committed again, and its outcome be asked
+                undone = Tx(client)
+                await undone.do("SELECT 1")
+                await undone.end("rollback")
+                tokens = (transaction.token, undone.token)
             answers = await trio.to_thread.run_sync(
-                partial(explore, document, world.address, world.keys["one"], transaction.token)
+                partial(explore, document, world.address, world.keys["one"], tokens)
             )
             assert world.workers()
     assert {status for _path, status in answers} <= {
@@ -115,9 +119,10 @@ async def test_R31_F85_the_gateway_answers_as_its_document_says(tmp_path: Path) 
 
 
 def explore(
-    document: dict[str, Any], address: str, key: str, transaction: str
+    document: dict[str, Any], address: str, key: str, tokens: tuple[str, str]
 ) -> Counter[tuple[str, int]]:
-    """Path and status of every answer. ``transaction``: one that has committed."""
+    """Path and status of every answer. ``tokens``: of a transaction that has committed, and of
+    one that was rolled back."""
     answers: Counter[tuple[str, int]] = Counter()
     with requests.Session() as session:
         for result in schemathesis.openapi.from_dict(document).get_all_operations():
@@ -127,7 +132,7 @@ def explore(
                     continue
                 cases = operation.as_strategy(generation_mode=mode)
                 telling = partial(tell, session, address, key, answers)
-                story(cases, mode, partial(known, transaction), telling)()
+                story(cases, mode, partial(known, tokens), telling)()
     return answers
 
 
@@ -150,11 +155,11 @@ def story(
     return run
 
 
-def known(transaction: str, data: st.DataObject, case: Case) -> None:
+def known(tokens: tuple[str, str], data: st.DataObject, case: Case) -> None:
     for header in ("Authorization", "X-API-Key"):  # two keys at once are refused
         case.headers.pop(header, None)
     if isinstance(case.body, dict) and case.body.keys() == {"transaction"}:
-        case.body["transaction"] = transaction
+        case.body["transaction"] = tokens[case.operation.path.endswith("rollback")]
     elif isinstance(case.body, dict) and "database" in case.body:
         case.body["database"] = "users"
         for member, choices in KNOWN.items():

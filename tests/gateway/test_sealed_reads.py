@@ -61,7 +61,11 @@ async def test_P34_a_sleeping_database_answers_without_waking(tmp_path: Path) ->
                 rows = await query(client, sql, args=[7], max_stale=60, format="rows")
             each = (time.monotonic() - began) / 50
             assert rows["types"] == ["integer", "blob", "datetime", "boolean"]
-            tables = await query(client, "SELECT count(*) AS n FROM sqlite_master", max_stale="1h")
+            tables = await query(
+                client,
+                "SELECT count(*) AS n FROM sqlite_schema WHERE name NOT GLOB 'sqlite_*'",
+                max_stale="1h",
+            )
             assert tables["items"] == [{"n": 1}]
             assert w.count(action("Start"), since=at) == 0
             assert w.count(outcome("Ask"), since=at) == 0

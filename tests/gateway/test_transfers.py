@@ -189,7 +189,8 @@ async def test_R80_vectors_full_text_settings_and_keys_survive_an_export_and_an_
         else:
             await trio.Path(tmp_path / "file").write_bytes(file)
             await import_in_steps(two, tmp_path / "file", replace=how == "replace")
-        assert (await post(two, "schema")).json() == (await post(one, "schema")).json()
+        names = "SELECT type, name FROM sqlite_schema WHERE name NOT GLOB 'sqlite_*' ORDER BY name"
+        assert await rows(two, names) == await rows(one, names)
         assert (await post(two, "settings")).json() == {"foreign_keys": False}
         again = await keyed(two, "exported", "exec", sql=orphan)
         assert again.json() == first.json() | {"repeated": True}

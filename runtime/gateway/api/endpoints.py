@@ -319,7 +319,7 @@ class Endpoints:
 
 def _reading(body: bodies.Query) -> Reading:
     """Raises :class:`Refusal`."""
-    given = body.max_stale or 0
+    given = 0 if body.max_stale is None else body.max_stale
     age = durations.seconds(given) if isinstance(given, str) else float(given)
     if age is None or not 0 <= age < math.inf:
         raise Refusal(

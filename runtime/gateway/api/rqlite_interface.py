@@ -48,6 +48,7 @@ from runtime.gateway.api.endpoints import Endpoints, Reading
 from runtime.gateway.calls import MEMBERS, ByName, Call, Caller
 from runtime.gateway.names import checked
 from runtime.gateway.problems import Refusal
+from runtime.gateway.sql import lexer
 from runtime.gateway.sql.messages import Form, Outcome, Request, Statement
 from runtime.gateway.worker_config import WorkerConfig
 
@@ -172,8 +173,12 @@ def _results(parsed: list[Statement], outcome: Outcome, atomic: bool) -> dict[in
     error = outcome.error
     if error is not None and not (atomic and error.type in _OF_STATEMENTS):
         raise statements.refusal(error)
-    last = dict(zip((one.entry for one in parsed), outcome.results, strict=False))
-    results = {entry: result.json() for entry, result in last.items() if entry >= 0}
+    results: dict[int, bytes] = {}
+    for one, result in zip(parsed, outcome.results, strict=False):
+        # rqlite's counts are its connection's, so they outlast a COMMIT.
+        keeps = one.verb in lexer.CONTROL and not result.counts.startswith(b'"error"')
+        if one.entry >= 0 and not (keeps and one.entry in results):
+            results[one.entry] = result.json()
     if error is not None:
         entry = parsed[min(len(outcome.results), len(parsed) - 1)].entry
         # The error of our own COMMIT is that of the last text.
