@@ -157,6 +157,7 @@ async def _demo(console: Console, directory: Path, result: Result, *, once: bool
         if not once:
             _invite(console, nodes, key, cluster)
             console.print("\nThe nodes stay up; Ctrl-C stops them.")
+            console.print("If one ends, all do. To try a failover, use `torpor up --nodes 3`.")
             try:
                 ended = await first_ended(nodes)
                 code = nodes[ended].process.returncode

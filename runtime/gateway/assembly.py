@@ -49,6 +49,7 @@ class Parts:
     copies: Copies
     sandboxes: Sandboxes
     checks: FileChecks
+    exports: Exports
     upstream: Upstream
     router: Router
     liveness: Liveness
@@ -94,7 +95,7 @@ def assemble(
     peers = Peers(config.worker, queues, forwarding, send, log)
     services = Services(doors, sandboxes, storage, peers, round(config.idempotency_ttl_s))
     router = Router(config, services, queues, upstream, routes, forwarding, siblings)
-    exports = Exports(config, doors, queues, router, storage, upstream, forwarding, copies)
+    exports = Exports(config, doors, queues, router, storage, forwarding, copies)
     allowances = Allowances(
         config.requests_per_second,
         config.concurrent_requests,
@@ -114,6 +115,7 @@ def assemble(
         copies,
         sandboxes,
         checks,
+        exports,
         upstream,
         router,
         Liveness(doors, queues, upstream),

@@ -278,7 +278,9 @@ class Worker:
     def _unpin(self, parts: Parts, frame: Folding, tries: int) -> None:
         """Answer as soon as no statement reads an old state of this database. A short one may: it
         is run again."""
-        if parts.sessions.has_old_snapshot(frame.file) or parts.sandboxes.reads_long(frame.file):
+        file = frame.file
+        reads = parts.sessions.has_old_snapshot(file) or parts.sandboxes.reads_long(file)
+        if reads or file in parts.exports.reading:
             if tries:
                 loop = asyncio.get_running_loop()
                 loop.call_later(FOLD_WAIT_S / _UNPIN_TRIES, self._unpin, parts, frame, tries - 1)

@@ -12,8 +12,8 @@ import apsw
 from attrs import astuple
 
 from runtime.gateway.frames import SealedCopy
+from runtime.gateway.routing.sealed import exported
 from runtime.gateway.stamp import Stamp
-from runtime.gateway.untrusted.files import exported
 
 
 def test_F234_it_has_no_deleted_rows_and_is_not_used_after_a_write(tmp_path: Path) -> None:

@@ -17,7 +17,6 @@ import pytest
 import trio
 
 from runtime.cli.importing.reading import read
-from runtime.gateway.api import transfers
 from runtime.gateway.api.transfers import Exports
 from runtime.gateway.calls import Call, Caller
 from runtime.gateway.frames import Believe, DoorAck
@@ -358,21 +357,9 @@ def test_an_export_tries_the_next_way_where_a_member_cannot_give_it(
 
         nothing: Any = SimpleNamespace(hops=SimpleNamespace(best_first=list), result_bytes=1)
         queries = cast("Any", Queries())
-        exports = Exports(nothing, nothing, nothing, queries, queries, nothing, nothing, AWAKE)
+        exports = Exports(nothing, nothing, nothing, queries, queries, nothing, AWAKE)
         await exports.run(an_export(), sink)
         return got
 
     assert asyncio.run(scenario()) == [b"the file"]
     assert ways == [0, 1]
-
-
-def test_F261_a_backup_that_ends_too_early_is_no_success() -> None:
-    async def pieces() -> AsyncIterator[bytes]:
-        yield b"unexpected EOF"
-
-    async def received(size: int) -> list[bytes]:
-        return [piece async for piece in transfers._exactly(size, pieces())]
-
-    assert asyncio.run(received(14)) == [b"unexpected EOF"]
-    with pytest.raises(Broken):
-        asyncio.run(received(4096))

@@ -45,6 +45,7 @@ STATELESS: dict[str, list[Step]] = {
     "r-tree": ["CREATE VIRTUAL TABLE r USING rtree(id, a, b)", f"{COUNT.format(200)} INSERT INTO r SELECT i, i, i + 1 FROM n", "DELETE FROM r WHERE id % 3 = 0", "SELECT id FROM r WHERE a < 9"],
     "vectors": ["CREATE VIRTUAL TABLE e USING vec0(v float[4], chunk_size=8)", "INSERT INTO e(rowid, v) VALUES (1,'[1,0,0,0]'),(2,'[0,1,0,0]')", "UPDATE e SET v = '[0,0,1,0]' WHERE rowid = 2", "SELECT rowid, distance FROM e WHERE v MATCH '[0,0,1,0.1]' AND k = 2", T, "ALTER TABLE t DROP v", "VACUUM", "DELETE FROM e WHERE rowid = 1", "SELECT count(*) FROM e", "DROP TABLE e"],
     "statistics": [T, ROWS, "CREATE INDEX i ON t(v)", "ANALYZE", "SELECT * FROM sqlite_stat1", ROWS, "ANALYZE t", "REINDEX", "DROP INDEX i", "SELECT * FROM sqlite_stat1"],
+    "computed values": ["CREATE TABLE t(id INTEGER PRIMARY KEY, j TEXT, at, n REAL AS (j->>'n') STORED, v AS (date(at)))", """INSERT INTO t(j, at) VALUES ('{"n": 1}', '2024-01-02 10:00'), (NULL, 'x')""", "CREATE INDEX a ON t(j->>'$.n' DESC, lower(at) COLLATE NOCASE) WHERE json_valid(t.j) -- c", "CREATE UNIQUE INDEX b ON t(v)", "UPDATE t SET id = id + 5, j = '{\"n\": 2.5}'", "CREATE TABLE w(a, b, PRIMARY KEY (a COLLATE NOCASE, b)) WITHOUT ROWID", "CREATE INDEX c ON w(a || 'x', b * 1.5)", "INSERT INTO w VALUES ('a', 1), (x'ff', 2.0)", "UPDATE w SET a = upper(a)", ALL],
     "large changes": [T, f"{COUNT.format(30000)} INSERT INTO t(v) SELECT i FROM n", ("UPDATE t SET v = v * ?", [1.1]), "UPDATE t SET v = floor(v) WHERE id % 2", "DELETE FROM t WHERE id % 2", "VACUUM", "SELECT sum(v) FROM t"],
     "only a comment": ["-- nothing", "/* a */ ;; SELECT 1 ; -- b", "SELEKT 1", "SELECT 'a"],
 }
@@ -138,7 +139,7 @@ class Generator:
     def definition(self, t: str, n: int) -> list[Step]:
         return self.one(
             [
-                f"CREATE {self.one('', 'UNIQUE')} INDEX i{n} ON {t}({self.one('a', 'b, a', 'length(a)')})"
+                f"CREATE {self.one('', 'UNIQUE')} INDEX i{n} ON {t}({self.one('a', 'b, a', 'length(a)', 'a + 1')})"
             ],
             [f"ALTER TABLE {t} ADD c{n % 2} REAL DEFAULT {n}"],
             [f"ALTER TABLE {t} DROP c{n % 2}"],

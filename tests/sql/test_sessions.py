@@ -6,17 +6,20 @@ import hashlib
 import secrets
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
+from pathlib import Path
 
+import httpx
 import psutil
 import pytest
 
 from runtime.spawned_cluster import ask
 from tests.cluster.cluster_world import SharedCluster, until_leader
-from tests.sql.database import Database, Problem, Session, query, rows_of
+from tests.sql.database import Database, Problem, Session, plain, query, rows_of
 from tests.sql.scripts import ALL, COUNT, FAMILY, REBUILD, ROWS, T
 
 pytestmark = pytest.mark.real
 
+END_OF_DAY = "'2024-12-31 23:59:59.999999'"
 CHILDREN = "SELECT count(*) FROM c"
 
 
@@ -268,6 +271,7 @@ def test_a_cursor_gives_a_million_rows_of_one_state(db: Database) -> None:
         ("ALTER TABLE c RENAME TO _torpor_c", "sql-refused"),
         ("CREATE INDEX i ON p (floor(n))", "sql-refused"),
         ("CREATE TABLE x (d, week AS (strftime('%G-%V', d)) STORED)", "sql-refused"),
+        ("CREATE VIEW v AS SELECT 1_000", "sql-refused"),
         ("ALTER TABLE p ADD g AS (concat_ws(n, 1))", "sql-refused"),
         ("DELETE FROM c; CREATE TABLE x (a CHECK (iif(a, 1)))", "sql-refused"),
         ("CREATE TABLE x (rowid, _rowid_, oid)", "sql-refused"),
@@ -284,6 +288,38 @@ def test_a_bad_statement_fails_alone_and_the_next_write_works(
     assert problem(family.run, sql).type == kind
     family.run("DROP TRIGGER IF EXISTS g")
     assert family.run("UPDATE c SET p = p RETURNING id") == [(1,), (2,)]
+
+
+@pytest.mark.parametrize(
+    "sql",
+    [
+        f"CREATE INDEX i ON t(date(v)); INSERT INTO t(v) VALUES ({END_OF_DAY})",
+        f"INSERT INTO t(v) VALUES ({END_OF_DAY}); CREATE INDEX i ON t(id) WHERE date(v) < '2025'",
+        f"ALTER TABLE t ADD d AS (date(v)); CREATE INDEX i ON t(d); REPLACE INTO t VALUES (1, {END_OF_DAY})",
+        "CREATE TABLE u (j, last AS (j ->> -1) STORED); INSERT INTO u VALUES ('[1, 2]')",
+    ],
+)
+def test_a_value_that_the_replicas_compute_differently_is_not_stored(
+    db: Database, sql: str
+) -> None:
+    db.run(T)
+    assert "another value" in problem(db.run, sql).detail
+    assert db.run(
+        ROWS, "SELECT count(*) FROM t UNION ALL SELECT * FROM pragma_integrity_check"
+    ) == [(3,), ("ok",)]
+
+
+def test_an_export_keeps_the_ids_of_rows(db: Database, tmp_path: Path) -> None:
+    db.run(
+        "CREATE TABLE n (body); INSERT INTO n VALUES ('a'), ('b'); DELETE FROM n WHERE body = 'a'"
+    )
+    node = db.nodes[0]
+    url = f"{node.node.gateway}/v1/database/export?database={db.name}"
+    (tmp_path / "file").write_bytes(
+        httpx.get(url, headers={"X-API-Key": node.key}, timeout=60).content
+    )
+    with closing(plain(str(tmp_path / "file"))) as exported:
+        assert exported.execute("SELECT rowid, body FROM n").fetchall() == [(2, "b")]
 
 
 def test_a_write_that_crashes_its_sandbox_fails_alone(three: SharedCluster, db: Database) -> None:

@@ -6,8 +6,8 @@ These rules hold:
   is read or it is given up (P30). It is streamed as fast as its client reads, and ends by
   ``transfer_timeout`` (R37). A database that sleeps is read from its sealed copy, if that has the
   newest rows (P35).
-- Only the node of the Raft leader asks its rqlited for the file. A follower would cut it off after
-  30 s, and take the rest of one that was given up for the answer to a later write (F261).
+- Only the node of the Raft leader makes the file, from its replica's. rqlited's own backup is not
+  used: it gives new ids to the rows of a table without a key.
 - An import is one transaction of ordinary statements that only add, and fails when there is a table
   already. rqlited may carry it out long after the client or this worker is gone. Even then nothing
   is lost that others have written meanwhile (F122).
@@ -19,7 +19,7 @@ These rules hold:
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable
+from collections.abc import Awaitable, Callable
 from typing import BinaryIO, Final
 
 from attrs import frozen
@@ -38,19 +38,14 @@ from runtime.gateway.routing.sealed import Copies
 from runtime.gateway.routing.storage import Storage
 from runtime.gateway.routing.writer import Rejected
 from runtime.gateway.sql import batch
-from runtime.gateway.sql.answers import failure
-from runtime.gateway.untrusted.file_header import HEADER, MAGIC, plain, size
+from runtime.gateway.untrusted import files
 from runtime.gateway.untrusted.files import FileChecks
-from runtime.gateway.upstream.client import Upstream
 from runtime.gateway.upstream.connection import Broken, Incoming, NotSent, Response
 from runtime.gateway.worker_config import WorkerConfig
 from runtime.machine.quota import ANYTHING
 
 SQLITE: Final = "application/vnd.sqlite3"
 OCTETS: Final = "application/octet-stream"
-_BACKUP: Final = "/db/backup?vacuum"
-"""A copy made by SQLite. Without ``vacuum``, rqlited would first take a snapshot, at a moment that
-nobody has chosen (P36)."""
 _TEXT: Final = 3
 """A file written as statements may have so many times the bytes that a file may have. Blobs have
 twice as many as in the file."""
@@ -74,7 +69,6 @@ class Exports:
         queues: Queues,
         router: Router,
         storage: Storage,
-        upstream: Upstream,
         forwarding: Forwarding,
         copies: Copies,
     ) -> None:
@@ -82,7 +76,8 @@ class Exports:
         self._doors = doors
         self._queues = queues
         self._router, self._storage = router, storage
-        self._upstream = upstream
+        self.reading: list[str] = []
+        """The files of the awake databases that are being copied. A snapshot would end that."""
         self._forwarding = forwarding
         self._hops: Hops = forwarding.hops
         self._refusal_bytes = config.result_bytes
@@ -131,23 +126,14 @@ class Exports:
 
     async def _local(self, passage: Passage, call: Call, sink: _Once) -> None:
         try:
-            await self._router.local(passage).replica.confirm(call, passage)
-            async with self._upstream.stream(passage.url, _BACKUP, None) as incoming:
-                if await incoming.begun != 200:
-                    raise failure(
-                        (await self._all(incoming)).decode("utf-8", "replace").strip(), write=False
-                    )
-                head = b""
-                async for chunk in incoming:
-                    head += chunk
-                    if len(head) >= HEADER:
-                        break
-                if not head.startswith(MAGIC):
-                    raise Refusal("unavailable", "rqlited's backup is none")
-                rest = _exactly(size(head) - len(head), incoming)
-                await sink(plain(head))
-                async for chunk in rest:
-                    await sink(chunk)
+            replica = self._router.local(passage).replica
+            await replica.confirm(call, passage)
+            self.reading.append(replica.door.file)
+            try:
+                file = await files.exported(replica.source.paths)
+            finally:
+                self.reading.remove(replica.door.file)
+            await _send(file, sink)
         finally:
             self._doors.leave(passage)
 
@@ -177,16 +163,6 @@ class Exports:
             if len(body) > self._refusal_bytes:
                 break
         return body
-
-
-async def _exactly(missing: int, chunks: AsyncIterable[bytes]) -> AsyncIterator[bytes]:
-    """Raises :class:`Broken` unless so many bytes come. When a backup fails, rqlited may write the
-    error into it, and end it as if it were whole (F261)."""
-    async for chunk in chunks:
-        missing -= len(chunk)
-        yield chunk
-    if missing:
-        raise Broken("rqlited's backup has ended too early")
 
 
 async def _send(file: BinaryIO, sink: Sink) -> None:

@@ -197,7 +197,7 @@ class Copies:
         """An open file with the newest rows of the database. None means that it has to
         wake."""
         copy = await self._newest(call, name)
-        return None if copy is None else await files.exported(copy)
+        return None if copy is None else await exported(copy)
 
     def _finished(self, reading: _Reading, done: asyncio.Task[Reply | None]) -> None:
         if not done.cancelled():
@@ -277,3 +277,16 @@ async def _while_sealed(
     error = reply.outcomes[0].error
     damaged = error is not None and error.type == "storage-failed"
     return reply if not damaged and is_sealed(copy.path, copy.stamp) else None
+
+
+async def exported(copy: SealedCopy) -> BinaryIO | None:
+    """A sealed copy for an export. None: the database has to wake, for example because it has
+    started meanwhile (F234). The start never waits for this."""
+    try:
+        file = await files.exported([copy.path])
+    except Refusal:
+        return None
+    if is_sealed(copy.path, copy.stamp):
+        return file
+    file.close()
+    return None

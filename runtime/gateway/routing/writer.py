@@ -78,7 +78,13 @@ class Rejected(Exception):
         self.index, self.error = index, error
 
     def refusal(self) -> Refusal:
-        detail = f"the replicas, whose SQLite is 3.45, cannot store this: {self.error}"
+        cause = self.error
+        if batch.DIFFERS in cause:
+            cause = (
+                "for one of the rows they compute another value of an index or a generated column. "
+                "Keep that value in an ordinary column, or change the expression"
+            )
+        detail = f"the replicas, whose SQLite is 3.45, cannot store this: {cause}"
         return Refusal("sql-refused", detail)
 
 

@@ -13,18 +13,20 @@ from itertools import chain, islice, pairwise
 from typing import Any, Final
 
 import apsw
-from attrs import frozen
+from attrs import evolve, frozen
 from msgspec import Raw
 from msgspec.msgpack import Ext
 
 from runtime.gateway.session.errors import Aborted
 from runtime.gateway.session.snapshot import Snapshot, vfs
 from runtime.gateway.sql import lexer
+from runtime.gateway.sql.definitions import computed_by_index
 from runtime.gateway.sql.lexer import quoted
 from runtime.gateway.sql.messages import (
     RAW_TEXT,
     RESERVED,
     Change,
+    Computed,
     Definition,
     Header,
     Rows,
@@ -47,13 +49,14 @@ _CHUNK: Final = 1_000
 _KEY_BYTES: Final = 16
 """What a changed row counts at least towards the limit of a change set. This bounds the memory that
 the keys of one statement take."""
+_VIRTUAL, _STORED = 2, 3
+"""Kinds of generated columns, as ``PRAGMA table_xinfo`` tells them."""
 _SEQUENCE: Final = "sqlite_sequence"
 _STATISTICS: Final = ("sqlite_stat1", "sqlite_stat4")
 _SAME_EVERYWHERE: Final = frozenset(
     """
-    -> ->> abs char coalesce count glob hex ifnull instr json_extract length like lower ltrim max
-    min nullif octet_length replace rtrim sign substr substring trim typeof unhex unicode upper
-    zeroblob
+    abs char coalesce count hex ifnull instr json_extract length lower ltrim max min nullif
+    octet_length replace rtrim sign substr substring trim typeof unhex unicode upper zeroblob
     """.split()  # noqa: SIM905 (a list would take a line for each)
 )
 """Deterministic functions that have not changed between rqlited's SQLite and ours."""
@@ -72,6 +75,10 @@ class _Table:
     sql: str
     select: str
     where: str
+    computed: list[str]
+    """The expressions whose values rqlited computes and stores."""
+    virtual: set[str]
+    """The names of its virtual generated columns, in lower case."""
 
 
 class Recorder:
@@ -235,7 +242,7 @@ class Recorder:
     def _describe(self, name: str) -> _Table | None:
         entries = self._query(
             "SELECT type, sql FROM main.sqlite_schema WHERE tbl_name = ? COLLATE NOCASE "
-            "AND (type = 'trigger' OR type = 'table' AND rootpage)",
+            "AND (type = 'trigger' OR rootpage AND sql NOT NULL)",
             (name,),
         )
         if "table" not in (kinds := dict[str, str](entries)):
@@ -260,7 +267,14 @@ class Recorder:
             key, places = [(names[0], "BINARY")], None
         where = " AND ".join(f"{quoted(part)} = ? COLLATE {quoted(by)}" for part, by in key)
         select = f"SELECT {','.join(map(quoted, columns))} FROM main.{table}"
-        return _Table(columns, key, places, "trigger" in kinds, kinds["table"], select, where)
+        computed = [quoted(column[1]) for column in described if column[6] == _STORED]
+        virtual = {column[1].lower() for column in described if column[6] == _VIRTUAL}
+        for kind, sql in entries:
+            computed += computed_by_index(sql, virtual) if kind == "index" else ()
+        triggered = "trigger" in kinds
+        return _Table(
+            columns, key, places, triggered, kinds["table"], select, where, computed, virtual
+        )
 
     def _record_rows(self) -> None:
         touched, self._touched = self._touched, {}
@@ -277,23 +291,35 @@ class Recorder:
                     chunk = ids[at : at + _CHUNK]
                     rows = self._read(name, table, [(one,) for one in chunk])
                     self._add_rows(name, table, sorted({*chunk} - {row[0] for row in rows}), rows)
+                    self._record_computed(name, table, [(one,) for one in chunk])
             else:
                 self._record_by_key(name, table, table.places, keys)
 
     def _record_by_key(self, name: str, table: _Table, places: list[int], keys: set[Any]) -> None:
         deleted: list[Any] = []
         rows: list[Row] = []
-        for key in {tuple([one[n] for n in places]) for one in keys if type(one) is not int}:
+        wanted = {tuple([one[n] for n in places]) for one in keys if type(one) is not int}
+        for key in wanted:
             found = self._read(name, table, [key])
             rows += found
             deleted += () if found else key
         self._add_rows(name, table, deleted, rows)
+        self._record_computed(name, table, [*wanted])
 
     def _record_table(self, name: str, table: _Table) -> None:
         self._add_rows(name, table, None, ())
-        rows = self._read_exactly(name, table, None)
+        rows = self._read_exactly(name, table, [*map(quoted, table.columns)], None)
         while chunk := list(islice(rows, _CHUNK)):
             self._add_rows(name, table, [], chunk)
+        self._record_computed(name, table, None)
+
+    def _record_computed(self, name: str, table: _Table, keys: list[Row] | None) -> None:
+        """For the rows with these keys, or all."""
+        if table.computed and keys != []:
+            key = [quoted(column) for column, _ in table.key]
+            rows = self._read_exactly(name, table, [*key, *table.computed], keys)
+            while values := [*chain.from_iterable(islice(rows, _CHUNK))]:
+                self.add(Computed(name, table.key, table.computed, values))
 
     def _add_rows(
         self, name: str, table: _Table, deleted: list[Any] | None, rows: Iterable[Row]
@@ -305,11 +331,13 @@ class Recorder:
         try:
             return self._db.executemany(f"{table.select} WHERE {table.where}", keys).fetchall()
         except UnicodeDecodeError:
-            return list(self._read_exactly(name, table, keys))
+            return list(self._read_exactly(name, table, [*map(quoted, table.columns)], keys))
 
-    def _read_exactly(self, name: str, table: _Table, keys: list[Row] | None) -> Iterator[Row]:
-        """The rows with these keys, or all. A text need not be UTF-8, so it is read as bytes."""
-        columns = [*map(quoted, table.columns)]
+    def _read_exactly(
+        self, name: str, table: _Table, columns: list[str], keys: list[Row] | None
+    ) -> Iterator[Row]:
+        """These expressions for the rows with these keys, or all. A text need not be UTF-8, so it
+        is read as bytes."""
         values = ",".join(f"iif(typeof({c}) = 'text', CAST({c} AS BLOB), {c})" for c in columns)
         sql = f"SELECT {values} FROM main.{quoted(name)}"
         texts = ",".join(f"typeof({c}) = 'text'" for c in columns)
@@ -379,6 +407,10 @@ class Recorder:
         if statement.verb in ("analyze", "pragma optimize") or dropped:
             whole += _STATISTICS
         self._touched |= {name: {...} for name in whole}
+        for one in created:
+            table = self._table(one.table) if one.type == "index" and one.sql else None
+            if table is not None and (own := computed_by_index(str(one.sql), table.virtual)):
+                self._record_computed(one.table, evolve(table, computed=own), None)
         for _, one in edited:
             self._table(one.name)  # it may hide its row id now
         if not any(map(self._table, self._touched.keys() - whole)):
@@ -400,7 +432,7 @@ class Recorder:
             return False
         (name,) = self._touched
         table = self._table(name)
-        if table is None or table.triggered:
+        if table is None or table.triggered or table.computed:
             return False
         words = [*map(str.lower, lexer.tokens(statement.sql))]
         defined = [*map(str.lower, lexer.tokens(table.sql))]

@@ -28,6 +28,7 @@ from runtime.gateway.sql.messages import (
     KEYS,
     STATE,
     Change,
+    Computed,
     Definition,
     Header,
     Rows,
@@ -50,6 +51,8 @@ names the takeover."""
 FAILS: Final = "SELECT abs(-9223372036854775808) WHERE "
 """Fails with :data:`FAILED` if its condition holds, and so rolls its batch back."""
 FAILED: Final = "integer overflow"
+DIFFERS: Final = "a computed value differs"
+"""In the error of a batch for which rqlited computes other values than the session."""
 
 WRITABLE: Final = "PRAGMA writable_schema = ON"
 _RELOAD: Final = "PRAGMA writable_schema = RESET; SELECT 1 FROM sqlite_schema LIMIT 0"
@@ -176,7 +179,7 @@ def statements(changes: Iterable[Raw]) -> tuple[list[Sql], bool]:
     try:
         for change in map(_decode, changes):
             match change:
-                case Rows() | Sequences():
+                case Rows() | Computed() | Sequences():
                     pending.add(change)
                 case Header():
                     found.append([f"PRAGMA {change.name} = {change.value}"])
@@ -197,28 +200,34 @@ class _Pending:
     independent, so the rows of each are sent together."""
 
     def __init__(self) -> None:
-        self._tables: dict[str, list[Rows]] = {}
+        self._tables: dict[str, list[Rows | Computed]] = {}
         self._sequences: dict[Any, list[tuple[int, Any, Any]]] = {}
         self._all_sequences = False
 
-    def add(self, change: Rows | Sequences) -> None:
+    def add(self, change: Rows | Computed | Sequences) -> None:
         if isinstance(change, Sequences):
             if change.names is None:
                 self._sequences, self._all_sequences = {}, True
             self._sequences |= {name: [] for name in change.names or ()}
             for row in change.rows:
                 self._sequences.setdefault(row[1], []).append(row)
-        elif (earlier := self._tables.setdefault(change.table, [])) and change.deleted == []:
-            earlier[-1].values += change.values
+            return
+        earlier = self._tables.setdefault(change.table, [])
+        last = earlier[-1] if earlier else None
+        if isinstance(change, Rows) and change.deleted == [] and isinstance(last, Rows):
+            last.values += change.values
         else:
             earlier.append(change)
 
     def statements(self) -> Iterator[Sql]:
-        hides = any(changes[0].triggered for changes in self._tables.values())
+        hides = any(isinstance(one, Rows) and one.triggered for one, *_ in self._tables.values())
         if hides:
             yield [_HIDE_TRIGGERS]
         for changes in self._tables.values():
             for rows in changes:
+                if isinstance(rows, Computed):
+                    yield from _compare(rows)
+                    continue
                 yield from _delete(rows.table, rows.key, rows.deleted)
                 yield from _replace(rows.table, rows.columns, rows.values)
         if hides:
@@ -280,6 +289,24 @@ def _delete(table: str, key: list[tuple[str, str]], deleted: list[Any] | None) -
         else:
             where = " AND ".join(map(" = ".join, zip(columns, rows[0], strict=True)))
         yield [f"DELETE FROM {quoted(table)} WHERE {where}", *args]
+
+
+def _compare(change: Computed) -> Iterator[Sql]:
+    """Fails with :data:`DIFFERS` unless rqlited computes the same values."""
+    width = len(change.key) + len(change.expressions)
+    names = [f"_torpor_{n}" for n in range(width)]
+    pairs = zip(change.key, names, strict=False)
+    same_row = " AND ".join(f"{quoted(c)} = {name} COLLATE {quoted(by)}" for (c, by), name in pairs)
+    expected = zip(change.expressions, names[len(change.key) :], strict=True)
+    differs = " OR ".join(f"+({value}) COLLATE BINARY IS NOT {name}" for value, name in expected)
+    for rows, args in _chunks(change.values, width, max(1, _VALUES // width)):
+        listed = "),(".join(map(",".join, rows))
+        sql = (
+            f"WITH _torpor_({','.join(names)}) AS (VALUES ({listed})) "
+            f"SELECT json_extract('0', '{DIFFERS}') FROM _torpor_ "
+            f"CROSS JOIN {quoted(change.table)} ON {same_row} WHERE ({differs}) LIMIT 1"
+        )
+        yield [single(sql, ("select",)), *args]
 
 
 def single(sql: str, verbs: Iterable[str]) -> str:

@@ -1,12 +1,15 @@
 """Which definitions the pinned rqlited can store.
 
 It evaluates the expressions of indexes and generated columns, and resolves those of CHECK
-constraints. Defaults, views and triggers are only text to it.
+constraints. Defaults, views and triggers are only text to it. Its SQLite is older than that of a
+session, and computes some values differently: ``date()`` of the last half millisecond of a day is
+the next day there. Such a row would be missing from its index. So a batch compares these values.
 """
 
 from __future__ import annotations
 
 import re
+from collections.abc import Container
 from typing import Final
 
 from runtime.gateway.sql import lexer
@@ -28,6 +31,13 @@ long separator crashes it (CVE-2025-3277); and ``quote``, which writes a REAL wi
 _UNAVAILABLE_FAMILIES: Final = ("vec_", "geopoly_")
 _NEWER_DATES: Final = re.compile(r"'(?i:ceiling|floor)'|'.*%[GgUV].*'", re.DOTALL)
 """Modifiers and formats of SQLite 3.46, for which rqlited would store NULL without an error."""
+_SEPARATED: Final = re.compile(r"[0-9]\w*_\w*")
+_PLAIN_CALLS: Final = frozenset(
+    """( , and or not in where is = coalesce ifnull nullif lower upper length trim ltrim rtrim
+    substr substring instr hex typeof min max""".split()  # noqa: SIM905
+)
+"""What may stand before a parenthesis in an expression that is the same in every version."""
+_PLAIN_TOKEN: Final = re.compile(r"""[(),=<>!]|(?!(?:like|glob)\Z)\w+|['"`\[].*""", re.DOTALL)
 _DATES: Final = ("date", "time", "datetime", "julianday", "unixepoch", "strftime")
 _WHERE: Final = (
     "cannot be used in an index, a CHECK constraint or a generated column: compute the value in "
@@ -42,6 +52,8 @@ def is_unavailable(function: str) -> bool:
 
 def why_not_storable(sql: str) -> str | None:
     """Why rqlited cannot store this CREATE or ALTER statement; None if no reason is known."""
+    if number := next(filter(_SEPARATED.fullmatch, lexer.tokens(sql)), None):
+        return f"a definition cannot have a number with underscores, such as {number}"
     head = lexer.words(sql, 2)
     if head[1] not in ("table", "index", "unique"):
         return None
@@ -63,3 +75,37 @@ def why_not_storable(sql: str) -> str | None:
         begun = begun or word in ("(", "add")
         before, previous = previous, word
     return None
+
+
+def computed_by_index(sql: str, virtual: Container[str]) -> list[str]:
+    """The expressions of a CREATE INDEX statement whose values could depend on the version of
+    SQLite. ``virtual``: the table's virtual generated columns, in lower case."""
+    terms: list[list[tuple[int, int]]] = []
+    depth, condition = 0, list[tuple[int, int]]()
+    spans = lexer.spans(sql)
+    for span in spans:
+        token = sql[slice(*span)]
+        depth -= token == ")"
+        if token == ")" and not depth:
+            condition = [*spans][1:]  # after WHERE
+        elif (token, depth) in (("(", 0), (",", 1)):
+            terms.append([])
+        elif depth > 1 or (depth and token.lower() not in ("asc", "desc")):
+            terms[-1].append(span)
+        depth += token == "("
+
+    def text(spans: list[tuple[int, int]]) -> str:
+        return sql[spans[0][0] : spans[-1][1]] if spans else "1"
+
+    def is_plain(spans: list[tuple[int, int]]) -> bool:
+        words = [sql[slice(*span)].lower() for span in spans]
+        return all(
+            _PLAIN_TOKEN.fullmatch(word)
+            and lexer.unquoted(word) not in virtual
+            and (word != "(" or before in _PLAIN_CALLS)
+            for before, word in zip(["(", *words], words, strict=False)
+        )
+
+    values = [text(term) for term in terms if term and not is_plain(term)]
+    values += [] if is_plain(condition) else ["1"]
+    return [f"CASE WHEN {text(condition)} THEN {value} END" for value in values]

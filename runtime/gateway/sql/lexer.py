@@ -72,6 +72,14 @@ def tokens(sql: str, at: int = 0) -> Iterator[str]:
         yield found[1]
 
 
+def spans(sql: str) -> Iterator[tuple[int, int]]:
+    """Where each token begins and ends."""
+    at = 0
+    while found := _TOKEN.match(sql, at):
+        at = found.end()
+        yield found.span(1)
+
+
 def words(sql: str, count: int, at: int = 0) -> list[str]:
     """The first ``count`` tokens in lower case, padded with empty texts."""
     found = [token.lower() for token in islice(tokens(sql, at), count)]

@@ -186,6 +186,16 @@ class Rows(Struct, array_like=True, tag=0):
     values: list[Any]
 
 
+class Computed(Struct, array_like=True, tag=6):
+    """The values that stored generated columns and indexes must have for some rows. ``values`` is
+    flat: for each row its key, then the value of each expression."""
+
+    table: str
+    key: list[tuple[str, str]]
+    expressions: list[str]
+    values: list[Any]
+
+
 class Sequences(Struct, array_like=True, tag=1):
     """All rows of ``sqlite_sequence`` for these names, as (rowid, name, seq). None: for all."""
 
@@ -233,6 +243,6 @@ class Vacuum(Struct, array_like=True, tag=5):
     """The file is rebuilt after the batch."""
 
 
-Change = Rows | Sequences | Schema | Header | Text | Vacuum
+Change = Rows | Computed | Sequences | Schema | Header | Text | Vacuum
 
 encode: Final = msgspec.msgpack.Encoder().encode

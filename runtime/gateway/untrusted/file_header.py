@@ -19,8 +19,3 @@ def page_size(header: bytes) -> int:
     """In bytes. Two bytes cannot say 65536, so 1 stands for it."""
     page = int.from_bytes(header[16:18])
     return page if page > 1 else 65536
-
-
-def size(header: bytes) -> int:
-    """The bytes of the whole file."""
-    return page_size(header) * int.from_bytes(header[28:32])

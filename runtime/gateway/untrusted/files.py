@@ -1,10 +1,11 @@
-"""Has whole files read by processes of their own: those of imports, and sealed ones for exports."""
+"""Has whole files read by processes of their own: those of imports, and databases for exports."""
 
 from __future__ import annotations
 
 import asyncio
 import shutil
 import tempfile
+from collections.abc import Sequence
 from pathlib import Path
 from typing import BinaryIO, Final
 
@@ -13,10 +14,9 @@ from attrs import define, field
 
 from runtime.gateway.callers.shares import Shares
 from runtime.gateway.calls import Call
-from runtime.gateway.frames import SealedCopy
 from runtime.gateway.problems import Refusal
-from runtime.gateway.stamp import Stamp, is_sealed
-from runtime.gateway.untrusted import export_process, file_process
+from runtime.gateway.stamp import Stamp
+from runtime.gateway.untrusted import file_process
 from runtime.gateway.untrusted.child import Child, Ended
 from runtime.gateway.untrusted.file_process import REFUSED
 from runtime.gateway.untrusted.file_staging import Plan
@@ -24,6 +24,9 @@ from runtime.gateway.untrusted.framing import READY
 from runtime.gateway.untrusted.processes import Processes
 from runtime.machine.directories import TEMPORARY
 
+_EXPORT: Final = "runtime.gateway.session.export"
+_ROOM: Final = 3
+"""An export writes two copies, and must not fill the disk with them (F146)."""
 _DETAIL: Final = 65536
 """Bytes for the reason of a refusal."""
 
@@ -72,27 +75,23 @@ class FileChecks:
         await self._processes.end()
 
 
-async def exported(copy: SealedCopy) -> BinaryIO | None:
-    """An open file without a name that has the database of a sealed copy. None: rqlited has to be
-    asked, for example because it has started meanwhile (F234). The start never waits for this."""
-    sealed, stamp = Path(copy.path), Stamp(*copy.stamp)
-    temporary = sealed.parents[1] / TEMPORARY
+async def exported(paths: Sequence[str]) -> BinaryIO:
+    """An open file without a name that has the newest state of a database. ``paths``: its file and,
+    if rqlited has it open, its log and the log's index. Raises :class:`Refusal`."""
+    database = Path(paths[0])
+    temporary = database.parents[1] / TEMPORARY
     try:
-        if shutil.disk_usage(sealed).free < 3 * stamp.size:
-            return None  # the node watches what an rqlited takes of the disk, but not this (F146)
+        size = sum(Stamp.of(path).size for path in paths)
+        if shutil.disk_usage(database).free < _ROOM * size:
+            raise Refusal("storage-low", "this node has no room to write the file")
         temporary.mkdir(mode=0o700, exist_ok=True)
         with tempfile.TemporaryDirectory(dir=temporary, ignore_cleanup_errors=True) as place:
-            into = await _copied(sealed, Path(place))
-            return into.open("rb") if is_sealed(copy.path, copy.stamp) else None
+            into = Path(place) / "export"
+            child = await Child.start(_EXPORT, str(into), *paths)
+            try:
+                await child.channel.answer(len(READY), None)
+            finally:
+                await child.end()
+            return into.open("rb")
     except (OSError, Ended):
-        return None
-
-
-async def _copied(file: Path, place: Path) -> Path:
-    into = place / "export"
-    child = await Child.start(export_process.__name__, str(file), str(into))
-    try:
-        await child.channel.answer(len(READY), None)
-    finally:
-        await child.end()
-    return into
+        raise Refusal("unavailable", "the file could not be written on this node") from None

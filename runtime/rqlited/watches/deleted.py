@@ -1,8 +1,7 @@
 """Finds an rqlited whose files were deleted while it runs.
 
 Such a process must not continue as if nothing had happened (F120). It keeps the files that it has
-open. It takes writes, but opens no new connection for reads, can take no snapshot, and loses
-everything when it ends.
+open. But no session can read them, it can take no snapshot, and it loses everything when it ends.
 
 If enough other members can make its copy anew (P54), the process is ended so that they do. If not,
 it may hold the last copy. So it is left alone, and the log asks an operator to act."""
@@ -57,8 +56,8 @@ class DeletedWatch:
                     "files deleted",
                     database=run.place.name,
                     directory=str(run.place.path),
-                    because="its process may have the only whole copy, until it ends: export "
-                    "the database now",
+                    because="its process may have the only whole copy, until it ends: copy "
+                    "db.sqlite and db.sqlite-wal from its /proc/PID/fd now, and import them",
                     law="F120",
                 )
 
