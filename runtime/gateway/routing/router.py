@@ -150,7 +150,7 @@ class Router:
         """The JSON body of the answer: that of ``work`` on this node, or that of the gateway to
         which the call was forwarded. Raises :class:`Refusal`."""
         began = self._clock()
-        until = min(began + self._config.wait_timeout_s, call.deadline - _LAST_WORD_S)
+        until = call.deadline - _LAST_WORD_S
         tries = 0
         while True:
             way = await self.way(call, name, tries)
@@ -170,6 +170,8 @@ class Router:
                 raise Refusal("query-timeout", call.too_late)
             if call.caller.forwarded:
                 raise Refusal("not-leading", refusal.detail)
+            # Counted from the first failure: that try may have waited long for a disk (F163).
+            until = min(until, self._clock() + self._config.wait_timeout_s)
             self._routes.drop(call.app, name)
             # While no member answers at all, this node is asked for the way only once more (F14).
             hopeless = tries and not isinstance(way, Passage) and refusal.type != "not-leading"
