@@ -2,8 +2,6 @@
 
 It behaves like Python's sqlite3, with these differences:
 
-- Any statement begins a transaction, not only INSERT, UPDATE and DELETE. PRAGMA, VACUUM and
-  transaction control do not. With ``autocommit=True`` or ``isolation_level=None``, only BEGIN does.
 - The server can roll a transaction back. Then everything raises :class:`OperationalError` until
   ``rollback()``, and the program has to run the transaction again.
 - SQLite runs in another process, so it cannot call functions, collations or hooks in Python.
@@ -124,22 +122,24 @@ def connect(
     database: str = "",
     key: str = "",
     peers: Sequence[str] = (),
-    autocommit: bool = False,
+    autocommit: bool | None = None,
     isolation_level: str | None = "",
     timeout: float = 40.0,
     consistency: Consistency | None = None,
     foreign_keys: bool | None = None,
     create: bool = True,
+    check_same_thread: bool = True,  # noqa: ARG001 (any thread may use it, one at a time)
     client_factory: Callable[..., Client] = Client,
 ) -> Connection:
     """Make a connection from a ``dsn`` (:mod:`runtime.client.dsn`) or from its parts. The options
     in a ``dsn`` replace the arguments. This sends nothing yet.
 
-    ``isolation_level``: with ``IMMEDIATE``, each transaction takes the write lock when it begins;
+    ``autocommit``: as in sqlite3. By default INSERT, UPDATE and DELETE begin a transaction; with
+    False any statement does, so that reads and writes are serializable together; with True only
+    BEGIN does. ``isolation_level``: with ``IMMEDIATE``, each transaction takes the write lock when it begins;
     None means ``autocommit``. ``foreign_keys``: overrides the database's setting for this
     connection. ``create``: even a read creates the database, if the key may do that. Raises
     :class:`InterfaceError`."""
-    autocommit = autocommit or isolation_level is None
     try:
         if dsn is not None:
             where = parsed(dsn)
@@ -153,6 +153,6 @@ def connect(
         session = Session(client, database, consistency=consistency, create=create)
         if foreign_keys is not None:
             session.set_foreign_keys(foreign_keys)
-        return Connection(session, autocommit=autocommit, isolation_level=isolation_level or "")
+        return Connection(session, autocommit=autocommit, isolation_level=isolation_level)
     except ValueError as error:
         raise InterfaceError(str(error)) from None

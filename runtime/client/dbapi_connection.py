@@ -36,23 +36,30 @@ _BATCH_CHARACTERS: Final = 200_000
 class Connection:
     """A connection to one database, from :func:`runtime.client.dbapi.connect`."""
 
-    def __init__(self, session: Session, *, autocommit: bool, isolation_level: str = "") -> None:
+    def __init__(
+        self, session: Session, *, autocommit: bool | None, isolation_level: str | None = ""
+    ) -> None:
         self._session: Session | None = session
-        self._autocommit = autocommit
-        self._level = _level(isolation_level)
+        self._autocommit = bool(autocommit) or isolation_level is None
+        self._legacy = autocommit is None
+        """Only INSERT, UPDATE and DELETE begin a transaction, as by default in sqlite3."""
+        self._level = _level(isolation_level or "")
+        self.text_factory: Callable[[bytes], Any] = str
+        """Makes the value for a text from its bytes in UTF-8."""
         self.row_factory: RowFactory | None = None
         """For new cursors: makes a row from a cursor and a tuple, as :class:`Row` does."""
 
     @property
     def autocommit(self) -> bool:
-        """Whether a transaction begins only with BEGIN. Setting it to True commits."""
+        """Whether a transaction begins only with BEGIN. Setting it to True commits. After setting
+        it to False, any statement begins one."""
         return self._autocommit
 
     @autocommit.setter
     def autocommit(self, value: bool) -> None:
         if value:
             self.commit()
-        self._autocommit = value
+        self._autocommit, self._legacy = value, False
 
     @property
     def isolation_level(self) -> str | None:
@@ -63,7 +70,9 @@ class Connection:
     def isolation_level(self, value: str | None) -> None:
         if value is not None:
             self._level = _level(value)
-        self.autocommit = value is None
+        else:
+            self.commit()
+        self._autocommit = value is None
 
     @property
     def in_transaction(self) -> bool:
@@ -99,6 +108,12 @@ class Connection:
         this: outside a transaction, its RELEASE commits."""
         if not self._autocommit and not self.in_transaction:
             Cursor(self).execute(_BEGIN[self._level].text)
+
+    def begin_for(self, sql: Sql) -> Sql | None:
+        """For cursors: the BEGIN that comes before this statement if no transaction is open."""
+        if self._autocommit or (self._legacy and sql.kind is not Kind.DML):
+            return None
+        return _BEGIN[self._level]
 
     def commit(self) -> None:
         """Commit the transaction, if there is one.
@@ -159,7 +174,7 @@ class Cursor:
             return self
         args = _adapted(parameters)
         with _errors():
-            result, self._buffer = session.execute(sql, args, self._begin())
+            result, self._buffer = session.execute(sql, args, self.connection.begin_for(sql))
         self.lastrowid = session.state.get("last_insert_rowid", 0)
         rows = result.returned if isinstance(result, Written) else result
         if isinstance(result, Written) and sql.kind is Kind.DML:
@@ -181,7 +196,7 @@ class Cursor:
         affected = 0
         for batch in _batches((sql, _adapted(one)) for one in seq_of_parameters):
             with _errors():
-                affected += session.execute_batch(batch, self._begin())
+                affected += session.execute_batch(batch, self.connection.begin_for(sql))
         self.rowcount = affected if sql.kind is Kind.DML else -1
         return self
 
@@ -209,6 +224,8 @@ class Cursor:
                     raise translated(buffer.error) from buffer.error
                 raise StopIteration
         row = buffer.rows.popleft()
+        if (factory := self.connection.text_factory) is not str:
+            row = tuple(factory(one.encode()) if isinstance(one, str) else one for one in row)
         return row if self.row_factory is None else self.row_factory(self, row)
 
     def fetchone(self) -> Any:
@@ -231,10 +248,6 @@ class Cursor:
         buffer, self._buffer, self._closed = self._buffer, RowBuffer(()), True
         with contextlib.suppress(ProgrammingError):
             self.connection.session.discard(buffer)
-
-    def _begin(self) -> Sql | None:
-        level = self.connection.isolation_level
-        return None if level is None else _BEGIN[level]
 
     def _open(self) -> Session:
         if self._closed:

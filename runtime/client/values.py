@@ -8,6 +8,7 @@ exactly is rejected before anything is sent.
 from __future__ import annotations
 
 import base64
+import json
 import math
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final, TypeAlias, cast
@@ -187,11 +188,13 @@ def as_written(result: Rows | Written) -> Written:
 
 def decoded(body: bytes) -> tuple[Any, bool]:
     """A decoded JSON body, and whether it may contain values that are objects."""
-    return orjson.loads(body), b'"base64"' in body or b'Infinity"' in body
+    try:
+        return orjson.loads(body), b'"base64"' in body
+    except orjson.JSONDecodeError:  # it rejects 9e999, which stands for infinity
+        return json.loads(body), True
 
 
 def _value(cell: Any) -> Value:
     if type(cell) is not dict:
         return cell
-    tagged = cast("dict[str, str]", cell)
-    return base64.b64decode(tagged[_BLOB]) if _BLOB in tagged else float(tagged[_REAL])
+    return base64.b64decode(cast("dict[str, str]", cell)[_BLOB])

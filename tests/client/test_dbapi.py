@@ -71,7 +71,7 @@ class Connections(ExitStack):
             made.append(Network(*args, **named))
             return made[0]
 
-        return self(client_factory=network), made[0], other
+        return self(autocommit=False, client_factory=network), made[0], other
 
 
 def failing_parameters() -> Iterator[tuple[int]]:
@@ -185,8 +185,32 @@ def outcome(connection: Any, step: Any) -> str:
         return type(error).__name__
 
 
+WITHOUT_COMMIT: list[Any] = [
+    "CREATE TABLE kept (a)",
+    "VACUUM",
+    "SELECT * FROM kept",
+    "PRAGMA user_version = 4",
+    "SAVEPOINT s",
+    "INSERT INTO kept VALUES ('é')",
+    "RELEASE s",
+    lambda it: (it.in_transaction, it.rollback()),
+    "PRAGMA user_version",
+    lambda it: setattr(it, "text_factory", bytes),
+    "SELECT * FROM kept",
+    lambda it: setattr(it, "text_factory", str),
+]
+
+
 def _the_same_as_sqlite3(connect: Connections) -> None:
-    ours, theirs = connect(), sqlite3.connect(":memory:")
+    ours, theirs = connect(check_same_thread=False), sqlite3.connect(":memory:")
+    for number, step in enumerate([*WITHOUT_COMMIT, *PROGRAM]):
+        assert outcome(ours, step) == outcome(theirs, step), (number, step)
+
+
+def _with_autocommit_off_pragmas_and_begin_work_where_they_do_in_sqlite3(
+    connect: Connections,
+) -> None:
+    ours, theirs = connect(autocommit=False), sqlite3.connect(":memory:")
     for number, step in enumerate(PROGRAM):
         assert outcome(ours, step) == outcome(theirs, step), (number, step)
 
@@ -318,6 +342,7 @@ def _cursors_stream(connect: Connections) -> None:
     "story",
     [
         _the_same_as_sqlite3,
+        _with_autocommit_off_pragmas_and_begin_work_where_they_do_in_sqlite3,
         _what_sqlite3_does_not_have,
         _a_lost_transaction_fails_until_its_rollback,
         _a_reader_outlives_its_session,

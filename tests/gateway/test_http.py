@@ -90,9 +90,9 @@ async def test_R31_values_keep_their_worth(table: World) -> None:
         blob = await post(client, "query", sql="SELECT b, hex(b) AS h FROM t WHERE id = 50")
         assert blob.json()["items"] == [{"b": {"base64": "AAH/"}, "h": "0001FF"}]
         infinite = await post(client, "query", sql="SELECT 9e999 AS x")
-        assert infinite.json()["items"] == [{"x": {"real": "Infinity"}}]
+        assert infinite.json()["items"] == [{"x": float("inf")}]
         given = await post(client, "query", sql="SELECT -? AS x", args=[{"real": "Infinity"}])
-        assert given.json()["items"] == [{"x": {"real": "-Infinity"}}]
+        assert given.json()["items"] == [{"x": float("-inf")}]
 
 
 REJECTED = [

@@ -1,6 +1,6 @@
 """Writes the rows of a statement as JSON, exactly as SQLite has given them.
 
-Bytes become ``{"base64": …}``, and infinity ``{"real": "Infinity"}``. A whole REAL keeps its point.
+Bytes become ``{"base64": …}``, and infinity ``9e999``. A whole REAL keeps its point.
 This runs in the sandbox, so a large result costs the worker nothing but a copy.
 """
 
@@ -28,13 +28,9 @@ _CHUNK_BYTES: Final = 1 << 18
 _CHUNK_ROWS: Final = 256
 _EXACT: Final = 2**53 - 1
 """A JavaScript number holds every integer up to this one."""
-_INFINITE: Final = {math.inf: {"real": "Infinity"}, -math.inf: {"real": "-Infinity"}}
-"""Many JSON parsers reject a number that overflows, and with it the whole answer."""
-_INFINITE_FOR_RQLITE: Final = {
-    math.inf: orjson.Fragment(b"9e999"),
-    -math.inf: orjson.Fragment(b"-9e999"),
-}
-"""Its clients know no objects as values. SQLite's own JSON has these numbers."""
+_INFINITE: Final = {math.inf: orjson.Fragment(b"9e999"), -math.inf: orjson.Fragment(b"-9e999")}
+"""As in SQLite's own JSON. JavaScript and Python read these as infinity, so programs need no case
+for them. A parser that rejects them gives an error, never another value."""
 
 
 class Cursor:
@@ -113,8 +109,7 @@ class Cursor:
         written = self._dumps(rows)
         # orjson writes an infinite number as null.
         if b"null" in written and any(math.inf in row or -math.inf in row for row in rows):
-            infinite = _INFINITE if self._rqlite is None else _INFINITE_FOR_RQLITE
-            return self._dumps([[_spelled(value, infinite) for value in row] for row in rows])
+            return self._dumps([[*map(_spelled, row)] for row in rows])
         return written
 
     def _dumps(self, rows: list[Any]) -> bytes:
@@ -127,8 +122,8 @@ def _blob(value: bytes) -> dict[str, str]:
     return {"base64": b2a_base64(value, newline=False).decode()}
 
 
-def _spelled(value: Any, infinite: dict[float, Any]) -> Any:
-    return infinite.get(value, value) if type(value) is float else value
+def _spelled(value: Any) -> Any:
+    return _INFINITE.get(value, value) if type(value) is float else value
 
 
 def _distinct(columns: list[str]) -> list[str]:
