@@ -98,13 +98,14 @@ async def test_F86_a_key_is_for_one_request(served: World) -> None:
         assert await rows(client) == [{"n": 1}]
 
 
-async def test_F86_F271_what_has_failed_never_happens_later(served: World) -> None:
+async def test_F86_F244_F271_what_has_failed_never_happens_later(served: World) -> None:
     async with served.client() as client:
         await keyed(client, "", "exec", sql="INSERT INTO t(u) VALUES (1)")
         failing = (
             "INSERT INTO t(u) VALUES (1)",
             "INSERT INTO t(u) VALUES (1) RETURNING id",
             "INSERT INTO t(u) VALUES (2), (1) RETURNING id",
+            "INSERT OR ROLLBACK INTO t(u) VALUES (2), (1) RETURNING id",
             "INSERT INTO nope VALUES (1)",
             "INSERT INTO nope VALUES (1) RETURNING id",
             "INSERT INTO t(u) VALUES (?) RETURNING id",

@@ -186,3 +186,16 @@ async def test_F195_P36_it_survives_a_snapshot_of_rqlited(tmp_path: Path) -> Non
             assert again.json()["results"][0]["rows"] == [[0]]
         else:
             assert kind_of(again) == "conflict", "its snapshot is gone, and its read is not true"
+
+
+async def test_F269_one_that_begins_on_an_empty_log_survives_a_snapshot(tmp_path: Path) -> None:
+    async with one_database(tmp_path, *SCHEMA) as world, world.client() as client:
+        tx = Tx(client)
+        async with world.client("", base_url=world.keeper.urls["one", "users"]) as rqlited:
+            assert (await rqlited.post("/snapshot")).status_code == 200
+            assert await tx.do("SELECT count(*) FROM t") == [[2]]
+            await post(client, "exec", sql="INSERT INTO log VALUES ('meanwhile')")
+            assert (await rqlited.post("/snapshot")).status_code == 200
+        await tx.do("INSERT INTO log SELECT max(name) FROM t")
+        await tx.commit()
+        assert await rows(client, "SELECT what FROM log") == [["meanwhile"], ["Bob"]]

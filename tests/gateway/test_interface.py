@@ -110,6 +110,30 @@ async def test_R32_a_transaction_may_mix_definitions_pragmas_and_returning(serve
         assert row == {"rows_affected": 1, "last_insert_id": 1, "items": [{"y": 5}], "count": 1}
 
 
+async def test_F116_OR_FAIL_keeps_the_rows_before_the_error(served: World) -> None:
+    async with served.client() as client:
+        failed = await post(client, "exec", sql="INSERT OR FAIL INTO t(u) VALUES (1), (2), (1)")
+        assert kind_of(failed) == "sql-error"
+        assert await count(client) == 2
+
+
+async def test_F117_an_answer_never_has_the_id_of_another_row(served: World) -> None:
+    async with served.client() as client:
+        await post(client, "exec", sql="CREATE TABLE w (k PRIMARY KEY) WITHOUT ROWID")
+        for n, sql in enumerate(
+            (
+                "INSERT INTO t(u) VALUES (0) ON CONFLICT DO UPDATE SET v = 1",
+                "INSERT OR IGNORE INTO t(u) VALUES (0)",
+                "REPLACE INTO w VALUES (1)",
+                "UPDATE t SET v = 2",
+            )
+        ):
+            queries = [f"INSERT INTO t(u) VALUES ({n})", sql]
+            results = (await post(client, "transaction", queries=queries)).json()["results"]
+            results.append((await post(client, "exec", sql=sql)).json())
+            assert [one["last_insert_id"] for one in results] == [n + 1, 0, 0], sql
+
+
 async def test_F85_the_statements_of_a_transaction_are_bounded(served: World) -> None:
     async with served.client() as client:
         assert (

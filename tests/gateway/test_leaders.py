@@ -17,6 +17,7 @@ from runtime.gateway.api import rqlite_interface
 from runtime.gateway.frames import NewLeader
 from runtime.gateway.problems import Refusal
 from runtime.gateway.routing.replica import LEASE_S
+from runtime.gateway.sql.batch import takeover
 from tests.gateway.gateway_world import World, keyed, kind_of, post
 from tests.gateway.proxy import CLOSED, Fault, Response, behind_proxy
 from tests.gateway.transactions_world import rows
@@ -77,15 +78,25 @@ async def test_F86_F107_the_writer_finds_out_whether_a_batch_has_happened(tmp_pa
 async def test_F86_if_it_cannot_only_a_write_with_a_key_is_retried(
     tmp_path: Path, happened: bool
 ) -> None:
-    async with behind_proxy(tmp_path, TABLE) as (_, client, proxy):
-        proxy.inject(CLOSED, forwarded=happened)
-        proxy.inject(CLOSED, forwarded=False, target="/db/request")
+    """The response is lost, and two other writers take over before this one can ask."""
+
+    async def take_over_during(fault: Fault) -> None:
+        await fault.held.wait()
+        async with world.client("", base_url=proxy.rqlited.url) as rqlited:
+            for writer in (1, 2):
+                await rqlited.post("/db/request?transaction&noparse", json=takeover(writer))
+        fault.release.set()
+
+    async with (
+        behind_proxy(tmp_path, TABLE) as (world, client, proxy),
+        trio.open_nursery() as nursery,
+    ):
+        nursery.start_soon(take_over_during, proxy.inject(CLOSED, happened, "response"))
         unknown = await post(client, "exec", sql=INSERT)
         assert (kind_of(unknown), unknown.status_code) == ("may-have-committed", 503)
         assert unknown.json()["may_have_committed"] is True
         assert len(proxy.batches()) == 1
-        proxy.inject(CLOSED, forwarded=happened)
-        proxy.inject(CLOSED, forwarded=False, target="/db/request")
+        nursery.start_soon(take_over_during, proxy.inject(CLOSED, happened, "response"))
         answer = (await keyed(client, "once", "exec", sql=INSERT)).json()
         assert (answer["rows_affected"], "repeated" in answer) == (1, happened)
         assert await rows(client, COUNT) == [[1 + happened]]

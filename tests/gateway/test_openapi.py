@@ -42,9 +42,11 @@ async def test_every_endpoint_is_described_with_its_problems() -> None:
                 "drop",
                 "import",
                 "import-step",
+                "session",
+                "settings",
             )
         ),
-        *(f"get {below}{name}" for name in ("schema", "list", "export")),
+        *(f"get {below}{name}" for name in ("schema", "settings", "list", "export")),
         "get /healthz",
         "get /readyz",
     }
@@ -75,7 +77,7 @@ async def test_every_endpoint_is_described_with_its_problems() -> None:
     }
     assert names == set(document["components"]["schemas"])
     arguments: Any = document["components"]["schemas"]["Query"]["properties"]["args"]
-    assert {"$ref": "#/components/schemas/Blob"} in arguments["anyOf"][0]["items"]["anyOf"]
+    assert {"$ref": "#/components/schemas/Typed"} in arguments["anyOf"][0]["items"]["anyOf"]
     assert document["components"]["schemas"]["Query"]["additionalProperties"] is False
 
 

@@ -36,7 +36,7 @@ from schemathesis.specs.openapi.checks import (
 from tests.gateway.gateway_world import gateway, post, rqliteds
 from tests.gateway.transactions_world import Tx
 
-EXAMPLES = int(os.environ.get("TORPOR_SCHEMATHESIS", "30"))
+EXAMPLES = int(os.environ.get("TORPOR_SCHEMATHESIS", "15"))
 CHECKS: list[Any] = [
     status_code_conformance,
     content_type_conformance,

@@ -24,7 +24,8 @@ NEEDS = {
     "list": "read",
     "export": "read",
     "exec": "write",
-    "transaction": "write",
+    "transaction": "read",
+    "settings": "read",
     "create-table": "write",
     "drop-table": "write",
     "import": "admin",
@@ -36,7 +37,9 @@ def test_R36_each_endpoint_needs_its_scope_and_each_scope_implies_the_smaller_on
     nothing: Any = None
     exports: Any = type("Exports", (), {"run": None})
     table = endpoints_of(
-        Endpoints(WorkerConfig({}), nothing, nothing, nothing, exports, nothing, nothing)
+        Endpoints(
+            WorkerConfig({}), nothing, nothing, nothing, nothing, nothing, exports, nothing, nothing
+        )
     )
     assert {each.path: each.scope for each in table} == NEEDS
     assert [[have for have in SCOPES if Caller("app", have).may(need)] for need in SCOPES] == [

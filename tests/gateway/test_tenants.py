@@ -77,6 +77,7 @@ async def _examples_work(client: httpx.AsyncClient) -> None:
     page = await client.get("/", headers={"Authorization": ""}, follow_redirects=True)
     assert (page.status_code, page.url.path) == (200, "/docs")
     answers = await tour(client)
+    assert kind_of(answers.pop("post rollback")) == "already-committed"
     assert {name: one.text for name, one in answers.items() if not one.is_success} == {}
     for name in ("post sql", "post query"):
         assert answers[name].json()["items"] == [{"id": 1, "text": "Hello"}]
@@ -92,11 +93,11 @@ async def _reads_create_nothing(node: World, client: httpx.AsyncClient, token: s
             await post(client, "schema", database=name),
             await client.get(f"/v1/database/export?database={name}"),
             await Tx(client, database=name).send("SELECT 1"),
-            await made_up.end("commit"),
-            await made_up.end("outcome"),
         ):
             assert (refused.status_code, kind_of(refused)) == (404, "no-such-database")
-        assert await as_rqlite(node, name, node.key, "SELECT 1") == 404
+        assert kind_of(await made_up.end("commit")) == "transaction-gone"
+        assert (await made_up.end("outcome")).json() == {"committed": False}
+        assert await as_rqlite(node, name, node.key, "SELECT 1") == 200, "to rqlite it is empty"
         assert name not in await listed(client)
 
 
@@ -112,6 +113,23 @@ async def _a_key_opens_only_its_own(node: World, key: str, token: str) -> None:
             assert passed == {"get list", "get healthz", "get readyz"}
         assert kind_of(await Tx(client, token).send("SELECT 1", database="t-1")) == "forbidden"
     assert [await as_rqlite(node, name, key, CREATE) for name in ("t-1", "users")] == [200, 403]
+
+
+async def _a_read_key_only_reads(reader: httpx.AsyncClient) -> None:
+    """These endpoints let it in, and decide by what it sends."""
+    assert (await post(reader, "transaction", queries=["SELECT 1"])).is_success
+    assert (await post(reader, "settings")).is_success
+    tx = Tx(reader)
+    await tx.do("SELECT 1")
+    for refused in (
+        await tx.send(CREATE),
+        await post(reader, "transaction", queries=["SELECT 1", CREATE]),
+        await post(reader, "session", queries=["BEGIN IMMEDIATE"]),
+        await post(reader, "sql", sql="PRAGMA user_version = 1"),
+        await post(reader, "settings", foreign_keys=False),
+    ):
+        assert kind_of(refused) == "forbidden"
+    await tx.commit()
 
 
 async def test_R22_R23_R24_R25_examples_typos_and_keys_of_tenants(tmp_path: Path) -> None:
@@ -138,6 +156,7 @@ async def test_R22_R23_R24_R25_examples_typos_and_keys_of_tenants(tmp_path: Path
             async with node.client(app="tenant") as reader:
                 assert (await post(reader, "sql", sql="SELECT 1")).is_success
                 assert kind_of(await post(reader, "sql", sql=CREATE)) == "forbidden"
+                await _a_read_key_only_reads(reader)
 
 
 async def test_R23_where_creation_is_explicit_it_needs_an_admin(tmp_path: Path) -> None:

@@ -1,7 +1,7 @@
 """What ``/docs`` says of each endpoint: one line, and a request that works (R25).
 
-The page shows them in this order. Whoever sends them from the top to the bottom gets no error, and
-leaves only the imported copy behind.
+The page shows them in this order. Whoever sends them from the top to the bottom leaves only the
+imported copy behind. Only the rollback fails, if its transaction has been committed.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ TOUR: Final[dict[str, tuple[str, dict[str, Any]]]] = {
         _DATABASE | {"queries": [_SELECT, _INSERT]},
     ),
     "transaction/commit": ("Make it happen, within 30 seconds of its last step", _ENDED),
-    "transaction/rollback": ("Give it up", _ENDED),
+    "transaction/rollback": ("Give it up, instead of committing it", _ENDED),
     "transaction/outcome": ("Whether it has happened", _ENDED),
     "session": (
         "Statements of a connection: BEGIN and COMMIT, pragmas, temporary tables, cursors",

@@ -298,9 +298,10 @@ class Sessions:
         except Retry:
             pass
         except Refusal as refusal:
-            if refusal.type != "may-have-committed":
+            if refusal.type == "may-have-committed":
+                call.doubt.there = True
+            elif refusal.type != "no-such-database":  # every node answers that in the same way
                 raise
-            call.doubt.there = True
         if not call.caller.may("write"):
             return settled(Outcome(error=Failure(GONE, because)))
         return await self.settle(call, token, key, settled, because)
