@@ -42,10 +42,10 @@ APPLICATIONS = "auth_tests contenttypes_tests sessions_tests admin_changelist mo
 @pytest.mark.parametrize(
     ("labels", "passed"),
     [
-        pytest.param(QUERIES, 1800, id="queries"),
-        pytest.param(SCHEMAS, 350, id="schemas"),
+        pytest.param(QUERIES, 1900, id="queries"),
+        pytest.param(SCHEMAS, 390, id="schemas"),
         pytest.param(MIGRATIONS, 900, id="migrations"),
-        pytest.param(RELATIONS, 1250, id="relations"),
+        pytest.param(RELATIONS, 1300, id="relations"),
         pytest.param(APPLICATIONS, 1750, id="applications"),
     ],
 )

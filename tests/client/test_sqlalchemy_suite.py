@@ -30,7 +30,7 @@ from tests.node.node_world import APP, until_asleep
 
 SUITE = Path(__file__).parent / "sqlalchemy_suite"
 ROOT = Path(__file__).parents[2]
-PASSED = 1150
+PASSED = 1165
 """At least: some depend on the version of Python."""
 
 

@@ -65,6 +65,13 @@ WHOLE_DAYS: Final = "({0} - ({0} %% 86400000000 + 86400000000) %% 86400000000)"
 _REPEAT: Final = "replace(hex(zeroblob({1})), '00', {0})"
 _FILLING: Final = f"substr({_REPEAT.format('{2}', '{1}')}, 1, max(0, {{1}} - length({{0}})))"
 FUNCTIONS: Final = {
+    # Queries have these six, but the replicas' SQLite does not, so a definition could not use them.
+    "FLOOR": "(CAST({0} AS INTEGER) - ({0} < CAST({0} AS INTEGER)))",
+    "CEILING": "(CAST({0} AS INTEGER) + ({0} > CAST({0} AS INTEGER)))",
+    "MOD": "({0} - {1} * CAST(1.0 * {0} / {1} AS INTEGER))",
+    "PI": "3.141592653589793",
+    "DEGREES": "({0} * 57.29577951308232)",
+    "RADIANS": "({0} * 0.017453292519943295)",
     "COT": "(1 / tan({0}))",
     "RANDOM": "((random() & 9007199254740991) / 9007199254740992.0)",
     "REPEAT": f"substr({_REPEAT}, 1, {{1}} * length({{0}}))",

@@ -31,6 +31,9 @@ TESTS: Final = {
         ".test_extract_year_greaterthan_lookup",
         ".test_extract_year_lessthan_lookup",
     ),
+    "it wants a transaction to write after another one has deleted a row that it has read": (
+        ".test_concurrent_delete",
+    ),
     "it times a parser of XML, without any database": (".test_crafted_xml_performance",),
     "times must be stored in UTC to be shown in another zone": (".test_query_convert_timezones",),
 }
