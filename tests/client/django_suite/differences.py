@@ -17,6 +17,7 @@ FUNCTIONS: Final = [
     "sha384",
     "sha512",
     "reverse",
+    "regexp",
 ]
 """Django gives them to SQLite as functions in Python, and no pattern of SQL can stand for them."""
 _MISSING: Final = re.compile(r"no such function: (\w+)")
