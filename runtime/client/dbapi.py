@@ -128,7 +128,7 @@ def connect(
     consistency: Consistency | None = None,
     foreign_keys: bool | None = None,
     create: bool = True,
-    check_same_thread: bool = True,  # noqa: ARG001 (any thread may use it, one at a time)
+    check_same_thread: bool = True,  # noqa: ARG001
     client_factory: Callable[..., Client] = Client,
 ) -> Connection:
     """Make a connection from a ``dsn`` (:mod:`runtime.client.dsn`) or from its parts. The options
@@ -136,9 +136,9 @@ def connect(
 
     ``autocommit``: as in sqlite3. By default INSERT, UPDATE and DELETE begin a transaction; with
     False any statement does, so that reads and writes are serializable together; with True only
-    BEGIN does. ``isolation_level``: with ``IMMEDIATE``, each transaction takes the write lock when it begins;
-    None means ``autocommit``. ``foreign_keys``: overrides the database's setting for this
-    connection. ``create``: even a read creates the database, if the key may do that. Raises
+    BEGIN does. ``isolation_level``: with ``IMMEDIATE``, each transaction takes the write lock when
+    it begins; None means ``autocommit``. ``foreign_keys``: overrides the database's setting for
+    this connection. ``create``: even a read creates the database, if the key may do that. Raises
     :class:`InterfaceError`."""
     try:
         if dsn is not None:
