@@ -246,6 +246,20 @@ async def test_R37_a_query_ends_by_its_timeout_and_releases_its_database(tmp_pat
             await world.keeper.drained(world.keeper.door("one", "users", is_open=False))
 
 
+async def test_F145_a_function_that_no_timeout_interrupts_ends_with_its_sandbox(
+    tmp_path: Path,
+) -> None:
+    quadratic = "instr(printf('%.*c', 9000000, 'a'), printf('%.*c', 4000000, 'a') || 'b')"
+    with rqliteds(tmp_path, "one") as running:
+        await running["one"].ready()
+        async with gateway({("one", "users"): running["one"].url}, query_timeout_s=2.0) as world:
+            async with world.client() as client:
+                answer = await post(client, "query", sql=f"SELECT {quadratic}")
+                assert kind_of(answer) == "query-timeout"
+                answer = await post(client, "query", sql="SELECT 1 AS x")
+                assert answer.json()["items"] == [{"x": 1}]
+
+
 async def test_R38_many_clients_at_once_lose_nothing(served: World) -> None:
     async with served.client(limits=httpx.Limits(max_connections=40)) as client:
 
