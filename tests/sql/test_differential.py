@@ -85,7 +85,7 @@ def in_session(db: Database) -> Callable[[Step], dict[str, Any]]:
 
 
 @pytest.mark.parametrize("name", STATELESS)
-def test_requests_without_a_session_give_what_sqlite_gives(db: Database, name: str) -> None:
+def test_R26_requests_without_a_session_give_what_sqlite_gives(db: Database, name: str) -> None:
     compare(db, STATELESS[name], lambda step: db.must("database/sql", format="rows", **query(step)))
 
 
