@@ -252,12 +252,14 @@ async def test_F145_a_function_that_no_timeout_interrupts_ends_with_its_sandbox(
     quadratic = "instr(printf('%.*c', 9000000, 'a'), printf('%.*c', 4000000, 'a') || 'b')"
     with rqliteds(tmp_path, "one") as running:
         await running["one"].ready()
-        async with gateway({("one", "users"): running["one"].url}, query_timeout_s=2.0) as world:
-            async with world.client() as client:
-                answer = await post(client, "query", sql=f"SELECT {quadratic}")
-                assert kind_of(answer) == "query-timeout"
-                answer = await post(client, "query", sql="SELECT 1 AS x")
-                assert answer.json()["items"] == [{"x": 1}]
+        async with (
+            gateway({("one", "users"): running["one"].url}, query_timeout_s=2.0) as world,
+            world.client() as client,
+        ):
+            answer = await post(client, "query", sql=f"SELECT {quadratic}")
+            assert kind_of(answer) == "query-timeout"
+            answer = await post(client, "query", sql="SELECT 1 AS x")
+            assert answer.json()["items"] == [{"x": 1}]
 
 
 async def test_R38_many_clients_at_once_lose_nothing(served: World) -> None:
