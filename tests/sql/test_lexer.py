@@ -59,3 +59,15 @@ def test_the_functions_that_rqlited_lacks_are_known(tmp_path: Path, rqlited_path
     with closing(plain()) as connection:
         ours = {name for (name,) in connection.execute(scalar)}
     assert {*filter(is_unavailable, ours)} == ours - theirs | {"concat_ws", "quote"}
+
+
+@pytest.mark.parametrize(
+    ("sql", "verb"),
+    [
+        ("CREATE UNIQUE INDEX IF NOT EXISTS temp.i ON t (v)", "create temp"),
+        ('CREATE TABLE "temp".t (v)', "create temp"),
+        ("CREATE VIEW v AS SELECT temp.x FROM readings temp", "create"),
+    ],
+)
+def test_only_the_schema_of_its_name_makes_an_object_temporary(sql: str, verb: str) -> None:
+    assert lexer.verb(sql) == verb

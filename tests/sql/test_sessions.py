@@ -49,6 +49,15 @@ def test_eight_clients_increment_one_counter_without_a_failure(db: Database) -> 
     assert db.run("SELECT n FROM counter") == [(80,)]
 
 
+def test_a_transaction_may_write_even_if_its_reads_accept_any_replica(db: Database) -> None:
+    db.run("CREATE TABLE t (v)")
+    for _ in range(3):  # four requests each, so it begins on every node
+        session = Session(db)
+        for sql in ("BEGIN", "SELECT * FROM t", "INSERT INTO t VALUES (1)", "COMMIT"):
+            session.run(sql, consistency="none")
+    assert db.run("SELECT count(*) FROM t") == [(3,)]
+
+
 def test_a_first_write_conflicts_only_if_a_read_is_no_longer_true(db: Database) -> None:
     db.run(T, ROWS)
     lucky, late = Session(db), Session(db)

@@ -257,7 +257,9 @@ class Sessions:
         elif last is not None and last.pinned and (last.in_transaction or not request.statements):
             reply = await run(None)
         else:
-            batches = await replica.confirm(call, passage, consistency)
+            # A session may write later, so it has to be on the leader.
+            least = "weak" if consistency == "none" else consistency
+            batches = await replica.confirm(call, passage, least)
             reply = await replica.caught_up(passage, call.deadline, lambda: run(None, batches))
         if len(reply.outcomes) != 1:
             raise Crashed(late=False)

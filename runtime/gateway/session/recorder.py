@@ -8,6 +8,7 @@ shadow tables. A definition is recorded as the difference of ``sqlite_schema``.
 from __future__ import annotations
 
 import math
+import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import chain, islice, pairwise
 from typing import Any, Final
@@ -60,6 +61,9 @@ _SAME_EVERYWHERE: Final = frozenset(
     """.split()  # noqa: SIM905 (a list would take a line for each)
 )
 """Deterministic functions that have not changed between rqlited's SQLite and ours."""
+_GUIDE_THE_PLAN: Final = frozenset({"where", "order", "group", "distinct", "over", "min", "max"})
+_EXPONENT: Final = re.compile(r"\d*e\d*|\d{19,}")
+"""The token that has a number's exponent, or an integer that may be too large for 64 bits."""
 
 
 @frozen
@@ -441,19 +445,45 @@ class Recorder:
         computed = ("default", "(") in pairwise(defined)
         if "returning" in words or computed or not all(map(_is_exact, words)):
             return False
-        for action, first, second in self._uses(statement):
+        uses = self._uses(statement)
+        reads = any(action == apsw.SQLITE_READ for action, *_ in uses)
+        if "conflict" in defined or _depends_on_plan(statement.verb, words, reads=reads):
+            return False
+        for action, first, second in uses:
             if action == apsw.SQLITE_FUNCTION and str(second).lower() not in _SAME_EVERYWHERE:
                 return False
             if action in (apsw.SQLITE_INSERT, apsw.SQLITE_UPDATE, apsw.SQLITE_DELETE):
                 if first != name and not self._table(str(first)):
                     return False
-            # Which rows a LIMIT chooses may depend on the query plan.
             if action == apsw.SQLITE_READ and (
-                "limit" in words or str(first).startswith("sqlite_") or not self._table(str(first))
+                str(first).startswith("sqlite_") or not self._table(str(first))
             ):
                 return False
         # After the largest row id, SQLite chooses new ones at random.
         return table.places is not None or not self._read(name, table, [((1 << 63) - 1,)])
+
+
+def _depends_on_plan(verb: str, words: list[str], *, reads: bool) -> bool:
+    """Whether another query plan could give other rows, as that of an older SQLite. The order of a
+    scan decides new row ids, who wins a conflict, and the value of a subquery with several rows.
+    ``reads``: the statement reads a stored table."""
+    if verb != "insert":
+        resolves = {("or", "ignore"), ("or", "replace")} & {*pairwise(words)}
+        return bool(resolves) or "select" in words or words.count("from") != (verb == "delete")
+    if reads and (words.count("select") > 1 or not _GUIDE_THE_PLAN.isdisjoint(words)):
+        return True
+    # What remains has a choice only if it is a join.
+    sources = [False]  # for each open parenthesis: whether a FROM clause has begun in it
+    for word in words:
+        if word == "join" or (sources[-1] and word in (",", "(")):
+            return True
+        if word == "(":
+            sources.append(False)
+        elif word == ")":
+            sources.pop()
+        elif word in ("from", "where", "select"):
+            sources[-1] = word == "from"
+    return False
 
 
 def _text(data: bytes) -> str | Ext:
@@ -469,6 +499,8 @@ def _is_plain(value: Any) -> bool:
 
 def _is_exact(token: str) -> bool:
     """Whether it is anything but a decimal number that no float represents exactly."""
+    if _EXPONENT.fullmatch(token):
+        return False
     whole, point, fraction = token.partition(".")
     if not point or not fraction.isdecimal() or not (whole or "0").isdecimal():
         return True

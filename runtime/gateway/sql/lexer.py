@@ -43,6 +43,7 @@ ROWIDS: Final = ("rowid", "_rowid_", "oid")
 
 _SYNONYMS: Final = {"replace": "insert", "values": "select", "end": "commit"}
 _KNOWN: Final = WRITES | READS | CONTROL | {"attach", "detach"}
+_BEFORE_NAME: Final = ("unique", "virtual", "if", "not", "exists")
 _HEADER: Final = ("user_version", "application_id")
 
 
@@ -144,7 +145,7 @@ def verb(sql: str) -> str:
             return "begin immediate"
         if first == "rollback" and "to" in head:
             return "rollback to"
-        in_temp = "." in head and head[head.index(".") - 1] == "temp"
+        in_temp = [word for word in head if word not in _BEFORE_NAME][2:4] == ["temp", "."]
         if first == "create" and (head[1] in ("temp", "temporary") or in_temp):
             return "create temp"
     first = _SYNONYMS.get(first, first)
