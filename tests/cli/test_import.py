@@ -24,7 +24,6 @@ from runtime.cli.importing.sources import opened
 from runtime.cli.target import Failed, Target
 from runtime.cli.transfers import export
 from runtime.client import Client, TorporError, calls
-from runtime.gateway.sql.messages import KEYS, STATE
 from tests.cluster.cluster_world import cluster
 from tests.gateway.odd_file import contents, the_file
 from tests.node.node_world import APP
@@ -85,13 +84,10 @@ def everything_comes_in_exactly(where: Target, place: Path) -> None:
     for file in place.glob("node*/data/*/*/rqlite/db.sqlite*"):  # an export would give new rowids
         shutil.copy(file, place)
     given, got = contents(place / "given.db"), contents(place / "db.sqlite")
-    del got[KEYS], got[STATE]
     for one in (given, got):
         # A table that was renamed has its name in quotes.
         one["schema"] = [
-            str(row).replace('"', "").replace("'", "").replace("\\", "")
-            for row in one["schema"]
-            if row[2] not in (KEYS, STATE)
+            str(row).replace('"', "").replace("'", "").replace("\\", "") for row in one["schema"]
         ]
     assert got.keys() == given.keys()
     for name in given:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import fcntl
 import os
 import signal
 import subprocess
@@ -20,6 +21,14 @@ from runtime.spawned import children
 
 TORPOR = [str(Path(sys.executable).parent / "torpor")]
 pytestmark = pytest.mark.real
+
+
+@pytest.fixture(autouse=True)
+def _one_at_a_time() -> Iterator[None]:
+    """Two of these commands would both choose port 8080, also if one is between its runs."""
+    with Path(__file__).open("rb") as shared:
+        fcntl.flock(shared, fcntl.LOCK_EX)
+        yield
 
 
 @contextmanager

@@ -91,7 +91,7 @@ async def test_F51_F93_R63_queries_beside_the_raw_rqlited_and_a_flood_that_wakes
     code, report = await bench(tmp_path, "query", "--reads", "100", "--seconds", "1")
     assert code == 0, report
     figures = report["figures"]
-    assert figures["read"]["accepted"] == "≤ 2.3"
+    assert figures["read"]["accepted"] == "≤ 2"
     assert figures["read_with_a_hop"]["beside"] == figures["read"]["value"]
     assert figures["reads"]["accepted"] == "≥ 4000"
     assert figures["first_sight"]["accepted"] == "≤ 1"
@@ -106,7 +106,7 @@ async def test_R21_R63_open_transactions_beside_raw_writes(tmp_path: Path) -> No
     code, report = await bench(tmp_path, "transactions", "--runs", "10", "--seconds", "1")
     assert code == 0, report
     figures = report["figures"]
-    assert figures.keys() == {"begin", "step", "commit", "together"}
+    assert figures.keys() == {"begin", "step", "commit", "together", "counter"}
     assert figures["commit"]["accepted_of"] == figures["together"]["accepted_of"] == "ratio"
     assert figures["together"]["value"] > 0
 

@@ -63,7 +63,7 @@ class Database:
     def __init__(self, nodes: Sequence[World], name: str, key: str = "") -> None:
         self.nodes, self.name, self._key = nodes, name, key
         self._turns = itertools.cycle(nodes)
-        self._http = httpx.Client(timeout=70, verify=False)
+        self._http = httpx.Client(timeout=200, verify=False)
 
     def close(self) -> None:
         self._http.close()

@@ -1,9 +1,7 @@
-"""The write lock, sessions, scripts, sizes and bad input, on three real nodes."""
+"""The write lock, sessions, scripts and bad input, on three real nodes."""
 
 from __future__ import annotations
 
-import hashlib
-import secrets
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from pathlib import Path
@@ -14,7 +12,7 @@ import pytest
 
 from runtime.spawned_cluster import ask
 from tests.cluster.cluster_world import SharedCluster, until_leader
-from tests.sql.database import Database, Problem, Session, plain, query, rows_of
+from tests.sql.database import Database, Problem, Session, plain, query
 from tests.sql.scripts import ALL, COUNT, FAMILY, REBUILD, ROWS, T
 
 pytestmark = pytest.mark.real
@@ -226,36 +224,6 @@ def test_the_log_says_where_a_batch_came_from(db: Database) -> None:
     logs = b"".join(file.with_name("raft.db").read_bytes() for file in db.files())
     assert reply.headers["x-request-id"].encode() in logs
     assert b"INSERT /* marker */ INTO t(v) VALUES (?)" in logs
-
-
-# Sizes.
-
-
-@pytest.mark.slow
-def test_a_value_of_16_mib_is_stored_and_read(db: Database) -> None:
-    blob = secrets.token_bytes(16 << 20)
-    db.run(
-        T,
-        ("INSERT INTO t(v) VALUES (?)", [blob]),
-        ("INSERT INTO t(v) VALUES (?)", ["é" * (8 << 20)]),
-    )
-    ((found,),) = db.run("SELECT v FROM t WHERE id = 1")
-    assert hashlib.sha256(found).digest() == hashlib.sha256(blob).digest()
-    assert db.run("SELECT length(v), octet_length(v) FROM t WHERE id = 2") == [(8 << 20, 16 << 20)]
-
-
-@pytest.mark.slow
-def test_a_cursor_gives_a_million_rows_of_one_state(db: Database) -> None:
-    db.run(T, f"{COUNT.format(1_000_000)} INSERT INTO t SELECT i, i FROM n")
-    assert problem(db.run, ALL).type == "too-many-rows"
-    session = Session(db)
-    page = session.step("SELECT v FROM t", fetch=10_000)["results"][0]
-    db.run("DELETE FROM t WHERE id > 999000")
-    total = sum(v for (v,) in rows_of(page))
-    while page.get("more"):
-        page = session.step(fetch=10_000)["results"][0]
-        total += sum(v for (v,) in rows_of(page))
-    assert (total, session.answer["session"]) == (500_000_500_000, None)
 
 
 # Bad input.

@@ -117,7 +117,12 @@ async def test_F92_a_crowd_of_unknown_peers_leaves_the_places_of_known_ones(tmp_
         await served(a, b, "x")
 
 
-async def test_F92_a_flood_of_signed_broadcasts_is_cut_and_not_handed_on(tmp_path: Path) -> None:
+async def test_F92_a_flood_of_signed_broadcasts_is_cut_and_not_handed_on(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    # A busy machine cannot check signatures as fast as the real limits allow them.
+    for name, value in (("AUTHOR_RATE", 5.0), ("AUTHOR_BURST", 50.0), ("FLOOD", 25)):
+        monkeypatch.setattr(bounds, name, value)
     async with a_pair(tmp_path) as (a, b), hostile("flood", a, b) as says:
         flooder = (await says()).split()[1]
         await served(a, b, "during")

@@ -1,0 +1,50 @@
+"""Large values and large results, on three real nodes."""
+
+from __future__ import annotations
+
+import hashlib
+import secrets
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.cluster.cluster_world import SharedCluster, shared_cluster
+from tests.sql.database import Database, Session, rows_of
+from tests.sql.scripts import ALL, COUNT, T
+
+pytestmark = pytest.mark.real
+
+
+@pytest.fixture(scope="module")
+def three(tmp_path_factory: pytest.TempPathFactory, rqlited_path: Path) -> Iterator[SharedCluster]:
+    """All limits of size have their defaults. Those of time are longer, since these tests take
+    seconds of CPU time, and share the machine with others."""
+    patient = {"gateway": {"query_timeout": "3m"}, "rqlite": {"heartbeat_timeout": "2s"}}
+    with shared_cluster(tmp_path_factory.mktemp("sizes"), **patient) as running:
+        yield running
+
+
+def test_a_value_of_16_mib_is_stored_and_read(db: Database) -> None:
+    blob = secrets.token_bytes(16 << 20)
+    db.run(
+        T,
+        ("INSERT INTO t(v) VALUES (?)", [blob]),
+        ("INSERT INTO t(v) VALUES (?)", ["é" * (8 << 20)]),
+    )
+    ((found,),) = db.run("SELECT v FROM t WHERE id = 1")
+    assert hashlib.sha256(found).digest() == hashlib.sha256(blob).digest()
+    assert db.run("SELECT length(v), octet_length(v) FROM t WHERE id = 2") == [(8 << 20, 16 << 20)]
+
+
+def test_a_cursor_gives_a_million_rows_of_one_state(db: Database) -> None:
+    db.run(T, f"{COUNT.format(1_000_000)} INSERT INTO t SELECT i, i FROM n")
+    assert db.post("database/sql", sql=ALL).json()["type"].endswith("too-many-rows")
+    session = Session(db)
+    page = session.step("SELECT v FROM t", fetch=10_000)["results"][0]
+    db.run("DELETE FROM t WHERE id > 999000")
+    total = sum(v for (v,) in rows_of(page))
+    while page.get("more"):
+        page = session.step(fetch=10_000)["results"][0]
+        total += sum(v for (v,) in rows_of(page))
+    assert (total, session.answer["session"]) == (500_000_500_000, None)
