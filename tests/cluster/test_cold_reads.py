@@ -63,5 +63,6 @@ async def test_R39_a_read_wakes_its_database_a_moment_later(tmp_path: Path) -> N
         await nodes[0].execute("users", "CREATE TABLE t (n INT)")
         await until_asleep(nodes, sealed=True)
         assert (await answer(nodes[1], "SELECT count(*) FROM t"))["asleep"] is True
-        await nodes[1].until(event("woken behind a read"))
         await nodes[1].until(event("woken"))
+        # If a member is slow to answer, another one does.
+        assert any(node.count(event("woken behind a read")) for node in nodes)

@@ -169,6 +169,7 @@ async def test_R8_F165_a_kill_at_each_effect_of_a_drop(tmp_path: Path, most: int
 
 
 @most
+@pytest.mark.long
 async def test_R44_P53_a_kill_at_each_effect_of_a_replacement(tmp_path: Path, most: int) -> None:
     """A machine dies, and then a node that replaces it. Afterwards the three that are left have
     every row."""

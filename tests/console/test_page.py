@@ -93,6 +93,7 @@ def look(w: World, console: dict[str, str]) -> None:
 @pytest.mark.real
 @pytest.mark.slow
 @pytest.mark.tools
+@pytest.mark.long
 async def test_R62_R67_five_thousand_databases_on_a_phone_and_by_keyboard(tmp_path: Path) -> None:
     async with world(tmp_path, hibernation_timeout="1h") as w:
         series = len((await until_metrics(w)).samples)

@@ -36,7 +36,7 @@ from schemathesis.specs.openapi.checks import (
 from tests.gateway.gateway_world import gateway, post, rqliteds
 from tests.gateway.transactions_world import Tx
 
-EXAMPLES = int(os.environ.get("TORPOR_SCHEMATHESIS", "15"))
+EXAMPLES = int(os.environ.get("TORPOR_SCHEMATHESIS", "30"))
 CHECKS: list[Any] = [
     status_code_conformance,
     content_type_conformance,
@@ -127,6 +127,13 @@ def explore(
     with requests.Session() as session:
         for result in schemathesis.openapi.from_dict(document).get_all_operations():
             operation = result.ok()
+            if operation.path.endswith("drop-table"):  # earlier examples may have dropped them
+                tables = "CREATE TABLE IF NOT EXISTS t(a, b BLOB); CREATE TABLE IF NOT EXISTS u(a)"
+                session.post(
+                    f"{address}/v1/database/sql",
+                    json={"database": "users", "sql": tables},
+                    headers={"Authorization": f"Bearer {key}"},
+                ).raise_for_status()
             for mode in GenerationMode:
                 if mode is GenerationMode.NEGATIVE and operation.path in NOTHING_TO_SPOIL:
                     continue
