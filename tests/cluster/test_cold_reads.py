@@ -62,7 +62,8 @@ async def test_R39_a_read_wakes_its_database_a_moment_later(tmp_path: Path) -> N
     async with cluster(tmp_path, 3, hibernation_timeout="1s", database=database) as nodes:
         await nodes[0].execute("users", "CREATE TABLE t (n INT)")
         await until_asleep(nodes, sealed=True)
+        before = len(nodes[1].lines)  # the first write may have waited for a wake too
         assert (await answer(nodes[1], "SELECT count(*) FROM t"))["asleep"] is True
-        await nodes[1].until(event("woken"))
-        # If a member is slow to answer, another one does.
+        await nodes[1].until(event("woken"), since=before)
+        # The gateway may have forwarded the read to the last leader.
         assert any(node.count(event("woken behind a read")) for node in nodes)
