@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.cluster.cluster_world import SharedCluster, shared_cluster
-from tests.sql.database import Database, Session, rows_of
+from tests.sql.database import Database, Session, query, rows_of
 from tests.sql.scripts import ALL, COUNT, T
 
 pytestmark = pytest.mark.real
@@ -27,11 +27,11 @@ def three(tmp_path_factory: pytest.TempPathFactory, rqlited_path: Path) -> Itera
 
 def test_a_value_of_16_mib_is_stored_and_read(db: Database) -> None:
     blob = secrets.token_bytes(16 << 20)
-    db.run(
-        T,
-        ("INSERT INTO t(v) VALUES (?)", [blob]),
-        ("INSERT INTO t(v) VALUES (?)", ["é" * (8 << 20)]),
-    )
+    db.run(T)
+    for value in (blob, "é" * (8 << 20)):
+        # With a key, as the clients send it: the gateway then retries if it loses the leader.
+        key = {"Idempotency-Key": secrets.token_hex(8)}
+        db.must("database/sql", key, **query(("INSERT INTO t(v) VALUES (?)", [value])))
     ((found,),) = db.run("SELECT v FROM t WHERE id = 1")
     assert hashlib.sha256(found).digest() == hashlib.sha256(blob).digest()
     assert db.run("SELECT length(v), octet_length(v) FROM t WHERE id = 2") == [(8 << 20, 16 << 20)]
