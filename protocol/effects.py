@@ -21,7 +21,7 @@ from typing import Literal
 from attrs import frozen
 
 from protocol.wire.messages import Message
-from protocol.wire.records import ApiKey
+from protocol.wire.records import ApiKey, Seal
 
 Problem = Literal[
     "insufficient-nodes",
@@ -279,6 +279,17 @@ class Keys:
 
 
 @frozen
+class KeepCopy:
+    """A clean stop has left the database file with the contents that ``seal`` names. The runtime
+    notes which file that is. It then syncs the file and stores the note beside it, so that a later
+    process of this node can recognize the file (F390). There is no outcome."""
+
+    internal: str
+    incarnation: str
+    seal: Seal
+
+
+@frozen
 class SealedCopy:
     """Tell ``worker`` whether it may read the copy that this sleeping database left at its clean
     stop.
@@ -302,6 +313,9 @@ class SealedCopy:
     """Gateways that may have a copy, the best first, when this node has none."""
     proven: bool = False
     """The copy was current when the worker asked (P35)."""
+    seal: Seal | None = None
+    """With ``open``: the runtime passes the permission on only if the file is still the one that a
+    :class:`KeepCopy` named with this seal. Otherwise it reports that there is no copy (F390)."""
 
 
 Action = (
@@ -322,6 +336,7 @@ Action = (
     | Route
     | Believe
     | Keys
+    | KeepCopy
     | SealedCopy
 )
 

@@ -12,17 +12,16 @@ from attrs import Factory, define
 
 @define
 class Readers:
-    """The readers of one database. Volatile: a process that did not see the stop itself does not
-    know what the copy contains, nor how old it is."""
+    """The readers of one database. Volatile: a new process takes the epoch and the index from
+    the record at the first read, and does not know how old the copy is."""
 
     epoch: int = 0
-    """The epoch of the sleep whose clean stop this very process saw, or 0. That stop left the
-    copy."""
+    """The epoch of the sleep whose clean stop left the copy, or 0."""
     index: int = -1
     """The applied index of the copy."""
     current_at: int = 0
     """The copy certainly contains everything that was acknowledged until then (µs, the node's own
-    clock)."""
+    clock). 0: unknown."""
     generation: int = 1
     closing: bool = False
     workers: set[int] = Factory(set[int])

@@ -34,6 +34,8 @@ BUSY: Final = 5 * SECOND
 """So long a snapshot waits for running reads; then it fails."""
 READ_COPY: Final[Range] = (1 * MILLISECOND, 20 * MILLISECOND)
 """A small database's digest, with a look at its index before and after."""
+SYNC_COPY: Final = 20 * MILLISECOND
+"""The fsync of a small database's file after a clean stop. An estimate."""
 READY_POLL: Final[Range] = (1 * MILLISECOND, 10 * MILLISECOND)
 """From the moment when rqlited serves requests until the supervisor's next look notices it."""
 JOIN_INTERVAL: Final[Range] = (200 * MILLISECOND, 200 * MILLISECOND)

@@ -14,8 +14,12 @@ readers: usually for none.
 leader's strong read came later, and the seal proves that the copy has applied its index. So the age
 counts from the vote, on this node's own monotonic clock. If the others have woken since and this
 node does not know it, the copy is only older, and its age says so. No other process knows the time
-of the vote: one that was started later has seen neither the vote nor the stop, and lets nobody
-read.
+of the vote. One that was started later permits a read only after the members have confirmed that
+the copy is current (P35), and counts the age from then.
+
+*After a restart* the record still has the seal, but the file may have changed. The engine does not
+have to know: each permission names the seal, and the runtime passes it on only for the very file
+that the clean stop left under that seal (F390). So a boot does nothing for this.
 
 A read does not count as activity. It never reaches rqlited, so it neither wakes the database nor
 vetoes a sleep."""
@@ -23,8 +27,8 @@ vetoes a sleep."""
 from __future__ import annotations
 
 from protocol import endings
-from protocol.cluster import directory
-from protocol.effects import Hop, SealedCopy
+from protocol.cluster import directory, rollback
+from protocol.effects import Hop, KeepCopy, SealedCopy
 from protocol.ids import DatabaseName, InvalidName
 from protocol.inputs import ReadSealed
 from protocol.lifecycle import routing
@@ -33,17 +37,37 @@ from protocol.turn import Turn
 from protocol.wire.records import Record, Seal
 
 
-def keep(hosted: Hosted, clean: bool) -> None:
+def keep(turn: Turn, hosted: Hosted, clean: bool) -> None:
     """The process that this node voted with has stopped. Keep what identifies its copy: the record
     will say whether it is the seal's."""
     if clean:
         hosted.readers.keep(hosted.stopping, hosted.folded, hosted.voted_at)
+        seal = Seal(hosted.stopping, hosted.folded)
+        turn.act(KeepCopy(hosted.internal, hosted.incarnation, seal))
 
 
 def find(turn: Turn, asked: ReadSealed) -> Hosted | None:
     """The database, if this node hosts it."""
     record = _named(turn, asked)
-    return turn.state.hosted.get(record.incarnation) if record is not None else None
+    hosted = turn.state.hosted.get(record.incarnation) if record is not None else None
+    if hosted is not None:
+        recover(turn, hosted)
+    return hosted
+
+
+def recover(turn: Turn, hosted: Hosted) -> None:
+    """Take over the copy that an earlier process of this node left, if no start has begun since the
+    seal: each start first spends a higher epoch, durably (P41). Its age is unknown."""
+    seal = hosted.record.seal
+    if (
+        seal is not None
+        and not hosted.readers.epoch
+        and (hosted.state, hosted.process) == ("hibernating", "none")
+        and not hosted.lost
+        and hosted.promise.epoch <= seal.epoch
+        and rollback.may_promise(turn, hosted.incarnation)
+    ):
+        hosted.readers.keep(seal.epoch, seal.applied, 0)
 
 
 def on_read(turn: Turn, asked: ReadSealed) -> None:
@@ -51,7 +75,7 @@ def on_read(turn: Turn, asked: ReadSealed) -> None:
     if asked.worker not in turn.state.workers:
         return
     hosted = find(turn, asked)
-    if hosted is None or not readable(hosted):
+    if hosted is None or not readable(hosted) or not hosted.readers.current_at:
         record = _named(turn, asked)
         turn.act(
             SealedCopy(asked.worker, asked.app, asked.name, hops=_elsewhere(turn, record, hosted))
@@ -67,7 +91,8 @@ def permit(turn: Turn, hosted: Hosted, worker: int, *, proven: bool = False) -> 
     readers, birth = hosted.readers, hosted.record.birth
     readers.admit(worker)
     copy = (hosted.incarnation, hosted.internal, readers.generation, True, readers.current_at)
-    turn.act(SealedCopy(worker, birth.app, birth.name, *copy, proven=proven))
+    seal = Seal(readers.epoch, readers.index)
+    turn.act(SealedCopy(worker, birth.app, birth.name, *copy, proven=proven, seal=seal))
 
 
 def _named(turn: Turn, asked: ReadSealed) -> Record | None:

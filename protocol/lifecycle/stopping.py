@@ -105,7 +105,7 @@ def on_exit(turn: Turn, hosted: Hosted, exited: InstanceExited) -> None:
     doors.forget(turn, hosted)
     if hosted.stopping and not hosted.wanted:
         clean = exited.cause == "stopped" and exited.wal_empty and hosted.folded >= 0
-        sealed.keep(hosted, clean)
+        sealed.keep(turn, hosted, clean)
         coordinator = hosted.promise.holder or coordination.coordinator(turn, hosted)
         turn.send(
             coordinator, SleepReport(hosted.incarnation, hosted.stopping, clean, hosted.folded)

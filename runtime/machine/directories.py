@@ -2,7 +2,8 @@
 
 Each replica has one directory (R50):
 
-    <data_dir>/<internal name>/<incarnation>/{marker, tls.pem, users.json, run.json, rqlite/, tmp/}
+    <data_dir>/<internal name>/<incarnation>/
+        {marker, tls.pem, users.json, run.json, seal.json, rqlite/, tmp/}
 
 - A name from outside never leads out of the data directory (F82).
 - A directory is *intact* only with its own marker and its Raft state. One that is not intact never
@@ -56,6 +57,11 @@ class Instance:
     def run(self) -> Path:
         """The process that was started here last; see :mod:`runtime.rqlited.orphans`."""
         return self.path / "run.json"
+
+    @property
+    def seal(self) -> Path:
+        """Which file the last clean stop left; see :mod:`runtime.node.resting`."""
+        return self.path / "seal.json"
 
     @property
     def tls(self) -> Path:

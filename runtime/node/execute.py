@@ -23,10 +23,10 @@ from protocol import effects, inputs
 from protocol.wire.messages import Heartbeat, Message
 from runtime.gateway import frames
 from runtime.gateway.node_side.workers import GatewayHost
-from runtime.machine.directories import Directories
+from runtime.machine.directories import Directories, Instance
 from runtime.machine.ports import Ports, PortsExhausted
+from runtime.node import resting
 from runtime.node.ask import outdated
-from runtime.node.resting import Resting
 from runtime.rqlited import contents
 from runtime.rqlited.supervisor import Ready, StartSpec, Supervisor
 
@@ -39,7 +39,7 @@ SNAPSHOT_TIMEOUT: Final = 8.0
 REMOVAL_TIMEOUT: Final = 5.0
 """Seconds for a change of the Raft configuration, below the engine's ``REBUILD_WINDOW``."""
 READERS: Final = 4
-"""The most copies that are read at one time to be compared."""
+"""The most copies that are read at one time to be compared, and the most that are synced."""
 
 log = structlog.stdlib.get_logger("node")
 
@@ -99,8 +99,9 @@ class Executor:
         """Incarnation → where its rqlited answered when it was last ready, with its password;
         its file; whether it has other members; and its run. The engine knows no passwords, so no
         recording has one."""
-        self._resting = Resting()
+        self._resting = resting.Resting()
         self._readers = trio.CapacityLimiter(READERS)
+        self._syncs = trio.CapacityLimiter(READERS)
         self._all_ended = trio.Event()
         self._do: dict[type, Callable[[Any], None]] = {
             effects.ReservePorts: self._reserve,
@@ -120,6 +121,7 @@ class Executor:
             effects.Route: self._route,
             effects.Believe: self._believe,
             effects.Keys: self._keys,
+            effects.KeepCopy: self._keep_copy,
             effects.SealedCopy: self._sealed_copy,
         }
         self._halted: Halted | None = None
@@ -275,7 +277,6 @@ class Executor:
             if not self._runs:
                 self._all_ended.set()
                 self._all_ended = trio.Event()
-        self._resting.ended(place)
         self._tell(
             inputs.InstanceExited(
                 0,
@@ -354,6 +355,17 @@ class Executor:
         who = (action.incarnation, action.run, action.thorough)
         self._tell(inputs.ContentsRead(0, *who, before.applied_index, digest, detail))
 
+    def _keep_copy(self, action: effects.KeepCopy) -> None:
+        place = self._directories.instance(action.internal, action.incarnation)
+        if (kept := self._resting.keep(place, action.seal)) is not None:
+            self._instances.start_soon(self._store_seal, place, kept)
+
+    async def _store_seal(self, place: Instance, kept: resting.Kept) -> None:
+        try:
+            await trio.to_thread.run_sync(resting.store, place, kept, limiter=self._syncs)
+        except OSError as error:  # after a restart of the node, a read will wake the database
+            log.info("seal not stored", database=place.name, because=str(error))
+
     def _terminate(self, action: effects.Terminate) -> None:
         self._supervisor.terminate(action.incarnation, action.run, action.kill_after / 1e6)
 
@@ -403,8 +415,9 @@ class Executor:
         known = (action.app, action.name, action.incarnation, action.generation)
         copy = frames.SealedCopy(*known, hops=_hops(action.hops), proven=action.proven)
         if action.open:
+            assert action.seal is not None
             place = self._directories.instance(action.internal, action.incarnation)
-            copy = self._resting.describe(copy, place, action.current_at)
+            copy = self._resting.describe(copy, place, action.seal, action.current_at)
         self._gateway.tell(action.worker, copy)
 
     def _believe(self, action: effects.Believe) -> None:

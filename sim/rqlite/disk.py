@@ -15,6 +15,7 @@ from typing import Final
 from attrs import Factory, define, evolve, frozen
 
 from protocol.effects import Write
+from protocol.wire.records import Seal
 from sim.rqlite.entries import Entry, StateRow
 
 NOTHING: Final = 0
@@ -66,7 +67,13 @@ class Directory:
     exit."""
     opens: int = 0
     """How often an rqlited has opened the directory. From this a reader of the copy sees whether
-    one did so meanwhile."""
+    one did so meanwhile. This is the model of the file's stamp, so other writers raise it too."""
+    kept: tuple[Seal, int] | None = None
+    """``seal.json``: the seal of the last clean stop, and the value of ``opens`` then."""
+    synced: bool = True
+    """``db.sqlite`` is on the disk. rqlited never syncs it."""
+    torn: bool = False
+    """``db.sqlite`` lacks its last row. The next start makes the file anew."""
     pid: int = 0
     """The rqlited that has this directory open, or 0."""
 
@@ -120,7 +127,7 @@ class Directory:
             ]
             self.skipped.clear()
             self.lacking.clear()
-        self.moved = 0
+        self.moved, self.synced, self.torn = 0, False, False
 
     def contents(self) -> bytes:
         """A digest of the database: it is equal on two copies when all their rows are."""
@@ -219,6 +226,11 @@ class Disk:
         if found is not None:
             self.trash.append(found)
 
+    def lose_power(self) -> None:
+        """Database files that were not synced lose pages, and keep their stamps."""
+        for directory in self.directories.values():
+            directory.torn = directory.torn or not directory.synced
+
     def wipe(self, whole: bool = True) -> None:
         """The replicas' directories are lost; if ``whole``, the node's store too."""
         assert all(not directory.pid for directory in self.directories.values()), (
@@ -243,9 +255,14 @@ class Disk:
         self.rows = copy.rows.copy()
         self._unsynced.clear()
         if whole:
-            self.directories = {name: one.copy() for name, one in copy.directories.items()}
-            for directory in self.directories.values():
-                directory.crash(self._chance)
+            self.restore_directories(copy)
+
+    def restore_directories(self, copy: Copy) -> None:
+        """Put the replicas back as a snapshot of the file system does: with their old stamps."""
+        self.directories = {name: one.copy() for name, one in copy.directories.items()}
+        for directory in self.directories.values():
+            directory.crash(self._chance)
+        self.lose_power()
 
 
 def _unwatched(_batch: tuple[Write, ...]) -> None:

@@ -11,7 +11,8 @@ from protocol.state import Hosted
 from protocol.turn import Turn
 from protocol.wire.messages import SealAnswer
 from sim.safeguards.safeguard import Safeguard
-from sim.safeguards.switches import replaced
+from sim.safeguards.switches import always, nothing, replaced
+from sim.world import resting
 
 
 def seal_whatever_it_holds(turn: Turn, hosted: Hosted, attempt: SleepRound) -> None:
@@ -46,5 +47,23 @@ SEALING: Final[tuple[Safeguard, ...]] = (
         "a member answers the question of an earlier sleep in the next one",
         replaced(seal, "_compares", has_voted),
         ("asked_in_an_earlier_sleep",),
+    ),
+    Safeguard(
+        "F390",
+        "the seal is stored beside a file that was not synced",
+        replaced(resting, "sync", nothing),
+        ("cold_read_after_restart",),
+    ),
+    Safeguard(
+        "F390",
+        "the file of an earlier seal is read",
+        replaced(resting, "same_seal", always),
+        ("cold_read_of_other_files",),
+    ),
+    Safeguard(
+        "F390",
+        "a file that has changed since its seal is read",
+        replaced(resting, "same_stamp", always),
+        ("cold_read_of_other_files",),
     ),
 )

@@ -194,8 +194,8 @@ def read_any_copy() -> Generator[None]:
     """Let workers read any copy that a stop has left, sealed or not."""
     keep = sealed.keep
 
-    def keep_any(hosted: Hosted, _clean: bool) -> None:
-        keep(hosted, True)
+    def keep_any(turn: Turn, hosted: Hosted, _clean: bool) -> None:
+        keep(turn, hosted, True)
 
     def kept(hosted: Hosted) -> bool:
         return hosted.readers.epoch > 0

@@ -22,6 +22,7 @@ from protocol.inputs import (
 )
 from protocol.limits import MILLISECOND
 from sim import timings
+from sim.rqlite.disk import Copy
 from sim.rqlite.host import FOREIGN, Ambush, Trap
 from sim.rqlite.rqlited import Rqlited
 from sim.scenario.scenario import ALL, Fault, Moment
@@ -203,12 +204,24 @@ class Faults:
 
     def rollback(self, machine: Machine, fault: Fault) -> None:
         whole = fault.target == "disk"
-        what = "its disk is that of the snapshot" if whole else "its store is that of the snapshot"
+        what = f"its {fault.target} is that of the snapshot"
+        if fault.target == "databases":
+            what = "its databases are those of the snapshot"
         event = "the machine loses power and goes back in time"
         self._tell(machine, fault, event, NOBODY if machine.copy is None else what)
-        if machine.copy is not None:
+        if machine.copy is None:
+            return
+        if fault.target == "databases":
+            machine.put_back(Copy(machine.disk.rows, machine.copy.directories), whole=True)
+        else:
             machine.put_back(machine.copy, whole)
-            self._come_back(machine, fault)
+        self._come_back(machine, fault)
+
+    def damage(self, machine: Machine, fault: Fault) -> None:
+        self._tell(machine, fault, "somebody overwrites the files of its hibernating databases")
+        for directory in machine.disk.directories.values():
+            if not directory.pid:
+                directory.opens, directory.torn = directory.opens + 1, True
 
     def clone(self, machine: Machine, fault: Fault) -> None:
         self._tell(
@@ -411,6 +424,7 @@ STRIKES: Final[dict[str, Callable[[Faults, Machine, Fault], None]]] = {
     "wipe": Faults.wipe,
     "copy": Faults.copy,
     "rollback": Faults.rollback,
+    "damage": Faults.damage,
     "clone": Faults.clone,
     "start": Faults.start,
     "partition": Faults.partition,

@@ -40,7 +40,8 @@ VERBS: Final[dict[str, tuple[str, ...]]] = {
     "remove": ("binary",),
     "wipe": ("disk", "databases"),
     "copy": ("disk",),
-    "rollback": ("store", "disk"),
+    "rollback": ("store", "disk", "databases"),
+    "damage": ("databases",),
     "clone": ("store",),
     "start": ("node",),
     "partition": DIRECTIONS,
@@ -71,8 +72,9 @@ VERBS: Final[dict[str, tuple[str, ...]]] = {
 - ``repeat``: the last such input arrives once more, late.
 - ``wipe``: the machine loses power and its disk, and comes back under its old identity.
 - ``copy``: somebody takes a snapshot of the disk.
-- ``rollback``: the machine loses power and comes back with that snapshot, of its store alone or of
-  the replicas too.
+- ``rollback``: the machine loses power and comes back with that snapshot, of its store, of its
+  databases, or of both.
+- ``damage``: somebody overwrites the files of the databases that do not run.
 - ``clone``: it comes back with the store that ``source`` has now.
 - ``start``: a node that is not up is started.
 - ``partition``, ``hold``: messages between ``side`` (or ``node``) and all other machines (or only

@@ -21,6 +21,7 @@ from sim.rqlite.member import Outcome
 from sim.rqlite.rqlited import Rqlited
 from sim.streams import between
 from sim.violation import Violation
+from sim.world.resting import Resting
 from sim.world.site import Life, Site
 from sim.world.worker import Worker
 
@@ -62,6 +63,7 @@ class Executor:
         self._removals: set[tuple[str, int]] = set()
         self._snapshots: set[int] = set()
         self._taken = 0
+        self._resting = Resting(machine, node)
 
     def reserve_ports(self, action: effects.ReservePorts) -> None:
         found = self.ports.reserve(action.ticket, action.http, action.raft)
@@ -254,6 +256,9 @@ class Executor:
         else:
             self._feed(inputs.ContentsRead, *who, before, rqlited.directory.contents())
 
+    def keep_copy(self, action: effects.KeepCopy) -> None:
+        self._resting.keep(action)
+
     def terminate(self, action: effects.Terminate) -> None:
         rqlited = self._run(action.incarnation, action.run)
         if rqlited is None:
@@ -341,6 +346,8 @@ class Executor:
         worker = self.workers.get(action.worker)
         if worker is None:
             return
+        if action.open and not self._resting.permits(action):
+            action = effects.SealedCopy(action.worker, action.app, action.name)
         worker.hear(worker.on_sealed, self._arrival(worker), action)
         if action.incarnation and not action.open:
             self._schedule.after(
@@ -382,5 +389,6 @@ CARRY_OUT: Final[dict[type, Callable[[Executor, Any], None]]] = {
     effects.Route: Executor.route,
     effects.Believe: Executor.believe,
     effects.Keys: Executor.keys,
+    effects.KeepCopy: Executor.keep_copy,
     effects.SealedCopy: Executor.sealed_copy,
 }

@@ -113,6 +113,7 @@ class Machine(Site):
             rqlited.kill("crashed")
         for worker in list(self.workers.values()):
             worker.die()
+        self.disk.lose_power()
         self.host.bound = {port: pid for port, pid in self.host.bound.items() if pid == FOREIGN}
 
     def wipe(self, whole: bool = True) -> None:

@@ -158,7 +158,7 @@ class Copies:
         if directory is None or not self._fresh(query, copy):
             self._ordinary(query)
             return
-        rows = directory.values[: directory.folded]
+        rows = directory.values[: max(0, directory.folded - directory.torn)]
         reader = Reader(copy, directory, directory.opens, rows, query)
         self._readers.append(reader)
         took = query.lasts or between(self._chance, timings.SEALED_READ)

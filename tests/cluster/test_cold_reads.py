@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.cluster_world import cluster
+from tests.cluster.cluster_world import cluster, merged
 from tests.node.node_world import World, event, until_asleep
 
 pytestmark = pytest.mark.real
@@ -67,3 +67,30 @@ async def test_R39_a_read_wakes_its_database_a_moment_later(tmp_path: Path) -> N
         await nodes[1].until(event("woken"), since=before)
         # The gateway may have forwarded the read to the last leader.
         assert any(node.count(event("woken behind a read")) for node in nodes)
+
+
+@pytest.mark.slow
+async def test_F390_a_rolling_restart_leaves_a_hibernating_database_readable(
+    tmp_path: Path,
+) -> None:
+    database = {"replication_factor": 3, "wake_on": "write"}
+    async with cluster(tmp_path, 3, hibernation_timeout="500ms", database=database) as nodes:
+        await nodes[0].execute("users", "CREATE TABLE t AS SELECT 1 AS n")
+        await until_asleep(nodes, sealed=True)
+        since = [len(node.lines) for node in nodes]
+        for node, at in zip(nodes, since, strict=True):
+            node.node.process.terminate()
+            await node.node.process.wait()
+            if node is nodes[2]:
+                (file,) = node.data.glob("*/*/rqlite/db.sqlite")
+                with closing(sqlite3.connect(file, isolation_level=None)) as changed:
+                    changed.execute("UPDATE t SET n = 2")
+            await node.start()
+            await node.until(merged, since=at)
+        for node in nodes[:2]:
+            found = await answer(node, "SELECT n FROM t")
+            assert (found["rows"], found["asleep"]) == ([[1]], True)
+            assert "age_s" in await answer(node, "SELECT n FROM t", max_stale="1m")
+        assert not any(node.rqliteds() for node in nodes)
+        found = await answer(nodes[2], "SELECT n FROM t")
+        assert found["rows"] == [[1]], "the file that was changed meanwhile is not read"

@@ -2,16 +2,23 @@
 
 from __future__ import annotations
 
+import shutil
+from collections.abc import Callable
 from pathlib import Path
 from unittest.mock import patch
 
+import pytest
+
+from protocol.wire.records import Seal
 from runtime.gateway.frames import SealedCopy
 from runtime.gateway.stamp import Stamp
 from runtime.machine import clock as since_boot
 from runtime.machine.directories import Directories, Instance
-from runtime.node.resting import Resting
+from runtime.node.resting import Resting, store
 
 COPY = SealedCopy("app", "name", "inc", 3)
+NO_COPY = SealedCopy("app", "name")
+SEAL = Seal(2, 7)
 
 
 def at_rest(tmp_path: Path) -> Instance:
@@ -21,13 +28,22 @@ def at_rest(tmp_path: Path) -> Instance:
     return place
 
 
-def test_P34_a_copy_is_told_as_it_was_when_its_run_ended(tmp_path: Path) -> None:
-    place, resting = at_rest(tmp_path), Resting()
+def stopped(place: Instance) -> Resting:
+    """A process that has seen a clean stop, and has stored its seal."""
+    resting = Resting()
     resting.begins(place)
-    resting.ended(place)
+    kept = resting.keep(place, SEAL)
+    assert kept is not None
+    store(place, kept)
+    return resting
+
+
+def test_P34_a_copy_is_told_as_it_was_when_its_run_ended(tmp_path: Path) -> None:
+    place = at_rest(tmp_path)
+    resting = stopped(place)
     stamp = Stamp.of(str(place.database))
     place.database.write_bytes(b"somebody else's")
-    copy = resting.describe(COPY, place, 5)
+    copy = resting.describe(COPY, place, SEAL, 5)
     assert (copy.open, copy.generation, copy.path) == (True, 3, str(place.database))
     assert Stamp(*copy.stamp) == stamp != Stamp.of(str(place.database))
 
@@ -40,8 +56,8 @@ def test_F53_time_in_which_the_machine_was_suspended_counts(tmp_path: Path) -> N
     with patch.object(since_boot, "suspended", lambda: hour):
         resting.begins(place)
     with patch.object(since_boot, "suspended", lambda: 2 * hour):
-        resting.ended(place)
-        assert resting.describe(COPY, place, 5).current_at == 5 + hour, (
+        resting.keep(place, SEAL)
+        assert resting.describe(COPY, place, SEAL, 5).current_at == 5 + hour, (
             "on a clock that shows two hours more than the engine's"
         )
 
@@ -50,5 +66,47 @@ def test_F53_a_run_that_left_no_file_left_nothing_to_read(tmp_path: Path) -> Non
     place, resting = at_rest(tmp_path), Resting()
     place.database.unlink()
     resting.begins(place)
-    resting.ended(place)
-    assert resting.describe(COPY, place, 5) == SealedCopy("app", "name")
+    assert resting.keep(place, SEAL) is None
+    assert resting.describe(COPY, place, SEAL, 5) == NO_COPY
+
+
+def test_F390_a_later_process_recognizes_the_file_but_only_for_its_seal(tmp_path: Path) -> None:
+    place = at_rest(tmp_path)
+    stamp = stopped(place).describe(COPY, place, SEAL, 5).stamp
+    copy = Resting().describe(COPY, place, SEAL, 5)
+    assert (copy.open, copy.stamp) == (True, stamp)
+    for other in (Seal(SEAL.epoch + 1, SEAL.applied), Seal(SEAL.epoch, SEAL.applied + 1)):
+        assert Resting().describe(COPY, place, other, 5) == NO_COPY
+
+
+def restore(place: Instance) -> None:
+    shutil.copy2(place.database, place.path / "backup")
+    place.path.joinpath("backup").replace(place.database)
+
+
+CHANGES: dict[str, Callable[[Instance], object]] = {
+    "overwritten": lambda place: place.database.write_bytes(b"another one"),
+    "restored with its size and time": restore,
+    "deleted by a start": lambda place: place.database.unlink(),
+    "written through a log": lambda place: place.log.write_bytes(b"frames"),
+    "seal lost": lambda place: place.seal.unlink(),
+    "seal torn": lambda place: place.seal.write_bytes(place.seal.read_bytes()[:20]),
+    "seal of another shape": lambda place: place.seal.write_text("[]"),
+}
+
+
+@pytest.mark.parametrize("change", CHANGES)
+def test_F390_nothing_is_read_after_a_change_while_the_node_was_down(
+    tmp_path: Path, change: str
+) -> None:
+    place = at_rest(tmp_path)
+    stopped(place)
+    CHANGES[change](place)
+    assert Resting().describe(COPY, place, SEAL, 5) == NO_COPY
+
+
+def test_F390_no_seal_is_stored_for_a_file_that_could_not_be_synced(tmp_path: Path) -> None:
+    place = at_rest(tmp_path)
+    with patch("os.fsync", side_effect=OSError("disk")), pytest.raises(OSError, match="disk"):
+        stopped(place)
+    assert Resting().describe(COPY, place, SEAL, 5) == NO_COPY

@@ -104,6 +104,9 @@ PROOFS: Final[dict[str, Callable[[], None]]] = {
     "F323 a door stays closed for a sleep that a repair has overtaken": story(
         "sleep_overtaken_by_a_repair"
     ),
+    "F390 the seal is stored beside a file that was not synced": story("cold_read_after_restart"),
+    "F390 the file of an earlier seal is read": story("cold_read_of_other_files"),
+    "F390 a file that has changed since its seal is read": story("cold_read_of_other_files"),
     "F334 a member answers the question of an earlier sleep in the next one": story(
         "asked_in_an_earlier_sleep"
     ),

@@ -88,6 +88,28 @@ def test_F53_an_age_that_is_unknown_is_refused_a_new_process_reads_nothing() -> 
     assert solo.read() == NOTHING
 
 
+def test_F390_a_new_process_reads_the_copy_once_it_is_proven_current_and_knows_its_age() -> None:
+    solo = Solo().asleep()
+    solo.boot(b"f" * 32)
+    effects = solo.step(ip.ReadSealed, worker=1, app="myapp", name="users", current=True)
+    (copy,) = effects.actions
+    (record,) = solo.node.state.records.values()
+    assert isinstance(copy, fx.SealedCopy)
+    assert (copy.open, copy.proven, copy.seal) == (True, True, record.seal)
+    assert [kept.seal for kept in solo.actions(fx.KeepCopy)] == [record.seal]
+    assert copy.current_at == solo.now == solo.read().current_at
+
+
+def test_F390_a_start_that_began_before_a_crash_leaves_nothing_to_read() -> None:
+    solo = Solo().asleep()
+    solo.hold.add(fx.Start)
+    solo.ask()
+    solo.boot(b"f" * 32)
+    assert solo.db.seal
+    effects = solo.step(ip.ReadSealed, worker=1, app="myapp", name="users", current=True)
+    assert effects.actions == (NOTHING,)
+
+
 def test_P34_a_read_neither_wakes_nor_vetoes() -> None:
     solo = Solo(hold={fx.Probe}).awake()
     solo.wait(2 * SECOND)

@@ -139,7 +139,7 @@ class Endpoints:
             reply, age_s = found
             if max_stale_s is not None:
                 return render(reply.outcomes[0], b'"age_s":%.3f' % (math.ceil(age_s * 1e3) / 1e3))
-            if reading.wake is None:
+            if reading.wake is None and not reading.max_stale_s:
                 self.copies.visit(call.app, name)
             return render(reply.outcomes[0], b'"asleep":true')
         return None

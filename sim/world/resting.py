@@ -1,0 +1,56 @@
+"""Which file each hibernating database left at its clean stop (``runtime.node.resting``).
+
+The node remembers the seal and the stamp of the file. It stores them beside the file once that is
+synced, and a later process loads them from there (F390).
+"""
+
+from __future__ import annotations
+
+from protocol.effects import KeepCopy, SealedCopy
+from protocol.wire.records import Seal
+from sim import timings
+from sim.rqlite.disk import Directory
+from sim.world.site import Life, Site
+
+
+class Resting:
+    """The files of one node process."""
+
+    def __init__(self, machine: Site, node: Life) -> None:
+        self._machine = machine
+        self._node = node
+        self._kept: dict[str, tuple[Seal, int]] = {}
+
+    def keep(self, action: KeepCopy) -> None:
+        directory = self._machine.disk.directory(action.incarnation)
+        if directory is not None:
+            kept = self._kept[action.incarnation] = (action.seal, directory.opens)
+            took = timings.SYNC_COPY * self._machine.disk.slowness
+            self._machine.schedule.after(took, self._store, directory, kept)
+
+    def _store(self, directory: Directory, kept: tuple[Seal, int]) -> None:
+        if self._node.alive and not self._machine.disk.full and directory.opens == kept[1]:
+            sync(directory)
+            directory.kept = kept
+
+    def permits(self, copy: SealedCopy) -> bool:
+        """Whether the file is the one of the seal that this permission names."""
+        directory = self._machine.disk.directory(copy.incarnation)
+        if directory is None or not (kept := self._kept.get(copy.incarnation, directory.kept)):
+            return False
+        return same_seal(kept[0], copy.seal) and same_stamp(kept[1], directory)
+
+
+# Each of these is a safeguard that ``sim.safeguards.sealing`` switches off.
+
+
+def sync(directory: Directory) -> None:
+    directory.synced = True
+
+
+def same_seal(kept: Seal, wanted: Seal | None) -> bool:
+    return kept == wanted
+
+
+def same_stamp(opens: int, directory: Directory) -> bool:
+    return opens == directory.opens
