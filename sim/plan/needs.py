@@ -21,7 +21,9 @@ MIB: Final = 1 << 20
 NODE: Final = 107 * MIB
 WORKER: Final = 63 * MIB
 """With the process that vets its statements."""
-RQLITED: Final = 31 * MIB
+PROGRAM: Final = 21 * MIB
+"""The pages of the rqlited binary, which all its processes share."""
+RQLITED: Final = 8 * MIB
 RECORD: Final = 6 << 10
 """Resident memory of a node, a gateway worker, an awake copy, and of knowing one database."""
 EMPTY_COPY: Final = 160 << 10
@@ -77,7 +79,8 @@ def of(load: Load) -> dict[str, Needs]:
 
 def _needs(load: Load, seen: Seen) -> Needs:
     copies = ceil(load.databases * load.replicas / load.nodes)
-    memory = NODE + load.workers * WORKER + load.databases * RECORD + seen.processes * RQLITED
+    memory = NODE + load.workers * WORKER + load.databases * RECORD
+    memory += PROGRAM + seen.processes * RQLITED
     return Needs(
         memory_bytes=memory,
         cores=round(seen.cores, 2),
@@ -127,15 +130,11 @@ def advice(load: Load, found: dict[str, Needs]) -> Iterator[str]:
     else:
         yield "If a node dies, all databases go on, and the other nodes take its place."
     awake = max(one.awake_copies for one in found.values())
-    copies = max(one.copies for one in found.values())
     if awake > Config("").max_databases:
         yield f"Set database.max_databases to more than {awake}."
     if load.size >= MAX_SIZE:
         yield f"Set database.max_size to more than {ceil(load.size / (1 << 30))}GiB."
     usual = Machines()
-    for kind, (first, last), ports in (
-        ("http", usual.http_ports, awake),
-        ("raft", usual.raft_ports, copies),
-    ):
-        if first + ports - 1 > last:
-            yield f"Set database.port_range_{kind}_end to more than {first + ports - 1}."
+    for kind, (first, last) in (("http", usual.http_ports), ("raft", usual.raft_ports)):
+        if first + awake - 1 > last:
+            yield f"Set database.port_range_{kind}_end to more than {first + awake - 1}."

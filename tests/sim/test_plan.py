@@ -34,7 +34,8 @@ def test_R64_the_plan_is_near_what_real_nodes_needed(plan: Any) -> None:
     answer = plan("--size 12KiB")
     usual = answer["needs"][needs.ALL]
     assert usual["cores"] == pytest.approx(0.34, rel=0.2)
-    assert usual["memory_bytes"] == pytest.approx(500 << 20, rel=0.1)
+    # The processes had 500 MiB resident, which counts the shared program 11 times instead of once.
+    assert usual["memory_bytes"] == pytest.approx((500 - 10 * 21) << 20, rel=0.1)
     assert 250 < usual["wake_p50_ms"] < usual["wake_p99_ms"] < 1000
     assert usual["asked"] == pytest.approx(50 * 16, rel=0.15)
     assert usual["failed"] == 0
@@ -66,7 +67,7 @@ def test_R64_what_the_plan_advises_against_overload_helps(plan: Any) -> None:
 def test_R64_settings_that_are_too_small_are_named(plan: Any) -> None:
     advice = plan("--nodes 1 --databases 1100 --awake 10% --cores 8 --sleep-after 1m")["advice"]
     assert advice[2].startswith("Set database.max_databases to more than 11")
-    assert advice[3:] == ["Set database.port_range_raft_end to more than 8100."]
+    assert not advice[3:], "hibernating databases hold no ports"
     large = plan("--databases 3 --queries 1/s --size 500GiB")["advice"]
     assert large[-1] == "Set database.max_size to more than 500GiB."
     real, assumed = load(None).database, Machines()
