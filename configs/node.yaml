@@ -10,6 +10,7 @@
 
 node:
   name: ""                      # what people call it; "" = the name of the host
+  zone: ""                      # rack or data centre; replicas go to different zones
   data_dir: ./data              # relative to the working directory; one process owns it
   listen_addresses:             # for the other nodes
     - /ip4/0.0.0.0/tcp/4001

@@ -44,6 +44,8 @@ class Config:
     """How others reach this node. Its heartbeats carry this, ``gateway`` and ``fingerprint``."""
     gateway: str = ""
     fingerprint: bytes = b""
+    zone: str = ""
+    """The failure domain of this node, or empty (``protocol.placement``)."""
 
     def __attrs_post_init__(self) -> None:
         if not 1 <= self.replication_factor <= limits.MEMBERS:

@@ -123,11 +123,13 @@ class Drain:
 @frozen
 class DiskChanged:
     """The disk has less room than the node wants to keep free, or has enough again (P37). Or
-    ``spare``, the bytes that are free beyond that, has changed by much (F329)."""
+    ``spare``, the bytes that are free beyond that, has changed by much (F329). Or ``stored``, the
+    bytes of all replicas here, has."""
 
     now: int
     short: bool
     spare: int = limits.BOUNDLESS
+    stored: int = 0
 
 
 @frozen

@@ -44,3 +44,6 @@ class PeerView:
     """Its store has all that the cluster knew: it is not new, and was not lost (P61)."""
     draining: bool = False
     """An operator takes it out of service for good (R68)."""
+    zone: str = ""
+    stored: int = 0
+    """Bytes of all its replicas."""

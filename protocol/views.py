@@ -5,11 +5,9 @@ These are copies, never the state itself. What is wrong is put into words by :mo
 
 from __future__ import annotations
 
-from collections import Counter
-
 from attrs import frozen
 
-from protocol import advice
+from protocol import advice, placement
 from protocol.cluster import coordination, digest, maintenance
 from protocol.cluster.suspicion import eligible, hears
 from protocol.ids import Peer
@@ -35,6 +33,7 @@ class PeerStatus:
     databases: int
     draining: bool
     awaited: int
+    zone: str
 
 
 @frozen
@@ -118,7 +117,7 @@ def _key(one: ApiKey) -> KeyView:
 
 def node(state: State, now: int) -> NodeView:
     turn = Turn(state, None, now)
-    members = Counter(peer for record in state.records.values() for peer in record.peers)
+    members = state.replicas.per_node
     peers = tuple(_peer(turn, peer, members[peer]) for peer in state.known)
     return NodeView(
         peer=state.config.peer,
@@ -150,6 +149,7 @@ def _peer(turn: Turn, peer: Peer, databases: int) -> PeerStatus:
         databases=databases,
         draining=maintenance.drains(turn, peer),
         awaited=max(0, turn.state.away.get(peer, 0) - turn.now),
+        zone=placement.zone(turn.state, peer),
     )
 
 

@@ -14,6 +14,7 @@ from typing import Any
 import httpx
 import pytest
 
+from runtime.spawned_cluster import ask
 from tests.cluster.cluster_world import (
     SharedCluster,
     die,
@@ -31,7 +32,9 @@ INSERT = "INSERT INTO t (name) VALUES (?)"
 
 @pytest.fixture(scope="module")
 def three(tmp_path_factory: pytest.TempPathFactory, rqlited_path: Path) -> Iterator[SharedCluster]:
-    with shared_cluster(tmp_path_factory.mktemp("smoke"), hibernation_timeout="3s") as running:
+    zones = [{"node": {"zone": zone}} for zone in ("east", "east", "west")]
+    directory = tmp_path_factory.mktemp("smoke")
+    with shared_cluster(directory, hibernation_timeout="3s", each=zones) as running:
         yield running
 
 
@@ -76,6 +79,15 @@ def test_a_hibernating_database_answers_reads_and_a_write_wakes_it(three: Shared
     assert names(second, "idle") == ["ada"]
     execute(third, "idle", INSERT, "grace")
     assert names(first, "idle") == ["ada", "grace"]
+
+
+def test_the_status_shows_zones_and_replicas_that_share_one(three: SharedCluster) -> None:
+    first, second, third = three.nodes
+    execute(first, "zoned", TABLE)
+    status = three.run(ask, first.node, "status")
+    zones = {peer["peer"]: peer["zone"] for peer in status["peers"]}
+    assert zones == {first.peer: "east", second.peer: "east", third.peer: "west"}
+    assert any("(east, east, west); add a node in another" in line for line in status["advice"])
 
 
 def test_a_batch_is_atomic(three: SharedCluster) -> None:

@@ -6,7 +6,7 @@ story: |
   go to the other three, and when the two that slept are wanted n3 can still wake them.
 seed: 75
 lasts: 90s
-nodes: {count: 4, replication_factor: 3, health_interval: 1s, hibernation_timeout: 4s, narrow: [n3]}
+nodes: {count: 4, replication_factor: 3, health_interval: 1s, hibernation_timeout: 4s, narrow: [n3], late: [n4]}
 workload:
   - {database: myapp/first, node: n1, at: 4s, until: 5s, every: 50ms, writes: 1}
   - {database: myapp/second, node: n1, at: 14s, until: 15s, every: 50ms, writes: 1}
@@ -16,6 +16,7 @@ workload:
   - {database: myapp/first, node: n2, at: 75s, until: 76s, every: 50ms, writes: 1}
   - {database: myapp/second, node: n2, at: 75s, until: 76s, every: 50ms, writes: 1}
 faults:
+  - {start: node, node: n4, at: 17s}
   - {stop: node, node: n3, at: 22s, back: 8s}
 expect:
   - {seen: port given up, node: n3, after: 39s, at: 41s}

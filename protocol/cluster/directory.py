@@ -48,6 +48,7 @@ def merge(turn: Turn, record: Record) -> Record | None:
 
 def _keep(turn: Turn, record: Record) -> None:
     state, incarnation = turn.state, record.incarnation
+    state.replicas.replace(state.records.get(incarnation), record)
     state.records[incarnation] = record
     digest.replace(state, incarnation, turn.write(f"record/{incarnation}", record))
     hosted = state.hosted.get(incarnation)
@@ -92,6 +93,7 @@ def drop(turn: Turn, incarnation: str) -> Record | None:
     record = state.records.pop(incarnation, None)
     if record is None:
         return None
+    state.replicas.replace(record, None)
     digest.replace(state, incarnation, None)
     turn.erase(f"record/{incarnation}")
     state.dots[record.birth.dot].remove(incarnation)

@@ -73,6 +73,8 @@ def heartbeat(turn: Turn) -> Heartbeat:
         away=state.config.maintenance if state.stopping else 0,
         awaited=_awaited(turn),
         draining=state.draining,
+        zone=state.config.zone,
+        stored=state.disk_stored,
     )
 
 
@@ -148,6 +150,8 @@ def on_heartbeat(turn: Turn, sender: Peer, beat: Heartbeat) -> bool:
         process=beat.process,
         twin=beat.twin,
         draining=beat.draining,
+        zone=beat.zone,
+        stored=beat.stored,
     )
     if before is not None and (
         turn.state.retired & (before.heard - set(beat.heard)) or beat.draining > before.draining

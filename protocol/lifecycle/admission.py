@@ -138,6 +138,7 @@ def refusal_of_more(turn: Turn, app: str = "") -> tuple[Shortage, str] | None:
 
 def on_disk(turn: Turn, changed: DiskChanged) -> None:
     turn.state.disk_short, turn.state.disk_spare = changed.short, changed.spare
+    turn.state.disk_stored = changed.stored
 
 
 def disk_short(turn: Turn) -> bool:

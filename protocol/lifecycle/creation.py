@@ -124,17 +124,20 @@ def on_answer(turn: Turn, sender: Peer, message: CreateAnswer) -> None:
         _give_way(turn, creation, sender, message.higher)
         return
     denials = _denials(turn, creation)
-    if creation.answers.keys() >= creation.named.union(coordination.heard(turn, turn.state.known)):
-        members = _members(denials, creation)
+    live, members = coordination.heard(turn, turn.state.known), _members(turn, denials, creation)
+    if creation.answers.keys() >= creation.named.union(live):
         if len(members) < creation.replication_factor <= len(_with_absent(turn, creation, members)):
             # A node may live although this one does not hear it: give it a moment to answer.
             turn.after("offers", internal, limits.ABSENT_GRACE)
         else:
             _close(turn, creation)
     elif len(denials) >= majority(len(turn.state.known)) and (
-        len(_members(denials, creation)) == creation.replication_factor
+        len(members) == creation.replication_factor
     ):
-        turn.after("offers", internal, limits.OFFER_GRACE)
+        # Another zone is farther away, so its offers come last.
+        zones = placement.zone_count(turn.state, [one.peer for one in members])
+        spread = zones >= min(len(members), placement.zone_count(turn.state, live))
+        turn.after("offers", internal, limits.OFFER_GRACE if spread else limits.ABSENT_GRACE)
 
 
 def _take_in(turn: Turn, record: Record) -> Record:
@@ -186,8 +189,10 @@ def _denials(turn: Turn, creation: Creation) -> dict[Peer, CreateAnswer]:
     }
 
 
-def _members(denials: dict[Peer, CreateAnswer], creation: Creation) -> tuple[Member, ...]:
-    return placement.choose(denials.values(), creation.replication_factor)
+def _members(
+    turn: Turn, denials: dict[Peer, CreateAnswer], creation: Creation
+) -> tuple[Member, ...]:
+    return placement.choose(turn.state, denials.values(), creation.replication_factor)
 
 
 def _with_absent(turn: Turn, creation: Creation, members: tuple[Member, ...]) -> tuple[Member, ...]:
@@ -215,7 +220,7 @@ def _close(turn: Turn, creation: Creation) -> None:
     offers (P11)."""
     turn.cancel("offers", creation.internal)
     denials = _denials(turn, creation)
-    members = _members(denials, creation)
+    members = _members(turn, denials, creation)
     needed, known = majority(len(turn.state.known)), len(turn.state.known)
     if len(denials) < needed:
         detail = (

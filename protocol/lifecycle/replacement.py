@@ -5,7 +5,7 @@ has retired it. A member that an operator takes out of service gives up its plac
 (R68).
 
     the Raft leader's node   asks all nodes for an offer → gets an epoch → names the one with the
-                             most room as a newcomer, beside the members
+                             best rank as a newcomer, beside the members
     the newcomer             learns from the record that it is one, and asks to be taken in, like
                              any member that lost its copy (``protocol.lifecycle.rebuild``)
     the Raft leader's node   removes the voter of the one that is gone → has the new list of members
@@ -33,7 +33,7 @@ from __future__ import annotations
 
 from attrs import evolve
 
-from protocol import endings, limits
+from protocol import endings, limits, placement
 from protocol.cluster import coordination, maintenance, promises, suspicion
 from protocol.effects import RemoveVoters
 from protocol.ids import Peer, derived
@@ -273,19 +273,24 @@ def _changed(
     turn: Turn, hosted: Hosted, work: ReplacementRound, epoch: int = 0
 ) -> tuple[Member, ...]:
     """The list of members as it should be. If one more newcomer is needed, it is the node with the
-    most room. Among nodes with equal room, a hash of the database and the node decides, so that the
-    databases of a lost machine spread over all of them."""
+    best rank beside the members that stay. Among equals, a hash of the database and the node
+    decides, so that leaders that choose at the same time do not all choose the same node."""
+    record = hosted.record
     # Another leader's change may have made a member of one of them since it offered.
-    offers = [
-        (offer.room, derived(hosted.incarnation.encode(), peer), peer, offer.host)
-        for peer, offer in work.offers.items()
-        if offer.room and hosted.record.member(peer) is None
-    ]
+    offers = {
+        peer: one for peer, one in work.offers.items() if one.room and not record.member(peer)
+    }
     newcomers, missing = _newcomers(turn, hosted)
     if offers and missing:
-        *_, peer, host = max(offers)
+        lost = vacancy.lost(turn, hosted)
+        kept = [one.peer for one in (*record.joined, *newcomers) if one.peer not in lost]
+        staying = [peer for peer in kept if not maintenance.drains(turn, peer)]
+        shuffled = sorted(offers, key=lambda one: derived(hosted.incarnation.encode(), one))[::-1]
+        peer = min(
+            shuffled, key=lambda one: placement.rank(turn.state, one, staying, offers[one].room)
+        )
         # It has no Raft port yet: it names one when it asks to be taken in.
-        newcomers.append(Member(peer, host, 0, join=epoch))
+        newcomers.append(Member(peer, offers[peer].host, 0, join=epoch))
     return vacancy.members_with(hosted.record, newcomers)
 
 

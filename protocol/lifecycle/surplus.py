@@ -12,7 +12,7 @@ its own vote."""
 
 from __future__ import annotations
 
-from protocol import endings, limits
+from protocol import endings, limits, placement
 from protocol.cluster import coordination, maintenance, promises
 from protocol.effects import RemoveVoters
 from protocol.ids import Peer
@@ -27,15 +27,18 @@ from protocol.wire.records import Member, Record, enough
 
 def leaver(turn: Turn, record: Record, lost: tuple[Peer, ...]) -> Peer:
     """Who leaves next, or nobody. A lost member leaves first, then one that is out of service, then
-    the last one of the list. This node comes last among equals, since it may lead."""
+    the one with the worst rank, then the last one of the list. Within a zone this node comes last,
+    since it may lead."""
     if len(record.joined) <= record.wanted:
         return ""
 
-    def stays(member: Member) -> tuple[bool, bool, bool]:
-        peer = member.peer
-        return peer not in lost, not maintenance.drains(turn, peer), peer == turn.me
+    joined = [one.peer for one in record.joined]
 
-    first = min(reversed(record.joined), key=stays).peer
+    def leaves(peer: Peer) -> tuple[bool, bool, int, bool, placement.Rank]:
+        rank = placement.rank(turn.state, peer, joined)
+        return peer in lost, maintenance.drains(turn, peer), rank.same_zone, peer != turn.me, rank
+
+    first = max(reversed(joined), key=leaves)
     heard = coordination.heard(turn, record.peers)
     others = [peer for peer in heard if peer != first]
     return first if enough(others, record.of(_without(record, first))) else ""

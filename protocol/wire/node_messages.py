@@ -51,7 +51,8 @@ class Heartbeat:
 
     ``away``: the sender was told to stop, and wants to be back within so many µs. ``awaited``: the
     others that have said so to it, and are not back. ``draining``: an operator takes it out of
-    service (R68)."""
+    service (R68). ``zone`` and ``stored``: its ``node.zone``, and the bytes of all its replicas,
+    for placement."""
 
     cluster: str
     store: str
@@ -75,6 +76,8 @@ class Heartbeat:
     away: int = 0
     awaited: tuple[Awaited, ...] = ()
     draining: bool = False
+    zone: str = ""
+    stored: int = 0
 
 
 @frozen

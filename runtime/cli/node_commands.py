@@ -68,7 +68,7 @@ def nodes(it: Asker) -> None:
             else f"{peer['silent_s']:.1f} s"
         )
         table.add_row(
-            peer["name"],
+            peer["name"] + (f" (zone {peer['zone']})" if peer["zone"] else ""),
             _yes(peer["heard"]),
             silent,
             _yes(peer["eligible"]),

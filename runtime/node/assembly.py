@@ -154,6 +154,7 @@ def engine_config(means: Prerequisites) -> Config:
     return Config(
         peer=peer,
         host=advertised_host(means.listen, advertise),
+        zone=settings.node.zone,
         known=(peer,),
         cluster=means.cluster,
         health_interval=round(settings.discovery.health_check_interval * 1e6),
@@ -248,6 +249,9 @@ async def assemble(means: Prerequisites, instances: trio.Nursery) -> Parts:
     def may_create(app: str, name: str) -> bool:
         return f"{app}/{name}" in recoveries.names or applications.may_create(app, name)
 
+    def stored() -> int:
+        return watches.sizes.total
+
     watches = Watches(
         StuckWatch(supervisor),
         StandstillWatch(supervisor),
@@ -257,7 +261,8 @@ async def assemble(means: Prerequisites, instances: trio.Nursery) -> Parts:
             reserve,
             settings.rqlite.max_memory,
             lambda shortage: gateway.take_writes(not shortage),
-            lambda short, spare: feed(DiskChanged(0, short, spare)),
+            lambda short, spare, stored: feed(DiskChanged(0, short, spare, stored)),
+            stored,
         ),
         DeletedWatch(supervisor),
         SizeWatch(

@@ -354,3 +354,4 @@ def _read_name(value: Value) -> str:
 
 
 NODE_NAME: Final = Kind('name; "" = that of the host', _read_name, lambda name: name or '""')
+ZONE: Final = Kind('name; "" = none', _read_name, lambda name: name or '""')

@@ -22,6 +22,7 @@ from runtime.settings.kinds import (
     PATH,
     PATH_OR_NOTHING,
     PEER_ADDRESSES,
+    ZONE,
     Address,
     choice,
     duration,
@@ -75,6 +76,12 @@ class NodeSettings:
         "has to belong to this machine, because databases listen there for their other members.",
     )
     name: str = setting(NODE_NAME, "", "What commands, the console and logs call this node.")
+    zone: str = setting(
+        ZONE,
+        "",
+        "The failure domain of this node, such as a rack or a data centre. The replicas of a "
+        "database are placed in different zones where possible.",
+    )
 
 
 @frozen

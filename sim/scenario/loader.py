@@ -231,6 +231,7 @@ def _machines(node: yaml.Node) -> Machines:
             "http_ports": _ports,
             "raft_ports": _ports,
             "narrow": _list(_text),
+            "zones": _list(_text),
             "heartbeat": _duration,
             "cores": _number,
             "asleep": _number,

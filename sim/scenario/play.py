@@ -120,6 +120,7 @@ def settings(machines: Machines, name: str, chance: Random | None = None) -> Set
         gateway=f"{name}:443",
         fingerprint=name.encode().ljust(32),
         cluster=cluster,
+        zone=machines.zones[number % len(machines.zones)] if machines.zones else "",
         replication_factor=machines.replication_factor,
         health_interval=machines.health_interval,
         hibernation_timeout=machines.hibernation_timeout,

@@ -190,6 +190,8 @@ class Machines:
     raft_ports: tuple[int, int] = (7001, 7999)
     narrow: tuple[str, ...] = ()
     """The nodes that have only the first ``NARROW`` Raft ports."""
+    zones: tuple[str, ...] = ()
+    """The nodes are in these zones, in turn."""
     heartbeat: int = timings.HEARTBEAT
     cores: int = 0
     """Each machine's processor has so many cores; 0: as many as anybody needs."""

@@ -11,9 +11,11 @@ from attrs import define, field
 from protocol import effects as fx
 from protocol import inputs as ip
 from protocol import placement
+from protocol.config import Config
 from protocol.ids import Dot, incarnation_id
 from protocol.lifecycle import shortage
 from protocol.limits import MILLISECOND, SECOND
+from protocol.state import State
 from protocol.wire import codec
 from protocol.wire.messages import CreateAnswer
 from protocol.wire.records import Attempt, Birth, Member, newborn
@@ -199,7 +201,9 @@ def test_P42_who_is_short_of_ports_is_chosen_last_and_only_into_a_minority() -> 
     def chosen(count: int, **rooms: int) -> list[str]:
         return [
             one.peer
-            for one in placement.choose([answer(peer, room) for peer, room in rooms.items()], count)
+            for one in placement.choose(
+                State(Config("x")), [answer(peer, room) for peer, room in rooms.items()], count
+            )
         ]
 
     assert chosen(3, p1=0, p2=5, p3=9, p4=1) == ["p3", "p2", "p4"]

@@ -138,7 +138,9 @@ async def test_F329_room_that_the_next_snapshot_needs_is_not_spare(tmp_path: Pat
     Disk.left = RESERVE + (1 << 20)
     disk, told = Disk(tmp_path, RESERVE), list[int]()
     async with world(tmp_path, reserve=disk) as w:
-        watch = BoundsWatch(w.supervisor, disk, 1 << 40, print, lambda _, spare: told.append(spare))
+        watch = BoundsWatch(
+            w.supervisor, disk, 1 << 40, print, lambda _, spare, __: told.append(spare)
+        )
         watch.look()
         watch.look()
         run = await w.start("found", sources=("QmOther",))

@@ -82,6 +82,7 @@ async def test_F144_a_database_is_full_until_rows_are_deleted_and_also_while_it_
         await write(run, "CREATE TABLE t (id INTEGER PRIMARY KEY, b)", ROWS.format(1_000))
         await it.look()
         assert (told, it.sizes) == ([], {INCARNATION: size(run.place)})
+        assert it.total == size(run.place)
         await write(run, ROWS.format(1_000).replace("x,", "x + 1000,"))
         await it.look()
         full = Full({INCARNATION: KEYED})
@@ -114,6 +115,7 @@ async def test_F144_all_databases_of_an_application_count_together(tmp_path: Pat
         del here[INCARNATION]
         await it.look()
         assert (told[1:], [*it.sizes]) == ([Full()], [OTHER]), "it was dropped"
+        assert it.total == it.sizes[OTHER]
 
 
 async def test_F151_deletes_pass_until_triggers_make_the_database_larger(tmp_path: Path) -> None:

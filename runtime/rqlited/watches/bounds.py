@@ -21,6 +21,7 @@ from typing import Final
 import structlog
 import trio
 
+from protocol.placement import BYTES_PER_REPLICA
 from runtime.machine import processes
 from runtime.machine.reserve import Reserve
 from runtime.rqlited.running import Run
@@ -40,8 +41,8 @@ log = structlog.stdlib.get_logger("rqlited")
 class BoundsWatch:
     """Watches all processes of a supervisor. ``max_memory`` is in bytes for one process.
     ``on_shortage`` gets the reason why no writes are taken here, or an empty text, whenever that
-    changes. ``on_room`` gets whether there is one, and the bytes that are free beyond the reserve,
-    also when these have changed by much."""
+    changes. ``on_room`` gets whether there is one, the bytes that are free beyond the reserve, and
+    the bytes of all replicas (``stored``), also when these have changed by much."""
 
     def __init__(
         self,
@@ -49,14 +50,16 @@ class BoundsWatch:
         reserve: Reserve,
         max_memory: int,
         on_shortage: Callable[[str], None],
-        on_room: Callable[[bool, int], None] = lambda _short, _spare: None,
+        on_room: Callable[[bool, int, int], None] = lambda _short, _spare, _stored: None,
+        stored: Callable[[], int] = lambda: 0,
     ) -> None:
         self._supervisor = supervisor
         self._reserve = reserve
         self._max_memory = max_memory
         self._on_shortage = on_shortage
         self._on_room = on_room
-        self._told: tuple[bool, int] | None = None
+        self._stored = stored
+        self._told: tuple[bool, int, int] | None = None
         self.shortage = ""
         """Why no writes were taken at the last look, or empty."""
 
@@ -90,10 +93,15 @@ class BoundsWatch:
         """The next snapshot writes what is in a write-ahead log twice more."""
         due = 2 * sum(run.place.wal_bytes for run in self._supervisor.running())
         spare = max(0, self._reserve.spare() - due)
-        told = self._told
-        if told is None or short != told[0] or abs(spare - told[1]) > spare * MUCH:
-            self._told = short, spare
-            self._on_room(short, spare)
+        told, stored = self._told, self._stored()
+        if (
+            told is None
+            or short != told[0]
+            or abs(spare - told[1]) > spare * MUCH
+            or stored // BYTES_PER_REPLICA != told[2] // BYTES_PER_REPLICA
+        ):
+            self._told = short, spare, stored
+            self._on_room(short, spare, stored)
 
     def _end_greedy(self, shortage: str) -> bool:
         """End the processes that hold so much that it may be why the disk runs short. Returns

@@ -66,6 +66,8 @@ class SizeWatch:
         """Incarnation → bytes for which it counts in its application."""
         self._held = Counter[str]()
         """Application → bytes of all its databases."""
+        self.total = 0
+        """The sum of ``sizes``."""
         self.full = Full()
 
     async def run(self) -> None:
@@ -123,6 +125,7 @@ class SizeWatch:
     def _note(self, key: str, count: int) -> None:
         self._forget(key)
         self.sizes[key] = count
+        self.total += count
         app = self._apps[key] = self._hosted[key].record.birth.app
         self._counts[key] = max(LEAST, count, self._file(key) // FREE)
         self._held[app] += self._counts[key]
@@ -137,7 +140,7 @@ class SizeWatch:
 
     def _forget(self, key: str) -> None:
         if key in self.sizes:
-            del self.sizes[key]
+            self.total -= self.sizes.pop(key)
             self._held[self._apps.pop(key)] -= self._counts.pop(key)
 
     async def _with_triggers(

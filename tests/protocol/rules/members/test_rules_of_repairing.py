@@ -142,6 +142,7 @@ def test_R44_the_databases_of_a_lost_machine_spread_over_nodes_with_equal_room()
     def chosen(number: int) -> str:
         trial = looked(9, *[another("p1", **AWAKE)] * number)
         probe = actions(trial, fx.Probe)[-1]
+        twin(trial, "p1", "p4")  # p2 has one replica too
         hosted = trial.state.hosted[probe.incarnation]
         about = {"incarnation": probe.incarnation, "run": probe.run, "token": probe.token}
         trial.take(

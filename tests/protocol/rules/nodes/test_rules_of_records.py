@@ -165,7 +165,7 @@ def test_P42_F5_the_roomiest_are_chosen_once_and_those_short_of_ports_stay_a_min
     refusal = ms.CreateAnswer(Attempt(1, "p1"), "myapp", "users", wanted, "denied")
     pairs = zip(members("12345"), rooms, strict=False)
     answers = [refusal, *(evolve(refusal, offer=one, room=int(room)) for one, room in pairs)]
-    assert placement.choose(answers[::-1] * 2, wanted) == members(chosen)
+    assert placement.choose(Bench().state, answers[::-1] * 2, wanted) == members(chosen)
     assert sum(map(placement.short_of_ports, answers)) == rooms.count("0")
 
 

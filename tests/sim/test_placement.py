@@ -1,0 +1,168 @@
+"""Placement spreads replicas over nodes and zones (decision 0050)."""
+
+from __future__ import annotations
+
+from collections import Counter
+
+from attrs import evolve
+
+from protocol import views
+from protocol.inputs import DiskChanged, Drain, SetPreference
+from protocol.limits import SECOND
+from protocol.placement import BYTES_PER_REPLICA
+from protocol.state import State
+from sim.checks.invariants import Checks
+from sim.scenario.play import settings
+from sim.scenario.scenario import Machines
+from sim.world.world import World
+
+
+class Cluster:
+    """Simulated nodes n0, n1, … with three replicas for each database, which hibernates at once."""
+
+    def __init__(self, count: int, zones: str = "", late: tuple[str, ...] = ()) -> None:
+        names = tuple(f"n{number}" for number in range(count))
+        machines = Machines(names, count, 3, late=late, zones=tuple(zones))
+        machines = evolve(machines, hibernation_timeout=SECOND, replace_after=30 * SECOND)
+        each = {name: settings(machines, name) for name in names}
+        self.world = World(1, each, Checks(), telling=False)
+        self.running = [one for one in self.world.machines.values() if one.name not in late]
+        self.created, self.commands = 0, 2
+        self.world.start()
+        self.run(25)
+
+    @property
+    def state(self) -> State:
+        return self.running[0].node.engine.state
+
+    def run(self, seconds: float) -> None:
+        self.world.schedule.run(self.world.schedule.now + int(seconds * SECOND))
+
+    def create(self, count: int, at_once: int = 1, pause: float = 3) -> None:
+        for _ in range(count // at_once):
+            for _ in range(at_once):
+                through = self.running[self.created % len(self.running)]
+                self.world.client(through, "app", f"d{self.created}").ask(True)
+                self.created += 1
+            self.run(pause)
+        assert len(self.state.records) == self.created
+
+    def replicas(self) -> Counter[str]:
+        """Counted from the records. Also checks the engine's own running count."""
+        counted = Counter(peer for one in self.state.records.values() for peer in one.peers)
+        assert counted == self.state.replicas.per_node
+        return counted
+
+    def imbalance(self, nodes: int) -> float:
+        return max(self.replicas().values()) / (3 * self.created / nodes)
+
+    def zones(self) -> set[str]:
+        """The combinations of zones that the databases have."""
+        zone = {name: one.settings.config.zone for name, one in self.world.machines.items()}
+        records = self.state.records.values()
+        return {"".join(sorted(zone[peer] for peer in one.peers)) for one in records}
+
+    def warnings(self) -> list[str]:
+        advice = views.node(self.state, self.world.schedule.now).advice
+        return [line for line in advice if "zone" in line]
+
+    def resize(self, replicas: int) -> None:
+        for request, incarnation in enumerate(self.state.records, self.commands):
+            self.running[0].node.feed(SetPreference, -request, incarnation, -1, replicas)
+        self.commands += self.created
+        self.run(90)
+
+
+def test_300_databases_created_one_after_another_spread_over_ten_nodes() -> None:
+    cluster = Cluster(10)
+    cluster.create(300, pause=1)
+    assert cluster.imbalance(10) <= 1.05
+    assert not cluster.warnings()
+
+
+def test_300_databases_created_concurrently_spread_over_ten_nodes() -> None:
+    cluster = Cluster(10)
+    cluster.create(300, at_once=100, pause=15)
+    assert cluster.imbalance(10) <= 1.05
+
+
+def test_concurrent_creations_count_each_other_before_they_have_records() -> None:
+    cluster = Cluster(9)
+    cluster.create(9, at_once=9)
+    assert set(cluster.replicas().values()) == {3}
+
+
+def test_a_node_that_joins_later_gets_the_new_databases() -> None:
+    cluster = Cluster(5, late=("n4",))
+    cluster.create(12)
+    cluster.world.machines["n4"].start_node()
+    cluster.run(25)
+    cluster.create(8)
+    assert cluster.replicas()["n4"] == 8
+
+
+def test_a_node_that_stores_many_bytes_gets_fewer_replicas() -> None:
+    cluster = Cluster(4)
+    cluster.running[1].node.feed(DiskChanged, False, 1 << 40, 6 * BYTES_PER_REPLICA)
+    cluster.run(11)
+    cluster.create(10)
+    assert cluster.replicas() == {"n0": 9, "n1": 3, "n2": 9, "n3": 9}
+
+
+def test_zones_come_before_balance_at_creations_replacements_drains_and_resizes() -> None:
+    cluster = Cluster(8, zones="aaaabccc")
+    cluster.create(12)
+    assert cluster.zones() == {"abc"}
+    assert cluster.replicas() == {
+        "n0": 3,
+        "n1": 3,
+        "n2": 3,
+        "n3": 3,
+        "n4": 12,
+        "n5": 4,
+        "n6": 4,
+        "n7": 4,
+    }
+
+    cluster.world.machines["n7"].crash()
+    cluster.run(120)
+    assert (cluster.zones(), cluster.replicas()["n7"]) == ({"abc"}, 0)
+
+    cluster.running[0].node.feed(Drain, -1, "n6", True)
+    cluster.run(120)
+    assert (cluster.zones(), cluster.replicas()["n5"]) == ({"abc"}, 12)
+    assert not cluster.warnings()
+
+    cluster.resize(4)
+    assert cluster.zones() == {"aabc"}
+    cluster.resize(3)
+    assert cluster.zones() == {"abc"}
+
+
+def test_the_replicas_of_a_dead_node_go_to_the_nodes_that_have_fewest() -> None:
+    cluster = Cluster(6, late=("n5",))
+    cluster.create(15)
+    cluster.world.machines["n5"].start_node()
+    cluster.run(25)
+    cluster.world.machines["n4"].crash()
+    cluster.run(120)
+    assert cluster.replicas()["n4"] == 0
+    assert cluster.replicas()["n5"] >= 8
+
+
+def test_the_status_names_databases_that_share_a_zone_and_its_advice_helps() -> None:
+    cluster = Cluster(5, zones="aaabc", late=("n4",))
+    cluster.create(2)
+    assert cluster.zones() == {"aab"}
+    assert cluster.warnings() == [
+        (
+            "2 databases have several replicas in one zone, such as app/d0 (a, a, b); "
+            "add a node in another zone"
+        )
+    ]
+    cluster.world.machines["n4"].start_node()
+    cluster.run(25)
+    assert "raise its number of replicas by one and then lower it" in cluster.warnings()[0]
+    cluster.resize(4)
+    cluster.resize(3)
+    assert (cluster.zones(), cluster.warnings()) == ({"abc"}, [])
