@@ -70,8 +70,8 @@ class ReservePorts:
 
 @frozen
 class HoldPort:
-    """Mark the Raft port of a sleeping database as taken, without probing it. The database keeps
-    this port as long as the range has room (P42)."""
+    """Note the Raft port of a database that does not run, without probing it. Other databases may
+    get the same port, but then none of them binds it for itself (F360)."""
 
     ticket: int
     raft: int
@@ -79,10 +79,10 @@ class HoldPort:
 
 @frozen
 class ReleasePorts:
-    """Give back ports of ``ticket``. If the ticket does not own them, nothing changes (F83)."""
+    """End the reservation of ``ticket``. If it has none, nothing changes (F83). Unless ``raft``,
+    its Raft port stays noted as by :class:`HoldPort`."""
 
     ticket: int
-    http: bool = True
     raft: bool = True
 
 

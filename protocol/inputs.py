@@ -305,13 +305,11 @@ class PortsReserved:
 
 @frozen
 class PortsRefused:
-    """There are no ports for a ticket. ``detail`` names the range that is full. ``raft``: it is the
-    range of Raft ports."""
+    """There are no ports for a ticket. ``detail`` names the range that is full."""
 
     now: int
     ticket: int
     detail: str
-    raft: bool = False
     asked: int = 0
 
 

@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from protocol import deadlines
-from protocol.lifecycle import admission, shortage
+from protocol.lifecycle import admission
 from protocol.state import Hosted, State
 
 
@@ -111,10 +111,6 @@ def _of_hosted(state: State, hosted: Hosted) -> Iterator[str]:
     if hosted.held is not None and not hosted.readers.workers and not full:
         if not admission.has_its_share(state, hosted.record.birth.app):
             yield "a start is held back that nothing stands against (P34, F129)"
-    portless = hosted.state == hosted.record.phase == "hibernating" and not hosted.raft
-    begun = hosted.http and not hosted.lost  # one that has never run here has had no port to keep
-    if portless and begun and not shortage.may_give_up(hosted.record, state.config.peer):
-        yield "its Raft port was given up, and other members may give up theirs (P42)"
     if hosted.awake != (incarnation in state.awake):
         yield (
             f"counted as {'asleep' if hosted.awake else 'awake'} against max_databases, "

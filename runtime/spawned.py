@@ -46,12 +46,14 @@ class PortBlock:
 
     http: Range
     raft: Range
+    host: str = "127.0.0.1"
+    """The node's address."""
 
 
 def port_blocks(count: int, http: int = _BLOCK, raft: int = _BLOCK) -> list[PortBlock]:
     """Blocks for ``count`` nodes of one machine, of ``http`` and ``raft`` ports each, most of which
-    are free now and which no two of them share: a Raft port stays with its sleeping database, so
-    nobody else may find it free. What is taken nevertheless, each node finds out by its own probes.
+    are free now and which no two of them share: a hibernating database returns to its Raft port, so
+    no other node may take it. What is taken nevertheless, each node finds out by its own probes.
     Raises :class:`NodeDidNotStart`."""
     size = count * (http + raft)
     for _ in range(100 if _LOWEST + size <= _HIGHEST else 0):
@@ -80,7 +82,7 @@ def sections(
         "node": {
             "name": name_of(directory.name),
             "data_dir": str(directory / "data"),
-            "listen_addresses": ["/ip4/127.0.0.1/tcp/0"],
+            "listen_addresses": [f"/ip4/{block.host}/tcp/0"],
         },
         "database": {
             "replication_factor": 1,

@@ -1,30 +1,26 @@
-title: A node has no free Raft port left, and takes that of the longest sleeper (P42, F84)
+title: Five databases share two Raft ports, and wake together while a machine is down (F360, F84)
 story: |
-  n3 has two Raft ports, and two databases sleep there that have them. A third one is created: n3
-  gives up the port of the one that sleeps longest, since it is that database's third member, and
-  only the last of three may. n1 and n2 have room and give up nothing. The first database wakes
-  while the third one is awake: n1 and n2 serve it at once, and n3 joins them on the port that the
-  second one had, under a promised epoch. In the end all are woken once more. No acknowledged write
-  is lost.
+  Each of three nodes has two Raft ports. Five databases are created one after another, and
+  hibernate. Then n3 loses power, so no member could get another address, and clients use all five
+  at the same time. Each wakes on the port that its Raft group knows.
 seed: 73
 lasts: 100s
-nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 4s, narrow: [n3]}
+nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 3s, narrow: [n1, n2, n3]}
 workload:
-  - {database: myapp/first, node: n1, at: 4s, until: 5s, every: 50ms, writes: 1}
-  - {database: myapp/second, node: n1, at: 14s, until: 15s, every: 50ms, writes: 1}
-  - {database: myapp/third, node: n3, at: 24s, until: 50s, every: 500ms, writes: 1}
-  - {database: myapp/first, node: n3, at: 32s, until: 46s, every: 200ms, writes: 1}
-  - {database: myapp/second, node: n2, at: 65s, until: 67s, every: 50ms, writes: 1}
-  - {database: myapp/first, node: n2, at: 80s, until: 82s, every: 50ms, writes: 1}
-faults: []
+  - {database: myapp/a, node: n1, at: 4s, writes: 1}
+  - {database: myapp/b, node: n2, at: 12s, writes: 1}
+  - {database: myapp/c, node: n3, at: 20s, writes: 1}
+  - {database: myapp/d, node: n1, at: 28s, writes: 1}
+  - {database: myapp/e, node: n2, at: 36s, writes: 1}
+  - {database: myapp/a, node: n1, at: 60s, until: 70s, every: 200ms, writes: 1}
+  - {database: myapp/b, node: n2, at: 60s, until: 70s, every: 200ms, writes: 1}
+  - {database: myapp/c, node: n1, at: 60s, until: 70s, every: 200ms, writes: 1}
+  - {database: myapp/d, node: n2, at: 60s, until: 70s, every: 200ms, writes: 1}
+  - {database: myapp/e, node: n1, at: 60s, until: 70s, every: 200ms, writes: 1}
+faults:
+  - {crash: machine, node: n3, at: 50s, back: 30s}
 expect:
-  - {state: hibernating, database: myapp/second, at: 23s}
-  - {seen: port given up, node: n3, database: myapp/first, after: 24s, at: 25s}
-  - {never: port given up, node: n1}
-  - {never: port given up, node: n2}
-  - {seen: port given up, node: n3, database: myapp/second, after: 32s, at: 33s}
-  - {seen: port replaced, node: n3, database: myapp/first, after: 32s, at: 40s}
-  - {processes: 6, at: 45s}
+  - {processes: 0, at: 48s}
+  - {processes: 10, at: 65s}
+  - {never: port replaced}
   - {answered: all}
-  - {acknowledged: 60, database: myapp/first}
-  - {acknowledged: 40, database: myapp/second}

@@ -7,7 +7,7 @@ story: |
 seed: 101
 lasts: 240s
 nodes:
-  {count: 3, replication_factor: 3, cores: 2, hibernation_timeout: 20s, raft_ports: 7001-12000, asleep: 3000}
+  {count: 3, replication_factor: 3, cores: 2, hibernation_timeout: 20s, asleep: 3000}
 workload:
   - {database: old/d, among: 3000, at: 10s, until: 50s, every: 50ms, node: n1}
   - {database: old/d, among: 3000, at: 10s, until: 50s, every: 50ms, node: n2}

@@ -128,7 +128,7 @@ def _resume(
             hosted.leaving = Leaving("stopping", record.version.epoch)
             hosted.resting = True
         if instance is not None:
-            hosted.http, hosted.raft = instance.http, instance.raft
+            hosted.http, hosted.raft = instance.http, instance.raft or member.raft
         hosted.moved_from = moved.get(record.incarnation, 0)
         hosted.joining = joining.get(record.incarnation, 0)
         # A new member has no Raft port before it is taken in, and no copy either (R44).

@@ -13,7 +13,7 @@ from protocol import limits
 from protocol.cluster import coordination, directory, membership
 from protocol.effects import ReleasePorts, ReservePorts
 from protocol.ids import DatabaseName, Peer
-from protocol.lifecycle import admission, asking, creation, forsaken, process, shortage
+from protocol.lifecycle import admission, asking, creation, forsaken, process
 from protocol.lifecycle.orders import complain, fire, holds
 from protocol.rounds import Lease
 from protocol.state import Hosted
@@ -103,7 +103,7 @@ def next_ticket(turn: Turn) -> int:
 
 def on_ports(turn: Turn, lease: Lease, http: int, raft: int) -> None:
     lease.http, lease.raft = http, raft
-    room = 0 if shortage.is_short(turn) or admission.disk_short(turn) else lease.answer.room
+    room = 0 if admission.disk_short(turn) else lease.answer.room
     lease.answer = evolve(
         lease.answer, room=room, offer=Member(turn.me, turn.state.config.host, raft)
     )

@@ -99,7 +99,7 @@ def on_snapshot(turn: Turn, hosted: Hosted, taken: Snapshotted) -> None:
 
 def on_exit(turn: Turn, hosted: Hosted, exited: InstanceExited) -> None:
     """The process is gone. Free its ports, report the stop to the coordinator, and start again if a
-    wake came meanwhile. The database keeps its Raft port while the range has room."""
+    wake came meanwhile."""
     process.free_port(turn, hosted)
     hosted.slept_at = turn.now
     doors.forget(turn, hosted)

@@ -75,8 +75,7 @@ class EpochPromise:
 
 @frozen
 class Instance:
-    """This node's own replica: its directory, and the ports of its last start. ``raft`` is 0 once
-    the port was given up (P42)."""
+    """This node's own replica: its directory, and the ports of its last start."""
 
     incarnation: str
     internal: str

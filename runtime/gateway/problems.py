@@ -64,7 +64,7 @@ _TABLE: Final[dict[str, tuple[int, str]]] = {
     "not-leading": (503, "This node does not lead the database"),
     "members-unheard": (503, "No node that hosts the database is heard"),
     "max-databases": (503, "The node hosts as many databases as it may"),
-    "no-ports": (503, "The node's port range is used up"),
+    "no-ports": (503, "Awake databases or other programs use all ports of a range"),
     "instance-failed": (503, "rqlited did not start"),
     "create-timeout": (504, "The database was not created in time"),
     # From the node: an operator's command.

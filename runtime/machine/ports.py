@@ -1,9 +1,11 @@
 """Finds free ports for rqlited, and remembers which database owns which.
 
-Ports are chosen at random in their ranges, and tested by binding them (R47). Two owners never share
-a port, and HTTP and Raft never get the same one, even if their ranges overlap (F84). Only its owner
-can release a port (F83). A sleeping database keeps its Raft port until the engine gives it up
-(P42).
+Ports are chosen at random in their ranges, and tested by binding them (R47). HTTP and Raft never
+get the same one, even if their ranges overlap (F84). Only its owner can release a port (F83).
+
+A replica comes back on the same Raft port at each wake, since its Raft group knows it there. New
+replicas get ports that no other one has, as long as there are some. After that they share a port
+through :mod:`runtime.rqlited.relay`. So a range limits only how many databases are awake (F360).
 
 The test cannot hold a port until rqlited binds it. If another process takes it in between, rqlited
 ends with the cause ``port_taken``, and the engine asks for ports again."""
@@ -14,10 +16,10 @@ import errno
 import os
 import random
 import socket
-from itertools import count, islice
+from collections import Counter
+from collections.abc import Container, Iterator
+from itertools import chain, count, islice
 from typing import Final
-
-from attrs import frozen
 
 Range = tuple[int, int]
 """First and last port, both included."""
@@ -33,22 +35,7 @@ _TURNS: Final = count(os.getpid() * 997)
 
 
 class PortsExhausted(Exception):
-    """A range has no free port left. The text names the range and what to do (R61). ``raft`` is
-    true for the range of Raft ports."""
-
-    def __init__(self, text: str, raft: bool) -> None:
-        super().__init__(text)
-        self.raft = raft
-
-
-@frozen
-class PortUse:
-    """For metrics: how many ports each range has, and how many of them have an owner."""
-
-    http_total: int
-    http_used: int
-    raft_total: int
-    raft_used: int
+    """A range has no free port left. The text names the range and what to do (R61)."""
 
 
 def can_bind(host: str, port: int) -> bool:
@@ -104,7 +91,7 @@ def free_port(host: str) -> int:
 
 
 class Ports:
-    """Knows who owns which port on this node. Owners are numbers that the caller chooses (the
+    """Knows who uses which port on this node. Owners are numbers that the caller chooses (the
     engine's tickets)."""
 
     def __init__(
@@ -113,90 +100,104 @@ class Ports:
         raft_range: Range,
         raft_host: str = "127.0.0.1",
         rng: random.Random | None = None,
+        relay_ports: Container[int] = (),
     ) -> None:
         """``raft_host`` is the IP address that Raft ports are bound to. HTTP ports are bound to
-        loopback."""
+        loopback. ``relay_ports`` are those on which the node itself listens at the moment."""
         for first, last in (http_range, raft_range):
             if not 0 < first <= last < 65536:
                 raise ValueError(f"{first}-{last} is no range of ports")
-        self._ranges: dict[str, Range] = {"HTTP": http_range, "Raft": raft_range}
-        self._hosts = {"HTTP": "127.0.0.1", "Raft": raft_host}
+        self._http_range, self._raft_range, self._raft_host = http_range, raft_range, raft_host
         self._random = rng or random.SystemRandom()
-        self._owned: dict[str, dict[int, int]] = {"HTTP": {}, "Raft": {}}  # kind -> owner -> port
-        # Port -> owner, for both kinds together, so that no port has two uses.
-        self._owner: dict[int, int] = {}
+        self._relay_ports = relay_ports
+        self._http: dict[int, int] = {}
+        """Owner → HTTP port, from a reservation until its release."""
+        self._raft: dict[int, int] = {}
+        """Owner → Raft port, also while its database hibernates."""
+        self._users: Counter[int] = Counter()
+        """Raft port → how many owners have it."""
+        self._exclusive: dict[int, int] = {}
+        """Port → the owner whose rqlited binds it. These are all reserved HTTP ports, and the Raft
+        ports that had no other user when they were reserved."""
 
     def reserve(self, owner: int, http: int = 0, raft: int = 0) -> tuple[int, int]:
-        """Reserve an HTTP and a Raft port for ``owner``: the preferred ones if they can be bound,
+        """Reserve an HTTP and a Raft port for ``owner``: the preferred ones if they can be used,
         else others. With 0 those that it already has are preferred. Ports that the owner had and
         does not get again are free afterwards. Raises :class:`PortsExhausted`, and then nothing has
         changed."""
-        before = {kind: owned.get(owner, 0) for kind, owned in self._owned.items()}
-        chosen_http = self._choose("HTTP", owner, http or before["HTTP"])
-        chosen_raft = self._choose("Raft", owner, raft or before["Raft"], never=chosen_http)
-        for kind, port in (("HTTP", chosen_http), ("Raft", chosen_raft)):
-            self._give_back(kind, owner)
-            self._owned[kind][owner] = port
-        self._owner[chosen_http] = owner
-        self._owner[chosen_raft] = owner
-        return chosen_http, chosen_raft
+        had_http, had_raft = self.held(owner)
+        http = self._choose_http(owner, http or had_http)
+        raft = self._choose_raft(owner, raft or had_raft, never=http)
+        self.release(owner)
+        self.hold(owner, raft)
+        self._http[owner], self._exclusive[http] = http, owner
+        if self._users[raft] == 1:
+            self._exclusive[raft] = owner
+        return http, raft
 
     def hold(self, owner: int, raft: int) -> None:
-        """Mark a Raft port as that of a sleeping database, without a test. Nothing listens there,
-        but no other database may use it. Raises ValueError if it belongs to another owner, which
-        means that the caller's records are wrong."""
-        if self._owner.get(raft, owner) != owner:
-            raise ValueError(f"Raft port {raft} belongs to another database")
-        self._give_back("Raft", owner)
-        self._owned["Raft"][owner] = raft
-        self._owner[raft] = owner
+        """Note the Raft port of a database that is not running, without a test."""
+        assert owner not in self._raft
+        self._raft[owner] = raft
+        self._users[raft] += 1
 
-    def release(self, owner: int, http: bool = True, raft: bool = True) -> None:
-        """Release the ports of ``owner``, and never those of another one (F83)."""
-        if http:
-            self._give_back("HTTP", owner)
-        if raft:
-            self._give_back("Raft", owner)
+    def release(self, owner: int, raft: bool = True) -> None:
+        """End the reservation of ``owner``, and never that of another one (F83). Unless ``raft``,
+        the owner remains a user of its Raft port."""
+        for port in self.held(owner):
+            if self._exclusive.get(port) == owner:
+                del self._exclusive[port]
+        self._http.pop(owner, None)
+        if raft and (port := self._raft.pop(owner, 0)):
+            self._users[port] -= 1
+            if not self._users[port]:
+                del self._users[port]
 
     def held(self, owner: int) -> tuple[int, int]:
         """The HTTP and the Raft port of ``owner``; 0 if it has none."""
-        return self._owned["HTTP"].get(owner, 0), self._owned["Raft"].get(owner, 0)
+        return self._http.get(owner, 0), self._raft.get(owner, 0)
 
-    def snapshot(self) -> PortUse:
-        def size(kind: str) -> int:
-            first, last = self._ranges[kind]
-            return last - first + 1
+    def is_shared(self, raft: int) -> bool:
+        """Whether an rqlited that has reserved this Raft port must leave it to the relay."""
+        return raft not in self._exclusive
 
-        return PortUse(
-            size("HTTP"), len(self._owned["HTTP"]), size("Raft"), len(self._owned["Raft"])
-        )
+    def _choose_http(self, owner: int, preferred: int) -> int:
+        for port in self._candidates(preferred, self._http_range):
+            unused = self._exclusive.get(port, owner) == owner and port not in self._users
+            if unused and can_bind("127.0.0.1", port):
+                return port
+        raise _exhausted("HTTP", self._http_range)
 
-    def _give_back(self, kind: str, owner: int) -> None:
-        port = self._owned[kind].pop(owner, 0)
-        self._owner.pop(port, None)
-
-    def _choose(self, kind: str, owner: int, preferred: int, never: int = 0) -> int:
-        first, last = self._ranges[kind]
-
-        def free(port: int) -> bool:
-            # A port is free for its owner again, but only for the same use. This keeps HTTP and
-            # Raft apart (F84).
-            if port == never or (port in self._owner and self._owned[kind].get(owner) != port):
+    def _choose_raft(self, owner: int, preferred: int, never: int) -> int:
+        def usable(port: int) -> bool:
+            if port == never or self._exclusive.get(port, owner) != owner:
                 return False
-            return can_bind(self._hosts[kind], port)
+            return port in self._relay_ports or can_bind(self._raft_host, port)
 
-        if preferred and free(preferred):
+        if preferred and usable(preferred):
             return preferred
+        for port in self._candidates(0, self._raft_range):
+            if port not in self._users and usable(port):
+                return port
+        # The port that is shared most, so that the other databases keep theirs to themselves.
+        first, last = self._raft_range
+        for port, _ in self._users.most_common():
+            if first <= port <= last and usable(port):
+                return port
+        raise _exhausted("Raft", self._raft_range)
+
+    def _candidates(self, preferred: int, ports: Range) -> Iterator[int]:
+        first, last = ports
+        if preferred:
+            yield preferred
         for _ in range(_RANDOM_TRIES):
-            port = self._random.randint(first, last)
-            if free(port):
-                return port
+            yield self._random.randint(first, last)
         start = self._random.randint(first, last)
-        for port in (*range(start, last + 1), *range(first, start)):
-            if free(port):
-                return port
-        raise PortsExhausted(
-            f"no free {kind} port in {first}-{last}: widen "
-            f"database.port_range_{kind.lower()}_start/end, or drop databases",
-            raft=kind == "Raft",
-        )
+        yield from chain(range(start, last + 1), range(first, start))
+
+
+def _exhausted(kind: str, ports: Range) -> PortsExhausted:
+    return PortsExhausted(
+        f"no free {kind} port in {ports[0]}-{ports[1]}: awake databases or other programs use "
+        f"them all; widen database.port_range_{kind.lower()}_start/end"
+    )

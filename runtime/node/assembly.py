@@ -52,6 +52,7 @@ from runtime.rqlited import tls as database_keys
 from runtime.rqlited.binary import Binary
 from runtime.rqlited.confinement import Walls
 from runtime.rqlited.process_life import LEADS
+from runtime.rqlited.relay import Relay
 from runtime.rqlited.supervisor import Supervisor
 from runtime.rqlited.tls import KeyService
 from runtime.rqlited.watches.bounds import BoundsWatch
@@ -216,6 +217,7 @@ async def assemble(means: Prerequisites, instances: trio.Nursery) -> Parts:
     )
     network.serve(database_keys.PROTOCOL, KeyService(means.directories, _member(engine)).answer)
     reserve = Reserve(data_dir, settings.node.disk_reserve)
+    relay = Relay(instances)
     supervisor = Supervisor(
         means.binary,
         means.directories,
@@ -224,6 +226,7 @@ async def assemble(means: Prerequisites, instances: trio.Nursery) -> Parts:
         confine=means.walls.confine,
         fetch=database_keys.asking(network.request, (PeerUnreachable, PeerRefused)),
         on_line=said,
+        relay=relay,
     )
     gateway = GatewayHost(
         listen=str(settings.gateway.listen),
@@ -316,7 +319,7 @@ async def assemble(means: Prerequisites, instances: trio.Nursery) -> Parts:
         feed=feed,
         instances=instances,
         supervisor=supervisor,
-        ports=_ports(settings, config.host),
+        ports=_ports(settings, config.host, relay),
         gateway=gateway,
         names=engine.databases,
         incarnation=engine.incarnation,
@@ -375,12 +378,13 @@ def _public_tls(settings: Settings) -> PublicTls | None:
     return None if certificate is None or key is None else PublicTls(certificate, key)
 
 
-def _ports(settings: Settings, raft_host: str) -> Ports:
+def _ports(settings: Settings, raft_host: str, relay: Relay) -> Ports:
     database = settings.database
     return Ports(
         (database.port_range_http_start, database.port_range_http_end),
         (database.port_range_raft_start, database.port_range_raft_end),
         raft_host=raft_host,
+        relay_ports=relay.ports,
     )
 
 

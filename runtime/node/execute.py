@@ -217,7 +217,7 @@ class Executor:
         try:
             http, raft = self._ports.reserve(action.ticket, action.http, action.raft)
         except PortsExhausted as error:
-            self._tell(inputs.PortsRefused(0, action.ticket, str(error), error.raft, action.asked))
+            self._tell(inputs.PortsRefused(0, action.ticket, str(error), action.asked))
         else:
             self._tell(inputs.PortsReserved(0, action.ticket, http, raft, action.asked))
 
@@ -225,7 +225,7 @@ class Executor:
         self._ports.hold(action.ticket, action.raft)
 
     def _release(self, action: effects.ReleasePorts) -> None:
-        self._ports.release(action.ticket, http=action.http, raft=action.raft)
+        self._ports.release(action.ticket, raft=action.raft)
 
     # rqlited.
 
@@ -250,6 +250,7 @@ class Executor:
             yields=action.yields,
             votes=action.votes,
             incomplete=action.incomplete,
+            relayed=self._ports.is_shared(action.raft),
         )
 
         def on_ready(ready: Ready) -> None:

@@ -88,4 +88,4 @@ def confinement(binary: Binary, place: Instance, spec: StartSpec) -> Confinement
     """What the process of one start may use."""
     own = ((place.rqlite, OWN), (place.temporary, OWN), (binary.path, RUN))
     secrets = ((place.tls, READ), (place.users, READ))
-    return Confinement((*own, *secrets, *_SYSTEM), (spec.http_port, spec.raft_port))
+    return Confinement((*own, *secrets, *_SYSTEM), (spec.http_port, spec.raft_bind[1]))

@@ -38,6 +38,9 @@ from runtime.rqlited.tls import Fetch, KeyMissing, obtain
 LOOPBACK: Final = "127.0.0.1"
 """The address that rqlited's HTTP port binds to, whatever host its Raft port has: only this node
 uses it."""
+BEHIND_RELAY: Final = "127.255.0.1"
+"""The loopback address at which a relayed rqlited listens for Raft. It uses the number of its HTTP
+port there, so it needs no further port."""
 JOIN_INTERVAL: Final = 0.05
 """Seconds between two attempts to join. Measured: 200 ms cost a creation about 80 ms, and 20 ms
 gained nothing more."""
@@ -129,6 +132,14 @@ class StartSpec:
     """False: it joins to copy, without a vote."""
     incomplete: bool = False
     """Its copy was only begun, so its log may be blank although its group counts on its vote."""
+    relayed: bool = False
+    """Other databases have the same Raft port, so the node listens there
+    (:mod:`runtime.rqlited.relay`)."""
+
+    @property
+    def raft_bind(self) -> tuple[str, int]:
+        """The host and port at which the process itself listens for Raft."""
+        return (BEHIND_RELAY, self.http_port) if self.relayed else (self.raft_host, self.raft_port)
 
     @property
     def raft_address(self) -> str:
@@ -249,7 +260,7 @@ def arguments(
         "node-id": spec.node_id,
         "http-addr": http,
         "http-adv-addr": named,
-        "raft-addr": raft,
+        "raft-addr": address(*spec.raft_bind),
         "raft-adv-addr": raft,
         "raft-shutdown-stepdown": "false",
         "raft-timeout": timeout,

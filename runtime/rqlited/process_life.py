@@ -19,6 +19,7 @@ from __future__ import annotations
 import os
 import subprocess
 from collections.abc import Callable, Mapping
+from contextlib import ExitStack
 from functools import partial
 from typing import Final
 
@@ -47,6 +48,7 @@ from runtime.rqlited.preparation import (
     prepare,
 )
 from runtime.rqlited.quorum import TooFewMembers, await_quorum
+from runtime.rqlited.relay import Relay
 from runtime.rqlited.running import Run
 from runtime.rqlited.tls import Fetch, KeyMissing
 
@@ -87,6 +89,7 @@ class Conditions:
     confine: bool
     fetch: Fetch | None
     on_line: Callable[[str, str], None] | None
+    relay: Relay | None
 
 
 class _NotStarted(Exception):
@@ -100,6 +103,19 @@ class _NotStarted(Exception):
 async def live(run: Run, conditions: Conditions, on_ready: Callable[[Ready], None]) -> Exit:
     """Start the process, and return once it was reaped. ``on_ready`` is called at most once. If
     this is cancelled, it first kills and reaps the process."""
+    with ExitStack() as stack:
+        if (spec := run.spec).relayed:
+            assert conditions.relay is not None
+            public, name = (spec.raft_host, spec.raft_port), server_name(spec.incarnation)
+            try:
+                stack.enter_context(conditions.relay.route(public, name, spec.raft_bind))
+            except OSError as error:
+                taken = f"cannot listen at {spec.raft_address}: {error.strerror}"
+                return Exit(spec.run, None, "port_taken", taken, wal_empty=False)
+        return await _live(run, conditions, on_ready)
+
+
+async def _live(run: Run, conditions: Conditions, on_ready: Callable[[Ready], None]) -> Exit:
     try:
         await _prepare(run, conditions)
         try:

@@ -21,6 +21,7 @@ from runtime.rqlited.orphans import Orphan
 from runtime.rqlited.outcomes import Probe, Ready, Snapshot
 from runtime.rqlited.preparation import LOOPBACK, StartSpec, Timers
 from runtime.rqlited.process_life import Conditions
+from runtime.rqlited.relay import Relay
 from runtime.rqlited.running import Run
 from runtime.rqlited.tls import Fetch
 from runtime.rqlited.voters import Removal, remove
@@ -40,7 +41,8 @@ class Supervisor:
     - ``long_log``: bytes of a write-ahead log that is due for a snapshot.
     - ``confine``: limit each process to its own directories (:mod:`runtime.rqlited.confinement`).
     - ``fetch``: asks another member for a TLS identity; None if there is no other node.
-    - ``on_line``: gets each line of a child's stderr, with its incarnation."""
+    - ``on_line``: gets each line of a child's stderr, with its incarnation.
+    - ``relay``: for starts whose Raft port is shared."""
 
     def __init__(
         self,
@@ -54,6 +56,7 @@ class Supervisor:
         confine: bool = False,
         fetch: Fetch | None = None,
         on_line: Callable[[str, str], None] | None = None,
+        relay: Relay | None = None,
     ) -> None:
         self._reserve = reserve or Reserve(directories.data_dir, 0)
         self.long_log: Final = long_log
@@ -67,6 +70,7 @@ class Supervisor:
             confine=confine,
             fetch=fetch,
             on_line=on_line,
+            relay=relay,
         )
         self._runs: dict[str, Run] = {}
 

@@ -157,7 +157,9 @@ class DatabaseSettings:
     port_range_raft_start: int = setting(
         integer(1, 65535),
         7001,
-        "The first port for Raft. Other nodes have to reach these ports.",
+        "The first port for Raft. Other nodes have to reach these ports. The range does not limit "
+        "the number of databases: when each port has a database, further ones share a port. Nodes "
+        "with the same address need separate ranges.",
     )
     port_range_raft_end: int = setting(
         integer(1, 65535),

@@ -246,8 +246,7 @@ class Checks:
             self._founded.add(start.incarnation)
         promised = self._promised.get((machine.name, start.incarnation), 0)
         self.quorums.starts(machine.peer, store, start, promised)
-        owner = ports.owner(start.http)
-        if owner is None or owner != ports.owner(start.raft):
+        if not ports.reserved(start.http, start.raft):
             raise Violation(
                 "F84",
                 f"{start.internal} starts on ports {start.http}, {start.raft}, which "

@@ -79,14 +79,9 @@ def join(groups: Groups, joiner: Member, attempt: int) -> None:
     up its attempts."""
     start = joiner.start
     for address in start.join:
-        peer = groups.bound.get(address)
+        peer = groups.bound.get((address, start.incarnation))
         group = groups.of(peer.directory) if peer is not None else None
-        if (
-            peer is None
-            or group is None
-            or peer.paused
-            or peer.start.incarnation != start.incarnation
-        ):
+        if peer is None or group is None or peer.paused or peer.unreachable:
             continue
         there = groups.linked(joiner.host, peer.host) and group.leader_of(peer) is not None
         if there and group.admit(joiner):

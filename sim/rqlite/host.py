@@ -6,6 +6,8 @@ process has the port.
 
 from __future__ import annotations
 
+from collections import Counter
+from collections.abc import Callable, Iterable
 from random import Random
 from typing import Any, Final, Literal
 
@@ -15,10 +17,11 @@ from protocol.inputs import Cause
 from sim.processor import Processor
 from sim.rqlite.disk import Disk
 from sim.schedule import Call, Schedule
-from sim.violation import Violation
 
 FOREIGN: Final = -1
 """The pid of every foreign process."""
+RELAY: Final = -2
+"""Stands for the node, where it listens on a Raft port that several databases share."""
 
 Trap = Literal["http", "raft", "fail", "hang"]
 
@@ -48,6 +51,8 @@ class Host:
     heartbeat: int = 250_000
     bound: dict[int, int] = Factory(dict[int, int])
     """Port → pid."""
+    relayed: dict[int, int] = Factory(dict[int, int])
+    """Pid → the shared Raft port on which the node listens for that process."""
     ambushes: list[Ambush] = Factory(list[Ambush])
     pids: int = 100
     refusals: int = 0
@@ -96,8 +101,21 @@ class Host:
         """Bind a port for a process. False when another process has it."""
         return self.bound.setdefault(port, pid) == pid
 
+    def relay(self, port: int, pid: int) -> bool:
+        """Let the node listen on a shared port for a process. False when another process has it."""
+        if self.bind(port, RELAY):
+            self.relayed[pid] = port
+        return pid in self.relayed
+
+    def end_relay(self, pid: int) -> None:
+        """The node no longer listens for this process."""
+        port = self.relayed.pop(pid, 0)
+        if port and port not in self.relayed.values():
+            del self.bound[port]
+
     def release(self, pid: int) -> None:
         """A process is gone, so its sockets are closed."""
+        self.end_relay(pid)
         for port in [port for port, owner in self.bound.items() if owner == pid]:
             del self.bound[port]
 
@@ -125,90 +143,98 @@ class Host:
 
 @frozen
 class Full:
-    """A range has no free port. ``raft``: it is the range of Raft ports."""
+    """A range has no free port."""
 
     detail: str
-    raft: bool
 
 
 class Ports:
-    """The node's own list of ports: which ticket holds which (R47). It is lost when the node's
-    process ends."""
+    """The node's own list of ports, as ``runtime.machine.ports`` keeps it (R47, F360). It is lost
+    when the node's process ends."""
 
     def __init__(
         self, host: Host, http: tuple[int, int], raft: tuple[int, int], chance: Random
     ) -> None:
         """``http`` and ``raft``: first and last port of each range."""
         self._host = host
-        self._ranges = (http, raft)
+        self._http, self._raft = http, raft
         self._chance = chance
         self.held: dict[int, tuple[int, int]] = {}
         """Ticket → (HTTP port, Raft port); 0: no port."""
-        self._taken: dict[int, int] = {}
+        self._users: Counter[int] = Counter()
+        """Raft port → how many tickets have it."""
+        self._exclusive: dict[int, int] = {}
+        """Port → the ticket whose rqlited binds it."""
 
     def reserve(self, ticket: int, http: int, raft: int) -> tuple[int, int] | Full:
-        """Reserve two ports for a ticket, the preferred ones if they can be bound. When a range is
+        """Reserve two ports for a ticket, the preferred ones if they can be used. When a range is
         full, return which, and change nothing."""
-        before = self.held.get(ticket, (0, 0))
-        found: list[int] = []
-        for preferred, mine, (first, last), name in zip(
-            (http, raft), before, self._ranges, ("HTTP", "Raft"), strict=True
-        ):
-            port = self._pick(ticket, preferred, mine, first, last, found)
-            if port is None:
-                return Full(f"no free {name} port in {first}-{last}", name == "Raft")
-            found.append(port)
-        self._hold(ticket, found[0], found[1])
-        return found[0], found[1]
+        before, bound = self.held.get(ticket, (0, 0)), self._host.bound
 
-    def _free(self, port: int, ticket: int) -> bool:
-        return self._taken.get(port, ticket) == ticket and port not in self._host.bound
+        def unused(port: int) -> bool:
+            ours = self._exclusive.get(port, ticket) == ticket
+            return ours and port not in bound and port not in self._users
 
-    def _pick(
-        self, ticket: int, preferred: int, mine: int, first: int, last: int, other: list[int]
-    ) -> int | None:
-        def free(port: int) -> bool:
-            return port not in other and self._free(port, ticket)
+        def usable(port: int) -> bool:
+            ours = port != http and self._exclusive.get(port, ticket) == ticket
+            return ours and bound.get(port, RELAY) == RELAY
 
-        for port in (preferred, mine):
-            if port and free(port):
-                return port
+        http = _first(unused, (http, before[0])) or self._draw(self._http, unused)
+        if not http:
+            return Full("no free HTTP port in {}-{}".format(*self._http))
+        raft = (
+            _first(usable, (raft, before[1]))
+            or self._draw(self._raft, lambda port: port != http and unused(port))
+            or self.share(usable)
+        )
+        if not raft:
+            return Full("no free Raft port in {}-{}".format(*self._raft))
+        self.release(ticket, raft=True)
+        self.hold(ticket, raft)
+        self.held[ticket], self._exclusive[http] = (http, raft), ticket
+        if self._users[raft] == 1:
+            self._exclusive[raft] = ticket
+        return http, raft
+
+    def _draw(self, ports: tuple[int, int], free: Callable[[int], bool]) -> int:
+        first, last = ports
         for _ in range(16):
             port = first + int(self._chance.random() * (last - first + 1))
             if free(port):
                 return port
-        return next((port for port in range(first, last + 1) if free(port)), None)
+        return _first(free, range(first, last + 1))
+
+    def share(self, usable: Callable[[int], bool]) -> int:
+        """The usable Raft port that most databases have already, or 0."""
+        return _first(usable, (port for port, _ in self._users.most_common()))
 
     def hold(self, ticket: int, raft: int) -> None:
-        """Mark a sleeping database's Raft port as taken, without probing."""
-        self._hold(ticket, self.held.get(ticket, (0, 0))[0], raft)
+        """Note the Raft port of a database that is not running, without probing."""
+        self.held[ticket] = (0, raft)
+        self._users[raft] += 1
 
-    def _hold(self, ticket: int, http: int, raft: int) -> None:
-        self._drop(ticket)
-        for port in (http, raft):
-            if port and self._taken.get(port, ticket) != ticket:
-                raise Violation(
-                    "F84", f"port {port} is held by tickets {self._taken[port]} and {ticket}"
-                )
-            if port:
-                self._taken[port] = ticket
-        if http and http == raft:
-            raise Violation("F84", f"port {http} is both HTTP and Raft port of ticket {ticket}")
-        self.held[ticket] = (http, raft)
+    def release(self, ticket: int, raft: bool) -> None:
+        """End a reservation. For a ticket that has none, nothing changes (F83)."""
+        if (ports := self.held.pop(ticket, None)) is None:
+            return
+        for port in ports:
+            if self._exclusive.get(port) == ticket:
+                del self._exclusive[port]
+        if not raft:
+            self.held[ticket] = (0, ports[1])
+        elif self._users[ports[1]] > 1:
+            self._users[ports[1]] -= 1
+        else:
+            del self._users[ports[1]]
 
-    def _drop(self, ticket: int) -> None:
-        for port in self.held.pop(ticket, (0, 0)):
-            if port:
-                del self._taken[port]
+    def is_shared(self, raft: int) -> bool:
+        """Whether an rqlited that has reserved this Raft port must leave it to the relay."""
+        return raft not in self._exclusive
 
-    def release(self, ticket: int, http: bool, raft: bool) -> None:
-        """Give ports back. For a ticket that holds none, nothing changes (F83)."""
-        if ticket in self.held:
-            kept = self.held[ticket]
-            self._hold(ticket, 0 if http else kept[0], 0 if raft else kept[1])
-            if self.held[ticket] == (0, 0):
-                del self.held[ticket]
+    def reserved(self, http: int, raft: int) -> bool:
+        """Whether one ticket has reserved both ports."""
+        return self.held.get(self._exclusive.get(http, -1)) == (http, raft)
 
-    def owner(self, port: int) -> int | None:
-        """The ticket that holds a port."""
-        return self._taken.get(port)
+
+def _first(wanted: Callable[[int], bool], ports: Iterable[int]) -> int:
+    return next((port for port in ports if port and wanted(port)), 0)

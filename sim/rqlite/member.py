@@ -47,6 +47,10 @@ class Member(ABC):
         self.leader = False
         self.replicated = False
         """The group has more than one voter."""
+        self.relayed = False
+        """Its Raft port is shared, so its node listens there."""
+        self.unreachable = False
+        """It was relayed, and its node has died. It can still connect to the others."""
         self.paused = False
         self.sentenced = ""
         """The reason for its SIGTERM, or empty if there was none. The sender gives it, and the

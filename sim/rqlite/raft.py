@@ -41,8 +41,8 @@ class Groups:
     cut: set[tuple[str, str]] = Factory(set[tuple[str, str]])
     """(from, to): machines between which no messages pass. The simulated network changes this very
     set."""
-    bound: dict[str, Member] = Factory(dict[str, Member])
-    """Raft address → the process that listens there."""
+    bound: dict[tuple[str, str], Member] = Factory(dict[tuple[str, str], Member])
+    """(Raft address, incarnation) → the process that listens there."""
     all: list[Group] = Factory(list["Group"])
 
     def linked(self, one: Host, other: Host) -> bool:
@@ -111,6 +111,8 @@ class Group:
         listens at the address of the configuration."""
         if not other.alive or other.paused or self._address(other) != other.address:
             return False
+        if other.unreachable and other is not self.leader:  # a leader connects to its followers
+            return one is other
         return one is other or self.groups.linked(one.host, other.host)
 
     def quorum(self, of: Member) -> list[Member]:
@@ -127,6 +129,7 @@ class Group:
             if one.alive
             and not one.paused
             and voters.get(one.start.node_id) == one.address
+            and (one is of or not one.unreachable)
             and (not cut or one is of or linked(of.host, one.host))
         ]
         return heard if 2 * len(heard) > len(self.voters) else []
@@ -139,6 +142,7 @@ class Group:
             leader is None
             or not leader.replayed
             or self._address(member) is None
+            or (leader.unreachable and member is not leader)
             or not self.groups.linked(member.host, leader.host)
         ):
             return None

@@ -116,13 +116,15 @@ class Rqlited(Member):
         self.work(timings.PROCESS_UP, self._bind)
 
     def _bind(self) -> None:
-        for port in (self.start.http, self.start.raft):
-            if not self.host.bind(port, self.pid):
+        host = self.host
+        bind_raft = host.relay if self.relayed else host.bind
+        for port, bind in ((self.start.http, host.bind), (self.start.raft, bind_raft)):
+            if not bind(port, self.pid):
                 self.end(1, "port_taken", f"port {port} is in use")
                 return
         self.listening = True
         groups, directory, start = self.groups, self.directory, self.start
-        groups.bound[self.address] = self
+        groups.bound[self.address, start.incarnation] = self
         directory.raft = True
         if directory.group is None and not start.join:
             if start.incomplete:
@@ -333,6 +335,14 @@ class Rqlited(Member):
             self._killed = True
             self.end(-9, cause, "signal 9")
 
+    def lose_relay(self) -> None:
+        """Its node has died."""
+        if self.relayed:
+            self.unreachable = True
+            self.host.end_relay(self.pid)
+            if self.group is not None:
+                self.group.disturbed()
+
     def pause(self) -> None:
         self.paused = True
         if self.group is not None:
@@ -351,8 +361,8 @@ class Rqlited(Member):
     def end(self, code: int | None, cause: Cause, detail: str) -> None:
         self.alive = self.listening = self.leader = False
         self.host.release(self.pid)
-        if self.groups.bound.get(self.address) is self:
-            del self.groups.bound[self.address]
+        if self.groups.bound.get(where := (self.address, self.start.incarnation)) is self:
+            del self.groups.bound[where]
         if self.group is not None:
             self.group.gone(self)
         if self.directory.pid == self.pid:

@@ -38,7 +38,6 @@ from protocol.lifecycle import (
     rebuild,
     routing,
     sealed,
-    shortage,
     sleep,
     stopping,
 )
@@ -53,6 +52,7 @@ from protocol.wire.messages import (
     StoreBirth,
     WakeIntent,
 )
+from sim.rqlite.host import Ports
 from sim.safeguards import switches as off
 from sim.safeguards.birth_switches import count_nobody
 from sim.safeguards.dropping import DROPPING
@@ -340,18 +340,6 @@ SAFEGUARDS: Final[tuple[Safeguard, ...]] = (
         ("two_ports_taken",),
     ),
     Safeguard(
-        "P42",
-        "every member gives up Raft ports",
-        off.replaced(shortage, "may_give_up", off.always),
-        ("no_port_to_give_up",),
-    ),
-    Safeguard(
-        "P42",
-        "a port is lent for good",
-        off.replaced(shortage, "is_short", off.never),
-        ("borrowed_port_comes_back",),
-    ),
-    Safeguard(
         "P36",
         "a snapshot that failed is followed by one like any other",
         off.replaced(Executor, "distrust", off.nothing),
@@ -376,9 +364,9 @@ SAFEGUARDS: Final[tuple[Safeguard, ...]] = (
         ("born_short_coordinator_dies",),
     ),
     Safeguard(
-        "P42",
-        "a Raft port is never given up",
-        off.replaced(shortage, "make_room", off.never),
+        "F360",
+        "no two databases get the same Raft port",
+        off.replaced(Ports, "share", off.never),
         ("raft_range_full",),
     ),
     Safeguard(

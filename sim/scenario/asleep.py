@@ -44,13 +44,17 @@ def put(world: World, cluster: list[Machine], count: int) -> None:
 
 
 def _record(number: int, hosts: list[Machine]) -> Record:
-    members = tuple(
-        Member(one.peer, one.name, one.settings.raft_ports[0] + number) for one in hosts
-    )
+    members = tuple(Member(one.peer, one.name, _raft_port(one, number)) for one in hosts)
     incarnation = incarnation_id(Dot(STORE, number + 1), "0" * 8)
     attempt = Attempt(1, hosts[0].peer)
     birth = Birth(incarnation, APP, f"d{number}", len(hosts), hosts[0].peer, members, attempt)
     return Record(birth, Version(0, SLEPT, 0, STORE), "hibernating", members, Stamp(0, 0, 0))
+
+
+def _raft_port(machine: Machine, number: int) -> int:
+    """As a node chooses it: once each port has a database, the others share one."""
+    first, last = machine.settings.raft_ports
+    return first + number if first + number <= last else first
 
 
 def _store_copies(world: World, hosts: list[Machine], record: Record) -> None:

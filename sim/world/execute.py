@@ -70,13 +70,7 @@ class Executor:
         took = between(self._chance, timings.PORT_PROBE)
         if isinstance(found, Full):
             self._schedule.after(
-                took,
-                self._feed,
-                inputs.PortsRefused,
-                action.ticket,
-                found.detail,
-                found.raft,
-                action.asked,
+                took, self._feed, inputs.PortsRefused, action.ticket, found.detail, action.asked
             )
         else:
             self._schedule.after(
@@ -87,7 +81,7 @@ class Executor:
         self.ports.hold(action.ticket, action.raft)
 
     def release_ports(self, action: effects.ReleasePorts) -> None:
-        self.ports.release(action.ticket, action.http, action.raft)
+        self.ports.release(action.ticket, action.raft)
 
     def start(self, action: Start) -> None:
         readers = sum(
@@ -98,6 +92,7 @@ class Executor:
         store, runs = self._node.engine.state.store, action.incarnation in self.runs
         self.machine.checks.starts(self.machine, store, action, self.ports, readers, runs)
         rqlited = self.machine.spawn(action, self._ready, self._gone)
+        rqlited.relayed = self.ports.is_shared(action.raft)
         self.runs[action.incarnation] = (action.run, rqlited)
 
     def _ready(self, rqlited: Rqlited) -> None:

@@ -83,6 +83,8 @@ class Machine(Site):
         node.alive = False
         self.host.forget(node)
         self.disk.lose_unsynced()
+        for rqlited in self.processes.values():
+            rqlited.lose_relay()
         for worker in list(self.workers.values()):
             self.schedule.after(between(self.streams["gateway"], timings.WORKER_EOF), worker.die)
 

@@ -76,14 +76,22 @@ def test_R47_an_owner_keeps_its_Raft_port_as_preferred_while_HTTP_was_given_back
     assert ports.reserve(1)[1] == raft
 
 
-def test_R47_a_held_Raft_port_is_nobody_elses_though_nothing_listens_there() -> None:
+def test_F360_a_Raft_port_is_shared_only_when_each_has_a_database() -> None:
     first = free_run(4)
-    ports = Ports((first, first + 1), (first + 2, first + 3))
+    ports = Ports((20000, 24999), (first + 2, first + 3))
     ports.hold(1, first + 2)
-    assert ports.reserve(2) in {(first, first + 3), (first + 1, first + 3)}
-    with pytest.raises(ValueError, match="belongs to another"):
-        ports.hold(3, first + 2)
+    assert ports.reserve(2)[1] == first + 3
+    assert not ports.is_shared(first + 3)
+    assert ports.reserve(3)[1] == first + 2, "the other one is bound by an rqlited"
+    ports.release(2, raft=False)
     assert ports.reserve(1)[1] == first + 2
+    assert ports.is_shared(first + 2)
+    ports.release(1, raft=False)
+    assert ports.reserve(4)[1] == first + 2, "owner 2 keeps its port to itself"
+    for owner in (3, 4):
+        ports.release(owner)
+    ports.reserve(1)
+    assert not ports.is_shared(first + 2)
 
 
 def test_F83_a_release_by_one_who_does_not_own_them_changes_nothing() -> None:
@@ -93,7 +101,7 @@ def test_F83_a_release_by_one_who_does_not_own_them_changes_nothing() -> None:
     assert ports.held(1) == pair
     ports.release(1)
     ports.release(1)
-    assert ports.snapshot().http_used == ports.snapshot().raft_used == 0
+    assert ports.held(1) == (0, 0)
 
 
 def test_F84_nearly_full_ranges_still_give_the_last_free_pair_and_then_name_the_range() -> None:
@@ -122,10 +130,8 @@ def test_F84_a_refused_reservation_changes_nothing() -> None:
     first = free_run(3)
     ports = Ports((first, first + 1), (first + 2, first + 2))
     ports.reserve(1)
-    before = ports.snapshot()
     with pytest.raises(PortsExhausted, match="Raft"):
         ports.reserve(2)
-    assert ports.snapshot() == before
     assert ports.held(2) == (0, 0)
 
 

@@ -165,7 +165,7 @@ def test_F22_F84_ports_that_are_refused_after_a_wake_was_given_up_change_nothing
     assert solo.answers[request].problem is not None
     assert (solo.db.state, solo.db.process) == ("hibernating", "none")
     before = kept(solo.node.state)
-    solo.step(ip.PortsRefused, ticket=wanted.ticket, raft=False, detail="late", asked=wanted.asked)
+    solo.step(ip.PortsRefused, ticket=wanted.ticket, detail="late", asked=wanted.asked)
     assert kept(solo.node.state) == before
 
 

@@ -178,7 +178,7 @@ def test_F82_a_name_that_is_no_name_is_refused_with_the_rule() -> None:
 def test_R42_P34_idle_database_sleeps_sealed_with_its_http_port_freed() -> None:
     solo = Solo().asleep()
     assert (solo.db.phase, solo.db.seal) == ("hibernating", (2, 5))
-    assert solo.actions(fx.ReleasePorts)[-1] == fx.ReleasePorts(1, http=True, raft=False)
+    assert solo.actions(fx.ReleasePorts)[-1] == fx.ReleasePorts(1, raft=False)
     assert solo.actions(fx.Forget)
 
 

@@ -169,9 +169,9 @@ def test_F84_the_last_free_pair_is_found_and_a_refusal_changes_nothing() -> None
     assert isinstance(first, tuple)
     assert isinstance(second, tuple)
     assert len({*first, *second}) == 4
-    assert ports.reserve(3, 0, 0) == Full("no free HTTP port in 5001-5002", raft=False)
+    assert ports.reserve(3, 0, 0) == Full("no free HTTP port in 5001-5002")
     assert set(ports.held) == {1, 2}
-    ports.release(3, True, True)  # F83: who owns nothing changes nothing
+    ports.release(3, True)  # F83: who owns nothing changes nothing
     assert ports.reserve(2, *second) == second
 
 

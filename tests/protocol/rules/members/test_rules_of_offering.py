@@ -170,12 +170,6 @@ def test_R40_the_clients_of_the_name_and_those_of_the_replica_are_all_served() -
     }
 
 
-def test_P42_a_node_that_has_given_up_ports_offers_no_room() -> None:
-    asks = comes("p1", ms.CreateRequest(FIRST, "myapp", "other", 3))
-    trial = at(stories.woken, "p2", on=ms.WakeIntent).when(asks, database(raft=0))
-    assert trial.take(reserved).first(ms.CreateAnswer).room == 0
-
-
 def test_F49_a_full_node_offers_the_room_of_a_database_that_can_sleep() -> None:
     def asked(message: object) -> Trial:
         idle = at(stories.falls_asleep, "p2", "database idle").when()

@@ -90,7 +90,7 @@ def test_P54_a_copy_that_was_not_complete_is_still_missing(
 def test_F84_P42_the_ports_of_the_last_starts_are_held_before_anything_starts(raft: int) -> None:
     other = *replica("123", "s3-1-00", name="b"), rows.Instance("s3-1-00", "myapp_b", 0, raft)
     *held, asked = Bench(*replica(phase="creating"), *other).effects.actions
-    assert held == [fx.HoldPort(1, 7001), fx.HoldPort(2, raft)][: 2 if raft else 1]
+    assert held == [fx.HoldPort(1, 7001), fx.HoldPort(2, raft or 7001)]
     assert (asked.ticket, asked.http, asked.raft) == (1, 5001, 7001)
 
 

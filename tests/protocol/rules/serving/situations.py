@@ -181,5 +181,5 @@ def ports(raft: int = PORT) -> Change:
     return _of_ports(ip.PortsReserved, 5001, raft)
 
 
-def no_ports(*, raft: bool = False) -> Change:
-    return _of_ports(ip.PortsRefused, "the range is full", raft)
+def no_ports() -> Change:
+    return _of_ports(ip.PortsRefused, "the range is full")

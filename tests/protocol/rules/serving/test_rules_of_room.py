@@ -1,4 +1,4 @@
-"""Which start goes first, and which database gives up its place or its port (F49, F129, P42)."""
+"""Which start goes first, and which database gives up its place (F49, F129)."""
 
 from __future__ import annotations
 
@@ -9,7 +9,6 @@ import pytest
 from protocol import effects as fx
 from protocol import inputs as ip
 from protocol import limits
-from protocol.lifecycle import shortage
 from protocol.limits import SECOND
 from protocol.wire import messages as ms
 from protocol.wire.records import Attempt, Preference
@@ -20,7 +19,6 @@ from tests.protocol.rules.circumstances import (
     HOUR,
     comes,
     instead,
-    member,
     passes,
     recorded,
 )
@@ -44,10 +42,7 @@ from tests.protocol.rules.serving.situations import (
     asks,
     asleep,
     gets,
-    no_ports,
     ports,
-    record_of,
-    rows,
     says,
     settings,
     starting,
@@ -205,53 +200,7 @@ def test_R9_F20_a_preference_is_told_to_all_above_the_one_before() -> None:
         assert refused.first(fx.Answer).problem
 
 
-def test_P42_a_wake_takes_the_raft_port_only_of_a_database_that_surely_sleeps() -> None:
-    trial = crowd(CALLED).take(no_ports(raft=True))
-    assert trial.first(fx.ReleasePorts) == fx.ReleasePorts(named(trial, "more0").ticket)
-    assert (rows(trial)["instance"].internal, rows(trial)["instance"].raft) == ("myapp_more0", 0)
-    assert trial.deeds == {"port given up", "ReleasePorts", "ReservePorts"}
-    for why in (
-        given(raft=False),
-        other("more0", raft=0),
-        other("more0", wanted=True),
-        other("more0", state="waking"),
-        other("more0", process="stopping"),
-        other("more0", record=but(phase="active")),
-    ):
-        assert "port given up" not in crowd(CALLED).take(no_ports(raft=True), why).deeds
-
-
-def test_P42_the_port_is_taken_from_the_database_that_stopped_first() -> None:
-    sleeps = other("more2", state="hibernating", process="none", record=but(phase="hibernating"))
-    for since, first in ((HOUR, "more2"), (0, "more0")):
-        trial = crowd(CALLED).take(no_ports(raft=True), sleeps, other("more2", slept_at=ago(since)))
-        assert chosen(trial, "port given up") == [first]
-
-
-def test_P42_a_newcomer_does_not_count_for_the_minority_that_may_give_up_ports() -> None:
-    two_voters = record_of(asleep(gets(ip.Tick), member("p1", raft=0)))
-    assert not any(shortage.may_give_up(two_voters, one) for one in two_voters.peers)
-
-
 REQUEST = comes("p1", ms.CreateRequest(Attempt(1, "p1"), "myapp", "new", 3))
-
-
-def test_P42_a_node_offers_no_room_while_a_sleeper_lacks_its_port() -> None:
-    for name, room in (("more0", False), ("more1", True)):
-        trial = crowd(REQUEST, other(name, raft=0))
-        trial.take(gets(ip.PortsReserved, trial.first(fx.ReservePorts).ticket, 5999, 7999))
-        assert bool(trial.first(ms.CreateAnswer).room) == room
-
-
-def test_P42_an_offer_takes_a_raft_port_only_where_one_may_be_given_up() -> None:
-    for situation, raft, deed in (
-        (crowd, True, "ReservePorts"),
-        (crowd, False, "CreateAnswer"),
-        (asleep, True, "CreateAnswer"),
-    ):
-        trial = situation(REQUEST)
-        trial.take(gets(ip.PortsRefused, trial.first(fx.ReservePorts).ticket, "full", raft))
-        assert deed in trial.deeds
 
 
 def test_F6_R68_an_offer_needs_a_place_and_takes_it() -> None:

@@ -1,6 +1,5 @@
-"""Generated clusters in which some nodes have two Raft ports for five databases: whoever can be
-served is served, all others are told why, and in the end everything sleeps (P42, F84). The seeds
-are those that ended badly while a port could be lent for good."""
+"""Generated clusters in which some nodes have two Raft ports for five databases, under faults
+(F360, F84)."""
 
 from __future__ import annotations
 
@@ -33,6 +32,6 @@ def cramped(seed: int) -> Scenario:
 
 
 @pytest.mark.parametrize("seed", [525, 528, 545, 546, 549])
-def test_P42_F84_few_ports_and_faults_end_with_all_databases_asleep(seed: int) -> None:
+def test_F360_F84_few_ports_and_faults_end_with_all_databases_asleep(seed: int) -> None:
     outcome = play(cramped(seed))
     assert outcome.held, outcome.failure

@@ -1,0 +1,108 @@
+"""The number of databases does not depend on the port ranges (R1, F360)."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Sequence
+from pathlib import Path
+
+import pytest
+import trio
+
+from runtime.bench.cluster import Measured, measured, name_of
+from runtime.machine.ports import can_bind
+from runtime.settings.load import load
+from runtime.spawned import PortBlock, children, port_blocks
+from tests.cluster.cluster_world import cluster, die
+from tests.node.node_world import World, until_asleep
+
+pytestmark = [pytest.mark.real, pytest.mark.slow]
+
+
+async def test_R1_F360_databases_that_share_a_port_wake_together_while_a_machine_is_down(
+    tmp_path: Path,
+) -> None:
+    blocks = port_blocks(3)
+    firsts = [block.raft[0] for block in blocks]
+    each = [
+        {"database": {"port_range_raft_start": first, "port_range_raft_end": first + 1}}
+        for first in firsts
+    ]
+    names = ["a", "b", "c", "d"]
+    settings = {"hibernation_timeout": "1s", "database": {"max_databases": 2}, "each": each}
+
+    async def insert(node: World, name: str, times: int) -> None:
+        for _ in range(times):
+            asked = {"database": name, "sql": "INSERT INTO t VALUES (?)", "args": [name]}
+            async with node.client() as client:
+                key = {"Idempotency-Key": f"{random.random()}"}
+                reply = await client.post("/v1/database/exec", json=asked, headers=key)
+            assert reply.status_code == 200, reply.text
+
+    async with cluster(tmp_path, **settings) as nodes:
+        for name in names:
+            await nodes[0].execute(name, "CREATE TABLE t (name)")
+            view = await until_asleep(nodes, name)
+        assert all(can_bind("127.0.0.1", one + more) for one in firsts for more in (0, 1))
+        assert view["members"] == (await until_asleep(nodes, "c"))["members"]
+
+        await die(nodes[2])  # so no member could get another address
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(insert, nodes[0], "c", 10)
+            nursery.start_soon(insert, nodes[1], "d", 10)
+        for node in nodes[:2]:
+            for pump in children(node.node.process.pid, "pump.py"):
+                pump.kill()
+        for name in "cd":
+            await insert(nodes[0], name, 1)
+            assert await nodes[1].rows(name, "SELECT * FROM t") == [{"name": name}] * 11
+
+
+async def _request(ours: Measured, number: int, sql: str) -> list[dict[str, int]]:
+    """As a client does it: again, as long as the node says that it has no room yet."""
+    what = "query" if sql.startswith("SELECT") else "exec"
+    for _ in range(100):
+        reply = await ours.send(number % 3, what, name_of(number), sql)
+        if reply.status_code == 200:
+            return reply.json().get("items", [])
+        assert reply.json()["type"].endswith(("busy", "max-databases")), reply.text
+        await trio.sleep(0.3)
+    raise AssertionError(f"no room for {name_of(number)}")
+
+
+async def _create_and_wake(ours: Measured, count: int, woken: Sequence[int]) -> None:
+    at_once = trio.CapacityLimiter(4)
+
+    async def create(number: int) -> None:
+        async with at_once:
+            await _request(ours, number, f"CREATE TABLE t AS SELECT {number} AS n")
+
+    async def wake(number: int) -> None:
+        async with at_once:
+            assert await _request(ours, number, "SELECT n FROM t") == [{"n": number}]
+
+    for step, numbers in ((create, range(count)), (wake, woken)):
+        async with trio.open_nursery() as nursery:
+            for number in numbers:
+                nursery.start_soon(step, number)
+        await ours.asleep(120)
+
+
+@pytest.mark.long
+async def test_R1_F360_two_hundred_databases_on_twenty_Raft_ports(tmp_path: Path) -> None:
+    blocks = port_blocks(3, raft=20)
+    settings = {"hibernation_timeout": "2s", "database": {"max_databases": 5}, "blocks": blocks}
+    async with measured(tmp_path, 3, replicas=3, **settings) as ours:
+        await _create_and_wake(ours, 200, random.sample(range(200), 200))
+
+
+@pytest.mark.long
+async def test_R1_F360_two_thousand_databases_on_the_default_ranges(tmp_path: Path) -> None:
+    """Each node has an address of its own, as on three machines."""
+    default = load(None).database
+    http = default.port_range_http_start, default.port_range_http_end
+    raft = default.port_range_raft_start, default.port_range_raft_end
+    blocks = [PortBlock(http, raft, f"127.0.34.{number}") for number in (1, 2, 3)]
+    settings = {"database": {"max_databases": default.max_databases}, "blocks": blocks}
+    async with measured(tmp_path, 3, replicas=3, hibernation_timeout="2s", **settings) as ours:
+        await _create_and_wake(ours, 2000, random.sample(range(2000), 100))
