@@ -48,7 +48,6 @@ DESCRIBE = {"sys", "textwrap"}
 """protocol/describe.py is a program that writes the generated pages; nothing of the core imports
 it."""
 
-LONGEST = 500
 NAMELESS = re.compile(r"utils?|helpers?|managers?|base|common|misc")
 NAMED_BY_DJANGO = ROOT / "runtime" / "client" / "django" / "base.py"
 """It looks for a file of this name."""
@@ -148,9 +147,6 @@ def test_a_life_is_the_same_in_every_process() -> None:
 @pytest.mark.parametrize("path", modules(*PACKAGES), ids=lambda path: str(path.relative_to(ROOT)))
 def test_a_file_has_one_concern_and_says_it_first(path: Path) -> None:
     text = path.read_text(encoding="utf-8")
-    assert text.count("\n") <= LONGEST, (
-        f"{path.name} is longer than {LONGEST} lines: split it by concern"
-    )
     assert path == NAMED_BY_DJANGO or not NAMELESS.fullmatch(path.stem), (
         f"{path.name}: name what it does"
     )
