@@ -86,9 +86,3 @@ def choose(state: State, answers: Collection[CreateAnswer], count: int) -> tuple
             break
         chosen[peer], _ = offers.pop(peer)
     return tuple(chosen.values())
-
-
-def short_of_ports(answer: CreateAnswer) -> bool:
-    """Whether the sender is short of Raft ports: it offers the port of a sleeping database, or
-    would soon have to."""
-    return answer.offer is not None and not answer.room

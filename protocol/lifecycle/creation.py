@@ -249,12 +249,10 @@ def _close(turn: Turn, creation: Creation) -> None:
         )
     elif len(members := _with_absent(turn, creation, members)) < creation.replication_factor:
         refusals = {
-            one.refusal: peer for peer, one in sorted(creation.answers.items()) if one.refusal
+            one.refusal or "its disk is nearly full": peer
+            for peer, one in sorted(creation.answers.items())
+            if one.refusal or (one.offer is not None and not one.room)
         }
-        for peer in sorted(
-            peer for peer, one in creation.answers.items() if placement.short_of_ports(one)
-        ):
-            refusals["no free Raft port but those of sleeping databases"] = peer
         detail = (
             f"insufficient nodes responded: got {len(members)}, need {creation.replication_factor}"
         )
@@ -262,15 +260,12 @@ def _close(turn: Turn, creation: Creation) -> None:
             detail += (
                 " (" + "; ".join(f"{peer}: {refusal}" for refusal, peer in refusals.items()) + ")"
             )
-        full = known >= creation.replication_factor and refusals
         kind: Problem = "insufficient-nodes"
-        if full:
-            short = {
-                one.shortage or "no-ports"
-                for one in creation.answers.values()
-                if one.refusal or placement.short_of_ports(one)
-            }
-            kind = next(one for one in ("busy", "max-databases", "no-ports") if one in short)
+        if known >= creation.replication_factor:
+            short = {one.shortage for one in creation.answers.values() if one.refusal}
+            kind = next(
+                (one for one in ("busy", "max-databases", "no-ports") if one in short), kind
+            )
         _fall_short(turn, creation, kind, detail)
         return
     else:

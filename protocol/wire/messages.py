@@ -84,7 +84,7 @@ class CreateAnswer:
 
     ``birth``: a birth that is already stored for the name; ``stored``: the attempt under which it
     was last stored. ``room``: how many databases the sender could take; 0 beside an offer means
-    that it is short of Raft ports (P42). ``shortage`` is what a node that refuses is short of, and
+    that its disk is nearly full (F303). ``shortage`` is what a node that refuses is short of, and
     ``refusal`` says it in words.
 
     ``life``: which store of the sender gives this answer, as a number; ``known``: the other nodes

@@ -166,7 +166,6 @@ def test_P42_F5_the_roomiest_are_chosen_once_and_those_short_of_ports_stay_a_min
     pairs = zip(members("12345"), rooms, strict=False)
     answers = [refusal, *(evolve(refusal, offer=one, room=int(room)) for one, room in pairs)]
     assert placement.choose(Bench().state, answers[::-1] * 2, wanted) == members(chosen)
-    assert sum(map(placement.short_of_ports, answers)) == rooms.count("0")
 
 
 def test_P54_a_member_that_joins_again_is_another_voter() -> None:
