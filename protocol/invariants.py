@@ -118,6 +118,8 @@ def _of_hosted(state: State, hosted: Hosted) -> Iterator[str]:
         )
     if (hosted.lost != "") != (incarnation in state.lacking):
         yield "it is counted wrongly whether its copy can be used (F159)"
+    if hosted.troubled and not hosted.awake and incarnation not in state.troubled:
+        yield "something is wrong with it, and the status would not look at it (F159)"
     if incarnation not in state.alike.get(hosted.record.membership, ()):
         yield "it is not found among the databases with its members (F159)"
     if state.records.get(incarnation) not in (hosted.record, None):

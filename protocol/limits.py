@@ -52,6 +52,8 @@ ROOMLESS: Final = 60 * SECOND
 """When no node had room for a replacement, the next look for one comes so much later."""
 REPAIR_LOOK: Final = 1 * SECOND
 """The time between two looks for databases to repair, while there are some."""
+REPAIR_SCAN: Final = 500
+"""How many databases without a copy here are examined in one look."""
 REPAIR_PACE: Final = 200 * MILLISECOND
 """The time between two wakes for a repair, on one node."""
 REPAIR_REPEAT: Final = 10 * SECOND
@@ -106,6 +108,8 @@ SYNC_BATCH: Final = 10
 and however many their members."""
 NAMES_PAGE: Final = 10
 """Promises of names in one message."""
+SYNC_ROUND: Final = 500
+"""Records, and promises of names, after which an answer stops. The asker requests the rest."""
 SYNC_PATIENCE: Final = 5 * SECOND
 
 # Epochs.

@@ -5,12 +5,14 @@ from __future__ import annotations
 from attrs import Factory, define
 
 from protocol.ids import Peer
+from protocol.wire.node_messages import SYNC_START, SyncCursor
 
 
 @define
 class Exchange:
     """An exchange of directories (anti-entropy) that this node has asked of one peer. It lasts
-    until everything that the peer listed is compared."""
+    until everything that the peer listed is compared. A large one has several rounds; all fields
+    but ``cursor`` and ``advanced`` are about the current round."""
 
     number: int
     asked: int
@@ -21,6 +23,13 @@ class Exchange:
     sent: int = 0
     whole: bool = False
     """The peer says that its store is whole."""
+    cursor: SyncCursor = SYNC_START
+    """Everything before it is merged, from a whole store."""
+    rest: SyncCursor | None = None
+    advanced: int = 0
+    """When it last moved on to a further round. 0: it has not, or it is queued."""
+    queued: bool = False
+    """Its next round waits for another exchange to end."""
 
 
 @define

@@ -68,7 +68,7 @@ def _replicas(state: State, peer: Peer) -> int:
     concurrent creations would all choose the same nodes."""
     placed = [one.birth for one in state.creations.values() if one.birth is not None]
     pending = [birth for birth in placed if birth.incarnation not in state.records]
-    return state.replicas.per_node[peer] + sum(
+    return state.catalog.per_node[peer] + sum(
         member.peer == peer for birth in pending for member in birth.members
     )
 

@@ -7,13 +7,14 @@ trusts nothing, and makes only classes of this protocol (F82).
 A segment is :data:`MAGIC`, then frames. A frame has 4 bytes of length, their complement, 8 bytes
 that chain it to all frames before it, and the payload in CBOR (``protocol.wire.structure``). The
 first frame is the :class:`Header`, the second the :class:`Checkpoint`, and each further one a
-:class:`Step`. If the file ends within its last frame, a crash cut that frame off, and it counts as
-never written. Anything else that does not fit is damage.
+:class:`Step`. A large payload is compressed with zlib. If the file ends within its last frame, a
+crash cut that frame off, and it counts as never written. Anything else that does not fit is damage.
 """
 
 from __future__ import annotations
 
 import hashlib
+import zlib
 from collections.abc import Iterator
 from typing import Any, Final, cast
 
@@ -32,6 +33,11 @@ MAGIC: Final = b"torpor flight recording 1\n"
 """The first line of each segment. The number is the version of the format of frames and header."""
 _HEAD: Final = 16
 _CHECK: Final = 8
+_COMPRESS_ABOVE: Final = 64 << 10
+_ZLIB: Final = b"\x78"
+"""The first byte of a zlib stream. No CBOR array begins with it."""
+_EXPANDED: Final = 1 << 30
+"""The most bytes that a compressed payload may expand to."""
 
 
 class RecordingError(ValueError):
@@ -129,6 +135,22 @@ def error_as_text(error: Exception) -> str:
 # --- writing --------------------------------------------------------------------------------------
 
 
+def packed(payload: bytes) -> bytes:
+    """A payload as it is stored: compressed if it is large, and not compressed yet."""
+    if len(payload) <= _COMPRESS_ABOVE or payload.startswith(_ZLIB):
+        return payload
+    return zlib.compress(payload, 1)
+
+
+def step_as_bytes(given: Input, outcome: Effects | Exception) -> bytes:
+    """The payload of one step: its input, and its effects or what it raised."""
+    if isinstance(outcome, Exception):
+        step = Step(given, None, error_as_text(outcome))
+    else:
+        step = Step(given, effects_as_bytes(outcome))
+    return cbor2.dumps(_encode_step(step))
+
+
 class Writer:
     """Makes the bytes of one segment, in order. It does not write to a file."""
 
@@ -141,14 +163,11 @@ class Writer:
 
     def step(self, given: Input, outcome: Effects | Exception) -> bytes:
         """One step: its input, and its effects or what it raised."""
-        if isinstance(outcome, Exception):
-            step = Step(given, None, error_as_text(outcome))
-        else:
-            step = Step(given, effects_as_bytes(outcome))
-        return self.frame(cbor2.dumps(_encode_step(step)))
+        return self.frame(step_as_bytes(given, outcome))
 
     def frame(self, payload: bytes) -> bytes:
         """A frame with this payload, chained to all frames before it."""
+        payload = packed(payload)
         length = len(payload)
         self._chain = _check(self._chain, payload)
         return (
@@ -227,9 +246,20 @@ def _frames(data: bytes) -> tuple[list[bytes], int]:
             if end > written:
                 break
             raise _damaged(at)
-        found.append(payload)
+        found.append(_expanded(payload, at) if payload.startswith(_ZLIB) else payload)
         at = end
     return found, len(data) - at
+
+
+def _expanded(payload: bytes, at: int) -> bytes:
+    stream = zlib.decompressobj()
+    try:
+        expanded = stream.decompress(payload, _EXPANDED)
+    except zlib.error:
+        raise _damaged(at) from None
+    if not stream.eof:
+        raise _damaged(at)
+    return expanded
 
 
 def _damaged(at: int) -> RecordingError:

@@ -5,12 +5,14 @@ These are copies, never the state itself. What is wrong is put into words by :mo
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from attrs import frozen
 
-from protocol import advice, placement
+from protocol import advice, limits, placement
 from protocol.cluster import coordination, digest, maintenance
 from protocol.cluster.suspicion import eligible, hears
-from protocol.ids import Peer
+from protocol.ids import DatabaseName, Peer
 from protocol.notes import Decided
 from protocol.state import Hosted, State
 from protocol.turn import Turn
@@ -117,7 +119,7 @@ def _key(one: ApiKey) -> KeyView:
 
 def node(state: State, now: int) -> NodeView:
     turn = Turn(state, None, now)
-    members = state.replicas.per_node
+    members = state.catalog.per_node
     peers = tuple(_peer(turn, peer, members[peer]) for peer in state.known)
     return NodeView(
         peer=state.config.peer,
@@ -157,11 +159,12 @@ def scarce(state: State, now: int) -> frozenset[str]:
     """The databases of which no majority of the members is heard. An old copy in the trash may be
     all that is left of them, so it is not deleted yet (F80)."""
     turn = Turn(state, None, now)
-    return frozenset(
-        incarnation
-        for incarnation, record in state.records.items()
-        if not enough(coordination.heard(turn, record.peers), record)
+    without = (
+        group.records
+        for group in state.catalog.groups()
+        if not enough(coordination.heard(turn, group.example.peers), group.example)
     )
+    return frozenset[str]().union(*without)
 
 
 def hosted(state: State) -> tuple[DatabaseView, ...]:
@@ -170,11 +173,31 @@ def hosted(state: State) -> tuple[DatabaseView, ...]:
     return tuple(sorted(views, key=lambda view: view.internal))
 
 
-def directory(state: State, internal: str = "") -> tuple[DatabaseView, ...]:
-    """All databases that this node knows of, sorted by internal name, or only those of one name."""
-    records = state.living(internal) if internal else state.records.values()
+def page(state: State, prefix: str, cursor: str, limit: int) -> tuple[list[Record], str]:
+    """The records of the first ``limit`` names ``app/name`` that begin with ``prefix`` and come
+    after ``cursor``, in that order. Also returns the next page's cursor, or "" after the last."""
+    labels, more = state.catalog.names.page(prefix, cursor, limit)
+    records: list[Record] = []
+    for label in labels:
+        internal = DatabaseName.internal_of(*label.split("/"))
+        records += [state.records[one] for one in sorted(state.by_name[internal])]
+    return records, labels[-1] if more else ""
+
+
+def names(
+    state: State, app: str, prefix: str = "", cursor: str = "", limit: int = limits.BOUNDLESS
+) -> tuple[tuple[str, ...], str]:
+    """A :func:`page` of one application's names, without ``app/`` (R35). A database appears once
+    its creation is acknowledged, so a page may be short although it is not the last."""
+    records, after = page(state, f"{app}/{prefix}", f"{app}/{cursor}", limit)
+    created = dict.fromkeys(one.birth.name for one in records if one.phase != "creating")
+    return tuple(created), after.removeprefix(f"{app}/")
+
+
+def directory(state: State, records: Iterable[Record]) -> tuple[DatabaseView, ...]:
+    """The databases of these records, sorted by name."""
     views = [_database(record, state.hosted.get(record.incarnation)) for record in records]
-    return tuple(sorted(views, key=lambda view: (view.internal, view.incarnation)))
+    return tuple(sorted(views, key=lambda view: (f"{view.app}/{view.name}", view.incarnation)))
 
 
 def _database(record: Record, here: Hosted | None) -> DatabaseView:

@@ -42,7 +42,7 @@ PURE = {
         "inspect",
         "itertools",
     ),
-    *("math", "operator", "re", "types", "typing"),
+    *("math", "operator", "re", "types", "typing", "zlib"),
 }
 DESCRIBE = {"sys", "textwrap"}
 """protocol/describe.py is a program that writes the generated pages; nothing of the core imports

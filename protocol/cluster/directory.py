@@ -48,7 +48,7 @@ def merge(turn: Turn, record: Record) -> Record | None:
 
 def _keep(turn: Turn, record: Record) -> None:
     state, incarnation = turn.state, record.incarnation
-    state.replicas.replace(state.records.get(incarnation), record)
+    state.catalog.put(record)
     state.records[incarnation] = record
     digest.replace(state, incarnation, turn.write(f"record/{incarnation}", record))
     hosted = state.hosted.get(incarnation)
@@ -93,7 +93,6 @@ def drop(turn: Turn, incarnation: str) -> Record | None:
     record = state.records.pop(incarnation, None)
     if record is None:
         return None
-    state.replicas.replace(record, None)
     digest.replace(state, incarnation, None)
     turn.erase(f"record/{incarnation}")
     state.dots[record.birth.dot].remove(incarnation)
@@ -103,6 +102,7 @@ def drop(turn: Turn, incarnation: str) -> Record | None:
     state.by_name[internal].remove(incarnation)
     if not state.by_name[internal]:
         del state.by_name[internal]
+    state.catalog.remove(record, last_of_name=internal not in state.by_name)
     held = state.names.get(internal)
     if held is not None and held.birth is not None and held.birth.incarnation == incarnation:
         state.names[internal] = NamePromise(internal, held.attempt)

@@ -4,6 +4,11 @@ The exchange is an anti-entropy: two nodes whose roots differ compare the leaves
 trees, then lists of what is in the leaves that differ, and send only the records that differ (F25,
 R7).
 
+**Rounds.** An answer lists a bounded part of the difference and names a cursor. The asker requests
+the next round once it has merged this one, so no queue overflows, and a lost message costs one
+round. Only one exchange at a time goes past its first round. The others wait, and then find that
+the leaves no longer differ. So a new node fetches each record once, not from every peer.
+
 **Dropped or never seen (P20).** That a record is absent from a list says nothing by itself. So a
 node that lacks a record is asked whether it has *seen* it. If it has, the record was dropped, and
 the node says so by name (F26, F31). If it has not, it asks for the record.
@@ -33,6 +38,7 @@ cluster alone, and knows no other node that has joined, needs nobody.
 
 from __future__ import annotations
 
+import heapq
 from collections.abc import Iterator
 from itertools import count
 
@@ -52,6 +58,7 @@ from protocol.wire.messages import (
     Entry,
     Heartbeat,
     SyncAsk,
+    SyncCursor,
     SyncDone,
     SyncKeys,
     SyncNames,
@@ -59,6 +66,7 @@ from protocol.wire.messages import (
     SyncRecords,
     SyncWant,
 )
+from protocol.wire.node_messages import SYNC_START
 from protocol.wire.records import Attempt, join
 from protocol.wire.rows import NamePromise
 
@@ -88,16 +96,30 @@ def begin(turn: Turn, peer: Peer) -> None:
 
 
 def ask(turn: Turn, peer: Peer) -> None:
-    """Begin an exchange with one peer. An earlier one with the same peer is given up."""
+    """Request a round from one peer. A round that is under way with it is given up, and begins
+    again."""
     state = turn.state
+    before = state.exchanges.get(peer, Exchange(0, 0))
     state.asks += 1
-    state.exchanges[peer] = Exchange(state.asks, turn.now)
+    exchange = Exchange(state.asks, turn.now, cursor=before.cursor, advanced=before.advanced)
+    state.exchanges[peer] = exchange
+    if exchange.cursor != SYNC_START and any(
+        other is not exchange and _advancing(turn, other) for other in state.exchanges.values()
+    ):
+        exchange.queued, exchange.advanced = True, 0
+        return
     if state.listening:
         turn.send(
             peer, heartbeat(turn)
         )  # it answers only nodes that it knows, and may not have heard this one yet
     store = (state.store, state.life, state.process, state.promised, state.trail, state.whole)
-    turn.send(peer, SyncAsk(state.asks, digest.leaves(state), digest.key_leaves(state), *store))
+    leaves = digest.leaves(state), digest.key_leaves(state)
+    turn.send(peer, SyncAsk(state.asks, *leaves, *store, exchange.cursor))
+
+
+def _advancing(turn: Turn, exchange: Exchange) -> bool:
+    """Repeated requests do not count, or a peer that never answers would keep the others queued."""
+    return exchange.advanced > 0 and turn.now - exchange.advanced <= limits.SYNC_PATIENCE
 
 
 def on_echo(turn: Turn, sender: Peer, echo: Echo) -> None:
@@ -120,7 +142,8 @@ def on_listening(turn: Turn, _key: str = "") -> None:
     turn.after("listen", "", limits.SYNC_PATIENCE)
     missing = tuple(sorted(membership.joined(turn) - state.synced))
     for peer in missing:
-        if hears(turn, peer):
+        exchange = state.exchanges.get(peer)
+        if hears(turn, peer) and not (exchange and _advancing(turn, exchange)):
             ask(turn, peer)
     silent = ", ".join(peer for peer in missing if not hears(turn, peer))
     because = "it has heard nobody of its cluster yet: see discovery.bootstrap_peers"
@@ -151,23 +174,37 @@ def on_sync_ask(turn: Turn, sender: Peer, ask: SyncAsk) -> None:
     membership.may_join(
         turn, sender
     )  # this may be the last answer that it needs, and its message that it has joined may be lost
-    pages = count()
-    for leaf in digest.differing(turn.state, ask.leaves):
-        for after, upto, entries in _listed(turn.state, leaf):
+    state, pages = turn.state, count()
+    leaves, next_leaf = _leaves_of_round(state, ask)
+    for leaf in leaves:
+        for after, upto, entries in _listed(state, leaf):
             turn.send(sender, SyncPage(ask.number, next(pages), leaf, after, upto, entries))
-    for some in keys.differing(turn.state, ask.keys):
+    for some in keys.differing(state, ask.keys) if ask.cursor == SYNC_START else ():
         turn.send(sender, SyncKeys(ask.number, next(pages), some))
-    if not ask.whole:
-        held = [turn.state.names[internal] for internal in sorted(turn.state.names)]
-        for at in range(0, len(held), limits.NAMES_PAGE):
-            turn.send(
-                sender, SyncNames(ask.number, next(pages), tuple(held[at : at + limits.NAMES_PAGE]))
-            )
-    state = turn.state
+    later = () if ask.whole else (one for one in state.names if one > ask.cursor.name)
+    names = heapq.nsmallest(limits.SYNC_ROUND, later)
+    for at in range(0, len(names), limits.NAMES_PAGE):
+        promises = tuple(state.names[one] for one in names[at : at + limits.NAMES_PAGE])
+        turn.send(sender, SyncNames(ask.number, next(pages), promises))
+    rest = None
+    if next_leaf < limits.BUCKETS or len(names) == limits.SYNC_ROUND:
+        rest = SyncCursor(next_leaf, names[-1] if names else ask.cursor.name)
     known = membership.counted(turn) if state.whole else ()
-    turn.send(
-        sender, SyncDone(ask.number, next(pages), state.whole, state.store, state.life, known)
-    )
+    store = state.whole, state.store, state.life
+    turn.send(sender, SyncDone(ask.number, next(pages), *store, known, rest))
+
+
+def _leaves_of_round(state: State, ask: SyncAsk) -> tuple[list[int], int]:
+    """The differing leaves that this round lists, and the first leaf of the next round."""
+    leaves: list[int] = []
+    listed = 0
+    for leaf in digest.differing(state, ask.leaves):
+        if listed >= limits.SYNC_ROUND:
+            return leaves, leaf
+        if leaf >= ask.cursor.leaf:
+            leaves.append(leaf)
+            listed += len(state.in_leaf.get(leaf, ()))
+    return leaves, limits.BUCKETS
 
 
 def _listed(state: State, leaf: int) -> Iterator[tuple[str, str, tuple[Entry, ...]]]:
@@ -296,23 +333,31 @@ def on_sync_done(turn: Turn, sender: Peer, done: SyncDone) -> None:
     exchange = _under_way(turn, sender, done.number)
     if exchange is not None:
         membership.count_too(turn, done.known)
-        exchange.total, exchange.whole = done.pages, done.whole
+        exchange.total, exchange.whole, exchange.rest = done.pages, done.whole, done.rest
         if not done.whole:
             turn.state.unjoined[sender] = done.store if done.life == 1 else ""
         _conclude(turn, sender, exchange)
 
 
 def _conclude(turn: Turn, sender: Peer, exchange: Exchange) -> None:
-    """Finish the exchange once everything that was listed is compared, in whatever order it came.
-    The peer's directory is then merged."""
+    """Finish the round once everything that was listed is compared, in whatever order it came.
+    After the last round the peer's directory is merged. A store that is not whole may lack
+    promises, so its answer never moves the cursor (P61)."""
     if exchange.total is None or len(exchange.pages) < exchange.total or exchange.batches:
         return
     state = turn.state
+    if exchange.whole and exchange.rest is not None:
+        exchange.cursor, exchange.advanced = exchange.rest, turn.now
+        ask(turn, sender)
+        return
     del state.exchanges[sender]
     if exchange.whole:
         state.synced.add(sender)
         state.unjoined.pop(sender, None)
     consider(turn)
+    for peer in sorted(peer for peer, other in state.exchanges.items() if other.queued):
+        state.exchanges[peer].advanced = turn.now if hears(turn, peer) else 0
+        ask(turn, peer)
     if (
         state.listening and not state.whole
     ):  # this exchange may have named further nodes that may have joined

@@ -45,7 +45,7 @@ def on_drain(turn: Turn, order: Drain) -> None:
         turn.answer(order.request, "not-drained", detail)
         return
     turn.send(peer, DrainOrder(order.begin))
-    count = sum(one.member(peer) is not None for one in turn.state.records.values())
+    count = turn.state.catalog.per_node[peer]
     having = f"is a member of {count} database{'' if count == 1 else 's'}"
     detail = f"{peer} {having}, and keeps {'it' if count == 1 else 'them'}"
     if order.begin:

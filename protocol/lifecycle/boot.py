@@ -61,7 +61,7 @@ def on_boot(turn: Turn, boot: Boot) -> None:
     records: list[Record] = sorted(loaded.get(Record, []), key=lambda record: record.incarnation)
     for record in records:
         state.records[record.incarnation] = record
-        state.replicas.replace(None, record)
+        state.catalog.put(record)
         state.by_name.setdefault(record.birth.internal, []).append(record.incarnation)
         state.dots.setdefault(record.birth.dot, []).append(record.incarnation)
         digest.replace(state, record.incarnation, codec.encode(record))

@@ -454,7 +454,7 @@ def on_creation_deadline(turn: Turn, internal: str) -> None:
     _fail(turn, creation, "create-timeout", detail)
     hosted = turn.state.hosted.get(creation.birth.incarnation) if creation.birth else None
     if hosted is not None and not hosted.complete:
-        complain(hosted, "create-timeout", detail)
+        complain(turn, hosted, "create-timeout", detail)
         coordination.seek_epoch(turn, hosted, "create")
 
 

@@ -48,6 +48,7 @@ def on_ask(turn: Turn, sender: Peer, message: RebuildAsk) -> None:
         standing.tell(turn, sender, message.incarnation)
         return
     hosted.repair.asked_at[sender] = turn.now
+    turn.state.troubled.add(hosted.incarnation)
     if sender in vacancy.lost(turn, hosted) and turn.now >= hosted.repair.offers.until:
         return
     begin(turn, hosted, message.offer, message.asking)

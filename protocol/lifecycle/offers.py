@@ -231,7 +231,7 @@ def report_failed(turn: Turn, hosted: Hosted, cause: str, detail: str) -> None:
     birth's end. The coordinator does not drop the birth itself, since others may have finished it.
     That is only excluded if this member was never a voter, or if no majority has ever seen all
     voters."""
-    complain(hosted, "instance-failed", f"{cause}: {detail}")
+    complain(turn, hosted, "instance-failed", f"{cause}: {detail}")
     if cause == "data_missing":
         hosted.complete = hosted.joined = False  # without data it was never ready
     hosted.joined = hosted.joined or cause not in UNSTARTED

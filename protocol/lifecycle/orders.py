@@ -162,7 +162,8 @@ def holds(hosted: Hosted, epoch: int, holder: str) -> bool:
     return hosted.promise == EpochPromise(hosted.incarnation, epoch, holder)
 
 
-def complain(hosted: Hosted, problem: Problem, detail: str) -> None:
+def complain(turn: Turn, hosted: Hosted, problem: Problem, detail: str) -> None:
     """Keep the reason of a failure, for the clients that wait and for ``status``."""
     hosted.problem = problem
     hosted.error = detail[: limits.DETAIL]
+    turn.state.troubled.add(hosted.incarnation)

@@ -50,4 +50,4 @@ def explain(turn: Turn, hosted: Hosted) -> None:
     )
     where = f"{hosted.internal}/{hosted.incarnation}"
     detail = f"quarantined by facts of birth: {of}; data kept in {where}"
-    complain(hosted, "instance-failed", detail)
+    complain(turn, hosted, "instance-failed", detail)

@@ -139,6 +139,7 @@ def on_absent(turn: Turn, hosted: Hosted, peer: Peer) -> None:
     the only member that this one was waiting for."""
     if peer not in hosted.absent:
         hosted.absent.add(peer)
+        turn.state.troubled.add(hosted.incarnation)
         turn.decide(
             "member absent",
             hosted,

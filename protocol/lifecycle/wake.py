@@ -43,7 +43,7 @@ def _refused(turn: Turn, hosted: Hosted) -> bool:
     refusal = admission.refusal(turn, hosted.record.birth.app) if hosted.process == "none" else None
     if refusal is None:
         return False
-    complain(hosted, *refusal)
+    complain(turn, hosted, *refusal)
     turn.decide("wake refused", hosted, hosted.error, "F49")
     Subject(turn, hosted).refuse_waiters()
     return True
@@ -162,13 +162,13 @@ def on_deadline(turn: Turn, hosted: Hosted) -> None:
         _ask_on(turn, hosted)
         return
     if hosted.held is not None and sealed.revoked(hosted):
-        complain(hosted, "busy", f"{len(turn.state.held)} {admission.CROWDED}")
+        complain(turn, hosted, "busy", f"{len(turn.state.held)} {admission.CROWDED}")
     elif _still_due(turn, hosted):
         return
     seconds = turn.state.config.wake_deadline / limits.SECOND
     reason = hosted.error or "rqlited did not answer a strong read"
     detail = reason if reason.startswith(LATE) else f"{LATE} {seconds:g} s: {reason}"
-    complain(hosted, hosted.problem if hosted.error else "wake-timeout", detail)
+    complain(turn, hosted, hosted.problem if hosted.error else "wake-timeout", detail)
     give_up(turn, hosted)
 
 
@@ -198,6 +198,7 @@ def _still_due(turn: Turn, hosted: Hosted) -> bool:
         hosted.hung, hosted.overdue = min(hosted.hung + 1, limits.HUNG), 0
         return False
     complain(
+        turn,
         hosted,
         "wake-timeout",
         "too few members run, or it has a long log to apply, or hangs: each start gets more time",
@@ -282,6 +283,7 @@ def on_exit(turn: Turn, hosted: Hosted, exited: InstanceExited, asked: bool) -> 
         process.again_later(turn, hosted)
         return
     complain(
+        turn,
         hosted,
         "instance-failed",
         f"{exited.cause}: {exited.detail}" if exited.detail else exited.cause,

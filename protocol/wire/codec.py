@@ -53,7 +53,6 @@ TAGS: Final[dict[int, type]] = {
     36: messages.CreateSuperseded,
     37: messages.StoreOutcome,
     38: messages.OutcomeStored,
-    43: messages.SyncAsk,
     45: messages.DrainOrder,
     46: messages.CurrentAsk,
     47: messages.CurrentAnswer,
@@ -64,7 +63,6 @@ TAGS: Final[dict[int, type]] = {
     52: messages.SleepCommit,
     53: messages.SleepAbort,
     55: messages.BirthAnswer,
-    56: messages.SyncDone,
     57: messages.RebuildAsk,
     58: messages.JoinOrder,
     59: messages.SleepWish,
@@ -79,6 +77,8 @@ TAGS: Final[dict[int, type]] = {
     134: messages.DropAsk,
     135: messages.DropCheck,
     136: messages.WithdrawCheck,
+    150: messages.SyncAsk,
+    151: messages.SyncDone,
     # Durable rows are never on the wire. They have the same encoding, so that tools that read
     # messages can read a store too.
     65: rows.NamePromise,

@@ -7,7 +7,7 @@ They carry heartbeats, news of stores that were rolled back, and the exchange of
 
 from __future__ import annotations
 
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from attrs import frozen
 
@@ -137,13 +137,23 @@ class Entry(NamedTuple):
     hash: bytes
 
 
+class SyncCursor(NamedTuple):
+    """Where a round of an exchange begins: at this leaf, and after this internal name."""
+
+    leaf: int = 0
+    name: str = ""
+
+
+SYNC_START: Final = SyncCursor()
+
+
 @frozen
 class SyncAsk:
     """Direct: these are the leaves of my digest tree; list what differs in yours.
 
     ``leaves``: those that are not empty, ascending, each as one byte for its number and 16 for the
-    leaf. ``keys``: the same for the API keys. ``number``: the sender's count of exchanges; all
-    messages of this exchange carry it. The other fields describe the sender's store, as in a
+    leaf. ``keys``: the same for the API keys. ``number``: the sender's count of rounds; all
+    messages of this round carry it. The other fields describe the sender's store, as in a
     heartbeat. A sender whose store is not whole also receives the promises of names (P61)."""
 
     number: int
@@ -155,6 +165,7 @@ class SyncAsk:
     promised: int
     trail: tuple[Stay, ...]
     whole: bool
+    cursor: SyncCursor = SYNC_START
 
 
 @frozen
@@ -184,10 +195,11 @@ class SyncNames:
 
 @frozen
 class SyncDone:
-    """Direct: the exchange had ``pages`` pages, and all are sent. ``whole``: the sender's store is
+    """Direct: the round had ``pages`` pages, and all are sent. ``whole``: the sender's store is
     whole, so a listening node may count this directory. ``known``: the nodes that the sender
     counts; the receiver counts them too before it counts this answer. ``store`` and ``life``: the
-    sender's own; they show whether its store can ever have been whole (P61)."""
+    sender's own; they show whether its store can ever have been whole (P61). ``rest``: where the
+    next round begins, or None if this was the last one."""
 
     number: int
     pages: int
@@ -195,6 +207,7 @@ class SyncDone:
     store: str = ""
     life: int = 1
     known: tuple[Counted, ...] = ()
+    rest: SyncCursor | None = None
 
 
 @frozen

@@ -4,5 +4,5 @@ ends itself.
 
 Reading order: :mod:`figures` (the one form in which all are told), :mod:`cluster` (the nodes that
 are measured), then a bench each: :mod:`lifecycle` with :mod:`messages`, :mod:`thousand`,
-:mod:`hop`.
+:mod:`scale`, :mod:`hop`.
 """

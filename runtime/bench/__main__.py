@@ -23,6 +23,7 @@ from runtime.bench.floor import FloorFailed
 from runtime.bench.heal import heal
 from runtime.bench.lifecycle import lifecycle
 from runtime.bench.query import query
+from runtime.bench.scale import scale
 from runtime.bench.thousand import MOST_AWAKE, thousand
 from runtime.bench.transactions import transactions
 from runtime.rqlited.binary import RqlitedMissing, find_binary
@@ -102,6 +103,20 @@ def _parsed(arguments: Sequence[str] | None) -> Any:
     )
 
     command = commands.add_parser(
+        "scale", help="start, pauses, flight recorder and join with many hibernating databases"
+    )
+    command.add_argument(
+        "--databases", type=_at_least(2), default=10_000, help="how many (default: 10000)"
+    )
+    command.add_argument(
+        "--window",
+        type=_at_least(1),
+        default=65,
+        help="seconds for which the idle node is watched (default: 65, for what runs each minute)",
+    )
+    command.set_defaults(run=_scale, shown=("databases", "window"), beside="beside")
+
+    command = commands.add_parser(
         "heal", help="until databases have all their copies again after a machine is gone"
     )
     command.add_argument(
@@ -160,6 +175,10 @@ async def _lifecycle(directory: Path, given: Any, console: Console) -> list[Figu
 
 async def _thousand(directory: Path, given: Any, console: Console) -> list[Figure]:
     return await thousand(directory, given.databases, given.awake, given.window, console)
+
+
+async def _scale(directory: Path, given: Any, console: Console) -> list[Figure]:
+    return await scale(directory, given.databases, given.window, console)
 
 
 async def _heal(directory: Path, given: Any, console: Console) -> list[Figure]:

@@ -19,18 +19,22 @@ _COUNTED: Final = ("size", "queries", "wakes", "last_used", "copies")
 
 @click.command()
 @click.option("--app", help="Only this application's.")
+@click.option("--prefix", help="Only those whose APP/NAME begins so; with --app, whose NAME does.")
+@click.option("--cursor", metavar="APP/NAME", help="Only those whose name comes after this one.")
 @click.option(
     "--sort",
     type=click.Choice(("size", "queries", "wakes", "last-used")),
     help="The largest, the busiest, the most woken or the last used come first.",
 )
-@click.option("--limit", type=click.IntRange(1), help="Only so many.")
+@click.option("--limit", type=click.IntRange(1), help="Only so many. Default: all.")
 @json_too
 @asker
-def databases(it: Asker, app: str | None, sort: str | None, limit: int | None) -> None:
+def databases(it: Asker, sort: str | None, limit: int | None, **which: str | None) -> None:
     """List all databases, with their use and with their copies on nodes that are heard."""
-    known, names = it.ask("databases", app=app), it.ask("names")
-    counts = {row["incarnation"]: row for row in it.ask("overview")["databases"]}
+    if limit is not None and sort is None:
+        which["limit"] = str(limit + 1)  # one more shows whether there is a next page
+    known, names = it.ask("databases", **which), it.ask("names")
+    counts = {row["incarnation"]: row for row in it.ask("uses", **which)}
     answer = [
         one | {key: row[key] for key in _COUNTED}
         for one in known
@@ -38,11 +42,16 @@ def databases(it: Asker, app: str | None, sort: str | None, limit: int | None) -
     ]
     if sort is not None:
         answer.sort(key=lambda one: -(one[sort.replace("-", "_")] or 0))
-    answer = answer[:limit]
+    shown, more = answer[:limit], list[str]()
+    if sort is None and len(shown) < len(answer):
+        # After a split a name has several rows. They share a page, since the cursor is a name.
+        last = shown[-1]
+        shown += [one for one in answer[limit:] if one["internal"] == last["internal"]]
+        more.append(f"next page: --cursor {last['app']}/{last['name']}")
     table = new_table(
         "database", "phase", "size", "queries", "wakes", "last used", "copies", "members"
     )
-    for one in answer:
+    for one in shown:
         table.add_row(
             f"{one['app']}/{one['name']}",
             one["phase"],
@@ -53,7 +62,7 @@ def databases(it: Asker, app: str | None, sort: str | None, limit: int | None) -
             f"{one['copies']}/{one['replication_factor']}",
             " ".join(sorted(names.get(member["peer"], "(retired)") for member in one["members"])),
         )
-    it.show(answer, table)
+    it.show(shown, table, *more)
 
 
 @click.command()

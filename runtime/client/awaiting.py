@@ -345,7 +345,7 @@ class AsyncClient:
     async def connect(self) -> Self:
         """Ask a gateway with the key, so that a wrong address or key is noticed now. This is not
         needed before a call."""
-        await self.list()
+        await self.list(limit=1)
         return self
 
     async def disconnect(self) -> None:
@@ -373,9 +373,18 @@ class AsyncClient:
         """One of the application's databases. It need not exist yet."""
         return AsyncDatabase(self, name)
 
-    async def list(self, *, timeout: float | None = None) -> tuple[str, ...]:
-        """The names of the application's databases."""
-        return await self.carry_out(calls.databases(), timeout)
+    async def list(
+        self,
+        *,
+        prefix: str = "",
+        cursor: str = "",
+        limit: int | None = None,
+        timeout: float | None = None,
+    ) -> tuple[str, ...]:
+        """The names of the application's databases that begin with ``prefix`` and come after
+        ``cursor``, in ascending order: all, or the first ``limit``. The last name of a full page
+        is the cursor of the next one."""
+        return await self.carry_out(calls.databases(prefix, cursor, limit), timeout)
 
     async def carry_out(self, call: Call[T], timeout: float | None = None) -> T:
         """Carry out any call, to its end."""

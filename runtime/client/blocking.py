@@ -310,7 +310,7 @@ class Client:
     def connect(self) -> Self:
         """Ask a gateway with the key, so that a wrong address or key is noticed now. This is not
         needed before a call."""
-        self.list()
+        self.list(limit=1)
         return self
 
     def disconnect(self) -> None:
@@ -339,9 +339,18 @@ class Client:
         """One of the application's databases. It need not exist yet."""
         return Database(self, name)
 
-    def list(self, *, timeout: float | None = None) -> tuple[str, ...]:
-        """The names of the application's databases."""
-        return self.carry_out(calls.databases(), timeout)
+    def list(
+        self,
+        *,
+        prefix: str = "",
+        cursor: str = "",
+        limit: int | None = None,
+        timeout: float | None = None,
+    ) -> tuple[str, ...]:
+        """The names of the application's databases that begin with ``prefix`` and come after
+        ``cursor``, in ascending order: all, or the first ``limit``. The last name of a full page
+        is the cursor of the next one."""
+        return self.carry_out(calls.databases(prefix, cursor, limit), timeout)
 
     def carry_out(self, call: Call[T], timeout: float | None = None) -> T:
         """Carry out any call, to its end."""

@@ -10,7 +10,7 @@ import re
 import secrets
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Final, Generic, Literal, TypeAlias, TypeVar, cast
-from urllib.parse import quote
+from urllib.parse import quote, urlencode
 
 import orjson
 from attrs import frozen
@@ -252,8 +252,12 @@ def schema(database: str) -> Call[Schema]:
     return Call("GET", f"{_BASE}schema?database={quote(database, safe='')}", _schema)
 
 
-def databases() -> Call[tuple[str, ...]]:
-    return Call("GET", f"{_BASE}list", _names)
+def databases(
+    prefix: str = "", cursor: str = "", limit: int | None = None
+) -> Call[tuple[str, ...]]:
+    given = {"prefix": prefix, "cursor": cursor, "limit": "" if limit is None else str(limit)}
+    query = urlencode({name: value for name, value in given.items() if value})
+    return Call("GET", f"{_BASE}list{query and '?'}{query}", _names)
 
 
 def import_step(database: str, do: str, **members: object) -> Call[bool]:

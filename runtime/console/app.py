@@ -15,7 +15,9 @@ import asyncio
 import gzip
 import hmac
 import ipaddress
+import re
 import socket
+from collections.abc import Mapping
 from operator import itemgetter
 from pathlib import Path
 from typing import Any, Final, Literal
@@ -99,17 +101,23 @@ class Console:
         return metrics.exposition(await ask_node(self._data_dir, "figures"))
 
     async def cluster(self, request: Request) -> Response:
+        """``prefix``, ``cursor`` and ``limit`` choose a page of ``databases``, by APP/NAME.
+        Without them it has all. The other members always describe the whole cluster."""
         self._check_host(request)
         cluster, packed = await self._cluster.get()
+        if request.query_params:
+            return _json(cluster | _page(cluster["databases"], request.query_params))
         if "gzip" not in request.headers.get("accept-encoding", ""):
             return _json(cluster)
         return Response(packed, headers={"Content-Encoding": "gzip"}, media_type="application/json")
 
     async def _make_cluster(self) -> tuple[dict[str, Any], bytes]:
-        cluster = await ask_node(self._data_dir, "overview")
+        cluster, rows = await asyncio.gather(
+            ask_node(self._data_dir, "overview"), ask_node(self._data_dir, "uses")
+        )
         status = await ask_node(self._data_dir, "status")
         names = {peer["peer"]: peer["name"] for peer in status["peers"]}
-        cluster["databases"].sort(key=itemgetter("database"))
+        cluster |= {"databases": rows, "totals": _totals(rows)}
         cluster["machines"] = [
             peer | cluster["machines"].get(peer["peer"], {})
             for peer in sorted(status["peers"], key=itemgetter("name"))
@@ -160,6 +168,31 @@ class Console:
                 ipaddress.ip_address(host)
         except ValueError:
             raise HTTPException(403, "open the console by the address of its machine") from None
+
+
+def _totals(rows: list[dict[str, Any]]) -> dict[str, int]:
+    sizes = [row["size"] or 0 for row in rows]
+    return {
+        "databases": len(rows),
+        "apps": len({row["database"].partition("/")[0] for row in rows}),
+        "stored": sum(sizes),
+        "largest": max(sizes, default=0),
+        "awake": sum(row["phase"] == "active" for row in rows),
+        "stuck": sum(row["health"] == "stuck" for row in rows),
+    }
+
+
+def _page(rows: list[dict[str, Any]], given: Mapping[str, str]) -> dict[str, Any]:
+    """The limit counts names, so the databases of a split name share a page."""
+    prefix, cursor, limit = given.get("prefix", ""), given.get("cursor", ""), given.get("limit")
+    if limit is not None and not re.fullmatch(r"[1-9][0-9]{0,17}", limit):
+        raise HTTPException(400, "limit is a whole number, at least 1")
+    rows = [row for row in rows if row["database"].startswith(prefix) and row["database"] > cursor]
+    names = list(dict.fromkeys(row["database"] for row in rows))
+    if limit is None or len(names) <= int(limit):
+        return {"databases": rows}
+    last = names[int(limit) - 1]
+    return {"databases": [row for row in rows if row["database"] <= last], "next_cursor": last}
 
 
 def _json(value: object, status: int = 200) -> Response:

@@ -225,6 +225,8 @@ class Names:
 
     request: Request
     names: tuple[str, ...]
+    cursor: str = ""
+    """For the next page. Empty: this is the last one."""
 
 
 # From a worker to the node.
@@ -288,11 +290,14 @@ class Ask:
 
 @frozen
 class ListNames:
-    """Asks which databases this application has (R35)."""
+    """Asks which databases this application has (R35): one page of the names that begin with
+    ``prefix`` and come after ``cursor``."""
 
     worker: int
     request: Request
     app: str
+    prefix: str = ""
+    cursor: str = ""
 
 
 @frozen

@@ -19,7 +19,7 @@ import os
 import re
 import shutil
 import time
-from collections.abc import Iterator, Set
+from collections.abc import Container, Iterator, Set
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final, cast
@@ -185,12 +185,17 @@ class Directories:
             size = place.raft_log.stat().st_size
         except (FileNotFoundError, NotADirectoryError):
             return False
-        marker = _marker(place)
+        marker = _marker(place.marker, place.incarnation)
         return size > 0 and marker is not None and node_id in (None, marker.get("node_id"))
 
     def instances(self) -> Iterator[Instance]:
         """Every directory that has the form of an instance. Anything else there is not ours and is
         ignored."""
+        return (self.instance(name, incarnation) for name, incarnation, _ in self._walk())
+
+    def _walk(self) -> Iterator[tuple[str, str, str]]:
+        """Name, incarnation and path of each instance. As text, since pathlib would take most of
+        the time of a walk."""
         try:
             names = sorted(os.scandir(self.data_dir), key=lambda entry: entry.name)
         except FileNotFoundError:
@@ -200,11 +205,25 @@ class Directories:
                 continue
             for below in sorted(os.scandir(entry.path), key=lambda entry: entry.name):
                 if _PART.fullmatch(below.name) and below.is_dir(follow_symlinks=False):
-                    yield self.instance(entry.name, below.name)
+                    yield entry.name, below.name, below.path
 
-    def marked(self) -> list[Instance]:
-        """The instances whose marker names them. Only these are surely ours (F80)."""
-        return [place for place in self.instances() if _marker(place) is not None]
+    def with_run_record(self) -> list[Instance]:
+        """The instances that have a ``run.json``: those that were not stopped in order."""
+        return [
+            self.instance(name, incarnation)
+            for name, incarnation, path in self._walk()
+            if os.access(f"{path}/run.json", os.F_OK)
+        ]
+
+    def marked(self, with_raft_log: Container[str] = ()) -> list[tuple[str, str]]:
+        """Name and incarnation of the instances whose marker names them. Only these are surely ours
+        (F80). The incarnations in ``with_raft_log`` count only if they have Raft's log too."""
+        return [
+            (name, incarnation)
+            for name, incarnation, path in self._walk()
+            if _marker(f"{path}/marker", incarnation) is not None
+            and (incarnation not in with_raft_log or _exists(f"{path}/rqlite/raft.db"))
+        ]
 
     def to_trash(self, place: Instance) -> Path | None:
         """Move an instance's directory to the trash, under the time of the move (Unix seconds).
@@ -287,16 +306,26 @@ def _size(file: Path) -> int:
         return 0
 
 
-def _marker(place: Instance) -> dict[str, Any] | None:
+def _exists(file: str) -> bool:
+    """Unlike ``os.path.exists``, it raises OSError if the disk cannot tell."""
+    try:
+        os.stat(file)  # noqa: PTH116
+    except (FileNotFoundError, NotADirectoryError):
+        return False
+    return True
+
+
+def _marker(path: Path | str, incarnation: str) -> dict[str, Any] | None:
     """The fields of an instance's marker; None if it is missing, torn or that of another one."""
     try:
-        marker: Any = json.loads(place.marker.read_bytes())
+        with open(path, "rb", buffering=0) as file:  # noqa: PTH123
+            marker: Any = json.loads(file.read())
     except (FileNotFoundError, NotADirectoryError, ValueError):
         return None
     if not isinstance(marker, dict):
         return None
     fields = cast("dict[str, Any]", marker)
-    return fields if fields.get("incarnation") == place.incarnation else None
+    return fields if fields.get("incarnation") == incarnation else None
 
 
 def write_whole(path: Path, data: bytes, *, durable: bool = False, private: bool = False) -> None:

@@ -8,13 +8,14 @@ from __future__ import annotations
 
 import time
 from collections import deque
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final
 
 import msgspec
 import trio
 
 from protocol import advice
+from protocol.catalog import size_of
 from protocol.node import Node
 from protocol.wire.records import Member, Record
 from runtime.machine.directories import Directories
@@ -34,18 +35,16 @@ LOOK_S: Final = 1.0
 """Between two looks for nodes whose name is not known."""
 SAVE_S: Final = 60.0
 """A node that is killed loses the counts of so many seconds."""
-REPORTED: Final = 12_000
-"""So many databases fit into the answer of a node: those whose copy is incomplete, and then
-those that were used last."""
 PROBLEMS: Final = 10
 """A node tells the others so many of its problems."""
+
+Counts = dict[str, tuple[int, int, int, int, bool]]
+"""Incarnation → queries, last use, wakes, bytes, and whether the node's copy is incomplete."""
 
 
 class Report(msgspec.Struct):
     """What one node has counted."""
 
-    databases: dict[str, tuple[int, int, int, int, bool]]
-    """Incarnation → queries, last use, wakes, bytes, and whether its copy is incomplete."""
     recent: dict[int, int]
     awake: int
     most_awake: int
@@ -98,11 +97,16 @@ class Monitor:
         self._name = Question(network, me, "name", str, lambda _: name)
         self._host = Question(network, me, "host", str, lambda _: state.config.host)
         self._report = Question(network, me, "report", Report, self._own_report)
+        self._count = Question(network, me, "counts", Counts, self._own_counts)
         self._problems = Question(network, me, "problems", list[str], self._own_problems)
         self._copy = Question(network, me, "copy", Copy, self._own_copy)
         self._log_end = Question(network, me, "log end", tuple[int, int], self._own_log_end)
         self._reports: dict[str, Report] = {}
         """The last one of each node, so that counts do not shrink while a node is away."""
+        self._counts: dict[str, Counts] = {}
+        """By peer, kept for the same reason."""
+        self._mute: set[str] = set()
+        """Nodes that did not answer for an earlier page of the current listing."""
         self._awake = deque([0] * STEPS, STEPS)
         self._pace = Pace()
         self.raft_ports = RaftPorts(self._fellows, self._is_at)
@@ -117,10 +121,18 @@ class Monitor:
                 while True:
                     await trio.sleep(SAVE_S)
                     self.usage.forget()
+                    self._forget_counts()
                     await self._save()
         finally:
             with trio.move_on_after(0.5, shield=True):
                 await self._save()
+
+    def _forget_counts(self) -> None:
+        known = self._state.known
+        self._counts = {peer: self._counts[peer] for peer in known if peer in self._counts}
+        for counts in self._counts.values():
+            for incarnation in counts.keys() - self._state.records.keys():
+                del counts[incarnation]
 
     async def _save(self) -> None:
         await notes.write(self._directory / USAGE, self.usage.databases)
@@ -128,14 +140,16 @@ class Monitor:
     async def _sample(self) -> None:
         while True:
             await trio.sleep(STEP)
-            self._awake.append(sum(one.phase == "active" for one in self._state.records.values()))
-            self._pace.note(now := self._clock(), health.finished(self._state, now))
+            self._awake.append(size_of(self._state.catalog.groups("active")))
+            now = self._clock()
+            self._pace.note(now, health.unfinished(self._state, now), self._state.records)
 
     def forecast(self) -> list[str]:
         """When the repairs that are under way will be done."""
-        if not self._pace.under_way:  # then no status has to go through all databases for it
+        if not self._pace.under_way:
             return []
-        return self._pace.forecast(now := self._clock(), health.finished(self._state, now))
+        now = self._clock()
+        return self._pace.forecast(now, health.unfinished(self._state, now), self._state.records)
 
     async def _learn_names(self) -> None:
         """Ask each process once. Names are stored, since that of a dead machine matters most."""
@@ -180,14 +194,13 @@ class Monitor:
         }
 
     async def overview(self) -> dict[str, Any]:
-        """All databases with the counts of all nodes, the machines, and the recent past."""
+        """The machines, and the recent past."""
         heard = self.heard()
         fresh = await self._report.ask(heard)
         reports = self._reports | fresh
         self._reports = {peer: reports[peer] for peer in self._state.known if peer in reports}
         steps = range(self.usage.step - STEPS, self.usage.step)
         return {
-            "databases": [self._row(one, heard) for one in self._state.records.values()],
             "machines": {
                 peer: {"awake": one.awake, "most_awake": one.most_awake, **one.machine}
                 for peer, one in fresh.items()
@@ -199,6 +212,20 @@ class Monitor:
             "requests": [sum(one.recent.get(at, 0) for one in reports.values()) for at in steps],
             "awake": list(self._awake),
         }
+
+    async def uses(self, records: Sequence[Record], *, first: bool) -> list[dict[str, Any]]:
+        """One page of databases, with the counts of all nodes. A node that does not answer delays
+        a listing only once: it is not asked again before the ``first`` page of the next one."""
+        heard = self.heard()
+        asked = heard if first else heard - self._mute
+        answers = await self._count.ask(asked, " ".join(one.incarnation for one in records))
+        self._mute = heard - answers.keys()
+        for peer, counts in answers.items():
+            kept = self._counts.setdefault(peer, {})
+            for record in records:
+                kept.pop(record.incarnation, None)
+            kept.update(counts)
+        return [self._row(record, heard) for record in records]
 
     async def problems_elsewhere(self) -> list[str]:
         """What only other nodes know to be wrong, each with the peer that says so."""
@@ -218,8 +245,9 @@ class Monitor:
         """A query is counted by one node, and a wake by each member."""
         birth, nothing = record.birth, (0, 0, 0, 0, False)
         counts = {
-            peer: one.databases.get(birth.incarnation, nothing)
-            for peer, one in self._reports.items()
+            peer: self._counts[peer].get(birth.incarnation, nothing)
+            for peer in self._state.known
+            if peer in self._counts
         }
         queries, last_used, wakes, sizes, _ = zip(nothing, *counts.values(), strict=True)
         lacking = {peer for peer, (*_, incomplete) in counts.items() if incomplete}
@@ -269,15 +297,17 @@ class Monitor:
 
         return await trio.to_thread.run_sync(look, abandon_on_cancel=True)
 
-    def _own_report(self, _subject: str) -> Report:
+    def _own_counts(self, incarnations: str) -> Counts:
         lacking = advice.lacking(self._state) | health.forgotten(self._state)
-        uses = dict.fromkeys([*self.sizes, *lacking], Use()) | self.usage.databases
-        last = sorted(uses.items(), key=lambda item: (item[0] not in lacking, -item[1].last_used))
+        counts: Counts = {}
+        for key in incarnations.split():
+            use, size = self.usage.databases.get(key, Use()), self.sizes.get(key, 0)
+            if any(one := (use.queries, use.last_used, use.wakes, size, key in lacking)):
+                counts[key] = one
+        return counts
+
+    def _own_report(self, _subject: str) -> Report:
         return Report(
-            {
-                key: (use.queries, use.last_used, use.wakes, self.sizes.get(key, 0), key in lacking)
-                for key, use in last[:REPORTED]
-            },
             dict(self.usage.recent),
             self._state.load(),
             self._state.config.max_databases,

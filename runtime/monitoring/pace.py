@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Mapping
+from collections.abc import Container
 from typing import Final
 
 from attrs import Factory, define
@@ -16,8 +16,8 @@ LOOKS: Final = 30
 
 @define
 class Pace:
-    """Times are microseconds. ``whole`` says of each database whether nothing is left to repair or
-    to move."""
+    """Times are microseconds. ``left``: the databases that are still to be repaired or moved.
+    ``living``: all databases."""
 
     _looks: deque[tuple[int, int]] = Factory(lambda: deque[tuple[int, int]](maxlen=LOOKS))
     """When, and how many were done by then."""
@@ -28,25 +28,24 @@ class Pace:
         """Whether something was left at the last look. Otherwise there is no forecast."""
         return bool(self._left)
 
-    def note(self, now: int, whole: Mapping[str, bool]) -> None:
-        self._looks.append((now, self._done(whole)))
-        self._left = {one for one, done in whole.items() if not done}
-        if not self._left:
+    def note(self, now: int, left: set[str], living: Container[str]) -> None:
+        self._looks.append((now, self._done(left, living)))
+        self._left = left
+        if not left:
             self._looks.clear()
 
-    def _done(self, whole: Mapping[str, bool]) -> int:
+    def _done(self, left: set[str], living: Container[str]) -> int:
         """One that was dropped is not left, but was not repaired either."""
         before = self._looks[-1][1] if self._looks else 0
-        return before + sum(whole.get(one, False) for one in self._left)
+        return before + sum(one in living for one in self._left - left)
 
-    def forecast(self, now: int, whole: Mapping[str, bool]) -> list[str]:
+    def forecast(self, now: int, left: set[str], living: Container[str]) -> list[str]:
         """One sentence, or none while nothing gets done. The wait before the first repair does not
         count for the pace."""
         since, before = min(self._looks, key=lambda one: (one[1], -one[0]), default=(now, 0))
-        done, took = self._done(whole) - before, now - since
-        left = len(whole) - sum(whole.values())
+        done, took = self._done(left, living) - before, now - since
         if not (done and left):
             return []
         past = f"databases are repaired or moved: {done} in the last {roughly(took)}"
-        then = f"at this pace that takes about {roughly(left * took // done)}"
-        return [f"{past}, {left} to go; {then}"]
+        then = f"at this pace that takes about {roughly(len(left) * took // done)}"
+        return [f"{past}, {len(left)} to go; {then}"]

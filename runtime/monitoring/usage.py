@@ -51,6 +51,11 @@ class Usage:
         self._engine = engine
         self._wall = wall
         self.databases = databases
+        self._most_wakes = Counter[int]()
+        """Hours since 1970 → the most wakes that one database had in that hour."""
+        for use in databases.values():
+            for hour, wakes in use.hourly.items():
+                self._most_wakes[hour] = max(self._most_wakes[hour], wakes)
         self.recent = Counter[int]()
         """Steps since 1970 → the requests in that step."""
         self._requests = Counter[tuple[str, int, str]]()
@@ -106,27 +111,27 @@ class Usage:
         use.wakes += 1
         use.hourly = {at: count for at, count in use.hourly.items() if at > hour - HOURS}
         use.hourly[hour] = use.hourly.get(hour, 0) + 1
+        self._most_wakes[hour] = max(self._most_wakes[hour], use.hourly[hour])
 
     def forget(self) -> None:
         """Forget databases that were dropped, and steps that are no longer shown."""
         state, oldest = self._engine.state, self.step - STEPS
         for incarnation in self.databases.keys() - state.records.keys():
             del self.databases[incarnation]
-        for internal in self._falling.keys() - state.by_name.keys():
+        for internal in [one for one in self._falling if one not in state.by_name]:
             del self._falling[internal]
         self.recent = Counter({at: count for at, count in self.recent.items() if at >= oldest})
 
     def totals(self) -> dict[str, Any]:
         """What the metrics show of it. Nothing in it grows with the number of databases."""
-        hours = (self.hour, self.hour - 1)
-        wakes = (use.hourly.get(hour, 0) for use in self.databases.values() for hour in hours)
+        wakes = self._most_wakes[self.hour], self._most_wakes[self.hour - 1]
         return {
             "requests": [[*outcome, count] for outcome, count in self._requests.items()],
             "request_bytes": self._bytes["received"],
             "response_bytes": self._bytes["sent"],
             "durations": {what: attrs.asdict(one) for what, one in self._durations.items()},
             "wakes_failed": self._failed_wakes,
-            "database_hourly_wakes_max": max(wakes, default=0),
+            "database_hourly_wakes_max": max(wakes),
         }
 
 

@@ -9,8 +9,7 @@ from __future__ import annotations
 
 import re
 import time
-from collections import Counter
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Mapping
 from itertools import islice
 from pathlib import Path
 from typing import Annotated, Any, Final, Literal, NamedTuple, get_args
@@ -120,20 +119,19 @@ class Applications:
         now = time.monotonic()
         recent = {key: at for key, at in self._let_through.items() if now < at + ON_THEIR_WAY_S}
         pending = [(one.app, one.name) for one in self._state.pending.values()]
-        names = {its for whose, its in (*self._living(), *pending, *recent) if whose == app}
-        if name not in names and len(names) >= most:
+        catalog = self._state.catalog
+        coming = {its for whose, its in (*pending, *recent) if whose == app}
+        new = {its for its in coming if f"{app}/{its}" not in catalog.names}
+        if name not in new and catalog.per_app[app] + len(new) >= most:
             return False
         self._let_through = recent | {(app, name): now}
         return True
-
-    def _living(self) -> Iterator[tuple[str, str]]:
-        return ((one.birth.app, one.birth.name) for one in self._state.records.values())
 
     # An operator's requests.
 
     def listed(self) -> list[dict[str, Any]]:
         """Each application that has databases or limits. A limit that is None is not set."""
-        counts = Counter(app for app, _ in set(self._living()))
+        counts = self._state.catalog.per_app
         own = {limit: self._own(limit) for limit in LIMITS}
         return [
             {"app": app, "databases": counts[app]}
@@ -173,7 +171,7 @@ class Applications:
         others = sorted({*self._state.known} - {self._state.config.peer})
         behind = [one for one in others if app in self._unsent.get(one, ("", {app}))[1]]
         remarks = f"; to learn of them once they answer: {', '.join(behind)}" if behind else ""
-        if all(whose != app for whose, _ in self._living()):
+        if not self._state.catalog.per_app[app]:
             remarks += "; it has no database yet"
         return remarks
 

@@ -30,8 +30,19 @@ class Unreachable(Exception):
 
 
 def ask(data_dir: Path, do: str, **arguments: str | None) -> Any:
-    """Send a request to the node of ``data_dir`` and wait for its answer. Raises :class:`Refused`,
+    """Send a request to the node of ``data_dir`` and wait for its answer. A listing is fetched
+    page by page: all of it, or until it has ``limit`` rows. Raises :class:`Refused`,
     :class:`Unreachable`."""
+    answer = _exchange(data_dir, do, arguments)
+    result, limit = answer["ok"], arguments.get("limit")
+    while answer.get("cursor") and (limit is None or len(result) < int(limit)):
+        left = None if limit is None else str(int(limit) - len(result))
+        answer = _exchange(data_dir, do, arguments | {"cursor": answer["cursor"], "limit": left})
+        result += answer["ok"]
+    return result
+
+
+def _exchange(data_dir: Path, do: str, arguments: dict[str, str | None]) -> Any:
     said = b""
     try:
         with socket.socket(socket.AF_UNIX) as connection, short(data_dir) as directory:
@@ -56,7 +67,7 @@ def ask(data_dir: Path, do: str, **arguments: str | None) -> Any:
     answer = json.loads(said) if said else {"error": "the node ended before it answered"}
     if "error" in answer:
         raise Refused(answer["error"])
-    return answer["ok"]
+    return answer
 
 
 @contextlib.contextmanager

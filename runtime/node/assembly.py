@@ -14,12 +14,14 @@ from __future__ import annotations
 import os
 import socket
 from collections.abc import Callable, Mapping
+from functools import partial
 from typing import Any, Final
 
 import structlog
 import trio
 from attrs import asdict, evolve, frozen
 
+from protocol import views
 from protocol.chart import TABLE, Chart
 from protocol.inputs import Boot, DiskChanged, Input
 from protocol.lifecycle import admission
@@ -321,7 +323,7 @@ async def assemble(means: Prerequisites, instances: trio.Nursery) -> Parts:
         supervisor=supervisor,
         ports=_ports(settings, config.host, relay),
         gateway=gateway,
-        names=engine.databases,
+        names=partial(views.names, engine.state),
         incarnation=engine.incarnation,
         may_create=may_create,
         directories=means.directories,
@@ -413,20 +415,14 @@ def _about(
     watches: Watches,
 ) -> Mapping[str, Any]:
     """What ``torpor status`` shows beside the engine's own view."""
-    beat, births = (
-        executor.heartbeat,
-        {key: record.birth for key, record in engine.state.records.items()},
-    )
+    beat, records = executor.heartbeat, engine.state.records
+
+    def name(key: str) -> str:
+        return f"{records[key].birth.app}/{records[key].birth.name}" if key in records else key
 
     def named(found: Mapping[str, Any]) -> list[dict[str, Any]]:
         """What a watch has found, with the names of the databases."""
-        return [
-            {
-                "database": f"{births[key].app}/{births[key].name}" if key in births else key,
-                **asdict(one),
-            }
-            for key, one in found.items()
-        ]
+        return [{"database": name(key), **asdict(one)} for key, one in found.items()]
 
     return {
         "version": __version__,
@@ -444,9 +440,9 @@ def _about(
         "shortage": watches.bounds.shortage,
         "full": [
             *(
-                f"{births[key].app}/{births[key].name} holds as much as database.max_size allows"
+                f"{name(key)} holds as much as database.max_size allows"
                 for key in watches.sizes.full.databases
-                if key in births
+                if key in records
             ),
             *(f"the databases of {app} {AT_ITS_LIMIT}" for app in watches.sizes.full.applications),
         ],

@@ -5,8 +5,9 @@ directory that the node owns). Each connection has one request and one answer, b
 request gets an answer that names the error, and never harms the node.
 
 A request is one line of JSON, ``{"do": "status"}``; the answer is one line, ``{"ok": …}`` or
-``{"error": "…"}``. The command ``torpor`` (:mod:`runtime.cli.torpor`) uses it. A request that
-changes something goes to the engine as an input like any other, so the flight recorder has it."""
+``{"error": "…"}``. A page of a listing also has ``"cursor"``, with which the next page is
+requested. The command ``torpor`` (:mod:`runtime.cli.torpor`) uses it. A request that changes
+something goes to the engine as an input like any other, so the flight recorder has it."""
 
 from __future__ import annotations
 
@@ -55,11 +56,20 @@ from runtime.node_names import with_names
 LINE: Final = 64 * 1024
 """The most bytes that a request may have."""
 CONNECTIONS: Final = 32
+PAGE: Final = 250
+"""The most names in one answer of a listing."""
 
 log = structlog.stdlib.get_logger("control")
 _LOOKS: Final = 20
 _LOOK_S: Final = 0.1
 """How often, and how far apart, a recovery compares the copies."""
+
+
+@attrs.frozen
+class _Page:
+    rows: list[dict[str, Any]]
+    cursor: str
+    """Empty: this is the last page."""
 
 
 class Control:
@@ -104,6 +114,7 @@ class Control:
             "console": self._console_link,
             "wake": self._wake,
             "databases": self._databases,
+            "uses": self._uses,
             "inspect": self._inspect,
             "retire": self._retire,
             "drain": self._drain,
@@ -173,6 +184,8 @@ class Control:
             answer = do(request)
             if inspect.isawaitable(answer):
                 answer = await answer
+            if isinstance(answer, _Page):
+                return json.dumps({"ok": answer.rows, "cursor": answer.cursor}).encode()
             return json.dumps({"ok": answer}).encode()
         except Refused as refused:
             return json.dumps({"error": with_names(str(refused), self._names())}).encode()
@@ -237,15 +250,25 @@ class Control:
         url, key = self._console.url, self._console.key
         return {"url": url, "key": key, "link": f"{url}/#key={key}"}
 
-    def _databases(self, request: Mapping[str, Any]) -> Any:
-        """All databases, without the decisions about each: with them, the node would need a second
-        for some thousand databases."""
-        app = request.get("app")
-        return [
-            self._shown(attrs.evolve(view, decisions=()))
-            for view in views.directory(self._engine.state)
-            if app in (None, view.app)
-        ]
+    def _page(self, request: Mapping[str, Any]) -> tuple[list[Record], str]:
+        """``prefix`` is of APP/NAME, or of NAME if ``app`` is given. ``cursor`` is an APP/NAME."""
+        prefix, cursor = str(request.get("prefix") or ""), str(request.get("cursor") or "")
+        if request.get("app") is not None:
+            prefix = f"{request['app']}/{prefix}"
+        limit = str(request.get("limit") or PAGE)
+        if not re.fullmatch(r"[1-9][0-9]{0,17}", limit):
+            raise Refused("a limit is a whole number, at least 1")
+        return views.page(self._engine.state, prefix, cursor, min(int(limit), PAGE))
+
+    def _databases(self, request: Mapping[str, Any]) -> _Page:
+        """Without the decisions about each, which are most of a view."""
+        records, cursor = self._page(request)
+        found = views.directory(self._engine.state, records)
+        return _Page([self._shown(attrs.evolve(view, decisions=())) for view in found], cursor)
+
+    async def _uses(self, request: Mapping[str, Any]) -> _Page:
+        records, cursor = self._page(request)
+        return _Page(await self._monitor.uses(records, first=not request.get("cursor")), cursor)
 
     def _inspect(self, request: Mapping[str, Any]) -> Any:
         return [self._shown(view) for view in self._named(request)]
@@ -259,7 +282,8 @@ class Control:
         """The databases of this name: more than one after a split. Raises :class:`Refused`."""
         app, name = str(request.get("app")), str(request.get("name"))
         try:
-            found = views.directory(self._engine.state, DatabaseName(app, name).internal)
+            state = self._engine.state
+            found = views.directory(state, state.living(DatabaseName(app, name).internal))
         except InvalidName:
             found = ()
         if not found:
@@ -383,7 +407,7 @@ class Control:
         """A node that runs, and has copies, is most likely named by mistake (F299). One that
         recovers a database is no member of it any more, and has its rows in the trash (F324)."""
         peer, state = self._peer(str(request.get("peer"))), self._engine.state
-        count = sum(one.member(peer) is not None for one in state.records.values())
+        count = state.catalog.per_node[peer]
         force, recovering = request.get("force"), min(self._recoveries.on(peer), default="")
         if recovering and force != "all" and (force or await self._monitor.answers(peer)):
             raise Refused(

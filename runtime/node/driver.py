@@ -32,6 +32,9 @@ this number; then the process ends with an error."""
 BATCH: Final = 512
 """Inputs that are stepped before their writes are committed. This bounds the transaction, and how
 long an effect can wait."""
+BATCH_TIME: Final = 10_000
+"""Microseconds of stepping after which other tasks get a turn. The batch goes on afterwards: a slow
+disk needs large ones."""
 
 log = structlog.stdlib.get_logger("driver")
 
@@ -110,8 +113,12 @@ class Driver:
         while True:
             await self._something()
             batch: list[Effects] = []
+            until = self._clock() + BATCH_TIME
             while self._waiting and len(batch) < BATCH:
                 batch.append(self._step(self._waiting.popleft()))
+                if self._clock() >= until:
+                    await trio.lowlevel.checkpoint()
+                    until = self._clock() + BATCH_TIME
             deadline = self._engine.deadline
             if deadline is not None and self._clock() >= deadline:
                 batch.append(self._step(Tick(0)))

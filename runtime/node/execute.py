@@ -41,6 +41,9 @@ REMOVAL_TIMEOUT: Final = 5.0
 READERS: Final = 4
 """The most copies that are read at one time to be compared, and the most that are synced."""
 
+NAMES_PAGE: Final = 1_000
+"""Names in one answer to a gateway worker."""
+
 log = structlog.stdlib.get_logger("node")
 
 
@@ -59,7 +62,7 @@ class Transport(Protocol):
 
 class Executor:
     """``feed`` is :meth:`runtime.node.driver.Driver.feed`. ``instances`` is the nursery for rqlited
-    tasks, which outlives the driver's. ``names`` returns the living databases of an application
+    tasks, which outlives the driver's. ``names`` returns a page of an application's databases
     (R35), and ``may_create`` whether it may have one more (R69). ``operator`` gets the answers to
     requests with negative numbers, and ``decided`` each decision. ``transport`` is None while this
     node knows no other."""
@@ -72,7 +75,7 @@ class Executor:
         supervisor: Supervisor,
         ports: Ports,
         gateway: GatewayHost,
-        names: Callable[[str], tuple[str, ...]],
+        names: Callable[[str, str, str, int], tuple[tuple[str, ...], str]],
         incarnation: Callable[[str, str], str | None],
         may_create: Callable[[str, str], bool],
         directories: Directories,
@@ -172,8 +175,8 @@ class Executor:
             case frames.Ask(_, request, app, name, forwarded, elsewhere, creates):
                 creates = creates and self._may_create(app, name)
                 self._tell(inputs.Ask(0, request, app, name, forwarded, elsewhere, creates))
-            case frames.ListNames(_, request, app):
-                names = frames.Names(request, tuple(self._names(app)))
+            case frames.ListNames(_, request, app, prefix, cursor):
+                names = frames.Names(request, *self._names(app, prefix, cursor, NAMES_PAGE))
                 self._gateway.tell(frames.worker_of(request), names)
             case frames.DropDatabase(worker, request, app, name, sent_at):
                 if because := outdated(sent_at):

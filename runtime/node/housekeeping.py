@@ -16,7 +16,7 @@ import trio
 from protocol import views
 from protocol.inputs import DataFound, Input
 from protocol.node import Node
-from runtime.machine.directories import Directories, Instance
+from runtime.machine.directories import Directories
 from runtime.node.driver import monotonic
 from runtime.node.recoveries import Recoveries
 from runtime.rqlited.trash import TrashLimit
@@ -55,8 +55,9 @@ async def look(
 ) -> None:
     """Look once."""
     try:
-        found = await trio.to_thread.run_sync(_found, directories, frozenset(engine.state.hosted))
-        feed(DataFound(0, tuple((one.name, one.incarnation) for one in found)))
+        # Without Raft's log, what a member has is no copy any more (F300).
+        found = await trio.to_thread.run_sync(directories.marked, frozenset(engine.state.hosted))
+        feed(DataFound(0, tuple(found)))
     except OSError as error:  # the next look may succeed, and nothing depends on it
         log.warning("data directory not looked at", because=str(error))
     deleted, failed = await trio.to_thread.run_sync(directories.sweep_trash, RETENTION, needed())
@@ -66,18 +67,12 @@ async def look(
         log.warning("trash not emptied", entries=len(failed), because=str(failed[0]))
 
 
-def _found(directories: Directories, hosted: frozenset[str]) -> list[Instance]:
-    """Without Raft's log, what a member has is no copy any more (F300)."""
-    marked = directories.marked()
-    return [one for one in marked if one.incarnation not in hosted or one.raft_log.exists()]
-
-
 async def bound(limit: TrashLimit, engine: Node, needed: Needed) -> None:
     """Until cancelled, keep the trash within its limit."""
     done, due = 0.0, 0.0
     while True:
         changed = limit.directories.trash_changed_at
-        if changed > done or trio.current_time() >= due:
+        if changed and (changed > done or trio.current_time() >= due):
             due = trio.current_time() + _LIMITS_S
             living = frozenset(engine.state.records)
             try:

@@ -30,6 +30,7 @@ from runtime.gateway.node_side.workers import NotRestarted
 from runtime.machine.directories import write_whole
 from runtime.node import housekeeping
 from runtime.node.assembly import Parts, Prerequisites, assemble
+from runtime.node.collector import short_pauses
 from runtime.node.execute import Halted
 from runtime.rqlited.supervisor import Supervisor
 from runtime.rqlited.trash import TrashLimit
@@ -85,7 +86,8 @@ async def live(means: Prerequisites) -> None:
     async with Stop().listening() as stop, trio.open_nursery() as instances:
         parts = await assemble(means, instances)
         await _sweep(parts.supervisor)
-        await _serve(means, parts, stop)
+        with short_pauses(lambda: len(parts.engine.state.records)):
+            await _serve(means, parts, stop)
         with trio.CancelScope() as patience:
             instances.start_soon(_hurry, stop, patience)
             await parts.executor.stop_all(STOP)

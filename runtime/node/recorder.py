@@ -8,7 +8,11 @@ The driver makes the bytes of each step and queues them (:meth:`Recorder.record`
 queue once a second, in a thread. The rest is written when the node ends, also after a failure of
 the engine. A killed node loses its last second; a power cut loses what the system had not written
 yet, since nothing waits for an fsync. If steps had to be left out, the next segment says that it
-follows none."""
+follows none.
+
+A large state is encoded by a child process (:mod:`runtime.node.checkpoints`). Until that is done,
+steps wait in memory, since each frame is chained to the checkpoint before it. If the checkpoint is
+cancelled, they go to the end of the previous segment."""
 
 from __future__ import annotations
 
@@ -24,11 +28,13 @@ from typing import Final
 
 import structlog
 import trio
+from attrs import Factory, define
 
 from protocol import recording
 from protocol.effects import Effects
 from protocol.inputs import Input
 from protocol.node import Node
+from runtime.node.checkpoints import ForkedCheckpoint
 from runtime.node.driver import monotonic
 
 DIRECTORY: Final = "recorder"
@@ -44,6 +50,9 @@ FILES: Final = 1_000
 one."""
 PAUSE: Final = 60_000_000
 """Microseconds after a failure until recording is tried again."""
+INLINE: Final = 200
+"""A state with at most so many records, names and keys is encoded in the control loop. That takes
+about as long as a fork."""
 
 log = structlog.stdlib.get_logger("recorder")
 
@@ -128,6 +137,16 @@ class Ring:
                 del self._sizes[number]
 
 
+@define
+class _NextSegment:
+    """A segment whose checkpoint is still being encoded, and the payloads of its steps so far."""
+
+    header: recording.Header
+    checkpoint: ForkedCheckpoint
+    steps: list[bytes] = Factory(list[bytes])
+    size: int = 0
+
+
 class Recorder:
     """``engine`` is recorded, and its state begins each segment. ``segment_bytes`` × ``segments``
     is the bound of the ring. Only the driver's thread calls the methods of this class."""
@@ -148,6 +167,7 @@ class Recorder:
         self._clock = clock
         self._version = _version()
         self._writer: recording.Writer | None = None
+        self._next: _NextSegment | None = None
         self._number = 0
         self._size = 0
         self._limit = segment_bytes
@@ -172,6 +192,8 @@ class Recorder:
                 yield
                 nursery.cancel_scope.cancel()
         finally:
+            self._finish_checkpoint()
+            self._cancel_checkpoint()
             self._give()
             with trio.move_on_after(LAST_FLUSH, shield=True) as patience:
                 await trio.to_thread.run_sync(self._ring.drain, abandon_on_cancel=True)
@@ -196,32 +218,76 @@ class Recorder:
         began = time.perf_counter_ns()
         if self._ring.failure is not None:
             self._stop(str(self._ring.failure))
-        if self._writer is None:
+        if self._writer is None and self._next is None:
             self.left_out += 1
             if self._clock() >= self._resume_at and not isinstance(outcome, Exception):
                 self._begin(follows=0)
             return
-        if not self._append(self._writer.step(given, outcome)):
+        if not self._add(recording.step_as_bytes(given, outcome)):
             self.left_out += 1
             return
         self.steps += 1
-        if self._size >= self._limit and not isinstance(outcome, Exception):
+        if self._next is None and self._size >= self._limit and not isinstance(outcome, Exception):
             self._begin(follows=self._number)
         self.spent += time.perf_counter_ns() - began
 
     def flush(self) -> None:
         """Write everything now, however long the disk takes."""
+        self._finish_checkpoint(wait=True)
         self._give()
         self._ring.drain()
 
     async def _now_and_then(self) -> None:
         while True:
+            self._finish_checkpoint()
             self._give()
             await trio.to_thread.run_sync(self._ring.drain, abandon_on_cancel=True)
             await trio.sleep(FLUSH_EVERY)
 
     def _begin(self, *, follows: int) -> None:
-        state = recording.checkpoint(self._engine)
+        """Begin a segment with the engine's state as it is now."""
+        header = recording.Header(
+            recording.SHAPE, self._version, time.time_ns() // 1_000, self._clock(), follows
+        )
+        state = self._engine.state
+        if len(state.records) + len(state.names) + len(state.keys) <= INLINE:
+            self._open(header, recording.packed(recording.checkpoint(self._engine)))
+            return
+        try:
+            self._next = _NextSegment(header, ForkedCheckpoint(self._engine))
+        except OSError as error:
+            self._give()
+            self._stop(f"no process can be started to encode the state: {error}")
+
+    def _finish_checkpoint(self, *, wait: bool = False) -> None:
+        if (segment := self._next) is None:
+            return
+        try:
+            state = segment.checkpoint.result(wait=wait)
+        except OSError as error:
+            self._release(segment)
+            self._give()
+            self._stop(str(error))
+            return
+        if state is not None:
+            self._next = None
+            self._open(segment.header, state)
+            self._release(segment)
+
+    def _cancel_checkpoint(self) -> None:
+        if (segment := self._next) is not None:
+            segment.checkpoint.cancel()
+            self._release(segment)
+
+    def _release(self, segment: _NextSegment) -> None:
+        """Add the steps that waited to the current segment, if there is one."""
+        self._next = None
+        lost = sum(not self._add(step) for step in segment.steps)
+        self.steps -= lost
+        self.left_out += lost
+
+    def _open(self, header: recording.Header, state: bytes) -> None:
+        self._give()
         # At most half of a segment is its checkpoint, and at most half of the ring is one segment.
         self._limit = min(max(self._segment_bytes, 2 * len(state)), self._most // 2)
         if 2 * len(state) > self._limit:
@@ -230,17 +296,25 @@ class Recorder:
                 f"{8 * len(state) // self._segment_bytes + 1}"
             )
             return
-        self._give()
         self._number += 1
         self._writer, self._size = recording.Writer(), 0
-        header = recording.Header(
-            recording.SHAPE, self._version, time.time_ns() // 1_000, self._clock(), follows
-        )
         self._append(self._writer.begin(header, state))
+
+    def _add(self, step: bytes) -> bool:
+        """Whether the step will be written, if the disk allows it."""
+        if self._next is None:
+            return self._writer is not None and self._append(self._writer.frame(step))
+        self._next.steps.append(step)
+        self._next.size += len(step)
+        if self._next.size > min(WAITING, self._most // 2):
+            self._give()
+            self._stop(f"{self._next.size} bytes wait for a checkpoint")
+            return False
+        return True
 
     def _append(self, data: bytes) -> bool:
         """Whether the bytes will be written, if the disk allows it."""
-        if len(data) > self._most // 2:
+        if len(data) > min(self._most // 2, self._most - self._size):
             self._give()
             self._stop(f"one step has {len(data)} bytes")
             return False
@@ -259,6 +333,9 @@ class Recorder:
     def _stop(self, because: str) -> None:
         """Leave out steps for a while, then begin a new segment."""
         log.warning("flight recorder pauses", because=because, seconds=PAUSE // 1_000_000)
+        if self._next is not None:
+            self._next.checkpoint.cancel()
+            self._next = None
         self._queued -= sum(len(data) for data in self._queue)
         self._queue.clear()
         if self._ring.failure is not None:

@@ -120,11 +120,12 @@ async def sweep(directories: Directories, executable: str = "") -> tuple[Orphan,
     SIGTERM would make rqlited take a snapshot. But nobody has watched it, so the disk may have been
     full, and its copy may lack a statement. After SIGKILL the next start applies its log again, and
     has everything (P37, F134)."""
-    found = [(place, who) for place in directories.instances() for who in living(place)]
+    places = directories.with_run_record()
+    found = [(place, who) for place in places for who in living(place)]
     found += _unrecorded(directories, executable, {who.pid for _place, who in found})
     left = await processes.kill_all(who for _place, who in found)
     unusable = {place.path for place, who in found if who in left}
-    for place in directories.instances():
+    for place in places:
         if place.path not in unusable:
             erase(place)
     return tuple(

@@ -57,6 +57,8 @@ DERIVED: Final = frozenset(
         "in_leaf",
         "root",
         "dots",
+        "catalog",
+        "troubled",
         "probes",
         "generation",
         "tickets",

@@ -29,6 +29,12 @@ def on_a_phone_in_the_dark_without_the_key(page: Page, url: str) -> None:
     expect(page.locator("#name")).to_have_text("old/d4321")
     expect(page.locator("#detail .danger")).to_be_disabled()
     assert page.evaluate("database.scrollWidth <= database.clientWidth")
+    page.goto(f"{url}/?prefix=old/d43&limit=100")
+    expect(page.locator("#map i")).to_have_count(100)
+    expect(page.locator("#total")).to_have_text("5,001")
+    page.get_by_text("Next page").click()
+    expect(page.locator("#map i")).to_have_count(11)
+    expect(page.get_by_text("Next page")).to_be_hidden()
     page.goto(f"{url}/#<img src=x>")
     expect(page.locator("#detail")).to_have_text("There is no such database.")
 

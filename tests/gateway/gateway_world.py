@@ -186,7 +186,13 @@ class Keeper:
             problem = "" if (frame.app, frame.name) in self.urls else "no-such-database"
             self.host.tell(frame.worker, Answer(frame.request, problem))
         if isinstance(frame, ListNames):
-            names = tuple(name for app, name in self.urls if app == frame.app)
+            names = tuple(
+                sorted(
+                    name
+                    for app, name in self.urls
+                    if app == frame.app and name.startswith(frame.prefix) and name > frame.cursor
+                )
+            )
             self.host.tell(frame.worker, Names(frame.request, names))
 
     def reply(self, ask: Ask) -> None:

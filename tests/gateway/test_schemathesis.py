@@ -56,7 +56,7 @@ KNOWN = {
 """What the document cannot know, so that not everything ends with an unknown name or at the
 parser."""
 
-NOTHING_TO_SPOIL = ("/v1/database/list", "/healthz", "/readyz")
+NOTHING_TO_SPOIL = ("/healthz", "/readyz")
 
 pytestmark = pytest.mark.real
 

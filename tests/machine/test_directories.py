@@ -113,7 +113,7 @@ def test_F80_what_may_be_the_last_copy_stays_in_the_trash(directories: Directori
 
 def test_F80_only_a_marker_makes_a_directory_ours(directories: Directories) -> None:
     path = with_raft_state(directories)
-    assert [each.path for each in directories.marked()] == [path]
+    assert [directories.instance(*each).path for each in directories.marked()] == [path]
     path.rename(path.with_name("s1-8-0000"))
     assert directories.marked() == [], "its marker names another one"
     (path.with_name("s1-8-0000") / "marker").unlink()

@@ -5,12 +5,15 @@ is in it."""
 from __future__ import annotations
 
 import base64
+import hashlib
 import os
+import signal
 import subprocess
 import sys
 from collections.abc import Callable
 from pathlib import Path
 
+import psutil
 import pytest
 import trio
 import trio.testing
@@ -20,11 +23,13 @@ from protocol.effects import Effects
 from protocol.inputs import Ask, Boot, Input, PortsRefused, Probed, Tick
 from protocol.limits import SECOND
 from protocol.node import Config, Node
+from protocol.wire import codec
 from runtime.node.driver import Driver, EngineFailed
 from runtime.node.recorder import LAST_FLUSH, PAUSE, Recorder
 from runtime.node.store import Store
 from runtime.transport import identity
 from tests.node.node_world import action, event, world
+from tests.protocol.rules.nodes.bench import replica
 
 ROOT = Path(__file__).resolve().parents[2]
 KIB = 1024
@@ -45,6 +50,11 @@ def replay(where: Path, *arguments: str) -> str:
     return done.stdout
 
 
+def noise(size: int) -> str:
+    """Text that cannot be compressed to less than ``size`` bytes."""
+    return base64.b64encode(hashlib.shake_128().digest(size)).decode()
+
+
 class Fed:
     """An engine on a clock of its own, stepped and recorded as the driver would."""
 
@@ -61,8 +71,13 @@ class Fed:
         )
         self._asked = 0
 
-    def boot(self) -> None:
-        self.step(Boot(self.now, bytes(32), found=True))
+    def boot(self, databases: int = 0) -> None:
+        """``databases``: so many hibernate here."""
+        found = [
+            row for n in range(databases) for row in replica("123", f"s9-{n + 1}-00", name=f"d{n}")
+        ]
+        rows = tuple(("", codec.encode(row)) for row in found)
+        self.step(Boot(self.now, bytes(32), rows, found=True))
 
     def step(self, given: Input) -> Effects:
         wanted = self.engine.step(given)
@@ -156,6 +171,58 @@ async def test_what_was_recorded_is_on_the_disk_within_a_second(
         assert (len(segment), segment.torn) == (fed.recorder.steps, 0)
 
 
+# --- a large state --------------------------------------------------------------------------------
+
+
+def until_forked(fed: Fed) -> psutil.Process:
+    before = set(psutil.Process().children())
+    while not (new := set(psutil.Process().children()) - before):
+        fed.ask(20)
+    return new.pop()
+
+
+async def test_R65_a_state_larger_than_the_ring_is_recorded_and_encoded_outside_the_loop(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    fed, encoded_here = Fed(tmp_path / "recorder", segments=8), list[int]()
+    checkpoint = recording.checkpoint
+    async with fed.recorder.running():
+        monkeypatch.setattr(
+            recording, "checkpoint", lambda node: encoded_here.append(1) or checkpoint(node)
+        )
+        fed.boot(1000)
+        for _ in range(2):
+            until_forked(fed)
+            fed.ask(5)  # the state changes while the child encodes it
+            fed.recorder.flush()
+    assert len(checkpoint(fed.engine)) > 8 * 64 * KIB
+    assert (fed.recorder.left_out, encoded_here, len(fed.files)) == (0, [], 3)
+    assert f"{fed.recorder.steps:,}" in replay(fed.directory)
+    replay(fed.files[-1])
+
+
+@pytest.mark.parametrize("sent", [signal.SIGSTOP, signal.SIGKILL])
+async def test_R65_steps_that_wait_for_a_checkpoint_in_vain_go_to_the_previous_segment(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, sent: signal.Signals
+) -> None:
+    fed = Fed(tmp_path / "recorder", segments=8)
+    async with fed.recorder.running():
+        monkeypatch.setattr(recording, "checkpoint", lambda _: os.kill(os.getpid(), sent))
+        fed.boot(300)
+        child = until_forked(fed)
+        halted = os.WEXITED | os.WSTOPPED | os.WNOWAIT
+        await trio.to_thread.run_sync(os.waitid, os.P_PID, child.pid, halted)
+        if sent == signal.SIGSTOP:
+            assert child.num_fds() == 1, "it holds no port and no lock of the node"
+        fed.ask(5)
+    assert not child.is_running()
+    (path,) = fed.files
+    assert (len(recording.read(path.read_bytes())), fed.recorder.left_out) == (
+        fed.recorder.steps,
+        0,
+    )
+
+
 # --- when it goes wrong ---------------------------------------------------------------------------
 
 
@@ -246,7 +313,7 @@ async def test_a_step_that_is_larger_than_half_the_ring_pauses_it_and_what_comes
     fed = Fed(tmp_path / "recorder")
     async with fed.recorder.running():
         fed.step(Boot(fed.now, bytes(32), found=True))
-        fed.step(Probed(fed.now, "aa-1-bb", 1, 1, False, detail="x" * 150 * KIB))
+        fed.step(Probed(fed.now, "aa-1-bb", 1, 1, False, detail=noise(150 * KIB)))
         assert (fed.recorder.steps, fed.recorder.left_out) == (1, 1)
         fed.now += PAUSE
         fed.ask(5)
@@ -278,7 +345,7 @@ async def test_a_state_that_is_too_large_for_the_ring_is_a_warning_that_says_wha
 ) -> None:
     fed = Fed(tmp_path / "recorder")
     fed.boot()
-    fed.engine.state.strangers.update(f"{n:064d}" for n in range(1200))
+    fed.engine.state.strangers.update([noise(75 * KIB)])
     async with fed.recorder.running():
         fed.ask()
     assert fed.recorder.steps == 0

@@ -153,7 +153,9 @@ def test_F67_the_status_names_first_what_can_be_recovered() -> None:
     assert "lost all machines for good; torpor drop myapp/users frees" in said(world, other)
     state, lost = world.state(other), record(world)
     members = (*lost.members, evolve(lost.members[0], peer=other))
-    state.records["later"] = evolve(lost.of(members), birth=evolve(lost.birth, name="two"))
+    birth = evolve(lost.birth, incarnation="later", name="two")
+    state.records["later"] = evolve(lost.of(members), birth=birth)
+    state.catalog.put(state.records["later"])
     assert f"torpor recover myapp/two, on {other}" in said(world, other)
 
 

@@ -106,7 +106,9 @@ def test_F11_P15_of_two_databases_one_is_chosen_and_the_other_is_stopped_and_kep
         assert any(
             "CONFLICT" in line and mine in line for line in views.node(state, world.now).advice
         )
-        (shown,) = [one for one in views.directory(state) if one.incarnation == mine]
+        (shown,) = [
+            one for one in views.directory(state, state.records.values()) if one.incarnation == mine
+        ]
         assert "quarantined" in shown.error
         assert (shown.phase, state.load()) == ("quarantined", 0)
 

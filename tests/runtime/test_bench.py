@@ -85,6 +85,19 @@ async def test_R47_R63_heartbeats_do_not_grow_with_databases_that_sleep(tmp_path
 
 @pytest.mark.real
 @pytest.mark.slow
+@pytest.mark.long
+async def test_R63_R65_a_node_joins_many_databases_and_the_recordings_replay(
+    tmp_path: Path,
+) -> None:
+    code, report = await bench(tmp_path, "scale", "--databases", "1500", "--window", "1")
+    assert code == 0, report
+    figures = report["figures"]
+    assert figures["steps_left_out"]["value"] == 0
+    assert all(figures[name]["value"] > 0 for name in ("first_query", "longest_step", "join"))
+
+
+@pytest.mark.real
+@pytest.mark.slow
 async def test_F51_F93_R63_queries_beside_the_raw_rqlited_and_a_flood_that_wakes_once(
     tmp_path: Path,
 ) -> None:

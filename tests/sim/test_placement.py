@@ -50,7 +50,7 @@ class Cluster:
     def replicas(self) -> Counter[str]:
         """Counted from the records. Also checks the engine's own running count."""
         counted = Counter(peer for one in self.state.records.values() for peer in one.peers)
-        assert counted == self.state.replicas.per_node
+        assert counted == self.state.catalog.per_node
         return counted
 
     def imbalance(self, nodes: int) -> float:

@@ -89,7 +89,7 @@ def import_(
 
 def _list_changes(where: Target, contents: Contents, *, replace: bool) -> None:
     with where.client() as client:
-        if where.database not in client.list():
+        if where.database not in client.list(prefix=where.database, limit=1):
             click.echo(f"would create database {where.app}/{where.database}")
         else:
             there = client.database(where.database).query(_THERE, [f"{STAGING}*"], wake=False).rows

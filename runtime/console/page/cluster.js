@@ -13,8 +13,8 @@ export function showVerdict(kind, text) {
 }
 
 export function showCluster(cluster) {
-  const { databases, machines, problems } = cluster;
-  const stuck = databases.filter((row) => row.health === "stuck").length;
+  const { machines, problems } = cluster;
+  const { stuck } = cluster.totals;
   if (stuck) showVerdict("stuck", `${counted(stuck, "database")} cannot answer`);
   else if (problems.length) showVerdict("short", "Needs a look");
   else showVerdict("awake", "All is well");
@@ -23,17 +23,23 @@ export function showCluster(cluster) {
   show($("problems"), problems.map((text) => h("li", {}, text)));
   show($("machines"), machines.map(machine));
   showFigures(cluster);
+  showNextPage(cluster.next_cursor);
 }
 
-function showFigures({ databases, requests, step_s, awake }) {
-  const sizes = databases.map((row) => row.size ?? 0);
-  const apps = new Set(databases.map((row) => row.database.split("/")[0]));
+function showNextPage(cursor) {
+  const query = new URLSearchParams(location.search);
+  query.set("cursor", cursor);
+  $("next").hidden = !cursor;
+  $("next").href = `?${query}`;
+}
+
+function showFigures({ totals, requests, step_s, awake }) {
   const rates = requests.map((number) => number / step_s);
-  say("total", count(databases.length));
-  say("apps", `of ${counted(apps.size, "application")}`);
-  say("stored", size(sizes.reduce((sum, one) => sum + one, 0)));
-  say("largest", `the largest: ${size(sizes.reduce((most, one) => Math.max(most, one), 0))}`);
-  say("awake", count(databases.filter((row) => row.phase === "active").length));
+  say("total", count(totals.databases));
+  say("apps", `of ${counted(totals.apps, "application")}`);
+  say("stored", size(totals.stored));
+  say("largest", `the largest: ${size(totals.largest)}`);
+  say("awake", count(totals.awake));
   say("rate", count(rates.at(-1)));
   show($("awake-chart"), [bars(awake, "Databases awake")]);
   show($("rate-chart"), [bars(rates, "Requests a second")]);
@@ -76,7 +82,8 @@ export function showDatabases(all, choice, still) {
   showList(chosen, choice, still);
   $("list").hidden = !chosen.length;
   $("nothing").hidden = chosen.length > 0;
-  say("nothing", all.length ? "No database matches." : "None yet. The first write creates one.");
+  const some = all.length || location.search;
+  say("nothing", some ? "No database matches." : "None yet. The first write creates one.");
 }
 
 function filter(kind, rows, choice) {

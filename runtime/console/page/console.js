@@ -17,7 +17,7 @@ const opened = () => location.hash.slice(1);
 
 async function refresh() {
   try {
-    const cluster = await ask("cluster");
+    const cluster = await ask(`cluster${location.search}`);
     databases = cluster.databases;
     showCluster(cluster);
     showDatabases(databases, choice, $("rows").matches(":hover, :focus-within"));
@@ -77,7 +77,7 @@ $("search").addEventListener("keydown", ({ key }) => {
   if (key === "Enter") $("rows").querySelector("a")?.click();
 });
 $("more").onclick = () => choose({ shown: 4 * choice.shown });
-$("database").onclose = () => history.replaceState(null, "", location.pathname);
+$("database").onclose = () => history.replaceState(null, "", location.pathname + location.search);
 
 follow();
 for (;;) {

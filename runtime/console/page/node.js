@@ -17,7 +17,7 @@ export const mayOrder = () => sessionStorage.getItem("key") !== null;
 export function takeKey() {
   if (!location.hash.startsWith("#key=")) return;
   if (isSecureContext) sessionStorage.setItem("key", location.hash.slice("#key=".length));
-  history.replaceState(null, "", location.pathname);
+  history.replaceState(null, "", location.pathname + location.search);
 }
 
 export async function ask(path, options) {

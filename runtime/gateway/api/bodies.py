@@ -327,10 +327,25 @@ class Affected(Struct, frozen=True):
     repeated: bool | msgspec.UnsetType = msgspec.UNSET
 
 
+class Listing(Struct, frozen=True, forbid_unknown_fields=True):
+    """Which databases to list."""
+
+    prefix: Annotated[str, Meta(max_length=63, description="Only names that begin so.")] = ""
+    cursor: Annotated[
+        str, Meta(max_length=63, description="Only names after this one: the last `next_cursor`.")
+    ] = ""
+    limit: (
+        Annotated[int, Meta(ge=1, le=2**31 - 1, description="At most so many. Default: all.")]
+        | msgspec.UnsetType
+    ) = msgspec.UNSET
+
+
 class Databases(Struct, frozen=True):
-    """The databases of the key's application."""
+    """The databases of the key's application, in ascending order. `next_cursor` is there only if
+    `limit` has left some out."""
 
     databases: list[str]
+    next_cursor: str | msgspec.UnsetType = msgspec.UNSET
 
 
 class Success(Struct, frozen=True):
@@ -367,6 +382,14 @@ def decode(body: bytes, kind: type[T]) -> T:
         return _decoder(kind).decode(body)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
         raise Refusal("bad-request", f"the body is not understood: {error}") from None
+
+
+def parameters(body: bytes, kind: type[T]) -> T:
+    """Decode the parameters of a GET, in which numbers are text too. Raises :class:`Refusal`."""
+    try:
+        return msgspec.json.decode(body, type=kind, strict=False)
+    except (msgspec.MsgspecError, UnicodeDecodeError) as error:
+        raise Refusal("bad-request", f"the parameters are not understood: {error}") from None
 
 
 @cache

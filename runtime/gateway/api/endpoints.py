@@ -288,8 +288,18 @@ class Endpoints:
         return await self.router.run(call, name, "writer", work)
 
     async def databases(self, call: Call) -> bytes:
-        names = await self.queues.names(call.app, call.deadline)
-        return orjson.dumps({"databases": sorted(filter(call.caller.opens, names))})
+        """Without a limit, all of them. The node's own cursor is never shown: it may be the name of
+        a database that the key does not open."""
+        body = bodies.parameters(call.body, bodies.Listing)
+        names, cursor = list[str](), body.cursor
+        while True:
+            page = await self.queues.names(call.app, body.prefix, cursor, call.deadline)
+            names += filter(call.caller.opens, page.names)
+            if body.limit is not msgspec.UNSET and len(names) > body.limit:
+                del names[body.limit :]
+                return orjson.dumps({"databases": names, "next_cursor": names[-1]})
+            if not (cursor := page.cursor):
+                return orjson.dumps({"databases": names})
 
     async def create(self, call: Call) -> bytes:
         """Succeeds once the database answers, also if it was there before."""

@@ -12,7 +12,7 @@ from typing import Any, Final
 
 import orjson
 
-from runtime.gateway.api.bodies import Problem
+from runtime.gateway.api.bodies import Listing, Problem
 from runtime.gateway.api.endpoint import Bounds, Endpoint, File, Page
 from runtime.gateway.api.tour import TOUR
 from runtime.gateway.calls import Call, public_path
@@ -129,6 +129,7 @@ def describe(endpoints: Sequence[Endpoint]) -> dict[str, Any]:
     types = {
         kind for each in endpoints for kind in (each.takes, each.gives) if kind is not None
     } | {Problem}
+    types.discard(Listing)  # its members are described as parameters
     ordered = sorted(types, key=lambda kind: kind.__name__)
     toured = sorted(endpoints, key=lambda each: list(TOUR).index(each.path))
     _refs, components = schema_components(ordered, ref_template=_REF)
@@ -182,7 +183,12 @@ def _operation(endpoint: Endpoint, method: str) -> dict[str, Any]:
 
 def _parameters(endpoint: Endpoint, method: str) -> list[dict[str, Any]]:
     parameters: list[dict[str, Any]] = []
-    if (method == "GET" and endpoint.takes is not None) or endpoint.file is File.IN:
+    if endpoint.takes is Listing:
+        from msgspec.json import schema
+
+        for name, described in schema(Listing)["$defs"]["Listing"]["properties"].items():
+            parameters.append({"name": name, "in": "query", "schema": described})
+    elif (method == "GET" and endpoint.takes is not None) or endpoint.file is File.IN:
         described = {"schema": {"type": "string"}, "example": TOUR[endpoint.path][1]["database"]}
         parameters.append({"name": "database", "in": "query", "required": True} | described)
     if endpoint.keyed:

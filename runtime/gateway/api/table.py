@@ -140,7 +140,7 @@ def endpoints_of(sql: Endpoints) -> tuple[Endpoint, ...]:
             "read",
             sql.databases,
             json,
-            None,
+            bodies.Listing,
             bodies.Databases,
             problems=("bad-request", "busy", "stopping", "query-timeout"),
         ),

@@ -155,10 +155,10 @@ class Queues:
             queue.waiters.discard(waiter)
             self._drop_if_over(key, queue)
 
-    async def names(self, app: str, deadline: float) -> tuple[str, ...]:
-        """Ask the node for the names of the application's databases. Raises :class:`Refusal`."""
-        request = self._next()
-        return await self._answer(ListNames(self._config.worker, request, app), deadline)
+    async def names(self, app: str, prefix: str, cursor: str, deadline: float) -> Names:
+        """Ask the node for a page of the application's databases. Raises :class:`Refusal`."""
+        question = ListNames(self._config.worker, self._next(), app, prefix, cursor)
+        return await self._answer(question, deadline)
 
     async def drop(self, app: str, name: str, deadline: float) -> None:
         """Have a database dropped. Raises :class:`Refusal`."""
@@ -245,7 +245,7 @@ class Queues:
         """Take in the node's answer to a :class:`ListNames`."""
         answer = self._direct.get(names.request)
         if answer is not None and not answer.done():
-            answer.set_result(names.names)
+            answer.set_result(names)
 
     def shut(self) -> None:
         """The node is gone: end every wait with a failure."""

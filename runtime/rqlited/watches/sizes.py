@@ -60,6 +60,8 @@ class SizeWatch:
         """Databases that had triggers when they were last asked."""
         self.sizes: dict[str, int] = {}
         """Incarnation → bytes. What was written last comes last."""
+        self._large: dict[str, int] = {}
+        """The part of ``sizes`` that is at the limit of a database."""
         self._apps: dict[str, str] = {}
         """Incarnation → application."""
         self._counts: dict[str, int] = {}
@@ -85,7 +87,7 @@ class SizeWatch:
         }
         self._measure_running(running)
         await self._measure_sleeping(running)
-        databases = _last(self._databases.full(self.sizes))
+        databases = _last(self._databases.full(self._large))
         applications = _last(self._applications.full(self._held))
         for key in await self._with_triggers(running, databases, applications):
             databases[key] = NOTHING
@@ -126,6 +128,8 @@ class SizeWatch:
         self._forget(key)
         self.sizes[key] = count
         self.total += count
+        if 0 < self._databases.most(key) <= count:
+            self._large[key] = count
         app = self._apps[key] = self._hosted[key].record.birth.app
         self._counts[key] = max(LEAST, count, self._file(key) // FREE)
         self._held[app] += self._counts[key]
@@ -141,6 +145,7 @@ class SizeWatch:
     def _forget(self, key: str) -> None:
         if key in self.sizes:
             self.total -= self.sizes.pop(key)
+            self._large.pop(key, None)
             self._held[self._apps.pop(key)] -= self._counts.pop(key)
 
     async def _with_triggers(
@@ -150,10 +155,11 @@ class SizeWatch:
         applications: Mapping[str, int],
     ) -> list[str]:
         """The databases in which deletes must not write anything any more, and triggers would."""
-        self._triggers &= self._hosted.keys()
+        self._triggers = {key for key in self._triggers if key in self._hosted}
         growing = [
             key
-            for key in {*running, *self._triggers} & self._hosted.keys()
+            for key in {*running, *self._triggers}
+            if key in self._hosted
             if databases.get(key) == TRIGGERED
             or applications.get(self._hosted[key].record.birth.app) == TRIGGERED
         ]

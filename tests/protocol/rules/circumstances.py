@@ -50,7 +50,7 @@ def recorded(**fields: Any) -> Change:
     def change(trial: Trial) -> None:
         (old,) = trial.state.records.values()
         new = trial.state.records[old.incarnation] = but(**fields)(trial, old)
-        trial.state.replicas.replace(old, new)
+        trial.state.catalog.put(new)
         if trial.state.hosted:
             trial.state.renew(trial.hosted, new)
 

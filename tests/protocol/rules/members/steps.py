@@ -125,7 +125,7 @@ def twin(trial: Trial, *members: str, **fields: Any) -> Hosted:
     birth = evolve(old.birth, incarnation=f"{'f' * 16}-{number}-00", name=f"twin{number}")
     listed = tuple(Member(one, f"h{one}", 7001) for one in members) or old.members
     record = state.records[birth.incarnation] = evolve(old, birth=birth, members=listed)
-    state.replicas.replace(None, record)
+    state.catalog.put(record)
     hosted = evolve(
         deepcopy(trial.hosted), record=record, voters=voters(birth.incarnation, listed), **fields
     )

@@ -1,0 +1,67 @@
+"""Encodes a large engine state in a forked child, so that the control loop does not wait for it.
+
+Encoding takes about 0.2 ms for each database. ``fork`` gives the child a consistent copy-on-write
+view of the state in a few milliseconds, as in Redis's ``BGSAVE``. The node has threads, so the
+child does nothing that needs a lock of theirs: it neither logs nor imports."""
+
+from __future__ import annotations
+
+import gc
+import os
+import signal
+import warnings
+from typing import Final, NoReturn
+
+from protocol import recording
+from protocol.node import Node
+
+_NICE: Final = 5
+
+
+class ForkedCheckpoint:
+    """The checkpoint of ``engine`` as it is now. The caller must get a :meth:`result` or call
+    :meth:`cancel`, which reap the child. Raises OSError if no child can be started."""
+
+    def __init__(self, engine: Node) -> None:
+        self._file = os.memfd_create("checkpoint")
+        try:
+            with warnings.catch_warnings(action="ignore", category=DeprecationWarning):
+                self._pid = os.fork()
+        except OSError:
+            os.close(self._file)
+            raise
+        if self._pid == 0:
+            _encode(engine, self._file)
+
+    def result(self, *, wait: bool = False) -> bytes | None:
+        """The packed checkpoint, or None while the child runs. Raises ChildProcessError if the
+        child failed."""
+        ended, status = os.waitpid(self._pid, 0 if wait else os.WNOHANG)
+        if not ended:
+            return None
+        with os.fdopen(self._file, "rb") as file:
+            if code := os.waitstatus_to_exitcode(status):
+                raise ChildProcessError(f"the process that encodes the state ended with {code}")
+            file.seek(0)
+            return file.read()
+
+    def cancel(self) -> None:
+        os.kill(self._pid, signal.SIGKILL)
+        os.waitpid(self._pid, 0)
+        os.close(self._file)
+
+
+def _encode(engine: Node, descriptor: int) -> NoReturn:
+    code = 1
+    try:
+        gc.disable()
+        signal.set_wakeup_fd(-1)
+        # If the node is killed, this child must not keep its ports or the lock of its directory.
+        os.closerange(0, descriptor)
+        os.closerange(descriptor + 1, os.sysconf("SC_OPEN_MAX"))
+        os.nice(_NICE)
+        with os.fdopen(descriptor, "wb") as file:
+            file.write(recording.packed(recording.checkpoint(engine)))
+        code = 0
+    finally:
+        os._exit(code)
