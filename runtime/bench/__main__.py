@@ -18,6 +18,7 @@ from rich.console import Console
 
 from protocol.limits import MEMBERS
 from runtime.bench import figures
+from runtime.bench.cycles import cycles
 from runtime.bench.figures import BenchFailed, Figure
 from runtime.bench.floor import FloorFailed
 from runtime.bench.heal import heal
@@ -84,6 +85,17 @@ def _parsed(arguments: Sequence[str] | None) -> Any:
         help="replicas, each on a node of its own (default: 1)",
     )
     command.set_defaults(run=_lifecycle, shown=("rf",), beside="raw rqlited")
+
+    command = commands.add_parser(
+        "cycles", help="CPU time and rate of wake-and-hibernate cycles, on three nodes"
+    )
+    command.add_argument(
+        "--databases", type=_at_least(1), default=100, help="how many (default: 100)"
+    )
+    command.add_argument(
+        "--rounds", type=_at_least(1), default=3, help="cycles of each database (default: 3)"
+    )
+    command.set_defaults(run=_cycles, shown=("databases", "rounds"), beside="")
 
     command = commands.add_parser("thousand", help="what databases cost that sleep, on three nodes")
     command.add_argument(
@@ -171,6 +183,10 @@ def _at_least(least: int) -> Callable[[str], int]:
 
 async def _lifecycle(directory: Path, given: Any, console: Console) -> list[Figure]:
     return await lifecycle(directory, given.runs, given.rf, console)
+
+
+async def _cycles(directory: Path, given: Any, console: Console) -> list[Figure]:
+    return await cycles(directory, given.databases, given.rounds, console)
 
 
 async def _thousand(directory: Path, given: Any, console: Console) -> list[Figure]:
