@@ -121,12 +121,14 @@ class Start:
 @frozen
 class Probe:
     """Ask a ready rqlited for its counters and indexes, after a strong read if ``strong``. → Probed
-    with the same ``token``, always."""
+    with the same ``token``, always. ``reads`` may limit it to the request counter, or to the status
+    (index, leader, voters and sizes); the other fields of the outcome are then zero."""
 
     incarnation: str
     run: int
     token: int
     strong: bool = False
+    reads: Literal["all", "counter", "status"] = "all"
 
 
 @frozen

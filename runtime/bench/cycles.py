@@ -72,7 +72,7 @@ async def cycles(directory: Path, databases: int, rounds: int, console: Console)
             rates[rounds // 2],
             "/s",
             objective=Objective(least=6),
-            note=f"{rates[0]:.1f} to {rates[-1]:.1f}, on {psutil.cpu_count()} cores; {rejected} writes rejected",
+            note=f"{rates[0]:.1f} to {rates[-1]:.1f}, with {rejected} writes rejected",
         ),
         Figure("cpu_per_cycle", cost.total() / databases, "ms", objective=Objective(most=350)),
         *(Figure(f"cpu_per_cycle_in_{part}", cost[part] / databases, "ms") for part in PARTS),

@@ -14,14 +14,20 @@ from typing import Any, cast
 
 import trio
 
+from runtime.machine import priority
 from runtime.machine.landlock import Confinement, restrict
 
 
 async def open_process(
-    confinement: Confinement, command: Sequence[str], **options: Any
+    confinement: Confinement | None,
+    command: Sequence[str],
+    *,
+    timer_slack: float = 0.0,
+    **options: Any,
 ) -> trio.Process:
-    """Like :func:`trio.lowlevel.open_process`, but the process is confined. ``options`` are those
-    of :class:`subprocess.Popen`, except that no pipes can be made. Not cancellable. Raises OSError,
+    """Like :func:`trio.lowlevel.open_process`, but the process is confined, unless ``confinement``
+    is None. Its timers may expire ``timer_slack`` seconds late. ``options`` are those of
+    :class:`subprocess.Popen`, except that no pipes can be made. Not cancellable. Raises OSError,
     also when the kernel refuses the confinement."""
     done = trio.Event()
     token = trio.lowlevel.current_trio_token()
@@ -29,7 +35,10 @@ async def open_process(
 
     def work() -> None:
         try:
-            restrict(confinement)
+            if confinement is not None:
+                restrict(confinement)
+            if timer_slack:
+                priority.set_timer_slack(timer_slack)
             outcome.append(cast("subprocess.Popen[bytes]", subprocess.Popen(command, **options)))
         except BaseException as error:  # noqa: BLE001  raised again below, in the task that asked
             outcome.append(error)

@@ -7,6 +7,7 @@ fall asleep, and the overload would last (F175). So the databases step back behi
 
 from __future__ import annotations
 
+import ctypes
 import os
 import sys
 from concurrent.futures import ThreadPoolExecutor
@@ -25,6 +26,14 @@ GREEDY: Final = 15
 PAUSE_S: Final = 0.11
 """Linux lets ordinary users change the value of a session only ten times a second."""
 _LAST: Final = 19
+_SET_TIMER_SLACK: Final = 29  # prctl
+
+
+def set_timer_slack(seconds: float) -> None:
+    """Let the kernel end sleeps and timeouts of this thread, and of processes that it starts, so
+    much later. Wake-ups by I/O or by another thread are not delayed. Does nothing outside Linux."""
+    if sys.platform == "linux":
+        ctypes.CDLL(None).prctl(_SET_TIMER_SLACK, ctypes.c_ulong(round(seconds * 1e9)))
 
 
 def step_back(pid: int, steps: int) -> None:

@@ -298,7 +298,7 @@ class Executor:
 
     async def _ask_rqlited(self, action: effects.Probe) -> None:
         seen = await self._supervisor.probe(
-            action.incarnation, strong=action.strong, timeout=PROBE_TIMEOUT
+            action.incarnation, strong=action.strong, timeout=PROBE_TIMEOUT, reads=action.reads
         )
         self._tell(
             inputs.Probed(
@@ -343,7 +343,9 @@ class Executor:
     async def _read_contents(self, action: effects.Contents) -> None:
         place = self._directories.instance(action.internal, action.incarnation)
         read = partial(contents.digest, place, place.temporary, thorough=action.thorough)
-        before = await self._supervisor.probe(action.incarnation, timeout=PROBE_TIMEOUT)
+        # The engine has just probed. The index only grows, so if it is still the same afterwards,
+        # nothing was applied during the read.
+        before = self._supervisor.last_index(action.incarnation)
         digest, detail = b"", before.error
         if before.ok:
             try:
@@ -353,7 +355,9 @@ class Executor:
             except (contents.Unreadable, OSError) as error:
                 detail = str(error)
                 log.warning("copy not compared", database=action.internal, because=detail)
-            after = await self._supervisor.probe(action.incarnation, timeout=PROBE_TIMEOUT)
+            after = await self._supervisor.probe(
+                action.incarnation, timeout=PROBE_TIMEOUT, reads="status"
+            )
             if digest and (not after.ok or after.applied_index != before.applied_index):
                 digest, detail = b"", "something was written meanwhile"
         who = (action.incarnation, action.run, action.thorough)

@@ -14,6 +14,7 @@ import hashlib
 import hmac
 import json
 from base64 import b64encode
+from contextlib import suppress
 from typing import Final
 
 from runtime.machine.directories import Instance, write_whole
@@ -32,7 +33,12 @@ def admit(place: Instance) -> str:
     of the password. Returns the password. Raises OSError."""
     password = password_of(place)
     users = [{"username": USER, "password": password, "perms": ["all"]}]
-    write_whole(place.users, json.dumps(users).encode(), private=True)
+    text = json.dumps(users).encode()
+    with suppress(FileNotFoundError):
+        # Replacing a file makes ext4 flush it, at every wake.
+        if place.users.read_bytes() == text and not place.users.stat().st_mode & 0o077:
+            return password
+    write_whole(place.users, text, private=True)
     return password
 
 

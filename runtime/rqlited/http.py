@@ -15,7 +15,7 @@ from types import TracebackType
 from typing import Any, Final, Literal, cast
 from urllib.parse import quote
 
-import h11
+import httptools
 import trio
 from attrs import frozen
 
@@ -85,6 +85,21 @@ class Store:
     def voters(self) -> tuple[str, ...]:
         """The voters' node ids, sorted."""
         return tuple(sorted(self.addresses))
+
+
+class _Response:
+    """Collects one response from the parser's callbacks."""
+
+    def __init__(self) -> None:
+        self.parser = httptools.HttpResponseParser(self)
+        self.body = bytearray()
+        self.complete = self.keep_alive = False
+
+    def on_body(self, body: bytes) -> None:
+        self.body += body
+
+    def on_message_complete(self) -> None:
+        self.complete, self.keep_alive = True, self.parser.should_keep_alive()
 
 
 class RqliteHttp:
@@ -218,7 +233,8 @@ class RqliteHttp:
             OSError,
             trio.BrokenResourceError,
             trio.ClosedResourceError,
-            h11.RemoteProtocolError,
+            httptools.HttpParserError,
+            httptools.HttpParserUpgrade,
         ) as error:
             raise RqliteError(
                 f"{method} {target.partition('?')[0]}: {error!r}", heard=False
@@ -241,48 +257,31 @@ class RqliteHttp:
         self, stream: trio.SocketStream, method: str, target: str, body: bytes, *, kept: bool
     ) -> Reply | None:
         """Returns None if a kept connection was dead before any byte of an answer came."""
-        machine = h11.Connection(h11.CLIENT)
-        reusable = False
+        head = (
+            f"{method} {target} HTTP/1.1\r\nHost: {self._host}:{self._port}\r\n"
+            f"Content-Type: application/json\r\nContent-Length: {len(body)}\r\n"
+            f"Authorization: {authorization(self.password)}\r\n\r\n"
+        )
+        response, begun, reusable = _Response(), False, False
         try:
-            head = h11.Request(
-                method=method,
-                target=target,
-                headers=[
-                    ("Host", f"{self._host}:{self._port}"),
-                    ("Content-Type", "application/json"),
-                    ("Content-Length", str(len(body))),
-                    ("Authorization", authorization(self.password)),
-                ],
-            )
-            data = (machine.send(head) or b"") + (machine.send(h11.Data(data=body)) or b"")
-            data += machine.send(h11.EndOfMessage()) or b""
-            status = 0
-            received = bytearray()
-            try:
-                await stream.send_all(data)
-                while True:
-                    event = machine.next_event()
-                    if event is h11.NEED_DATA:
-                        chunk = await stream.receive_some(_CHUNK)
-                        if not chunk and not status and kept:
-                            return None
-                        machine.receive_data(chunk)
-                    elif isinstance(event, h11.Response):
-                        status = event.status_code
-                    elif isinstance(event, h11.Data):
-                        received += event.data
-                        if len(received) > _BODY:
-                            raise RqliteError(
-                                f"answer to {method} {target[:60]} is longer than {_BODY} bytes"
-                            )
-                    elif isinstance(event, h11.EndOfMessage):
-                        break
-            except trio.BrokenResourceError:
-                if kept and not status:
-                    return None
-                raise
-            reusable = machine.our_state is h11.DONE and machine.their_state is h11.DONE
-            return Reply(status, bytes(received))
+            await stream.send_all(head.encode() + body)
+            while not response.complete:
+                chunk = await stream.receive_some(_CHUNK)
+                if not chunk:
+                    raise trio.BrokenResourceError("rqlited closed the connection")
+                begun = True
+                response.parser.feed_data(chunk)
+                if len(response.body) > _BODY:
+                    raise RqliteError(
+                        f"answer to {method} {target[:60]} is longer than {_BODY} bytes"
+                    )
+        except trio.BrokenResourceError:
+            if kept and not begun:
+                return None
+            raise
+        else:
+            reusable = response.keep_alive
+            return Reply(response.parser.get_status_code(), bytes(response.body))
         finally:
             if reusable and len(self._idle) < _IDLE:
                 self._idle.append(stream)

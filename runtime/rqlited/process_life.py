@@ -20,7 +20,6 @@ import os
 import subprocess
 from collections.abc import Callable, Mapping
 from contextlib import ExitStack
-from functools import partial
 from typing import Final
 
 import trio
@@ -69,6 +68,11 @@ _LAST_LINES: Final = 0.5
 LEADS: Final = "is now Leader"
 """rqlited writes this about itself and about another leader, as soon as it knows it."""
 _JOINED: Final = b"successfully joined cluster"
+
+TIMER_SLACK: Final = 0.001
+"""Seconds by which rqlited's timers may be late. After each wake-up of a Go program, its monitor
+thread polls every 20 µs. With the default slack of 50 µs that takes a quarter of all the CPU time
+of a mostly idle rqlited. Raft's shortest timer is 50 ms."""
 
 LONGER: Final = 4
 """At this multiple of a long log a snapshot is taken in any case, even if it may make a missing
@@ -208,11 +212,10 @@ async def _spawn(run: Run, conditions: Conditions) -> trio.lowlevel.FdStream:
     try:
         # Shielded: otherwise a process could be created that this code never learns of.
         with trio.CancelScope(shield=True):
-            opening = trio.lowlevel.open_process
-            if conditions.confine:
-                opening = partial(confined_start.open_process, confinement(binary, place, spec))
-            run.process = process = await opening(
+            run.process = process = await confined_start.open_process(
+                confinement(binary, place, spec) if conditions.confine else None,
                 arguments(binary, spec, timers, place.rqlite, place, left),
+                timer_slack=TIMER_SLACK,
                 stdin=reading,
                 stdout=subprocess.DEVNULL,
                 stderr=writing,

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import math
 from collections import deque
-from typing import Final
+from typing import Final, Literal
 
 import trio
 from attrs import define, field
@@ -20,6 +20,8 @@ from runtime.rqlited.http import RqliteError, RqliteHttp
 from runtime.rqlited.outcomes import Probe, Snapshot
 from runtime.rqlited.preparation import StartSpec
 from runtime.rqlited.snapshot_files import whole_next
+
+Reads = Literal["all", "counter", "status"]
 
 _LINES: Final = 40
 _TRIGGERS: Final = "SELECT 1 FROM sqlite_schema WHERE type = 'trigger' LIMIT 1"
@@ -56,6 +58,8 @@ class Run:
     probing: trio.Lock = field(factory=trio.Lock)
     """One probe at a time: otherwise the read of one would look like traffic to another."""
     snapping: trio.Lock = field(factory=trio.Lock)
+    applied: int | None = None
+    """The applied index that the last probe of its status saw."""
     refused: int = 0
     """Statements that SQLite had refused by the last snapshot."""
     logged: int = 0
@@ -71,8 +75,8 @@ class Run:
             raise
         self.own += 1
 
-    async def probe(self, *, strong: bool, within: float) -> Probe:
-        """Read counters and indexes, after a strong read if asked."""
+    async def probe(self, *, strong: bool, within: float, reads: Reads = "all") -> Probe:
+        """Read the request counter, the status, or both, after a strong read if asked."""
         deadline = trio.current_time() + within
         try:
             with trio.fail_at(deadline):
@@ -80,14 +84,19 @@ class Run:
             try:
                 if strong:
                     await self.strong_read(_left(deadline))
-                store = await self.http.store(_left(deadline))
-                counted = await self.http.requests_counted(_left(deadline))
+                store = None if reads == "counter" else await self.http.store(_left(deadline))
+                counted = self.own
+                if reads != "status":
+                    counted = await self.http.requests_counted(_left(deadline))
             finally:
                 self.probing.release()
         except trio.TooSlowError:
             return Probe(ok=False, error=f"an earlier probe still waits after {within:g} s")
         except RqliteError as error:
             return Probe(ok=False, error=str(error))
+        if store is None:
+            return Probe(True, counted - self.own)
+        self.applied = store.fsm_index
         size = self.place.bytes_to_copy
         return Probe(True, counted - self.own, store.fsm_index, store.leads, store.voters, "", size)
 

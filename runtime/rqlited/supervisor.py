@@ -22,7 +22,7 @@ from runtime.rqlited.outcomes import Probe, Ready, Snapshot
 from runtime.rqlited.preparation import LOOPBACK, StartSpec, Timers
 from runtime.rqlited.process_life import Conditions
 from runtime.rqlited.relay import Relay
-from runtime.rqlited.running import Run
+from runtime.rqlited.running import Reads, Run
 from runtime.rqlited.tls import Fetch
 from runtime.rqlited.voters import Removal, remove
 
@@ -115,13 +115,27 @@ class Supervisor:
         if one is not None and one.spec.run == run:
             one.kill()
 
-    async def probe(self, incarnation: str, *, strong: bool = False, timeout: float = 2.0) -> Probe:  # noqa: ASYNC109 (the outcome is a value, not a cancellation)
+    async def probe(
+        self,
+        incarnation: str,
+        *,
+        strong: bool = False,
+        timeout: float = 2.0,  # noqa: ASYNC109 (the outcome is a value, not a cancellation)
+        reads: Reads = "all",
+    ) -> Probe:
         """Read counters and indexes of a running rqlited, after a strong read if asked. All of it
         may take ``timeout`` seconds."""
         one = self._runs.get(incarnation)
         if one is None or one.process is None:
             return Probe(ok=False, error="not running")
-        return await one.probe(strong=strong, within=timeout)
+        return await one.probe(strong=strong, within=timeout, reads=reads)
+
+    def last_index(self, incarnation: str) -> Probe:
+        """The applied index that the last probe saw, without a new request."""
+        one = self._runs.get(incarnation)
+        if one is None or one.applied is None:
+            return Probe(ok=False, error="not running, or not probed yet")
+        return Probe(ok=True, applied_index=one.applied)
 
     async def remove_voters(
         self, incarnation: str, node_ids: tuple[str, ...], within: float

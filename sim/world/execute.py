@@ -149,8 +149,11 @@ class Executor:
         self._probes.discard(action.token)
         who = (action.incarnation, action.run, action.token)
         if outcome == "ok" and rqlited is not None:
-            seen = (rqlited.counter, rqlited.applied, rqlited.leader, rqlited.voters)
-            self._feed(inputs.Probed, *who, True, *seen)
+            counter = 0 if action.reads == "status" else rqlited.counter
+            seen = (rqlited.applied, rqlited.leader, rqlited.voters)
+            if action.reads == "counter":
+                seen = (0, False, ())
+            self._feed(inputs.Probed, *who, True, counter, *seen)
         else:
             self._feed(inputs.Probed, *who, False, 0, 0, False, (), outcome)
 

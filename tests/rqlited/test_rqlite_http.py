@@ -78,7 +78,7 @@ def test_every_place_of_an_error_is_looked_at() -> None:
     ("said", "text"),
     [
         (b"", "no answer to GET /status within 0.2 s"),
-        (b"not http\r\n\r\n", "RemoteProtocolError"),
+        (b"not http\r\n\r\n", "HttpParserError"),
         (b"HTTP/1.1 200 OK\r\nContent-Length: 99\r\n\r\n{", "no answer"),
         (b"HTTP/1.1 200 OK\r\nContent-Length: 5000000\r\n\r\n" + b"x" * 5000000, "longer than"),
         (b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{}", "not as expected"),

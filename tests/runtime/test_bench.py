@@ -184,3 +184,14 @@ async def test_R44_R63_databases_have_their_copies_again_after_a_machine_is_gone
     assert figures["third_copy_of_one_awake"]["beside"] > 0
     assert figures["copies_of_all_that_sleep"]["value"] > 0
     assert figures["wake_meanwhile"]["ratio"] > 0
+
+
+@pytest.mark.real
+@pytest.mark.long
+async def test_the_cpu_time_of_a_cycle_is_split_by_process(tmp_path: Path) -> None:
+    code, report = await bench(tmp_path, "cycles", "--databases", "4", "--rounds", "1")
+    figures = {name: one["value"] for name, one in report["figures"].items()}
+    parts = [figures[f"cpu_per_cycle_in_{part}"] for part in ("nodes", "workers", "rqlited")]
+    assert code == 0
+    assert min(*parts, figures["cycles_per_second"]) > 0
+    assert figures["cpu_per_cycle"] == pytest.approx(sum(parts))
