@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Iterator
-from itertools import pairwise
+from itertools import chain, pairwise
 
 from attrs import Factory, define
 
@@ -34,11 +34,10 @@ class Context:
             at + 1 < len(runs) and runs[at + 1][0] == dot.n
         )
 
-    def add(self, dot: Dot) -> Seen | None:
-        """Add one dot. Returns the row that must be made durable, or None when the dot was seen
-        before."""
+    def add(self, dot: Dot) -> bool:
+        """Add one dot. Returns whether it is new: then its store's :meth:`row` must be written."""
         if dot in self:
-            return None
+            return False
         runs = self._runs.setdefault(dot.store, [])
         at = bisect_right(runs, (dot.n, dot.n))
         first = last = dot.n
@@ -48,13 +47,13 @@ class Context:
         if at < len(runs) and runs[at][0] == dot.n + 1:
             last, after = runs[at][1], at + 1
         runs[before:after] = [(first, last)]
-        return self.row(dot.store)
+        return True
 
     def row(self, store: str) -> Seen:
         runs = self._runs.get(store, [])
         if runs and runs[0][0] == 1:
-            return Seen(store, runs[0][1], tuple(n for run in runs[1:] for n in run))
-        return Seen(store, 0, tuple(n for run in runs for n in run))
+            return Seen(store, runs[0][1], tuple(chain.from_iterable(runs[1:])))
+        return Seen(store, 0, tuple(chain.from_iterable(runs)))
 
     def load(self, row: Seen) -> None:
         """Take over what an earlier process had seen of one store id. Raises ValueError when the

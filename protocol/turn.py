@@ -12,13 +12,13 @@ from collections import deque
 from typing import Any
 
 from protocol.effects import NOTHING, Action, Answer, Decision, Effects, Problem, Send, Write
+from protocol.ids import Dot
 from protocol.limits import DETAIL
 from protocol.notes import Decided
 from protocol.state import Hosted, State
 from protocol.wire import codec
 from protocol.wire.messages import Message, RecordNews
 from protocol.wire.records import Record
-from protocol.wire.rows import Seen
 
 PROMISES = ("promise/", "name/", "withdrawn/")
 """Rows on which other nodes rely. A step that writes one of them raises the store's count of
@@ -36,6 +36,7 @@ class Turn:
         "me",
         "now",
         "promised",
+        "seen",
         "sends",
         "state",
         "writes",
@@ -53,8 +54,11 @@ class Turn:
         self.decisions: list[Decision] = []
         self.inbox: deque[Message] = deque()
         self.promised = False
+        self.seen: tuple[str, ...] = ()
 
     def effects(self) -> Effects:
+        for store in self.seen:
+            self.write(f"seen/{store}", self.state.context.row(store))
         if self.promised:
             self.state.promised += 1
             self.write_identity()
@@ -86,9 +90,11 @@ class Turn:
     def erase(self, key: str) -> None:
         self.writes.append(Write(key, None))
 
-    def write_seen(self, row: Seen | None) -> None:
-        if row is not None:
-            self.write(f"seen/{row.store}", row)
+    def see(self, dot: Dot) -> None:
+        """Add a dot to the causal context, durably. Its row is written once, at the end of the
+        step: while a node joins, that row has thousands of gaps."""
+        if self.state.context.add(dot) and dot.store not in self.seen:
+            self.seen += (dot.store,)
 
     # Actions, messages and decisions.
 

@@ -33,7 +33,7 @@ def merge(turn: Turn, record: Record) -> Record | None:
     if known is None:
         if dropped(state, incarnation):
             return None
-        turn.write_seen(state.context.add(record.birth.dot))
+        turn.see(record.birth.dot)
         state.dots.setdefault(record.birth.dot, []).append(incarnation)
         state.by_name.setdefault(record.birth.internal, []).append(incarnation)
         merged = record
@@ -89,7 +89,7 @@ def drop(turn: Turn, incarnation: str) -> Record | None:
     """Delete a record but keep its dot: from now on the incarnation is seen and absent. Returns the
     record, or None when there was none."""
     state = turn.state
-    turn.write_seen(state.context.add(dot_of(incarnation)))
+    turn.see(dot_of(incarnation))
     record = state.records.pop(incarnation, None)
     if record is None:
         return None

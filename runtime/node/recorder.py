@@ -53,6 +53,8 @@ PAUSE: Final = 60_000_000
 INLINE: Final = 200
 """A state with at most so many records, names and keys is encoded in the control loop. That takes
 about as long as a fork."""
+SLICE: Final = 1 << 20
+"""Bytes of waiting steps that are framed in one turn of the loop."""
 
 log = structlog.stdlib.get_logger("recorder")
 
@@ -139,11 +141,12 @@ class Ring:
 
 @define
 class _NextSegment:
-    """A segment whose checkpoint is still being encoded, and the payloads of its steps so far."""
+    """A segment whose checkpoint is being encoded, and the payloads of the steps that wait for it.
+    ``checkpoint`` is None once it is written, and only these steps are left."""
 
     header: recording.Header
-    checkpoint: ForkedCheckpoint
-    steps: list[bytes] = Factory(list[bytes])
+    checkpoint: ForkedCheckpoint | None
+    steps: deque[bytes] = Factory(deque[bytes])
     size: int = 0
 
 
@@ -194,6 +197,7 @@ class Recorder:
         finally:
             self._finish_checkpoint()
             self._cancel_checkpoint()
+            self._release(WAITING)
             self._give()
             with trio.move_on_after(LAST_FLUSH, shield=True) as patience:
                 await trio.to_thread.run_sync(self._ring.drain, abandon_on_cancel=True)
@@ -234,12 +238,16 @@ class Recorder:
     def flush(self) -> None:
         """Write everything now, however long the disk takes."""
         self._finish_checkpoint(wait=True)
+        self._release(WAITING)
         self._give()
         self._ring.drain()
 
     async def _now_and_then(self) -> None:
         while True:
             self._finish_checkpoint()
+            while self._release(SLICE):
+                self._give()
+                await trio.lowlevel.checkpoint()
             self._give()
             await trio.to_thread.run_sync(self._ring.drain, abandon_on_cancel=True)
             await trio.sleep(FLUSH_EVERY)
@@ -260,31 +268,41 @@ class Recorder:
             self._stop(f"no process can be started to encode the state: {error}")
 
     def _finish_checkpoint(self, *, wait: bool = False) -> None:
-        if (segment := self._next) is None:
+        if (segment := self._next) is None or segment.checkpoint is None:
             return
         try:
             state = segment.checkpoint.result(wait=wait)
         except OSError as error:
-            self._release(segment)
+            segment.checkpoint = None
+            self._release(WAITING)
             self._give()
             self._stop(str(error))
             return
         if state is not None:
-            self._next = None
+            segment.checkpoint = None
             self._open(segment.header, state)
-            self._release(segment)
 
     def _cancel_checkpoint(self) -> None:
-        if (segment := self._next) is not None:
-            segment.checkpoint.cancel()
-            self._release(segment)
+        if self._next is not None and self._next.checkpoint is not None:
+            self._next.checkpoint.cancel()
+            self._next.checkpoint = None
 
-    def _release(self, segment: _NextSegment) -> None:
-        """Add the steps that waited to the current segment, if there is one."""
-        self._next = None
-        lost = sum(not self._add(step) for step in segment.steps)
-        self.steps -= lost
-        self.left_out += lost
+    def _release(self, most: int) -> bool:
+        """Add about ``most`` bytes of the steps that waited to the current segment, if there is
+        one. Returns whether it should be called again."""
+        while (segment := self._next) is not None and segment.checkpoint is None:
+            if not segment.steps:
+                self._next = None
+            elif most < 0:
+                return True
+            else:
+                step = segment.steps.popleft()
+                segment.size -= len(step)
+                most -= len(step)
+                if self._writer is None or not self._append(self._writer.frame(step)):
+                    self.steps -= 1
+                    self.left_out += 1
+        return False
 
     def _open(self, header: recording.Header, state: bytes) -> None:
         self._give()
@@ -304,12 +322,12 @@ class Recorder:
         """Whether the step will be written, if the disk allows it."""
         if self._next is None:
             return self._writer is not None and self._append(self._writer.frame(step))
-        self._next.steps.append(step)
         self._next.size += len(step)
         if self._next.size > min(WAITING, self._most // 2):
             self._give()
             self._stop(f"{self._next.size} bytes wait for a checkpoint")
             return False
+        self._next.steps.append(step)
         return True
 
     def _append(self, data: bytes) -> bool:
@@ -333,8 +351,10 @@ class Recorder:
     def _stop(self, because: str) -> None:
         """Leave out steps for a while, then begin a new segment."""
         log.warning("flight recorder pauses", because=because, seconds=PAUSE // 1_000_000)
+        self._cancel_checkpoint()
         if self._next is not None:
-            self._next.checkpoint.cancel()
+            self.steps -= len(self._next.steps)
+            self.left_out += len(self._next.steps)
             self._next = None
         self._queued -= sum(len(data) for data in self._queue)
         self._queue.clear()

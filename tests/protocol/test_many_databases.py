@@ -203,6 +203,13 @@ def test_P61_a_new_node_fetches_each_record_once_however_long_that_takes(
     assert counts["round"] == ROUND
 
 
+def test_P20_one_step_writes_the_seen_row_of_a_store_once() -> None:
+    records = tuple(numbered(number, "234") for number in (6, 2, 4))
+    writes = Bench().gets(ms.SyncRecords(0, 0, records, (), ())).effects.writes
+    seen = [codec.decode_row(one.value or b"") for one in writes if one.key == "seen/s9"]
+    assert seen == [rows.Seen("s9", 0, (3, 3, 5, 5, 7, 7))]
+
+
 def test_P61_a_lost_message_costs_one_round(world: Several) -> None:
     lost = list[Any]()
 

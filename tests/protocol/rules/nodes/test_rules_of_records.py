@@ -136,7 +136,8 @@ def test_P20_F26_a_drop_outlives_the_process_whether_the_record_came_before_it_o
 def test_P20_exactly_the_births_that_were_seen_are_stored_in_whatever_order() -> None:
     for seen in permutations(range(1, 7), 4):
         context, restored = Context(), Context()
-        *_, row = (context.add(Dot("s", n)) for n in seen)
+        assert all(context.add(Dot("s", n)) for n in seen)
+        row = context.row("s")
         restored.load(row)
         assert {n for n in range(1, 8) if Dot("s", n) in restored} == {*seen}
 
