@@ -11,11 +11,13 @@ from __future__ import annotations
 
 from typing import Final
 
-from protocol.cluster import directory, membership, promises, rollback, standing
+from attrs import evolve
+
+from protocol.cluster import directory, directory_sync, membership, promises, rollback, standing
 from protocol.ids import Peer
 from protocol.lifecycle import creation, forsaken, serving, sleep, wake
 from protocol.turn import Turn
-from protocol.wire.messages import CreateRequest, StandingAsk
+from protocol.wire.messages import CreateRequest, StandingAsk, SyncDone
 from sim.safeguards.birth_switches import as_asked
 from sim.safeguards.dropping import DROPPING_BENEATH
 from sim.safeguards.rebuilding import REBUILDING_BENEATH
@@ -71,6 +73,16 @@ BENEATH: Final[tuple[Safeguard, ...]] = (
         "P61",
         "who was answered is not taken to have joined",
         replaced(membership, "may_join", nothing),
+    ),
+    Safeguard(
+        "P61",
+        "the first round counts as the whole directory",
+        handled_by(
+            SyncDone,
+            lambda turn, sender, done: directory_sync.on_sync_done(
+                turn, sender, evolve(done, rest=None)
+            ),
+        ),
     ),
     Safeguard(
         "P32",

@@ -31,6 +31,7 @@ from tests.protocol import (
     test_leftovers,
     test_lifecycle,
     test_maintenance,
+    test_many_databases,
     test_names,
     test_promises,
     test_quarantine,
@@ -231,6 +232,9 @@ PROOFS: Final[dict[str, Callable[[], None]]] = {
     ),
     "P61 who was answered is not taken to have joined": (
         test_births.test_F104_P61_who_joins_counts_those_that_may_have_joined_and_were_not_heard_to_say_so
+    ),
+    "P61 the first round counts as the whole directory": (
+        test_many_databases.test_P61_a_directory_counts_after_its_last_round_and_only_whole_stores_move_the_cursor
     ),
     "P12 what was decided of a birth is decided anew": (
         test_fate.test_P12_a_drop_that_nobody_has_heard_of_is_carried_on

@@ -116,7 +116,10 @@ def test_F20_repetition_writes_nothing() -> None:
     writes = len(here.writes)
     directory.merge(here, record)
     assert len(here.writes) == writes
-    assert {write.key for write in here.writes} == {"seen/aa", f"record/{BIRTH.incarnation}"}
+    assert {write.key for write in here.effects().writes} == {
+        "seen/aa",
+        f"record/{BIRTH.incarnation}",
+    }
     assert all(isinstance(write, effects.Write) for write in here.writes)
 
 
