@@ -76,7 +76,7 @@ rqlite:
   binary: ""                    # else $TORPOR_RQLITED, else rqlited on PATH, else the one that `make` installed
   allow_untested: false         # true: run another rqlite 8 than the tested 8.26.8
   confine: auto                 # each to its own directories, by Landlock; require: not without it; off
-  heartbeat_timeout: 250ms      # shorter: a faster wake, more CPU while idle
+  heartbeat_timeout: 1s         # shorter: a faster failover, more CPU while idle
   stop_timeout: 5s              # from SIGTERM to SIGKILL
   max_memory: 2GiB              # of one rqlited: one that takes more is ended, and starts again
 

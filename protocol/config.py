@@ -40,6 +40,8 @@ class Config:
     stop_timeout: int = 5 * limits.SECOND
     """The time from SIGTERM to SIGKILL."""
     wake_deadline: int = limits.WAKE_DEADLINE
+    leader_lease: int = 400 * limits.MILLISECOND
+    """A Raft leader steps down when it has not reached a majority for this long."""
     addresses: tuple[str, ...] = ()
     """How others reach this node. Its heartbeats carry this, ``gateway`` and ``fingerprint``."""
     gateway: str = ""

@@ -132,6 +132,27 @@ class Probe:
 
 
 @frozen
+class Campaign:
+    """Send Raft's ``TimeoutNow`` to this rqlited, so that it starts an election. Nothing is sent
+    after ``deadline`` (µs, the clock of the inputs), or once it has learnt of a new leader."""
+
+    incarnation: str
+    run: int
+    deadline: int
+
+
+@frozen
+class CheckLeader:
+    """Try to reach the member at this Raft address, for as long as a leader's lease lasts. →
+    LeaderChecked with the same ``token``, always."""
+
+    incarnation: str
+    run: int
+    token: int
+    address: str
+
+
+@frozen
 class RemoveVoters:
     """Take these node ids out of the Raft configuration, then make a strong read. → VotersRemoved
     with the same ``epoch``, always. A member that copies there without a vote leaves it under all
@@ -326,6 +347,8 @@ Action = (
     | ReleasePorts
     | Start
     | Probe
+    | Campaign
+    | CheckLeader
     | RemoveVoters
     | Snapshot
     | Contents

@@ -330,6 +330,35 @@ class InstanceReady:
 
 
 @frozen
+class LeaderChanged:
+    """An rqlited has reported the node id of its leader. Empty: it knows none. That also comes when
+    Raft has just started in it."""
+
+    now: int
+    incarnation: str
+    run: int
+    leader: str
+
+
+@frozen
+class LeaderSuspected:
+    """A query of this database has been waiting for a while, or has found no leader."""
+
+    now: int
+    incarnation: str
+
+
+@frozen
+class LeaderChecked:
+    """The outcome of :class:`protocol.effects.CheckLeader`."""
+
+    now: int
+    incarnation: str
+    token: int
+    reachable: bool
+
+
+@frozen
 class InstanceExited:
     """The runtime has observed the end of a run. Exactly one comes for each
     :class:`protocol.effects.Start`, whatever happened, even when the process could not be
@@ -434,6 +463,9 @@ Input = (
     | PortsRefused
     | InstanceReady
     | InstanceExited
+    | LeaderChanged
+    | LeaderSuspected
+    | LeaderChecked
     | Probed
     | Snapshotted
     | ContentsRead
@@ -455,6 +487,9 @@ __all__ = [
     "Input",
     "InstanceExited",
     "InstanceReady",
+    "LeaderChanged",
+    "LeaderChecked",
+    "LeaderSuspected",
     "PeerConnected",
     "PortsRefused",
     "PortsReserved",

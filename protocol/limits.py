@@ -117,6 +117,13 @@ PROMISE_WINDOW: Final = 2 * SECOND
 PROMISE_DOUBLES: Final = 2
 """How often this time may double."""
 
+# Elections.
+PRE_VOTE_WINDOW: Final = 300 * MILLISECOND
+"""How long a member supports one candidate. The election itself has to fit in too."""
+PRE_VOTE_ROUNDS: Final = 4
+"""How often a member without a leader asks. By then Raft's timer has made it a candidate, and a
+candidate ignores ``TimeoutNow``."""
+
 # Reads of sleeping databases.
 CURRENT_PATIENCE: Final = 500 * MILLISECOND
 """A client that wants the newest rows waits so long for the members' answers, before its database

@@ -16,9 +16,16 @@ Range = tuple[int, int]
 # rqlited.
 PROCESS_UP: Final[Range] = (30 * MILLISECOND, 50 * MILLISECOND)
 """From exec until HTTP and Raft are bound (/readyz?noleader: 37-46 ms)."""
-HEARTBEAT: Final = 250 * MILLISECOND
-"""-raft-timeout, unless a scenario sets another one. An election takes between one and two of
-them."""
+HEARTBEAT: Final = 1 * SECOND
+"""-raft-timeout, unless a scenario sets another one. Raft's own timer starts an election after one
+to two of them."""
+HANDSHAKE: Final[Range] = (2 * MILLISECOND, 6 * MILLISECOND)
+"""A TLS connection to a Raft port."""
+ELECTION: Final[Range] = (5 * MILLISECOND, 15 * MILLISECOND)
+"""From ``TimeoutNow`` until the votes are synced and counted."""
+SUSPECT_AFTER: Final = 100 * MILLISECOND
+SUSPECT_EVERY: Final = 500 * MILLISECOND
+"""A gateway reports a query that has waited so long for a leader, at most so often."""
 REPLAY: Final[Range] = (1 * MILLISECOND, 8 * MILLISECOND)
 """From a known leader until the log is applied. Until then a weak read sees only the last
 snapshot."""
@@ -38,9 +45,12 @@ SYNC_COPY: Final = 20 * MILLISECOND
 """The fsync of a small database's file after a clean stop. An estimate."""
 READY_POLL: Final[Range] = (1 * MILLISECOND, 10 * MILLISECOND)
 """From the moment when rqlited serves requests until the supervisor's next look notices it."""
-JOIN_INTERVAL: Final[Range] = (200 * MILLISECOND, 200 * MILLISECOND)
-JOIN_ATTEMPTS: Final = 50
-"""-join-interval and -join-attempts. A process that has used up its attempts ends."""
+JOIN_INTERVAL: Final[Range] = (10 * MILLISECOND, 15 * MILLISECOND)
+JOIN_SLOWLY: Final[Range] = (200 * MILLISECOND, 200 * MILLISECOND)
+JOIN_QUICK_ATTEMPTS: Final = 10
+JOIN_ATTEMPTS: Final = 60
+"""-join-interval, and the attempts of ten seconds. To save events, the model tries less often after
+the first ones. A process that has used up its attempts ends."""
 RAFT_RETRY: Final = 50 * MILLISECOND
 """A leader without a quorum keeps its requests until it is no longer the leader. It checks that so
 often."""
@@ -128,3 +138,8 @@ ROUTE_TTL: Final = 5 * SECOND
 again."""
 CONNECT: Final[Range] = (20 * MILLISECOND, 200 * MILLISECOND)
 """From the start of a node, or the repair of a link, until the connection is there."""
+
+
+def leader_lease(heartbeat: int) -> int:
+    """-raft-leader-lease-timeout for this -raft-timeout, as a real node sets it."""
+    return min(heartbeat, max(250 * MILLISECOND, heartbeat * 2 // 5))

@@ -263,9 +263,8 @@ def _close(turn: Turn, creation: Creation) -> None:
         kind: Problem = "insufficient-nodes"
         if known >= creation.replication_factor:
             short = {one.shortage for one in creation.answers.values() if one.refusal}
-            kind = next(
-                (one for one in ("busy", "max-databases", "no-ports") if one in short), kind
-            )
+            for one in ("no-ports", "max-databases", "busy"):  # the one that ends soonest wins
+                kind = one if one in short else kind
         _fall_short(turn, creation, kind, detail)
         return
     else:

@@ -130,3 +130,25 @@ class ReplacementOffer:
     incarnation: str
     host: str
     room: int
+
+
+@frozen
+class PreVoteRequest:
+    """Direct, to all members: the sender would start a Raft election. ``token`` identifies this
+    round. ``leader``: the member that it follows and suspects, or empty if it knows none."""
+
+    incarnation: str
+    token: int
+    leader: str = ""
+
+
+@frozen
+class PreVoteResponse:
+    """Direct, in answer to a :class:`PreVoteRequest`: the sender does not lead. ``votes``: its
+    rqlited is running. ``leader``: the member that it follows, or empty if it knows none or cannot
+    reach it."""
+
+    incarnation: str
+    token: int
+    votes: bool
+    leader: str = ""

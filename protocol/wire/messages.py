@@ -26,6 +26,8 @@ from protocol.wire.member_messages import (
     CurrentAsk,
     JoinOrder,
     MembersStored,
+    PreVoteRequest,
+    PreVoteResponse,
     RebuildAsk,
     ReplacementNeeded,
     ReplacementOffer,
@@ -407,6 +409,8 @@ Message = (
     | SleepReport
     | SleepWish
     | WakeIntent
+    | PreVoteRequest
+    | PreVoteResponse
     | Heartbeat
     | DrainOrder
     | Twin
@@ -453,6 +457,8 @@ __all__ = [
     "NameAsk",
     "NameUnknown",
     "OutcomeStored",
+    "PreVoteRequest",
+    "PreVoteResponse",
     "PromiseAnswer",
     "PromiseAsk",
     "Purpose",

@@ -94,7 +94,7 @@ def assemble(
     siblings = Siblings(answer)
     peers = Peers(config.worker, queues, forwarding, send, log)
     services = Services(doors, sandboxes, storage, peers, round(config.idempotency_ttl_s))
-    router = Router(config, services, queues, upstream, routes, forwarding, siblings)
+    router = Router(config, services, queues, upstream, routes, forwarding, siblings, send)
     exports = Exports(config, doors, queues, router, storage, forwarding, copies)
     allowances = Allowances(
         config.requests_per_second,

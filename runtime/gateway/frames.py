@@ -263,6 +263,14 @@ class Diverged:
 
 
 @frozen
+class LeaderSuspected:
+    """A call of this database has been waiting for a while, or has found no leader (F362)."""
+
+    worker: int
+    incarnation: str
+
+
+@frozen
 class WorkerLeft:
     """The worker's process has ended and was reaped, so nothing passes its doors any more. The host
     makes this message."""
@@ -416,6 +424,7 @@ FromWorker = (
     | DoorAck
     | Used
     | Diverged
+    | LeaderSuspected
 )
 
 ToHost = Alive | Unpinned | Served

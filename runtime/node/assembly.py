@@ -23,7 +23,7 @@ from attrs import asdict, evolve, frozen
 
 from protocol import views
 from protocol.chart import TABLE, Chart
-from protocol.inputs import Boot, DiskChanged, Input
+from protocol.inputs import Boot, DiskChanged, Input, LeaderChanged
 from protocol.lifecycle import admission
 from protocol.node import Config, Node
 from protocol.wire import codec
@@ -53,9 +53,8 @@ from runtime.node_names import name_of
 from runtime.rqlited import tls as database_keys
 from runtime.rqlited.binary import Binary
 from runtime.rqlited.confinement import Walls
-from runtime.rqlited.process_life import LEADS
 from runtime.rqlited.relay import Relay
-from runtime.rqlited.supervisor import Supervisor
+from runtime.rqlited.supervisor import StartSpec, Supervisor, Timers
 from runtime.rqlited.tls import KeyService
 from runtime.rqlited.watches.bounds import BoundsWatch
 from runtime.rqlited.watches.deleted import DeletedWatch
@@ -170,6 +169,7 @@ def engine_config(means: Prerequisites) -> Config:
         max_databases=database.max_databases,
         starts=STARTS_PER_CORE * (os.cpu_count() or 1),
         stop_timeout=round(settings.rqlite.stop_timeout * 1e6),
+        leader_lease=round(Timers(settings.rqlite.heartbeat_timeout).lease * 1e6),
         wake_deadline=round(settings.gateway.wake_timeout * 1e6),
     )
 
@@ -205,8 +205,11 @@ async def assemble(means: Prerequisites, instances: trio.Nursery) -> Parts:
 
     def said(incarnation: str, line: str) -> None:
         log.debug("rqlited", incarnation=incarnation, line=line)
-        if LEADS in line:
-            gateway.tell(None, NewLeader(incarnation))
+
+    def leader_changed(spec: StartSpec, leader: str) -> None:
+        feed(LeaderChanged(0, spec.incarnation, spec.run, leader))
+        if leader:
+            gateway.tell(None, NewLeader(spec.incarnation))
 
     network = Network(
         means.identity,
@@ -228,6 +231,7 @@ async def assemble(means: Prerequisites, instances: trio.Nursery) -> Parts:
         confine=means.walls.confine,
         fetch=database_keys.asking(network.request, (PeerUnreachable, PeerRefused)),
         on_line=said,
+        on_leader=leader_changed,
         relay=relay,
     )
     gateway = GatewayHost(

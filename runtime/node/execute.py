@@ -27,6 +27,7 @@ from runtime.machine.directories import Directories, Instance
 from runtime.machine.ports import Ports, PortsExhausted
 from runtime.node import resting
 from runtime.node.ask import outdated
+from runtime.node.driver import monotonic
 from runtime.rqlited import contents
 from runtime.rqlited.supervisor import Ready, StartSpec, Supervisor
 
@@ -112,6 +113,8 @@ class Executor:
             effects.ReleasePorts: self._release,
             effects.Start: self._start,
             effects.Probe: self._probe,
+            effects.Campaign: self._campaign,
+            effects.CheckLeader: self._check_leader,
             effects.RemoveVoters: self._remove_voters,
             effects.Snapshot: self._snapshot,
             effects.Contents: self._contents,
@@ -196,6 +199,8 @@ class Executor:
                 self._tell(inputs.DoorAck(0, worker, incarnation, generation, in_flight))
             case frames.Used(worker, incarnation, count, in_flight):
                 self._tell(inputs.Used(0, worker, incarnation, count, in_flight))
+            case frames.LeaderSuspected(_, incarnation):
+                self._tell(inputs.LeaderSuspected(0, incarnation))
             case frames.Diverged(_, incarnation):
                 for run in self._supervisor.running():
                     if run.spec.incarnation == incarnation:
@@ -315,6 +320,19 @@ class Executor:
                 seen.bytes_to_copy,
             )
         )
+
+    def _campaign(self, action: effects.Campaign) -> None:
+        within = (action.deadline - monotonic()) / 1e6
+        self._instances.start_soon(
+            self._supervisor.campaign, action.incarnation, action.run, within
+        )
+
+    def _check_leader(self, action: effects.CheckLeader) -> None:
+        async def check() -> None:
+            reachable = await self._supervisor.reaches(action.incarnation, action.address)
+            self._tell(inputs.LeaderChecked(0, action.incarnation, action.token, reachable))
+
+        self._instances.start_soon(check)
 
     def _remove_voters(self, action: effects.RemoveVoters) -> None:
         self._instances.start_soon(self._remove, action)

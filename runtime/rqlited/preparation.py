@@ -23,7 +23,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import ClassVar, Final, Literal
 
-from attrs import field, frozen, validators
+from attrs import Factory, field, frozen, validators
 
 from runtime.machine.directories import Directories, Instance, write_whole
 from runtime.rqlited import certificates as database_tls
@@ -41,9 +41,8 @@ uses it."""
 BEHIND_RELAY: Final = "127.255.0.1"
 """The loopback address at which a relayed rqlited listens for Raft. It uses the number of its HTTP
 port there, so it needs no further port."""
-JOIN_INTERVAL: Final = 0.05
-"""Seconds between two attempts to join. Measured: 200 ms cost a creation about 80 ms, and 20 ms
-gained nothing more."""
+JOIN_INTERVAL: Final = 0.01
+"""Seconds between two attempts to join. At a creation, a client waits for this."""
 JOIN_WITHIN: Final = 10.0
 """Seconds that a start has to join, the wait for the TLS identity included: no member tries for
 ever (P52)."""
@@ -90,16 +89,20 @@ LONGEST: Final = 60.0
 
 @frozen
 class Timers:
-    """Raft's timers in seconds, for the whole life of a process. The election timeout and the
-    leader's lease equal the heartbeat timeout, since rqlite demands election ≥ heartbeat ≥ lease,
-    all ≥ 5 ms."""
+    """Raft's timers in seconds, for the whole life of a process. The election timeout equals the
+    heartbeat timeout. rqlite demands election ≥ heartbeat ≥ lease ≥ 5 ms."""
 
-    heartbeat: float = field(default=0.25, validator=[validators.ge(0.005), validators.le(LONGEST)])
+    heartbeat: float = field(default=1.0, validator=[validators.ge(0.005), validators.le(LONGEST)])
+    lease: float = Factory(
+        lambda self: min(self.heartbeat, max(0.25, 0.4 * self.heartbeat)), takes_self=True
+    )
+    """A leader steps down when it has not reached a majority for so long. It sends a heartbeat at
+    least every fifth of the heartbeat timeout, so by default one may be lost."""
 
     def yielding(self) -> Timers:
         """For a member that leaves the lead to others: it waits longer before it stands for
         election."""
-        return Timers(min(8 * self.heartbeat, LONGEST))
+        return Timers(min(8 * self.heartbeat, self.heartbeat + 2, LONGEST), self.lease)
 
 
 @frozen
@@ -265,7 +268,7 @@ def arguments(
         "raft-shutdown-stepdown": "false",
         "raft-timeout": timeout,
         "raft-election-timeout": timeout,
-        "raft-leader-lease-timeout": timeout,
+        "raft-leader-lease-timeout": _duration(timers.lease),
         "raft-snap": str(NEVER),
         "raft-snap-wal-size": "0",
     }

@@ -17,6 +17,7 @@ orderly stop."""
 from __future__ import annotations
 
 import os
+import re
 import subprocess
 from collections.abc import Callable, Mapping
 from contextlib import ExitStack
@@ -40,6 +41,7 @@ from runtime.rqlited.preparation import (
     LOOPBACK,
     QUORUM_WITHIN,
     DataMissing,
+    StartSpec,
     Timers,
     arguments,
     environment,
@@ -65,8 +67,11 @@ _LINE: Final = 400
 _CHUNK: Final = 65536
 _LAST_LINES: Final = 0.5
 """Seconds to read what an ended process left in the pipe."""
-LEADS: Final = "is now Leader"
-"""rqlited writes this about itself and about another leader, as soon as it knows it."""
+_LEADER: Final = re.compile(r"node (?:\(ID=)?([^\s)]+)\)? is now Leader$")
+"""rqlited logs this about itself and about another leader, as soon as it knows it."""
+_NO_LEADER: Final = "Leader is now unknown"
+_OPEN: Final = "node HTTP API available"
+"""It logs this once Raft has started, and has a configuration."""
 _JOINED: Final = b"successfully joined cluster"
 
 TIMER_SLACK: Final = 0.001
@@ -93,6 +98,7 @@ class Conditions:
     confine: bool
     fetch: Fetch | None
     on_line: Callable[[str, str], None] | None
+    on_leader: Callable[[StartSpec, str], None] | None
     relay: Relay | None
 
 
@@ -140,7 +146,7 @@ async def _live(run: Run, conditions: Conditions, on_ready: Callable[[Ready], No
                 nursery.start_soon(_bound_join, run)
             nursery.start_soon(_await_ready, run, conditions.long_log, on_ready)
             drained = trio.Event()
-            nursery.start_soon(_drain, run, stderr, conditions.on_line, drained)
+            nursery.start_soon(_drain, run, stderr, conditions, drained)
             await run.process.wait()
             with trio.move_on_after(_LAST_LINES):
                 await drained.wait()
@@ -256,7 +262,7 @@ def _why(error: OSError) -> str:
 async def _drain(
     run: Run,
     stderr: trio.lowlevel.FdStream,
-    on_line: Callable[[str, str], None] | None,
+    conditions: Conditions,
     drained: trio.Event,
 ) -> None:
     """Read stderr to its end. If nobody read the pipe, rqlited would stop as soon as it is full."""
@@ -264,13 +270,20 @@ async def _drain(
     def heard(line: bytes) -> None:
         text = line[:_LINE].decode(errors="replace").rstrip()
         run.said.append(text)
-        leads = LEADS in text
-        if leads:
+        leader = run.leader
+        if named := _LEADER.search(text):
+            leader = named[1]
             run.cue.set()
-        if leads or _JOINED in line:
+        elif text.endswith(_NO_LEADER) or (leader is None and _OPEN in text):
+            leader = ""
+        if named or _JOINED in line:
             run.joined.set()
-        if on_line is not None:
-            on_line(run.spec.incarnation, text)
+        if conditions.on_line is not None:
+            conditions.on_line(run.spec.incarnation, text)
+        if leader is not None and (named or leader != run.leader):
+            run.leader = leader
+            if conditions.on_leader is not None:
+                conditions.on_leader(run.spec, leader)
 
     rest = b""
     while chunk := await stderr.receive_some(_CHUNK):

@@ -33,13 +33,12 @@ async def await_quorum(
     other members. ``with_us``: this member counts as well, since it serves; so an only member needs
     nobody. The file ``identity`` has the TLS identity, and ``name`` is its server name. Raises
     :class:`TooFewMembers` after ``within`` seconds."""
-    context = ssl.create_default_context(ssl.Purpose.SERVER_AUTH, cafile=str(identity))
-    context.load_cert_chain(identity)
+    context = client_context(identity)
     needed = (len(addresses) + with_us) // 2 + 1 - with_us
     there: set[str] = set()
 
     async def wait_for(address: str, enough: trio.CancelScope) -> None:
-        while not await _listens(address, context, name):  # noqa: ASYNC110 (another process starts to listen)
+        while not await listens(address, context, name):  # noqa: ASYNC110 (another process starts to listen)
             await trio.sleep(_AGAIN)
         there.add(address)
         if len(there) >= needed:
@@ -57,7 +56,15 @@ async def await_quorum(
     )
 
 
-async def _listens(address: str, context: ssl.SSLContext, name: str) -> bool:
+def client_context(identity: Path) -> ssl.SSLContext:
+    """For connections to the Raft ports of the database with this TLS identity. Raises OSError."""
+    context = ssl.create_default_context(ssl.Purpose.SERVER_AUTH, cafile=str(identity))
+    context.load_cert_chain(identity)
+    return context
+
+
+async def listens(address: str, context: ssl.SSLContext, name: str) -> bool:
+    """Whether a member completes a TLS handshake at this Raft address within a second."""
     host, _, port = address.rpartition(":")
     with trio.move_on_after(_HANDSHAKE):
         try:

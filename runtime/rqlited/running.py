@@ -40,6 +40,9 @@ class Run:
     """A stop cancels this scope while there is no process yet that could get a signal."""
     process: trio.Process | None = None
     ready: bool = False
+    leader: str | None = None
+    """The node id of its leader, as it has last logged it. Empty: it knows none. None: Raft has not
+    started in it yet."""
     most: int = 0
     """Bytes of memory that the process may have; 0: it is not bounded yet."""
     own: int = 0

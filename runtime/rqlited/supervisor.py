@@ -8,12 +8,14 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Final
 
+import trio
+
 from runtime.machine import processes
 from runtime.machine.directories import Directories
 from runtime.machine.processes import Resources
 from runtime.machine.reserve import Reserve
 from runtime.rqlited import orphans as rqlited_orphans
-from runtime.rqlited import process_life
+from runtime.rqlited import process_life, raft_rpc
 from runtime.rqlited.binary import Binary
 from runtime.rqlited.exit import Exit
 from runtime.rqlited.http import RqliteHttp
@@ -42,6 +44,8 @@ class Supervisor:
     - ``confine``: limit each process to its own directories (:mod:`runtime.rqlited.confinement`).
     - ``fetch``: asks another member for a TLS identity; None if there is no other node.
     - ``on_line``: gets each line of a child's stderr, with its incarnation.
+    - ``on_leader``: gets the node id of each leader that a child reports, or an empty string when
+      it has started or is left without one.
     - ``relay``: for starts whose Raft port is shared."""
 
     def __init__(
@@ -49,13 +53,14 @@ class Supervisor:
         binary: Binary,
         directories: Directories,
         *,
-        heartbeat_timeout: float = 0.25,
+        heartbeat_timeout: float = 1.0,
         extra_environment: Mapping[str, str] | None = None,
         reserve: Reserve | None = None,
         long_log: int = LONG_LOG,
         confine: bool = False,
         fetch: Fetch | None = None,
         on_line: Callable[[str, str], None] | None = None,
+        on_leader: Callable[[StartSpec, str], None] | None = None,
         relay: Relay | None = None,
     ) -> None:
         self._reserve = reserve or Reserve(directories.data_dir, 0)
@@ -70,6 +75,7 @@ class Supervisor:
             confine=confine,
             fetch=fetch,
             on_line=on_line,
+            on_leader=on_leader,
             relay=relay,
         )
         self._runs: dict[str, Run] = {}
@@ -136,6 +142,21 @@ class Supervisor:
         if one is None or one.applied is None:
             return Probe(ok=False, error="not running, or not probed yet")
         return Probe(ok=True, applied_index=one.applied)
+
+    async def campaign(self, incarnation: str, run: int, within: float) -> bool:
+        """Have this run start a Raft election, if that can be done in ``within`` seconds. Returns
+        whether it has taken the request. This deposes any leader, so see
+        :mod:`protocol.lifecycle.election` first."""
+        one = self._runs.get(incarnation)
+        if one is None or one.spec.run != run or one.process is None:
+            return False
+        return await raft_rpc.campaign(one, trio.current_time() + within)
+
+    async def reaches(self, incarnation: str, address: str) -> bool:
+        """False if the member at this Raft address does not answer for as long as a leader's lease
+        lasts."""
+        one = self._runs.get(incarnation)
+        return one is None or await raft_rpc.reachable(one, address, self._conditions.timers.lease)
 
     async def remove_voters(
         self, incarnation: str, node_ids: tuple[str, ...], within: float

@@ -393,9 +393,10 @@ class RqliteSettings:
     )
     heartbeat_timeout: float = setting(
         duration(0.02, 10.0),
-        0.25,
-        "Raft's heartbeat and election timeout. With a shorter one, databases wake faster, but "
-        "need more processor time while they are awake.",
+        1.0,
+        "Raft's heartbeat and election timeout. Nodes start elections themselves, so wakes do not "
+        "wait for it. A leader is replaced when it has been unreachable for 40 % of this time (at "
+        "least 250ms, or the whole time). With a shorter one, idle databases need more CPU.",
     )
     stop_timeout: float = setting(
         duration(0.1, 600.0),

@@ -89,4 +89,11 @@ def join(groups: Groups, joiner: Member, attempt: int) -> None:
     if attempt == timings.JOIN_ATTEMPTS:
         joiner.end(1, "crashed", "it could not join")
     else:
-        joiner.after(timings.JOIN_INTERVAL, join, groups, joiner, attempt + 1)
+        quick = attempt < timings.JOIN_QUICK_ATTEMPTS
+        joiner.after(
+            timings.JOIN_INTERVAL if quick else timings.JOIN_SLOWLY,
+            join,
+            groups,
+            joiner,
+            attempt + 1,
+        )

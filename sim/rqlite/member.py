@@ -45,6 +45,11 @@ class Member(ABC):
         self.alive = True
         self.replayed = False
         self.leader = False
+        self.known_leader: str | None = None
+        """The node id of the leader that it has last logged. Empty: it knows none."""
+        self.on_leader: Callable[[Member], None] = lambda _member: None
+        self.candidate = False
+        """It has stood for election, and has known no leader since."""
         self.replicated = False
         """The group has more than one voter."""
         self.relayed = False
@@ -62,6 +67,13 @@ class Member(ABC):
         self._random = host.chance.random
         self._committed_at = 0
         self._held: list[tuple[Callable[..., None], tuple[Any, ...]]] = []
+
+    def log_leader(self, node_id: str) -> None:
+        """It knows another leader now, or none."""
+        self.candidate = self.candidate and not node_id
+        if self.alive and node_id != self.known_leader:
+            self.known_leader = node_id
+            self.on_leader(self)
 
     @abstractmethod
     def follow(self) -> None:
@@ -115,7 +127,7 @@ class Member(ABC):
 
     # Time.
 
-    def after(self, bounds: timings.Range, call: Callable[..., None], *arguments: object) -> None:
+    def after(self, bounds: timings.Range, call: Callable[..., object], *arguments: object) -> None:
         """Wait for a random time within ``bounds``, then do it."""
         delay = between(self.host.chance, bounds) * self.host.disk.slowness
         self.host.after(self, delay, timings.TIMER_WORK, self._happen, call, arguments)

@@ -17,7 +17,8 @@ from typing import Final
 
 from attrs import Factory, define
 
-from protocol.limits import MILLISECOND
+from protocol.limits import MILLISECOND, SECOND
+from sim import timings
 from sim.rqlite.disk import Directory
 from sim.rqlite.entries import Entry
 from sim.rqlite.host import Host
@@ -30,8 +31,9 @@ shows its older index."""
 CATCH_UP: Final = 5 * MILLISECOND
 """A follower that was not needed for a commit gets the entry so much later."""
 
-YIELDS: Final = 8
-"""So many times longer does a member wait that leaves the lead to others (``Start.yields``)."""
+STABLE: Final = 2 * SECOND
+"""A leader that has had a majority for so long must not be deposed by ``TimeoutNow`` (F361). No
+pre-vote can exclude that for a leader that is elected, or comes back, while it is held."""
 
 
 @define(eq=False)
@@ -94,6 +96,10 @@ class Group:
     _before: int = 0
     """The value of the index ``LAG`` ago."""
     _catching_up: bool = False
+    _stable_since: int = 0
+    """The last election, or the last time that its leader had no majority."""
+    _elected_at: int = 0
+    _had_quorum: bool = True
 
     @property
     def replicated(self) -> bool:
@@ -163,11 +169,13 @@ class Group:
     # Coming and going.
 
     def up(self, member: Member) -> None:
-        """A voter's process listens. Within one to two heartbeats it elects a leader or follows
-        one."""
+        """A voter's process listens. A leader finds it at its next retry. If there is none, it
+        campaigns within one to two heartbeats."""
         member.replicated = True
         self.running[member.start.node_id] = member
+        self._note_quorum()
         self._campaign_soon(member)
+        self._contact_soon(member)
 
     def admit(self, joiner: Member) -> bool:
         """A ``-join`` has reached this group's leader. If a majority of the new configuration can
@@ -243,26 +251,89 @@ class Group:
         heartbeats."""
         if not self.replicated:
             return
+        self._note_quorum()
         for member in self.running.values():
             self._campaign_soon(member)
+            if not member.known_leader:
+                self._contact_soon(member)
         leader = self.leader
         if leader is not None:
-            leader.host.schedule.after(leader.host.heartbeat, self._lease, leader, self.term)
+            lease = timings.leader_lease(leader.host.heartbeat)
+            leader.host.schedule.after(lease, self._lease, leader, self.term)
 
     # Leading.
 
+    def _contact_soon(self, member: Member) -> None:
+        """A leader retries a member with a backoff, which grows to half a heartbeat."""
+        if self.leader is not None:
+            waited = member.host.schedule.now - self._elected_at
+            longest = min(max(waited, LAG), member.host.heartbeat // 2)
+            member.after((longest // 10, longest), self._contact, member)
+
+    def _contact(self, member: Member) -> bool:
+        """Follow the leader, if there is one that can be reached."""
+        leader = self.leader
+        if leader is None or self.running.get(member.start.node_id) is not member:
+            return False
+        if not self.hears(member, leader) or (member.unreachable and member is not leader):
+            return False
+        self._catch_up(member)
+        member.follow()
+        return True
+
     def _campaign_soon(self, member: Member) -> None:
-        patience = member.host.heartbeat * (YIELDS if member.start.yields else 1)
-        member.after((patience, 2 * patience), self._campaign, member)
+        timeout = member.host.heartbeat
+        if member.start.yields:
+            timeout = min(8 * timeout, timeout + 2 * SECOND)
+        member.after((timeout, 2 * timeout), self._campaign, member)
+
+    def _note_quorum(self) -> None:
+        if (leader := self.leader) is not None:
+            has = not (leader.paused or leader.unreachable) and bool(self.quorum(leader))
+            if not (has and self._had_quorum):
+                self._stable_since = leader.host.schedule.now
+            self._had_quorum = has
+
+    def check_call(self, member: Member) -> None:
+        """``member`` gets ``TimeoutNow``. Raises Violation if that deposes a stable leader."""
+        self._note_quorum()
+        leader = self.leader
+        if leader is None or member.host.schedule.now < self._stable_since + STABLE:
+            return
+        followers = [one for one in self.quorum(leader) if one.known_leader == leader.start.node_id]
+        if 2 * len(followers) > len(self.voters):
+            what = f"{member.start.internal}, whose leader on {leader.host.name} has a majority"
+            raise Violation("F361", f"{member.host.name} starts an election for {what}")
+
+    def timeout_now(self, member: Member) -> None:
+        """``member`` campaigns without a pre-vote. All that it reaches take its term and give up
+        their leader. Those whose log is not longer than its own vote for it."""
+        if self.running.get(member.start.node_id) is not member or not member.candidate:
+            return
+        votes = self.voters.get(member.start.node_id) == member.address
+        reached = [one for one in self.running.values() if votes and self.hears(member, one)]
+        electors = [
+            one
+            for one in reached
+            if one.start.node_id in self.voters and _log_length(one) <= _log_length(member)
+        ]
+        if 2 * len(electors) > len(self.voters):
+            self._elect(member, reached)
+            return
+        if self.leader in reached:
+            self._lose_leader()
+        for one in reached:
+            one.log_leader("")
+        self.disturbed()
 
     def _campaign(self, member: Member) -> None:
         leader = self.leader
         if self.running.get(member.start.node_id) is not member:
             return
-        if leader is not None and self.hears(member, leader):
-            self._catch_up(member)
-            member.follow()
+        if self._contact(member):
             return
+        member.log_leader("")
+        member.candidate = True
         votes = self.voters.get(member.start.node_id) == member.address
         electors = self.quorum(member) if votes and self.hears(member, member) else []
         if leader is not None and self.hears(leader, leader):
@@ -278,6 +349,7 @@ class Group:
         tail = self.tail[: int(leader.host.chance.random() * (len(self.tail) + 1))]
         self._lose_leader()
         self.leader, leader.leader = leader, True
+        self._elected_at = self._stable_since = leader.host.schedule.now
         self.index = max(self.index, leader.directory.index)
         for entry in tail:
             leader.directory.commit(entry)
@@ -291,7 +363,13 @@ class Group:
         self.tail.clear()
         if self.leader is not None:
             self.leader.leader = False
+            self.leader.after((1, 1), self._stepped_down, self.leader)
             self.leader = None
+
+    def _stepped_down(self, member: Member) -> None:
+        if not member.leader and member.known_leader == member.start.node_id:
+            member.log_leader("")
+            self._contact_soon(member)
 
     def _lease(self, leader: Member, term: int) -> None:
         if (

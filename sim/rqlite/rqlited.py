@@ -7,7 +7,7 @@ client must get the same answers from both.
 With more than one voter, :mod:`sim.rqlite.raft` keeps log and leadership for the whole group, and a
 follower passes requests on to the leader.
 
-Modelled: start latency, bind, election of a group of one within one to two heartbeats, replay of
+Modelled: start latency, bind, election within one to two heartbeats or at ``TimeoutNow``, replay of
 the log, weak and strong reads, group commit with fsync, request counters, /snapshot, SIGTERM that
 drains HTTP without a deadline and may leave the WAL unfolded unless a snapshot followed the last
 write, SIGKILL, SIGSTOP, ports taken, binary and data missing, full and slow disk. SQL is one table
@@ -136,19 +136,39 @@ class Rqlited(Member):
             forward.join(groups, self, 1)
         elif group.replicated:
             group.up(self)
+            self.log_leader("")
         else:
             group.voters[start.node_id] = self.address  # it is alone, or peers.json says so
             group.running[start.node_id] = self
             heartbeat = self.host.heartbeat
             self.after((heartbeat, 2 * heartbeat), self._elected)
+            self.log_leader("")
+
+    def timeout_now(self) -> None:
+        """Raft's ``TimeoutNow`` arrives. A member that is a candidate already ignores it."""
+        if self.group is None or not self.listening or self.candidate:
+            return
+        if self.replicated:
+            self.group.check_call(self)
+            self.log_leader("")
+            self.candidate = True
+            self.after(timings.ELECTION, self.group.timeout_now, self)
+        else:
+            self.after(timings.ELECTION, self._elected)
 
     def follow(self) -> None:
+        group = self.groups.of(self.directory)
+        if group is not None and group.leader is not None:
+            self.log_leader(group.leader.start.node_id)
         if not self._following:
             self._following = True
             self.group = self.groups.of(self.directory)  # the group may have admitted it just now
             self.work(timings.REPLAY, self._replay_done)
 
     def _elected(self) -> None:
+        if self.leader or self.replicated:
+            return  # ``TimeoutNow`` came before the timer
+        self.log_leader(self.start.node_id)
         self.leader = True
         assert self.group is not None
         self.group.leader = self
@@ -172,7 +192,7 @@ class Rqlited(Member):
         if outcome == "ok" and not self.sentenced:
             self._ready(self)
         elif self.listening:
-            self.after(timings.JOIN_INTERVAL, self._seen_ready)
+            self.after(timings.JOIN_SLOWLY, self._seen_ready)
 
     @property
     def voters(self) -> tuple[str, ...]:

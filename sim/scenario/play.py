@@ -26,6 +26,7 @@ from protocol.limits import (
 )
 from protocol.node import Config
 from protocol.turn import Turn
+from sim import timings
 from sim.checks import dropped, lost, quiet, rest
 from sim.checks.invariants import Checks
 from sim.scenario import asleep
@@ -127,6 +128,7 @@ def settings(machines: Machines, name: str, chance: Random | None = None) -> Set
         max_databases=machines.max_databases,
         stop_timeout=machines.stop_timeout,
         wake_deadline=machines.wake_deadline,
+        leader_lease=timings.leader_lease(machines.heartbeat),
         replace_after=machines.replace_after,
         maintenance=machines.maintenance,
         wake_behind=machines.wake_behind,

@@ -17,7 +17,7 @@ from protocol.inputs import Cause
 from sim import timings
 from sim.rqlite import snapshots
 from sim.rqlite.host import Full, Ports
-from sim.rqlite.member import Outcome
+from sim.rqlite.member import Member, Outcome
 from sim.rqlite.rqlited import Rqlited
 from sim.streams import between
 from sim.violation import Violation
@@ -92,8 +92,40 @@ class Executor:
         store, runs = self._node.engine.state.store, action.incarnation in self.runs
         self.machine.checks.starts(self.machine, store, action, self.ports, readers, runs)
         rqlited = self.machine.spawn(action, self._ready, self._gone)
+        rqlited.on_leader = self._leader_changed
         rqlited.relayed = self.ports.is_shared(action.raft)
         self.runs[action.incarnation] = (action.run, rqlited)
+
+    def _leader_changed(self, member: Member) -> None:
+        start = member.start
+        self._feed(inputs.LeaderChanged, start.incarnation, start.run, member.known_leader)
+
+    def campaign(self, action: effects.Campaign) -> None:
+        if (rqlited := self._run(action.incarnation, action.run)) is not None:
+            deadline = self._schedule.now + action.deadline - self.machine.clock()
+            rqlited.after(timings.HANDSHAKE, self._call, rqlited, rqlited.known_leader, deadline)
+
+    def _call(self, rqlited: Rqlited, known: str | None, deadline: int) -> None:
+        if self._node.alive and self._schedule.now < deadline:
+            if rqlited.known_leader in (known, ""):
+                rqlited.timeout_now()
+
+    def check_leader(self, action: effects.CheckLeader) -> None:
+        lease = self._node.engine.state.config.leader_lease
+        self._schedule.after(between(self._chance, timings.HANDSHAKE), self._reach, action, lease)
+
+    def _reach(self, action: effects.CheckLeader, left: int) -> None:
+        groups = self.machine.world.groups
+        leader = groups.bound.get((action.address, action.incarnation))
+        reachable = (
+            leader is not None
+            and not (leader.paused or leader.unreachable)
+            and groups.linked(self.machine.host, leader.host)
+        )
+        if reachable or left <= 0:
+            self._feed(inputs.LeaderChecked, action.incarnation, action.token, reachable)
+        else:
+            self._schedule.after(timings.RAFT_RETRY, self._reach, action, left - timings.RAFT_RETRY)
 
     def _ready(self, rqlited: Rqlited) -> None:
         start = rqlited.start
@@ -375,6 +407,8 @@ CARRY_OUT: Final[dict[type, Callable[[Executor, Any], None]]] = {
     effects.ReleasePorts: Executor.release_ports,
     effects.Start: Executor.start,
     effects.Probe: Executor.probe,
+    effects.Campaign: Executor.campaign,
+    effects.CheckLeader: Executor.check_leader,
     effects.RemoveVoters: Executor.remove_voters,
     effects.Snapshot: Executor.snapshot,
     effects.Contents: Executor.contents,

@@ -14,7 +14,7 @@ from __future__ import annotations
 from typing import Final
 
 from protocol.effects import Door, Problem, Route, SealedCopy
-from protocol.inputs import Ask, DoorAck, Used, WorkerJoined
+from protocol.inputs import Ask, DoorAck, LeaderSuspected, Used, WorkerJoined
 from protocol.wire.records import ApiKey
 from sim import timings
 from sim.rqlite.member import NO_ROWS
@@ -50,6 +50,7 @@ class Gate:
         "open",
         "reported_at",
         "reporting",
+        "suspected_at",
         "unreported",
     )
 
@@ -59,6 +60,7 @@ class Gate:
         self.generation = -1
         self.open = False
         self.http = 0
+        self.suspected_at = -timings.SUSPECT_EVERY
         self.in_flight = 0
         self.unreported = 0
         self.reported_at = -timings.USED_EVERY
@@ -284,7 +286,10 @@ class Worker(Gateway):
             return
         if query not in self._inside:
             return  # it has timed out, or the worker has died
+        gate = self._inside[query]
         self._leave(query)
+        if outcome != "ok" and self._schedule.now >= gate.suspected_at + timings.SUSPECT_EVERY:
+            self._after(timings.SUSPECT_AFTER, self._suspect, gate, query)
         if outcome == "ok":
             taken = _CLIENT_FROM + int(self._random() * _CLIENT_SPAN)
             self._after(taken, query.end, "ok", "", rows, count)
@@ -302,6 +307,14 @@ class Worker(Gateway):
             self.refuse(query, "problem", "rqlited refused")
         else:
             self.refuse(query, "timeout", "no connection")
+
+    def _suspect(self, gate: Gate, query: Query) -> None:
+        """The local member could not run this query. Report it, if no other has answered yet."""
+        now = self._schedule.now
+        if self.alive and not self.paused and query.verdict is None:
+            if now >= gate.suspected_at + timings.SUSPECT_EVERY:
+                gate.suspected_at = now
+                self.tell_node(LeaderSuspected, gate.incarnation)
 
     def _leave(self, query: Query) -> None:
         gate = self._inside.pop(query)

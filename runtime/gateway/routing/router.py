@@ -8,6 +8,8 @@ These rules hold:
   not notice a change of the leader (F50).
 - An rqlited may go on leading while its node or its gateway is down. If nobody answers as the
   leader for :data:`STAND_IN_AFTER_S`, the reachable member with the lowest peer id stands in.
+- A call that is slow, or finds no leader, is reported to the node. It checks the leader, and starts
+  an election if that is dead (F362).
 - Every call ends by its deadline (R37).
 """
 
@@ -22,7 +24,7 @@ import msgspec
 from attrs import frozen
 
 from runtime.gateway.calls import Call
-from runtime.gateway.frames import Door, Hop
+from runtime.gateway.frames import Door, Hop, LeaderSuspected
 from runtime.gateway.problems import NODE, Refusal, Retry
 from runtime.gateway.routing.doors import Passage
 from runtime.gateway.routing.forwarding import Forwarding, NotEntered
@@ -39,6 +41,9 @@ from runtime.gateway.worker_config import WorkerConfig
 STAND_IN_AFTER_S: Final = 0.5
 STAND_IN_S: Final = 5.0
 """How long a stand-in is used before the leader's gateway is tried again."""
+SUSPECT_AFTER_S: Final = 0.1
+SUSPECT_EVERY_S: Final = 0.5
+"""The least time between two such reports about one database."""
 _LAST_WORD_S: Final = 0.5
 """With less time left, a call is not tried again. Its client gets the cause, not just a timeout."""
 _OPENS_S: Final = 0.25
@@ -85,6 +90,7 @@ class Router:
         routes: Routes,
         forwarding: Forwarding,
         siblings: Siblings,
+        send: Callable[[LeaderSuspected], None],
     ) -> None:
         self._config, self._services, self._queues = config, services, queues
         self._upstream, self._routes = upstream, routes
@@ -94,7 +100,11 @@ class Router:
         """By incarnation."""
         self._servers: dict[tuple[str, str], _Server] = {}
         self._leaving = False
-        self._clock = asyncio.get_running_loop().time
+        self._send = send
+        self._suspected: dict[str, float] = {}
+        """Incarnation → when its leader was last reported."""
+        self._loop = asyncio.get_running_loop()
+        self._clock = self._loop.time
 
     # News from the node.
 
@@ -119,6 +129,7 @@ class Router:
 
     def forget(self, incarnation: str) -> None:
         """The database hibernates, or was dropped."""
+        self._suspected.pop(incarnation, None)
         if local := self._locals.pop(incarnation, None):
             self._siblings.release(local.claim)
             self._services.sandboxes.forget(local.replica.source)
@@ -155,15 +166,22 @@ class Router:
         while True:
             way = await self.way(call, name, tries)
             stand_in = tries > 0 and self._clock() > began + STAND_IN_AFTER_S
+            slow = None
+            if isinstance(way, Passage):
+                slow = self._loop.call_later(SUSPECT_AFTER_S, self._suspect, way.incarnation)
             try:
                 return await self._round(call, name, way, place, work, stand_in)
             except Retry as retry:
                 refusal = retry.refusal
+                if isinstance(way, Passage):
+                    self._suspect(way.incarnation)
             except Refusal as error:
                 if error.type in FINAL and call.repeatable:
                     call.doubt.there = False  # its key is stored, so no earlier try can happen
                 raise
             finally:
+                if slow is not None:
+                    slow.cancel()
                 if isinstance(way, Passage):
                     self._doors.leave(way)
             if self._clock() >= call.deadline:
@@ -180,6 +198,12 @@ class Router:
                     raise Refusal("unavailable", f"no member leads the database: {refusal.detail}")
                 raise refusal
             tries += 1
+
+    def _suspect(self, incarnation: str) -> None:
+        now = self._clock()
+        if now >= self._suspected.get(incarnation, -SUSPECT_EVERY_S) + SUSPECT_EVERY_S:
+            self._suspected[incarnation] = now
+            self._send(LeaderSuspected(self._config.worker, incarnation))
 
     async def _round(
         self,

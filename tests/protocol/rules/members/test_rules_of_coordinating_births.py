@@ -179,7 +179,7 @@ def test_R61_a_failure_names_the_shortage_that_ends_soonest() -> None:
     short = {"room": 0}
     assert problem(full, busy, short, {}) == "busy"
     assert problem(short, full, short, {}) == "max-databases"
-    assert problem(short, short, short, {}) == "no-ports"
+    assert problem(short, short, short, {}) == "insufficient-nodes", "their disks are full"
     assert problem({"offer": None}, {}, {}, {}) == "insufficient-nodes"
 
 
