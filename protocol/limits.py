@@ -151,8 +151,8 @@ DROP_FRESH: Final = 3 * SECOND
 DROP_TRIES: Final = 6
 """How often one member is asked for it before the next one is."""
 LEASE: Final = 2 * SECOND
-"""A Raft leader without a majority answers no read any more after this time. It is longer than the
-lease of rqlite's leaders."""
+"""The least time that a drop waits for a Raft leader without a majority to step down. It waits
+longer if ``Config.leader_lease`` requires that."""
 LEFTOVER_GRACE: Final = 1800 * SECOND
 """Data that belongs to no replica of its node is looked at a second time, so much later, before it
 is moved to the trash."""

@@ -11,7 +11,7 @@ workload:
   - {database: shop/users, at: 11s, node: n5}
   - {database: shop/users, at: 50s, node: n5, writes: 1.0}
 faults:
-  - {crash: machine, at: {event: Probe, nth: 2}, node: n1, back: 20s}
+  - {crash: machine, at: {event: Probe}, node: n1, back: 20s}
   - {wipe: disk, at: 22121ms, node: n1}
 expect:
   - {seen: "birth finished"}

@@ -4,7 +4,7 @@ story: |
   woke within a millisecond, each taking the other for the first to tell that the database is awake.
   Both asked for an epoch, each promised itself first, and both asked again after the same four
   seconds, for as long as clients kept them busy: no node outside learned that it was awake.
-seed: 14
+seed: 3
 lasts: 62125ms
 nodes: {count: 5, replication_factor: 2, hibernation_timeout: 10s}
 workload:

@@ -8,10 +8,10 @@ seed: 6
 lasts: 40s
 nodes: {count: 4, replication_factor: 3, health_interval: 2s, hibernation_timeout: 1s, replace_after: 2s}
 workload:
-  - {database: shop/orders, at: 4s, node: n2, queries: 3}
+  - {database: shop/orders, at: 4385ms, node: n2, queries: 3}
   - {database: shop/orders, at: 7679ms, node: n1}
 faults:
-  - {partition: both, at: 6494ms, node: n2, for: 5886ms}
+  - {partition: both, at: {event: database idle, after: 19ms}, node: n2, for: 5886ms}
   - {partition: both, at: 10811ms, node: n3, for: 12s, source: n1}
 expect:
   - {never: falling asleep, at: 16s}

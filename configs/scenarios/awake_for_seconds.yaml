@@ -2,7 +2,7 @@ title: A database is awake for less time than passes between two heartbeats (R44
 story: |
   n3 dies for ever while the database sleeps. It is woken once for its repair, and would sleep again
   before the next heartbeat. So its members look for a new one as soon as it is awake.
-seed: 3
+seed: 1
 lasts: 120s
 nodes: {count: 4, replication_factor: 3, health_interval: 10s, hibernation_timeout: 3s, replace_after: 40s}
 workload:

@@ -17,7 +17,7 @@ faults:
 expect:
   - {seen: copy complete, node: n3, at: 14s, times: 1}
   - {seen: sleep sealed, after: 14s, at: 32s, times: 1}
-  - {state: active, database: myapp/users, node: n1, at: 43s}
+  - {state: active, database: myapp/users, node: n1, at: 42500ms}
   - {seen: copy complete, node: n1, after: 40s, times: 1}
   - {seen: sleep sealed, after: 44s, times: 1}
   - {acknowledged: 250, database: myapp/users}

@@ -10,10 +10,11 @@ workload:
   - {database: shop/orders, at: 2s, every: 100ms, until: 35s, writes: 0.5}
   - {database: shop/orders, node: n3, at: 3s, every: 20ms, until: 35s, writes: 0.3}
 faults:
-  - {kill: rqlited, node: n1, at: 6s}
+  - {pause: rqlited, node: n1, at: 6s, for: 2s}
   - {partition: both, node: n3, side: [n3], at: 10s, for: 10s}
   - {drop: database, database: shop/orders, node: n1, at: 10001ms}
 expect:
+  - {seen: election started, node: n3, after: 6s, at: 8s}
   - {seen: database dropped, after: 10s, at: 13s}
   - {seen: database created, after: 10s, at: 14s}
   - {seen: copy given up, node: n3, after: 20s, at: 23s}

@@ -14,6 +14,7 @@ workload:
   - {database: myapp/users, node: n3, at: 4s, writes: 1}
   - {database: myapp/users, node: n3, at: 20s, until: 30s, every: 100ms, writes: 1}
 faults:
+  - {pause: rqlited, node: n1, database: myapp/users, at: {event: Start, after: 1ms}, for: 500ms}
   - {pause: rqlited, node: n2, database: myapp/users, at: {event: Start, after: 100ms}, for: 1200ms}
   - {pause: node, node: n1, at: {event: InstanceReady, after: 200ms}, for: 3s}
   - {pause: rqlited, node: n3, database: myapp/users, at: {event: InstanceReady, after: 580ms}, for: 3s}

@@ -3,7 +3,7 @@ story: |
   n1 has written a list in which n4 has the place of n3, and is cut off before anybody else has
   stored it. So that list does not count, and n2 and n3 are a majority that can drop the database.
 seed: 94008165
-lasts: 24s
+lasts: 30s
 nodes: {count: 4, replication_factor: 3, health_interval: 2s, hibernation_timeout: 1s, replace_after: 2s}
 workload:
   - {database: shop/orders, at: 7368ms, node: n1, queries: 3}

@@ -3,7 +3,7 @@ story: |
   n4 gets the place of n2, but its order to join is lost. Just then an operator wants five replicas.
   The two newcomers ask to be taken in, and so does n4. Two voters are no majority of four, so n4
   has to come first.
-seed: 93090399
+seed: 15
 lasts: 45s
 nodes: {count: 5, replication_factor: 3, health_interval: 2s, hibernation_timeout: 1s, replace_after: 2s}
 workload:

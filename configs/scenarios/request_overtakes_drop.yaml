@@ -3,7 +3,7 @@ story: |
   A birth carried on from an earlier attempt comes to nothing, since its offers have lapsed. The
   next request overtakes the drop on its way to a node that still knows the dead incarnation: that
   node is told of the drop, and asked again.
-seed: 5228
+seed: 2
 lasts: 64s
 nodes: {count: 3, replication_factor: 3, health_interval: 500ms, stop_timeout: 200ms}
 workload:

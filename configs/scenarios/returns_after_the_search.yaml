@@ -2,10 +2,10 @@ title: A member is back without a vote, just after no node had room (F354)
 story: |
   n3 is away, and n4 is to replace it. The voter of n3 is removed, but then n4 is taken out of
   service. No other node has room, so the leader's node will search again in a minute. n3 comes back
-  when the faults end. It is taken in anew after half a minute without a vote, as always, and then
+  a few seconds later. It is taken in anew after half a minute without a vote, as always, and then
   answers its clients.
 seed: 95703711
-lasts: 24s
+lasts: 75s
 nodes: {count: 4, replication_factor: 3, health_interval: 2s, hibernation_timeout: 1s, stop_timeout: 1s, replace_after: 2s}
 workload:
   - {database: shop/orders, at: 4s, node: n2, queries: 3, writes: 0.7, strong: true}
@@ -17,9 +17,12 @@ workload:
   - {database: shop/orders, at: 9861ms, node: n2, writes: 0.0, cold: true}
   - {database: shop/orders, at: 17132ms, node: n4, writes: 0.0, cold: true}
   - {database: shop/orders, at: 12547ms, node: n2, writes: 0.0, cold: true}
+  - {database: shop/orders, at: 24s, until: 70s, every: 500ms, node: n2}
 faults:
-  - {crash: machine, at: 7540ms, node: n3, back: never}
+  - {crash: machine, at: 7540ms, node: n3, back: 23s}
   - {drain: node, at: {event: "new member", after: 50ms}, node: n4, source: n4}
-  - {partition: both, at: {event: RemoveVoters, after: 2ms}, node: n1, for: 12s, source: n2}
+  - {partition: both, at: {event: RemoveVoters, after: 2ms}, node: n1, for: 7500ms, source: n2}
 expect:
   - {seen: member not taken in, at: 20s}
+  - {seen: no replacement, at: 30s}
+  - {seen: copy complete, node: n3, at: 70s}

@@ -10,7 +10,7 @@ workload:
   - {database: myapp/users, at: 1s, until: 15s, every: 25ms, writes: 0.6}
 faults:
   - {kill: rqlited, database: myapp/users, at: 4s}
-  - {kill: rqlited, database: myapp/users, at: {event: Start, nth: 2, after: 100ms}}
+  - {kill: rqlited, database: myapp/users, at: {event: election started, nth: 2}}
   - {kill: rqlited, database: myapp/users, at: {event: Start, nth: 3, after: 20ms}}
   - {pause: rqlited, database: myapp/users, at: 12s, for: 2s}
 expect:

@@ -16,7 +16,7 @@ expect:
   - {state: hibernating, database: myapp/users, node: n3, at: 19s}
   - {state: active, database: myapp/users, node: n1, at: 27s}
   - {state: hibernating, database: myapp/users, node: n3, at: 79s}
-  - {state: active, database: myapp/users, node: n3, at: 84s}
+  - {state: active, database: myapp/users, node: n3, at: 81s}
   - {state: hibernating, database: myapp/users, at: 110s}
   - {answered: all}
   - {acknowledged: 80, database: myapp/users}

@@ -5,7 +5,8 @@ election begins, never who may win it, so no rule here protects data. But it ski
 (§9.6), and would depose a live leader. So the nodes hold the pre-vote themselves (F361):
 
 1. A member becomes a candidate when its rqlited has started and knows no leader, or when a query
-   waits for a leader on another node (F362). It sends a request to all members.
+   waits for a leader on another node (F362), or when its leader says that it no longer leads. It
+   sends a request to all members.
 2. A member responds to one candidate at a time, and names the leader that it follows. If the
    candidate suspects that leader, the member checks it, and responds again if it is unreachable.
    A member that leads does not respond.
@@ -62,6 +63,8 @@ def on_timeout(turn: Turn, hosted: Hosted) -> None:
     election = hosted.election
     assert election is not None
     election.candidate = ""
+    if election.leader:  # a campaign would have ended that, so none has begun
+        election.campaigned = False
     if _running(hosted) and not election.leader and election.rounds < limits.PRE_VOTE_ROUNDS:
         _ask(turn, hosted, election)
 
@@ -80,6 +83,8 @@ def _ask(turn: Turn, hosted: Hosted, election: Election) -> None:
         election.rounds += 1
     if turn.state.draining and len(hosted.record.joined) > 1 and election.rounds < 3:
         # It should lead only if no other member can (R68).
+        if not election.leader:
+            _step_aside(turn, hosted)
         turn.after("election", hosted.incarnation, limits.PRE_VOTE_WINDOW)
         return
     turn.state.probes += 1
@@ -87,6 +92,14 @@ def _ask(turn: Turn, hosted: Hosted, election: Election) -> None:
     request = PreVoteRequest(hosted.incarnation, turn.state.probes, election.leader)
     for member in hosted.record.joined:
         turn.send(member.peer, request)
+
+
+def _step_aside(turn: Turn, hosted: Hosted) -> None:
+    """The others may still follow the previous run of this member. If they did not hear that it has
+    ended, none would campaign, and this member would be elected again."""
+    for member in hosted.record.joined:
+        if member.peer != turn.me:
+            turn.send(member.peer, PreVoteResponse(hosted.incarnation, 0, True))
 
 
 def on_request(turn: Turn, sender: Peer, request: PreVoteRequest) -> None:
@@ -143,7 +156,9 @@ def on_response(turn: Turn, sender: Peer, response: PreVoteResponse) -> None:
     hosted = turn.state.hosted.get(response.incarnation)
     if hosted is None or (election := _running(hosted)) is None or election.campaigned:
         return
-    if (election.candidate, election.token) != (turn.me, response.token):
+    if not _is_current(turn, election, response):
+        if sender == election.leader and not election.candidate:  # its leader has stepped down
+            _ask(turn, hosted, election)
         return
     election.responses[sender] = response
     if _has_majority(turn, hosted, election):
@@ -151,6 +166,10 @@ def on_response(turn: Turn, sender: Peer, response: PreVoteResponse) -> None:
         if election.leader:
             because = f"the leader on {election.leader} has ended, or a majority cannot reach it"
         _campaign(turn, hosted, election, because)
+
+
+def _is_current(turn: Turn, election: Election, response: PreVoteResponse) -> bool:
+    return (election.candidate, election.token) == (turn.me, response.token)
 
 
 def _has_majority(turn: Turn, hosted: Hosted, election: Election) -> bool:
@@ -164,7 +183,8 @@ def _has_majority(turn: Turn, hosted: Hosted, election: Election) -> bool:
 
 
 def _campaign(turn: Turn, hosted: Hosted, election: Election, because: str) -> None:
+    """The round keeps its deadline. So if this member loses, its round ends before those of its
+    supporters, and it is free to respond when one of them asks."""
     election.campaigned, election.mode = True, "restart"
     turn.decide("election started", hosted, because, "F361")
     turn.act(Campaign(hosted.incarnation, hosted.run, turn.now + limits.PRE_VOTE_WINDOW))
-    turn.after("election", hosted.incarnation, limits.PRE_VOTE_WINDOW)

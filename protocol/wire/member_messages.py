@@ -146,7 +146,7 @@ class PreVoteRequest:
 class PreVoteResponse:
     """Direct, in answer to a :class:`PreVoteRequest`: the sender does not lead. ``votes``: its
     rqlited is running. ``leader``: the member that it follows, or empty if it knows none or cannot
-    reach it."""
+    reach it. With ``token`` 0 it answers no request: the sender leaves the lead to others."""
 
     incarnation: str
     token: int

@@ -132,8 +132,9 @@ class Trial:
         return seen
 
     def lose_a_node(self) -> None:
-        """The one that coordinates most often loses power."""
-        self._running.pop(0).crash()
+        """The one that coordinates most often loses power, at the start of the next ``watch``. So
+        the queries that fail with it count there."""
+        self._schedule.after(0, self._running.pop(0).crash)
 
     def finish(self) -> None:
         """Ask nothing more. Queries that still wait count for what was watched last."""

@@ -199,6 +199,7 @@ class Group:
             raise Violation("P51", f"{node_id} joins while {former[0]} is still a voter")
         if not self.replicated:
             self.index = leader.directory.index
+            self._stable_since = leader.host.schedule.now  # its group begins here
         (self.voters if joiner.start.votes else self.copying)[node_id] = joiner.address
         self.running[node_id] = joiner
         joiner.directory.group = self.number

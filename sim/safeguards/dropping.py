@@ -50,12 +50,16 @@ def all_that_answered(turn: Turn, asked: PromiseRound) -> set[str]:
     return turn.state.retired | asked.refused
 
 
+def no_time(_turn: Turn) -> int:
+    return 0
+
+
 DROPPING: Final[tuple[Safeguard, ...]] = (
     Safeguard(
         "F164",
         "a drop does not wait until the last leader has lost its lease",
-        replaced(limits, "LEASE", 0),
-        ("drop_apart",),
+        replaced(dropping, "_lease_wait", no_time),
+        ("drop_apart", "drop_apart_long_lease"),
     ),
     Safeguard(
         "F165",
@@ -118,6 +122,7 @@ DROPPING: Final[tuple[Safeguard, ...]] = (
         ("only_member_wiped_is_dropped",),
     ),
 )
+
 
 DROPPING_BENEATH: Final[tuple[Safeguard, ...]] = (
     Safeguard(

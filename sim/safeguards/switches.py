@@ -78,6 +78,10 @@ def handled_by(message: type, handler: Callable[..., None]) -> Callable[[], Swit
     return lambda: patch.dict(MESSAGES, {message: handler})
 
 
+def given_to(kind: type, handler: Callable[..., None]) -> Callable[[], Switch]:
+    return lambda: patch.dict(INPUTS, {kind: handler})
+
+
 def write_nothing(prefix: str) -> Callable[[], Switch]:
     write = Turn.write
 

@@ -56,6 +56,7 @@ from sim.rqlite.host import Ports
 from sim.safeguards import switches as off
 from sim.safeguards.birth_switches import count_nobody
 from sim.safeguards.dropping import DROPPING
+from sim.safeguards.election import ELECTION
 from sim.safeguards.gateway import GATEWAY
 from sim.safeguards.overload import OVERLOAD
 from sim.safeguards.rebuilding import REBUILDING, REPLACEMENT
@@ -356,6 +357,7 @@ SAFEGUARDS: Final[tuple[Safeguard, ...]] = (
     *REPLACEMENT,
     *OVERLOAD,
     *GATEWAY,
+    *ELECTION,
     *DROPPING,
     Safeguard(
         "F156",

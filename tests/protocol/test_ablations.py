@@ -442,6 +442,12 @@ PROOFS: Final[dict[str, Callable[[], None]]] = {
         test_leftovers.test_F80_what_no_node_knows_stays_until_an_operator_drops_it
     ),
     "R3 underscores are not doubled": (test_names.test_R3_the_classic_collision),
+    "F361 no node starts an election": story("election_at_once"),
+    "F361 a member campaigns without a pre-vote": story("election_spares_a_live_leader"),
+    "F361 a response of an earlier round counts": story("election_stale_response"),
+    "F362 a suspected leader counts as unreachable": story("election_spares_a_live_leader"),
+    "F362 nobody checks the leader for a query that waits": story("failover_frozen"),
+    "R68 a leader that steps down does not notify its followers": story("drain_one_copy"),
     "F86 a batch of an earlier epoch is not fenced": story("stale_writer_is_fenced"),
     "F86 a writer does not wait for its local copy": story("follower_stands_in"),
     "F86 writes with an unknown outcome are run again": story("batch_in_doubt"),

@@ -46,9 +46,8 @@ def _victim(verb: str, target: str) -> str:
 
 
 def struck(verb: str, target: str) -> Scenario:
-    at = {"steal": 16, "fail": 16, "hang": 16, "fill": 16, "remove": 16, "repeat": 20}.get(
-        verb, 6
-    ) * SECOND + SECOND // 2
+    while_asleep = dict.fromkeys(("steal", "fail", "hang", "fill", "remove", "damage"), 16)
+    at = (while_asleep | {"repeat": 20}).get(verb, 6) * SECOND + SECOND // 2
     machines = evolve(THREE.machines, late=("n3",)) if verb == "start" else THREE.machines
     fault = Fault(
         verb,
@@ -63,7 +62,9 @@ def struck(verb: str, target: str) -> Scenario:
         slowest=SECOND if verb == "disturb" else 0,
     )
     before = (Fault("copy", "disk", 5 * SECOND, "n3"),) if verb == "rollback" else ()
-    return evolve(THREE, machines=machines, faults=(*before, fault))
+    reader = Traffic("a/b", 17 * SECOND, "n3", writes=0.0, max_stale=60 * SECOND)
+    workload = (*THREE.workload, reader) if verb == "damage" else THREE.workload
+    return evolve(THREE, machines=machines, workload=workload, faults=(*before, fault))
 
 
 @pytest.mark.parametrize(("verb", "target"), EACH)

@@ -36,7 +36,7 @@ def test_R64_the_plan_is_near_what_real_nodes_needed(plan: Any) -> None:
     assert usual["cores"] == pytest.approx(0.34, rel=0.2)
     # The processes had 500 MiB resident, which counts the shared program 11 times instead of once.
     assert usual["memory_bytes"] == pytest.approx((500 - 10 * 21) << 20, rel=0.1)
-    assert 250 < usual["wake_p50_ms"] < usual["wake_p99_ms"] < 1000
+    assert 60 < usual["wake_p50_ms"] < usual["wake_p99_ms"] < 500
     assert usual["asked"] == pytest.approx(50 * 16, rel=0.15)
     assert usual["failed"] == 0
     assert answer["advice"][0] == "This fits."

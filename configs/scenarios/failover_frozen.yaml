@@ -1,0 +1,17 @@
+title: The leader's rqlited is frozen while a client waits (F362)
+story: |
+  The other members cannot reach it for as long as its lease lasts. They elect another leader before
+  Raft's timer, which takes at least a second, has run out. The query
+  that was already sent to n1 is tried again once that gateway reports the stall, after a second.
+seed: 1
+lasts: 12s
+nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 0}
+workload:
+  - {database: shop/orders, node: n1, at: 2s, writes: 1.0}
+  - {database: shop/orders, node: n2, at: 8010ms, writes: 1.0}
+faults:
+  - {pause: rqlited, node: n1, at: 8s, for: 3s}
+expect:
+  - {seen: election started, node: n2, after: 8s, at: 8600ms, times: 1}
+  - {slowest: 1100ms}
+  - {answered: all}
