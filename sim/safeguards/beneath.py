@@ -41,6 +41,10 @@ def only_tell(turn: Turn, sender: Peer, message: StandingAsk) -> None:
     standing.tell(turn, sender, message.incarnation)
 
 
+def done_after_one_round(turn: Turn, sender: Peer, done: SyncDone) -> None:
+    directory_sync.on_sync_done(turn, sender, evolve(done, rest=None))
+
+
 BENEATH: Final[tuple[Safeguard, ...]] = (
     *REBUILDING_BENEATH,
     *DROPPING_BENEATH,
@@ -77,12 +81,7 @@ BENEATH: Final[tuple[Safeguard, ...]] = (
     Safeguard(
         "P61",
         "the first round counts as the whole directory",
-        handled_by(
-            SyncDone,
-            lambda turn, sender, done: directory_sync.on_sync_done(
-                turn, sender, evolve(done, rest=None)
-            ),
-        ),
+        handled_by(SyncDone, done_after_one_round),
     ),
     Safeguard(
         "P32",
