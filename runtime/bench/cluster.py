@@ -21,6 +21,7 @@ from runtime.spawned_cluster import ask, spawned_cluster
 
 APP: Final = "bench"
 CREATE: Final = "CREATE TABLE IF NOT EXISTS floor (id INTEGER PRIMARY KEY, value TEXT)"
+INSERT: Final = "INSERT INTO floor (value) VALUES ('x')"
 HEARTBEAT: Final = "1s"
 TRIES: Final = 5
 _LOOK: Final = 0.05

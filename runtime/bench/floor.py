@@ -1,4 +1,4 @@
-"""The raw floor for the benchmark: the same rqlited, with the same timers, started by hand in the
+"""The raw floor for the benchmark: the same rqlited, started by hand in the
 fastest way known, with nothing of ours around it: no marker, no record, no supervision. What the
 node needs beyond this is what it costs.
 
@@ -15,18 +15,23 @@ import os
 import shutil
 import subprocess
 import time
+from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
 import trio
 from attrs import define
 
-from runtime.bench.cluster import CREATE
+from runtime.bench.cluster import CREATE, INSERT
 from runtime.machine.directories import Instance
 from runtime.machine.ports import Ports
 from runtime.rqlited.binary import Binary
 from runtime.rqlited.preparation import StartSpec, Timers, arguments, environment
+from runtime.rqlited.raft_rpc import TIMEOUT_NOW
 
+PLAIN: Final = Timers(0.25)
+"""For rqlited without ``TimeoutNow``. It waits for its timer at each start, so it gets a short one:
+with our default, it would be four times as easy to beat."""
 _AGAIN: Final = 0.001
 _SAID: Final = (b"is now Leader", b"HTTP API available")
 
@@ -45,6 +50,8 @@ class Floor:
     timers: Timers
     addresses: tuple[tuple[int, int], ...]
     processes: tuple[subprocess.Popen[bytes], ...] = ()
+    timeout_now: bool = False
+    """The first member gets Raft's ``TimeoutNow`` as soon as it can win."""
 
 
 async def floor_create(
@@ -54,15 +61,15 @@ async def floor_create(
     ports: Ports,
     *,
     n: int = 1,
+    timeout_now: bool = False,
     deadline: float = 30.0,
 ) -> tuple[Floor, float]:
     """Found a cluster of ``n`` in ``directory`` (made anew); gives it and the seconds until the
     first acknowledged write, which follows a strong read on each member: a joiner answers one when
     it is a voter."""
     _empty(directory)
-    floor = Floor(
-        binary, directory, timers, tuple(ports.reserve(-1 - member) for member in range(n))
-    )
+    addresses = tuple(ports.reserve(-1 - member) for member in range(n))
+    floor = Floor(binary, directory, timers, addresses, timeout_now=timeout_now)
     start = time.perf_counter()
     await _start(floor, found=True, deadline=deadline)
     await floor_write(floor, CREATE, deadline=deadline)
@@ -70,8 +77,8 @@ async def floor_create(
 
 
 async def floor_wake(floor: Floor, *, deadline: float = 30.0) -> float:
-    """Restart a stopped floor on its data: the seconds until its first member gave a strong answer.
-    Returns when each has."""
+    """Restart a stopped floor on its data: the seconds until its first member has acknowledged a
+    write. Returns when each member has given a strong answer."""
     start = time.perf_counter()
     return await _start(floor, found=False, deadline=deadline) - start
 
@@ -122,13 +129,24 @@ def _empty(directory: Path) -> None:
 
 
 async def _start(floor: Floor, *, found: bool, deadline: float) -> float:
-    """Returns when each member gave a strong answer; gives when the first one did."""
+    """Returns when each member gave a strong answer; gives when the first one did. At a wake, the
+    first one acknowledges a write instead."""
     assert not floor.processes, "the floor is already up"
     until = time.perf_counter() + deadline
     answered = [0.0] * len(floor.addresses)
+    opened = [trio.Event() for _ in floor.addresses]
+
+    async def call_election() -> None:
+        for one in opened[: 1 if found else len(opened) // 2 + 1]:
+            await one.wait()
+        async with await trio.open_tcp_stream("127.0.0.1", floor.addresses[0][1]) as stream:
+            await stream.send_all(TIMEOUT_NOW)
+            await stream.receive_some()
 
     async def follow(member: int, process: subprocess.Popen[bytes]) -> None:
-        await _member(floor, member, process, until)
+        await _member(
+            floor, member, process, until, opened[member].set, write=not (found or member)
+        )
         answered[member] = time.perf_counter()
 
     try:
@@ -137,6 +155,8 @@ async def _start(floor: Floor, *, found: bool, deadline: float) -> float:
                 process = _spawn(floor, member, found=found)
                 floor.processes += (process,)
                 nursery.start_soon(follow, member, process)
+            if floor.timeout_now:
+                nursery.start_soon(call_election)
     except BaseException:
         for process in floor.processes:
             process.kill()
@@ -171,7 +191,13 @@ def _spawn(floor: Floor, member: int, *, found: bool) -> subprocess.Popen[bytes]
 
 
 async def _member(
-    floor: Floor, member: int, process: subprocess.Popen[bytes], until: float
+    floor: Floor,
+    member: int,
+    process: subprocess.Popen[bytes],
+    until: float,
+    opened: Callable[[], None] = lambda: None,
+    *,
+    write: bool = False,
 ) -> None:
     assert process.stderr is not None
     # A copy of the descriptor: trio closes its own. The few lines after these fit in the pipe.
@@ -183,6 +209,11 @@ async def _member(
                 if not chunk:
                     raise FloorFailed(heard[-500:].decode(errors="replace"))
                 heard += chunk
+                if _SAID[1] in heard:
+                    opened()
+    if write:
+        await floor_write(floor, INSERT, deadline=until - time.perf_counter())
+        return
     target = b"GET /db/query?level=strong&q=SELECT%201"
     await _until(floor, member, target, b"", b'"values":[[1]]', until)
 

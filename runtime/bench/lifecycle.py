@@ -1,32 +1,31 @@
-"""``python -m runtime.bench lifecycle``: what the node costs beyond the raw rqlited, both measured
-in one run, turn by turn, on this machine. Law: the raw side is the fastest known way to the same
-outcome (:mod:`runtime.bench.floor`), with the same binary, timers and disk; what is compared ends
-with the same event.
+"""``python -m runtime.bench lifecycle``: creations and wakes, beside those of rqlited alone.
 
-create: until the first acknowledged write of a database that nobody knew (ours: one HTTP request to
-the gateway, since the first write creates); all replicas are voters then, and each has passed a
-strong read. wake: until the first answer of a database that was stopped cleanly (ours: one HTTP
-query to the first node; before it is answered that node made a strong read, as the raw side's first
-member does). Each of our nodes is a process of its own, one for each replica. Then
-:mod:`runtime.bench.cold` reads databases that sleep on.
+All are measured in one run, in turns, with the same binary and disk. There are two baselines
+(:mod:`runtime.bench.floor`): plain rqlited, which waits for Raft's timer, and rqlited that gets
+``TimeoutNow``. The second one is the limit of what a node could reach.
 
-Raft elects within one to two heartbeat timeouts at random, so single turns differ by that much on
-both sides: medians are shown, and the fastest and the slowest beside them.
+create: until the first acknowledged write of a new database, when all replicas are voters. wake:
+until the first acknowledged write of a database that was stopped cleanly. Ours are one HTTP request
+each, and each node is a process of its own. Then :mod:`runtime.bench.cold` reads databases without
+waking them.
+
+Raft's timer is random, so the medians are shown, with the fastest and the slowest turn.
 """
 
 from __future__ import annotations
 
 import statistics
+from functools import partial
 from pathlib import Path
 from typing import Final
 
 from attrs import define, field
 from rich.console import Console
 
-from runtime.bench.cluster import CREATE, Measured, measured
+from runtime.bench.cluster import CREATE, INSERT, Measured, measured
 from runtime.bench.cold import ASLEEP_WITHIN, cold_reads
 from runtime.bench.figures import Figure, Objective
-from runtime.bench.floor import floor_create, floor_stop, floor_wake
+from runtime.bench.floor import PLAIN, floor_create, floor_stop, floor_wake
 from runtime.bench.messages import counted
 from runtime.machine.ports import Ports
 from runtime.rqlited.binary import find_binary
@@ -36,12 +35,9 @@ from runtime.spawned import port_blocks
 
 HIBERNATION: Final = "0"
 """Databases sleep only when they are told to, so never in the middle of what is measured."""
-OBJECTIVES: Final = {
-    1: {"create": 1.5, "wake": 1.5},
-    3: {"create": 1.4, "wake": 1.3},
-}
-"""Ratios that are accepted (R63), by the number of replicas; the goal is 1.1. Numbers between
-follow the smaller one."""
+OF_PLAIN: Final = 0.4
+OF_LIMIT: Final = 1.5
+"""The targets, as ratios to the two baselines (R63)."""
 
 
 @define
@@ -50,17 +46,24 @@ class Turns:
 
     ours: list[float] = field(factory=list[float])
     raw: list[float] = field(factory=list[float])
+    limit: list[float] = field(factory=list[float])
 
-    def figure(self, name: str, accepted: float) -> Figure:
+    def figures(self, name: str) -> list[Figure]:
+        return [
+            self._figure(name, self.raw, OF_PLAIN),
+            self._figure(f"{name}, beside TimeoutNow", self.limit, OF_LIMIT),
+        ]
+
+    def _figure(self, name: str, raw: list[float], accepted: float) -> Figure:
         return Figure(
             name,
             statistics.median(self.ours),
             "ms",
-            statistics.median(self.raw),
+            statistics.median(raw),
             Objective(most=accepted, of="ratio"),
-            f"{min(self.ours):.0f} to {max(self.ours):.0f} ms, raw {min(self.raw):.0f} "
-            f"to {max(self.raw):.0f} ms",
-            {"runs": len(self.ours), "ours_ms": _rounded(self.ours), "raw_ms": _rounded(self.raw)},
+            f"{min(self.ours):.0f} to {max(self.ours):.0f} ms, raw {min(raw):.0f} "
+            f"to {max(raw):.0f} ms",
+            {"runs": len(self.ours), "ours_ms": _rounded(self.ours), "raw_ms": _rounded(raw)},
         )
 
 
@@ -83,43 +86,45 @@ async def lifecycle(directory: Path, runs: int, replicas: int, console: Console)
             with console.status(f"turn {turn} of {runs}" if turn else "warming up"):
                 one = await _turn(ours, turn, directory, timers, ports)
             if turn:
-                for name, own, beside in one:
-                    turns[name].ours.append(own)
-                    turns[name].raw.append(beside)
+                for each, (own, plain, limit) in zip(turns.values(), one, strict=True):
+                    each.ours.append(own)
+                    each.raw.append(plain)
+                    each.limit.append(limit)
         with console.status("counting messages"):
             messages = await counted(ours)
-    accepted = OBJECTIVES[max(number for number in OBJECTIVES if number <= replicas)]
     cold = await cold_reads(directory / "cold", runs, replicas, console)
-    return [*(each.figure(name, accepted[name]) for name, each in turns.items()), *cold, *messages]
+    timed = [figure for name, each in turns.items() for figure in each.figures(name)]
+    return [*timed, *cold, *messages]
 
 
 async def _turn(
     ours: Measured, turn: int, directory: Path, timers: Timers, ports: Ports
-) -> tuple[tuple[str, float, float], ...]:
-    """The two sides one after the other, who is first changing from turn to turn."""
+) -> list[tuple[float, ...]]:
+    """Milliseconds of a creation and of a wake: ours, plain, and with ``TimeoutNow``. The order of
+    the three changes from turn to turn."""
 
     async def own() -> tuple[float, float]:
         create = await ours.timed(0, "exec", f"turn-{turn}", CREATE)
         await ours.put_to_sleep(f"turn-{turn}", ASLEEP_WITHIN, sealed=True)
-        wake = await ours.timed(0, "query", f"turn-{turn}", "SELECT 1")
+        wake = await ours.timed(0, "exec", f"turn-{turn}", INSERT)
         await ours.put_to_sleep(f"turn-{turn}", ASLEEP_WITHIN)
+        await ours.asleep(ASLEEP_WITHIN)
         return create, wake
 
-    async def raw() -> tuple[float, float]:
+    async def raw(timers: Timers, *, timeout_now: bool) -> tuple[float, float]:
         floor, create = await floor_create(
-            find_binary(), directory / "raw", timers, ports, n=len(ours.nodes)
+            find_binary(),
+            directory / "raw",
+            timers,
+            ports,
+            n=len(ours.nodes),
+            timeout_now=timeout_now,
         )
         await floor_stop(floor)
         wake = await floor_wake(floor)
         await floor_stop(floor)
         return create * 1e3, wake * 1e3
 
-    if turn % 2:
-        (our_create, our_wake), (raw_create, raw_wake) = await own(), await raw()
-    else:
-        (raw_create, raw_wake), (our_create, our_wake) = await raw(), await own()
-    await ours.asleep(ASLEEP_WITHIN)
-    return (
-        ("create", our_create, raw_create),
-        ("wake", our_wake, raw_wake),
-    )
+    sides = (own, partial(raw, PLAIN, timeout_now=False), partial(raw, timers, timeout_now=True))
+    took = {side: await sides[side]() for side in ((turn + one) % 3 for one in range(3))}
+    return list(zip(took[0], took[1], took[2], strict=True))
