@@ -6,6 +6,7 @@ from __future__ import annotations
 
 import contextlib
 import socket
+from collections.abc import Callable
 from pathlib import Path
 
 import pytest
@@ -16,14 +17,16 @@ from runtime.rqlited.http import RqliteError
 from runtime.rqlited.readers import readers
 from runtime.rqlited.supervisor import StartSpec
 from tests.rqlited.reports import REPORT
+from tests.rqlited.rqlited_group import Group, group
 from tests.rqlited.rqlited_world import NODE_ID, Run, World, world
-from tests.scripts.script import SCRIPTS, Script
-from tests.sim.model_script import Stage
+from tests.scripts.script import GROUP_SCRIPTS, SCRIPTS, Script
+from tests.sim.model_script import GroupStage, Stage
 
 pytestmark = pytest.mark.real
 
 OTHER = NODE_ID.rpartition(".")[0] + ".2"
 SECONDS = 10.0
+NAMES = "abc"
 
 
 @define
@@ -157,4 +160,70 @@ async def test_a_client_sees_the_same_of_the_model_and_of_real_rqlited(
     async with world(tmp_path) as w:
         real = await Real(w, w.spec("found")).play(script)
     assert real == Stage(1).play(script)
+    assert real == script.outcomes
+
+
+@define
+class RealGroup:
+    """Three supervisors with one member each."""
+
+    group: Group
+    leader: str = ""
+
+    async def play(self, script: Script) -> tuple[str, ...]:
+        steps = (step.split() for step in script.steps)
+        return tuple([await getattr(self, f"_{verb}")(*words) for verb, *words in steps])
+
+    def _leaders(self) -> dict[int, str | None]:
+        """What each running member has logged last."""
+        worlds = enumerate(self.group.worlds)
+        return {k: run.leader for k, one in worlds for run in one.supervisor.running()}
+
+    async def _until(self, holds: Callable[[], object]) -> None:
+        with trio.fail_after(20):
+            while not holds():  # noqa: ASYNC110 (other processes)
+                await trio.sleep(0.01)
+
+    async def _start(self, name: str, mode: str) -> str:
+        member = NAMES.index(name)
+        join = (self.group.specs[0].raft_address,) if mode == "join" else ()
+        self.group.launch(member, mode, join=join)
+        await self._until(lambda: self._leaders().get(member) is not None)
+        return "up"
+
+    async def _stop(self, name: str) -> str:
+        return (await self.group.runs[NAMES.index(name)].stop()).cause
+
+    async def _call(self, name: str) -> str:
+        run = self.group.runs[NAMES.index(name)]
+        assert await run.supervisor.campaign(run.spec.incarnation, run.spec.run, SECONDS)
+        return ""
+
+    def _followed(self) -> str:
+        leaders = set(self._leaders().values())
+        return NAMES[int(leader[1])] if len(leaders) == 1 and (leader := leaders.pop()) else ""
+
+    async def _leader(self, soon: str = "") -> str:
+        if soon:
+            await trio.sleep(0.5)
+        else:
+            await self._until(lambda: self._followed() not in ("", self.leader))
+        self.leader = self._followed()
+        return self.leader or "none"
+
+    async def _write(self, value: str) -> str:
+        await self.group.insert(int(value), NAMES.index(self.leader))
+        return "acknowledged"
+
+    async def _read(self) -> str:
+        return " ".join(map(str, await self.group.rows(NAMES.index(self.leader))))
+
+
+@pytest.mark.parametrize("script", GROUP_SCRIPTS, ids=lambda script: script.name)
+async def test_F361_a_group_of_real_rqlited_does_what_the_model_does(
+    tmp_path: Path, script: Script
+) -> None:
+    async with group(tmp_path, heartbeat=60) as three:
+        real = await RealGroup(three).play(script)
+    assert real == GroupStage(1).play(script)
     assert real == script.outcomes

@@ -7,6 +7,12 @@ real process, so that the two lists can be compared.
     count [strong] → requests of clients counted | not running                      sealed → yes | no
     report N: a read begins that lasts N seconds; report over: until it has ended    → nothing to see
     take|free http|raft, move raft, lose marker|raft|directory → nothing to see
+
+The scripts in ``group/`` are for the members a, b and c of one Raft group, whose timers never expire.
+
+    start a found|join|restart → up, once Raft runs in it      stop a → the cause       call a: TimeoutNow
+    leader → the new one, once all follow it     leader soon → the one after half a second | none
+    write N → acknowledged                       read → the rows, in order
 """
 
 from __future__ import annotations
@@ -40,3 +46,4 @@ def _load(path: Path) -> Script:
 
 
 SCRIPTS = tuple(_load(path) for path in sorted(HERE.glob("*.yaml")))
+GROUP_SCRIPTS = tuple(_load(path) for path in sorted(HERE.glob("group/*.yaml")))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from random import Random
 from typing import Any
 
@@ -18,6 +19,7 @@ from sim.schedule import Schedule
 from tests.scripts.script import Script
 
 INCARNATION, NODE_ID, OTHER = "s1-1-abcd", "QmPeer.s1-1-abcd.1", "QmPeer.s1-1-abcd.2"
+NEVER = 60 * SECOND
 
 
 class Stage:
@@ -150,3 +152,76 @@ class Stage:
     def _move(self, which: str) -> str:
         self.ports[which] += 1
         return ""
+
+
+class GroupStage:
+    """Three machines with one member each."""
+
+    def __init__(self, seed: int) -> None:
+        self.schedule, self.groups = Schedule(), Groups()
+        self.hosts = {
+            name: Host(
+                self.schedule, Random(f"{seed}{name}"), Disk(Random(seed)), name=name, heartbeat=NEVER
+            )
+            for name in "abc"
+        }
+        self.running: dict[str, Rqlited] = {}
+        self.seen: list[str] = []
+        self.leader = ""
+
+    def play(self, script: Script) -> tuple[str, ...]:
+        steps = (step.split() for step in script.steps)
+        return tuple(str(getattr(self, f"_{verb}")(*words)) for verb, *words in steps)
+
+    def _until(self, holds: Callable[[], object]) -> None:
+        deadline = self.schedule.now + 20 * SECOND
+        while not holds():
+            assert self.schedule.now < deadline
+            self.schedule.run(self.schedule.now + 1000)
+
+    def _start(self, name: str, mode: Mode) -> str:
+        join = ("a:7001",) if mode == "join" else ()
+        start = Start("app_users", INCARNATION, 1, mode, f"{name}.{INCARNATION}.0", 5001, 7001, join)
+        process = self.running[name] = Rqlited(
+            self.groups, self.hosts[name], start, lambda _: None, lambda *end: self.seen.append(end[2])
+        )
+        self._until(lambda: process.known_leader is not None)
+        return "up"
+
+    def _stop(self, name: str) -> str:
+        self.running.pop(name).terminate("script")
+        self._until(lambda: self.seen)
+        return self.seen.pop()
+
+    def _call(self, name: str) -> str:
+        self.running[name].timeout_now()
+        return ""
+
+    def _followed(self) -> str:
+        leaders = {one.known_leader for one in self.running.values()}
+        return (leaders.pop() or "")[:1] if len(leaders) == 1 else ""
+
+    def _leader(self, soon: str = "") -> str:
+        if soon:
+            self.schedule.run(self.schedule.now + SECOND // 2)
+        else:
+            self._until(lambda: self._followed() not in ("", self.leader))
+        self.leader = self._followed()
+        return self.leader or "none"
+
+    def _write(self, value: str) -> str:
+        def replied(_asker: object, outcome: Outcome, *_rows: object) -> None:
+            self.seen.append("acknowledged" if outcome == "ok" else outcome)
+
+        self._until(lambda: self.running[self.leader].replayed)
+        self.running[self.leader].write(replied, None, int(value))
+        self._until(lambda: self.seen)
+        return self.seen.pop()
+
+    def _read(self) -> str:
+        def replied(_asker: object, _outcome: Outcome, rows: list[int], count: int) -> None:
+            self.seen.append(" ".join(map(str, rows[:count])))
+
+        self.running[self.leader].read(replied, None, strong=True)
+        self._until(lambda: self.seen)
+        return self.seen.pop()

@@ -1,0 +1,37 @@
+title: TimeoutNow starts an election, but does not decide it (F361)
+story: |
+  Raft's timers are too long to start any election here. The member that is called wins only if its
+  log is long enough. It deposes a live leader, which is why the nodes hold a pre-vote first. A
+  member that is a candidate already ignores the call.
+steps:
+  - [start a found, up]
+  - [leader soon, none]
+  - [call a, ""]
+  - [leader, a]
+  - [start b join, up]
+  - [start c join, up]
+  - [write 1, acknowledged]
+  - [stop c, stopped]
+  - [write 2, acknowledged]
+  - [stop b, stopped]
+  - [stop a, stopped]
+  - [start a restart, up]
+  - [start b restart, up]
+  - [start c restart, up]
+  - [call c, ""]
+  - [leader soon, none]
+  - [call a, ""]
+  - [leader, a]
+  - [write 3, acknowledged]
+  - [read, "1 2 3"]
+  - [stop c, stopped]
+  - [call b, ""]
+  - [leader, b]
+  - [stop a, stopped]
+  - [stop b, stopped]
+  - [start b restart, up]
+  - [call b, ""]
+  - [leader soon, none]
+  - [start a restart, up]
+  - [call b, ""]
+  - [leader soon, none]
