@@ -23,6 +23,7 @@ from protocol import limits
 from protocol.effects import Campaign, CheckLeader
 from protocol.ids import Peer
 from protocol.inputs import LeaderChanged, LeaderChecked, LeaderSuspected
+from protocol.lifecycle import admission
 from protocol.rounds import Election
 from protocol.state import Hosted
 from protocol.turn import Turn
@@ -53,7 +54,7 @@ def on_leader(turn: Turn, changed: LeaderChanged) -> None:
 def on_suspected(turn: Turn, suspected: LeaderSuspected) -> None:
     """On an overloaded node all queries are slow, and the checks would only add to its load."""
     hosted = turn.state.hosted.get(suspected.incarnation)
-    if hosted is None or (election := _running(hosted)) is None or turn.state.lag >= limits.LAG:
+    if hosted is None or (election := _running(hosted)) is None or admission.strained(turn.state):
         return
     if election.leader not in ("", turn.me) and not election.candidate:
         _ask(turn, hosted, election)

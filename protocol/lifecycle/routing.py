@@ -10,6 +10,7 @@ from __future__ import annotations
 from protocol import limits
 from protocol.cluster.suspicion import hears
 from protocol.effects import Hop, Problem, Route
+from protocol.endings import AWAKE
 from protocol.ids import Peer, derived
 from protocol.turn import Turn
 from protocol.waits import Seeking
@@ -39,8 +40,11 @@ def ask(turn: Turn, record: Record, request: int) -> None:
 
 
 def serves(turn: Turn, record: Record) -> bool:
-    """Whether the database is awake, and this node hears other members that can answer."""
-    return record.phase == "active" and bool(gateways(turn, record))
+    """Whether the database is awake, and this node hears other members that can answer. A member
+    that serves knows that it is awake before the record says so."""
+    hosted = turn.state.hosted.get(record.incarnation)
+    awake = record.phase == "active" or (hosted is not None and hosted.state in AWAKE)
+    return awake and bool(gateways(turn, record))
 
 
 def gateways(turn: Turn, record: Record) -> tuple[Hop, ...]:

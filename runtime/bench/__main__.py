@@ -19,9 +19,11 @@ from rich.console import Console
 from protocol.limits import MEMBERS
 from runtime.bench import figures
 from runtime.bench.cycles import cycles
+from runtime.bench.failover import failover
 from runtime.bench.figures import BenchFailed, Figure
 from runtime.bench.floor import FloorFailed
 from runtime.bench.heal import heal
+from runtime.bench.idle import idle
 from runtime.bench.lifecycle import lifecycle
 from runtime.bench.query import query
 from runtime.bench.scale import scale
@@ -161,6 +163,14 @@ def _parsed(arguments: Sequence[str] | None) -> Any:
     )
     command.set_defaults(run=_transactions, shown=("runs", "seconds"), beside="beside")
 
+    command = commands.add_parser("failover", help="how long a write waits when its leader fails")
+    command.add_argument("--runs", type=_at_least(1), default=7, help="of each fault (default: 7)")
+    command.set_defaults(run=_failover, shown=("runs",), beside="")
+
+    command = commands.add_parser("idle", help="CPU time of replicas that are awake and unused")
+    command.add_argument("--seconds", type=_at_least(1), default=15, help="(default: 15)")
+    command.set_defaults(run=_idle, shown=("seconds",), beside="")
+
     for command in commands.choices.values():
         command.add_argument("--json", action="store_true", help="one JSON object, nothing else")
     given: Any = parser.parse_args(arguments)
@@ -183,6 +193,14 @@ def _at_least(least: int) -> Callable[[str], int]:
 
 async def _lifecycle(directory: Path, given: Any, console: Console) -> list[Figure]:
     return await lifecycle(directory, given.runs, given.rf, console)
+
+
+async def _failover(directory: Path, given: Any, console: Console) -> list[Figure]:
+    return await failover(directory, given.runs, console)
+
+
+async def _idle(directory: Path, given: Any, console: Console) -> list[Figure]:
+    return await idle(directory, given.seconds, console)
 
 
 async def _cycles(directory: Path, given: Any, console: Console) -> list[Figure]:

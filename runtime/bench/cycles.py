@@ -18,14 +18,13 @@ import psutil
 import trio
 from rich.console import Console
 
-from runtime.bench.cluster import Measured, measured, name_of
+from runtime.bench.cluster import INSERT, Measured, measured, name_of
 from runtime.bench.figures import BenchFailed, Figure, Objective
 
 NODES: Final = 3
 CLIENTS: Final = 6
 IDLE: Final = "1s"
 """The nodes' ``hibernation_timeout``."""
-INSERT: Final = "INSERT INTO floor (value) VALUES ('x')"
 PARTS: Final = ("nodes", "workers", "rqlited")
 """``workers`` includes their sandboxes and all other helper processes."""
 _WITHIN: Final = 60.0

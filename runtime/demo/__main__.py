@@ -40,7 +40,6 @@ from runtime.demo.walk import (
 )
 from runtime.gateway.callers.key_ring import new_key
 from runtime.rqlited.binary import RqlitedMissing, find_binary
-from runtime.settings.load import load
 from runtime.spawned import NodeDidNotStart, SpawnedNode, first_ended, until_interrupted
 from runtime.spawned_cluster import spawned_cluster
 
@@ -150,8 +149,7 @@ async def _demo(console: Console, directory: Path, result: Result, *, once: bool
                 )
                 console.print(line, soft_wrap=True, markup=False)
             cluster = _write_cluster(directory, nodes, key)
-            heartbeat = load(directory / "node1" / "node.yaml").rqlite.heartbeat_timeout
-            walk = Walk(console, nodes, client, directory / "raw", heartbeat)
+            walk = Walk(console, nodes, client, directory / "raw")
             result.held = await _walked(walk)
         console.print(_table(walk.steps, plain=not console.is_terminal))
         if not once:

@@ -19,10 +19,9 @@ import trio
 from attrs import define, field
 from rich.console import Console
 
-from runtime.bench.floor import Floor, floor_create, floor_stop, floor_wake
+from runtime.bench.floor import PLAIN, Floor, floor_create, floor_stop, floor_wake
 from runtime.machine.ports import Ports, can_bind
 from runtime.rqlited.binary import find_binary
-from runtime.rqlited.preparation import Timers
 from runtime.spawned import SpawnedNode, port_blocks
 from runtime.spawned_cluster import ask
 
@@ -61,7 +60,6 @@ class Walk:
     nodes: list[SpawnedNode]
     client: httpx.AsyncClient
     floor_directory: Path
-    heartbeat: float
     steps: list[Step] = field(factory=list[Step])
     floor: Floor | None = None
 
@@ -165,10 +163,9 @@ class Walk:
     async def _raw_create(self) -> float:
         (block,) = port_blocks(1)
         ports = Ports(block.http, block.raft)
-        timers, size = Timers(self.heartbeat), len(self.nodes)
         with self.console.status("the raw rqliteds first: creating …"):
             self.floor, seconds = await floor_create(
-                find_binary(), self.floor_directory, timers, ports, n=size
+                find_binary(), self.floor_directory, PLAIN, ports, n=len(self.nodes)
             )
         return seconds * 1e3
 

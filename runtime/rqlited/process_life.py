@@ -144,7 +144,7 @@ async def _live(run: Run, conditions: Conditions, on_ready: Callable[[Ready], No
             nursery.start_soon(run.enforce)
             if run.spec.join:
                 nursery.start_soon(_bound_join, run)
-            nursery.start_soon(_await_ready, run, conditions.long_log, on_ready)
+            nursery.start_soon(_await_ready, run, conditions, on_ready)
             drained = trio.Event()
             nursery.start_soon(_drain, run, stderr, conditions, drained)
             await run.process.wait()
@@ -281,9 +281,7 @@ async def _drain(
         if conditions.on_line is not None:
             conditions.on_line(run.spec.incarnation, text)
         if leader is not None and (named or leader != run.leader):
-            run.leader = leader
-            if conditions.on_leader is not None:
-                conditions.on_leader(run.spec, leader)
+            _note_leader(run, conditions, leader)
 
     rest = b""
     while chunk := await stderr.receive_some(_CHUNK):
@@ -296,10 +294,16 @@ async def _drain(
     drained.set()
 
 
+def _note_leader(run: Run, conditions: Conditions, leader: str) -> None:
+    run.leader = leader
+    if conditions.on_leader is not None:
+        conditions.on_leader(run.spec, leader)
+
+
 # --- until it is ready ----------------------------------------------------------------------------
 
 
-async def _await_ready(run: Run, long_log: int, on_ready: Callable[[Ready], None]) -> None:
+async def _await_ready(run: Run, conditions: Conditions, on_ready: Callable[[Ready], None]) -> None:
     assert run.process is not None
     spec, place = run.spec, run.place
     async with trio.open_nursery() as nursery:
@@ -314,7 +318,10 @@ async def _await_ready(run: Run, long_log: int, on_ready: Callable[[Ready], None
             eager -= 1
             if run.cue.is_set():
                 run.cue, eager = trio.Event(), _EAGER
-    if place.wal_bytes >= LONGER * long_log:
+    if store.leader_id and not run.leader:
+        # rqlited does not log a leader that it hears in the very moment in which Raft starts.
+        _note_leader(run, conditions, store.leader_id)
+    if place.wal_bytes >= LONGER * conditions.long_log:
         # Now, while nobody reads yet: later it may take long to find such a moment.
         await run.snapshot(_READ_TIMEOUT)
     run.logged = place.raft_log_bytes

@@ -161,7 +161,11 @@ class GroupStage:
         self.schedule, self.groups = Schedule(), Groups()
         self.hosts = {
             name: Host(
-                self.schedule, Random(f"{seed}{name}"), Disk(Random(seed)), name=name, heartbeat=NEVER
+                self.schedule,
+                Random(f"{seed}{name}"),
+                Disk(Random(seed)),
+                name=name,
+                heartbeat=NEVER,
             )
             for name in "abc"
         }
@@ -181,9 +185,15 @@ class GroupStage:
 
     def _start(self, name: str, mode: Mode) -> str:
         join = ("a:7001",) if mode == "join" else ()
-        start = Start("app_users", INCARNATION, 1, mode, f"{name}.{INCARNATION}.0", 5001, 7001, join)
+        start = Start(
+            "app_users", INCARNATION, 1, mode, f"{name}.{INCARNATION}.0", 5001, 7001, join
+        )
         process = self.running[name] = Rqlited(
-            self.groups, self.hosts[name], start, lambda _: None, lambda *end: self.seen.append(end[2])
+            self.groups,
+            self.hosts[name],
+            start,
+            lambda _: None,
+            lambda *end: self.seen.append(end[2]),
         )
         self._until(lambda: process.known_leader is not None)
         return "up"

@@ -100,6 +100,8 @@ class Router:
         """By incarnation."""
         self._servers: dict[tuple[str, str], _Server] = {}
         self._leaving = False
+        self._forwarded: dict[asyncio.Timeout, str] = {}
+        """Repeatable calls that wait for another node → their incarnation."""
         self._send = send
         self._suspected: dict[str, float] = {}
         """Incarnation → when its leader was last reported."""
@@ -121,6 +123,9 @@ class Router:
 
     def new_leader(self, incarnation: str) -> None:
         if local := self._locals.get(incarnation):
+            for waiting, of in self._forwarded.items():
+                if of == incarnation and not waiting.expired():
+                    waiting.reschedule(self._clock())
             local.replica.doubt()
             door = local.replica.door
             server = self._servers.pop((door.app, door.name), None)
@@ -229,6 +234,8 @@ class Router:
                 if passage is None:
                     raise Retry(Refusal("unavailable", "this node has no replica"))
                 hop, body = None, await self._here(sent, passage, place, work)
+            elif passage is not None and call.repeatable:
+                hop, body = await self._forward_to_leader(sent, members, passage.incarnation)
             else:
                 hop, body = await self._forward(sent, members)
             if hop is None and not stands_in_until:
@@ -292,6 +299,21 @@ class Router:
             return await self._forwarding.send(hops, call)
         except NotEntered as error:
             raise Retry(error.refusal) from None
+
+    async def _forward_to_leader(
+        self, call: Call, hops: tuple[Hop, ...], incarnation: str
+    ) -> tuple[Hop, bytes]:
+        """Stops waiting when a new leader is elected. The old one may be silent for good."""
+        try:
+            async with asyncio.timeout(None) as waiting:
+                self._forwarded[waiting] = incarnation
+                try:
+                    return await self._forward(call, hops)
+                finally:
+                    del self._forwarded[waiting]
+        except TimeoutError:
+            call.doubt.there = call.writes
+            raise Retry(Refusal("not-leading", "another leader was elected meanwhile")) from None
 
     async def to(self, call: Call, name: str, peer: str) -> bytes:
         """The answer of this peer. Raises :class:`Retry` if it cannot be reached, or is no member.
