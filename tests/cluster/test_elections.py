@@ -13,7 +13,7 @@ import trio
 from runtime.bench.failover import leader_of
 from runtime.spawned_cluster import ask
 from tests.cluster.cluster_world import cluster, write_on
-from tests.node.node_world import APP, World, action, event, outcome, until_asleep
+from tests.node.node_world import APP, World, event, outcome, until_asleep
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 
