@@ -119,6 +119,28 @@ class Start:
 
 
 @frozen
+class CheckRestore:
+    """Find out whether the starting rqlited has yet to finish restoring the snapshot of ``seal``.
+    It takes no part in Raft before that. In doubt the answer is no. → RestoreChecked with the same
+    ``asker`` and ``number``, always (F392)."""
+
+    internal: str
+    incarnation: str
+    seal: Seal
+    asker: str
+    number: int
+
+
+@frozen
+class Waking:
+    """Tell all workers that the start of this database makes progress, so that their queries go on
+    waiting for it (F391)."""
+
+    app: str
+    name: str
+
+
+@frozen
 class Probe:
     """Ask a ready rqlited for its counters and indexes, after a strong read if ``strong``. → Probed
     with the same ``token``, always. ``reads`` may limit it to the request counter, or to the status
@@ -339,6 +361,9 @@ class SealedCopy:
     seal: Seal | None = None
     """With ``open``: the runtime passes the permission on only if the file is still the one that a
     :class:`KeepCopy` named with this seal. Otherwise it reports that there is no copy (F390)."""
+    retry: bool = False
+    """Without ``open``: a start is about to begin, and the copy can be read again once it has. The
+    worker may ask again in a moment (F392)."""
 
 
 Action = (
@@ -346,6 +371,8 @@ Action = (
     | HoldPort
     | ReleasePorts
     | Start
+    | CheckRestore
+    | Waking
     | Probe
     | Campaign
     | CheckLeader

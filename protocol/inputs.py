@@ -359,6 +359,27 @@ class LeaderChecked:
 
 
 @frozen
+class StartProgressed:
+    """A run that is not ready has restored more of its snapshot, or applied more of its log. This
+    comes at most twice a second, and never for a start that takes less time (F391)."""
+
+    now: int
+    incarnation: str
+    run: int
+
+
+@frozen
+class RestoreChecked:
+    """The outcome of :class:`protocol.effects.CheckRestore`."""
+
+    now: int
+    incarnation: str
+    asker: str
+    number: int
+    restoring: bool
+
+
+@frozen
 class InstanceExited:
     """The runtime has observed the end of a run. Exactly one comes for each
     :class:`protocol.effects.Start`, whatever happened, even when the process could not be
@@ -393,6 +414,8 @@ class Probed:
     detail: str = ""
     size: int = 0
     """Bytes of the disk that another member needs while it makes a copy of this one."""
+    file_bytes: int = 0
+    """Bytes of the database file and its WAL."""
 
 
 @frozen
@@ -462,6 +485,8 @@ Input = (
     | PortsReserved
     | PortsRefused
     | InstanceReady
+    | StartProgressed
+    | RestoreChecked
     | InstanceExited
     | LeaderChanged
     | LeaderSuspected
@@ -497,11 +522,13 @@ __all__ = [
     "PutToSleep",
     "ReadSealed",
     "Received",
+    "RestoreChecked",
     "Retire",
     "RevokeKey",
     "SealedAck",
     "SetPreference",
     "Snapshotted",
+    "StartProgressed",
     "Stopping",
     "Tick",
     "Used",

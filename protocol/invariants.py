@@ -57,6 +57,14 @@ def of_database(state: State, incarnation: str) -> Iterator[str]:
             yield f"{hosted.internal} ({hosted.state}): {law}"
 
 
+def _reads_retained_copy(hosted: Hosted) -> bool:
+    """Whether its readers were admitted after the start began, so that they do not read the file
+    that rqlited has open. They are closed once it is ready (F392)."""
+    if hosted.readers.closing:
+        return hosted.process != "starting"
+    return hosted.process in ("starting", "stopping")
+
+
 def _of_hosted(state: State, hosted: Hosted) -> Iterator[str]:
     if hosted.open and (
         hosted.state not in ("active", "idle", "replacing") or hosted.process != "ready"
@@ -99,6 +107,7 @@ def _of_hosted(state: State, hosted: Hosted) -> Iterator[str]:
         hosted.readers.workers
         and hosted.held is None
         and hosted.process not in ("none", "reserving")
+        and not _reads_retained_copy(hosted)
     ):
         yield (
             f"{len(hosted.readers.workers)} workers may read its copy although its process is "

@@ -136,9 +136,15 @@ VOTE_WINDOW: Final = DRAIN_WINDOW + 2 * SECOND
 SEAL_WINDOW: Final = 2 * SECOND
 """For the leader's strong read, when it is asked for late."""
 COMPARE_WINDOW: Final = 9 * SECOND
-"""For all members to read their copies, at about a gigabyte a second. A database that is too large
-for this sleeps without a seal."""
+"""For all members to read their copies."""
 SNAPSHOT_WINDOW: Final = 10 * SECOND
+SLOWEST_COPY: Final = 20
+"""Bytes per µs, or MB/s. The time for a comparison and for a snapshot grows with the size of the
+database at this rate (F393). It allows for a thorough comparison on a busy disk."""
+IDLE_STEP: Final = 100 << 20
+"""For each so many bytes, a database stays awake for one more hibernation timeout (F394)."""
+IDLE_STEPS: Final = 30
+"""It stays awake for at most so many timeouts."""
 PROBE_RETRY: Final = 1 * SECOND
 STOP_MARGIN: Final = 2 * SECOND
 """Added to the stop timeout (SIGTERM to SIGKILL). A member that has not reported its stop by then

@@ -9,6 +9,8 @@ from __future__ import annotations
 
 from attrs import Factory, define
 
+from protocol.wire.records import Seal
+
 
 @define
 class Readers:
@@ -22,6 +24,9 @@ class Readers:
     current_at: int = 0
     """The copy certainly contains everything that was acknowledged until then (µs, the node's own
     clock). 0: unknown."""
+    pristine: Seal | None = None
+    """No rqlited has run here since the clean stop that this names, except one that is starting
+    now. It outlasts the closing for that start (F392)."""
     generation: int = 1
     closing: bool = False
     workers: set[int] = Factory(set[int])
@@ -30,6 +35,7 @@ class Readers:
     def keep(self, epoch: int, index: int, current_at: int) -> None:
         """A clean stop has left this copy."""
         self.epoch, self.index, self.current_at = epoch, index, current_at
+        self.pristine = Seal(epoch, index)
 
     def admit(self, worker: int) -> None:
         """Permit this worker to read. Acknowledgements of an earlier closing no longer count."""
@@ -39,7 +45,7 @@ class Readers:
         self.workers.add(worker)
 
     def close(self) -> tuple[int, ...]:
-        """End all reading of this copy, for good. Returns the workers that must be informed."""
+        """End all reading of the database file. Returns the workers that must be informed."""
         self.epoch, self.index, self.current_at = 0, -1, 0
         if not self.workers:
             return ()

@@ -43,6 +43,8 @@ READ_COPY: Final[Range] = (1 * MILLISECOND, 20 * MILLISECOND)
 """A small database's digest, with a look at its index before and after."""
 SYNC_COPY: Final = 20 * MILLISECOND
 """The fsync of a small database's file after a clean stop. An estimate."""
+PROGRESS: Final = 500 * MILLISECOND
+"""The time between two checks whether a start has advanced."""
 READY_POLL: Final[Range] = (1 * MILLISECOND, 10 * MILLISECOND)
 """From the moment when rqlited serves requests until the supervisor's next look notices it."""
 JOIN_INTERVAL: Final[Range] = (10 * MILLISECOND, 15 * MILLISECOND)
@@ -100,6 +102,8 @@ INTERRUPT: Final[Range] = (50, 3 * MILLISECOND)
 """From the order to end such a read until its connection is closed."""
 SEALED_PATIENCE: Final = 500 * MILLISECOND
 """So long a worker waits for its node's answer whether there is a copy to read."""
+SEALED_RETRY: Final[Range] = (5 * MILLISECOND, 160 * MILLISECOND)
+"""The first and the last pause before it asks again for a copy whose start is about to begin."""
 REVOKE: Final[Range] = (1 * SECOND, 2 * SECOND)
 """A node kills a worker that has not closed a copy by then, because a start waits for it."""
 QUERY_TIMEOUT: Final = 30 * SECOND

@@ -124,6 +124,7 @@ def forget(turn: Turn, hosted: Hosted) -> None:
     """The store was rolled back or lost, so this node no longer knows what it promised for this
     database."""
     turn.state.forgotten[hosted.incarnation] = {}
+    hosted.readers.pristine = None  # it may have run since, and forgotten that too
     turn.write(f"forgotten/{hosted.incarnation}", Forgotten(hosted.incarnation))
     turn.after("recall", "", 0)
 

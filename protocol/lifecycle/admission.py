@@ -75,9 +75,12 @@ def full(waiting: Sequence[str], app: str, most: int) -> bool:
 
 
 def patience(turn: Turn, hosted: Hosted) -> int:
-    """For how long nobody must have used a database, so that it may sleep (µs)."""
+    """For how long nobody must have used a database, so that it may sleep (µs). A wake copies the
+    whole database, so a large one waits longer, unless an operator has set its time (F394)."""
     late = turn.state.late_at and turn.now < turn.state.late_at + limits.LATE_FOR
     timeout = hosted.sleeps_after(turn.state.config)
+    if hosted.record.preference.sleep_after < 0:
+        timeout *= min(1 + hosted.size // limits.IDLE_STEP, limits.IDLE_STEPS)
     return doors.glance(timeout) if late else timeout
 
 

@@ -10,6 +10,11 @@ nobody has woken the database since. One question to the members proves that (P3
 Whoever writes to the database needs a majority that runs, and each of its members has spent a
 higher epoch before it started (P41). Two majorities have a member in common, and that one says no.
 
+A member that wakes says yes, too, as long as its first rqlited since the seal has not restored its
+snapshot. Until then that process takes no part in Raft, so the same argument holds. The runtime
+checks this after the question has come: what the engine knows of a process is always late. So a
+large database is read for most of its wake, and not once a majority could commit a write (F392).
+
 A client that asks while a question is under way has to wait for the next one: the answers may be
 older than what it must see."""
 
@@ -17,8 +22,9 @@ from __future__ import annotations
 
 from protocol import endings, limits
 from protocol.cluster import rollback
+from protocol.effects import CheckRestore
 from protocol.ids import Peer
-from protocol.inputs import ReadSealed, Visited
+from protocol.inputs import ReadSealed, RestoreChecked, Visited
 from protocol.lifecycle import admission, sealed, wake
 from protocol.rounds import CurrentRound
 from protocol.state import Hosted
@@ -43,31 +49,55 @@ def _begin(turn: Turn, hosted: Hosted, workers: set[int]) -> None:
     work = hosted.current = CurrentRound(turn.state.proofs, turn.now, workers)
     turn.after("current", hosted.incarnation, limits.CURRENT_PATIENCE)
     question = CurrentAsk(
-        hosted.incarnation, work.number, hosted.readers.epoch, hosted.record.stamp
+        hosted.incarnation, work.number, sealed.held(hosted).epoch, hosted.record.stamp
     )
     for peer in hosted.record.peers:
         turn.send(peer, question)
 
 
 def on_ask(turn: Turn, sender: Peer, message: CurrentAsk) -> None:
-    sleeps = _sleeps_on(turn, message)
+    hosted = _witness(turn, message)
+    if hosted is None or not _wakes_from(hosted, message.epoch):
+        sleeps = _sleeps_on(hosted, message.epoch)
+    elif sealed.started(hosted):
+        seal = sealed.held(hosted)
+        turn.act(CheckRestore(hosted.internal, hosted.incarnation, seal, sender, message.number))
+        return
+    else:
+        sleeps = sealed.unstarted(hosted)
     turn.send(sender, CurrentAnswer(message.incarnation, message.number, sleeps))
 
 
-def _sleeps_on(turn: Turn, message: CurrentAsk) -> bool:
-    """Whether this member sleeps under that seal, and nothing that it knows could end the sleep. A
-    member that may have forgotten a promise cannot know (P61, P62)."""
+def on_restore_checked(turn: Turn, checked: RestoreChecked) -> None:
+    turn.send(checked.asker, CurrentAnswer(checked.incarnation, checked.number, checked.restoring))
+
+
+def _witness(turn: Turn, message: CurrentAsk) -> Hosted | None:
+    """This member, if its answer can count. One that may have forgotten a promise cannot know (P61,
+    P62), and one that knows newer members may not be part of every majority."""
     hosted = turn.state.hosted.get(message.incarnation)
-    return (
+    counts = (
         hosted is not None
         and not turn.state.listening
         and not hosted.lost
         and rollback.may_promise(turn, message.incarnation)
-        and hosted.state == "hibernating"
-        and hosted.process == "none"
-        and hosted.promise.epoch <= message.epoch
         and hosted.record.stamp <= message.stamp
     )
+    return hosted if counts else None
+
+
+def _sleeps_on(hosted: Hosted | None, epoch: int) -> bool:
+    """Whether this member sleeps under the seal of that epoch, and has promised nothing since."""
+    return (
+        hosted is not None
+        and hosted.state == "hibernating"
+        and hosted.process == "none"
+        and hosted.promise.epoch <= epoch
+    )
+
+
+def _wakes_from(hosted: Hosted, epoch: int) -> bool:
+    return sealed.first_start(hosted) and sealed.held(hosted).epoch == epoch
 
 
 def on_answer(turn: Turn, sender: Peer, message: CurrentAnswer) -> None:

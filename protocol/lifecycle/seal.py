@@ -35,6 +35,12 @@ from protocol.state import Hosted
 from protocol.turn import Turn
 from protocol.wire.messages import SealAnswer, SealAsk
 
+
+def _reading_time(hosted: Hosted) -> int:
+    """How much longer a comparison may take because of the size of the database (µs, F393)."""
+    return hosted.size // limits.SLOWEST_COPY
+
+
 # --- as a member ----------------------------------------------------------------------------------
 
 
@@ -43,7 +49,8 @@ def on_ask(turn: Turn, sender: Peer, message: SealAsk) -> None:
     if hosted is not None and hosted.vote == message.epoch and holds(hosted, message.epoch, sender):
         hosted.leaving = evolve(hosted.leaving, index=message.index)
         hosted.thorough = message.thorough
-        turn.after("drain", hosted.incarnation, limits.VOTE_WINDOW)  # the coordinator is at work
+        # The coordinator is at work. Twice its allowance, since its copy may be larger.
+        turn.after("drain", hosted.incarnation, limits.VOTE_WINDOW + 2 * _reading_time(hosted))
         process.probe(turn, hosted, "seal" if message.index < 0 else "reach")
     else:
         standing.tell(turn, sender, message.incarnation)
@@ -141,7 +148,7 @@ def _asked(attempt: SleepRound, member: Peer) -> bool:
 
 def _ask_all(turn: Turn, hosted: Hosted, attempt: SleepRound) -> None:
     attempt.contents.clear()
-    turn.after("votes", hosted.incarnation, limits.COMPARE_WINDOW)
+    turn.after("votes", hosted.incarnation, limits.COMPARE_WINDOW + _reading_time(hosted))
     for peer in hosted.record.peers:
         turn.send(peer, SealAsk(hosted.incarnation, attempt.epoch, attempt.index, attempt.thorough))
 

@@ -21,6 +21,10 @@ the copy is current (P35), and counts the age from then.
 have to know: each permission names the seal, and the runtime passes it on only for the very file
 that the clean stop left under that seal (F390). So a boot does nothing for this.
 
+*During a wake* the copy can be read again once the start has begun (F392). rqlited deletes the
+database file and writes a new one, so the runtime keeps the old one under another name. Nothing
+writes to that. It is closed when the run is ready or has ended.
+
 A read does not count as activity. It never reaches rqlited, so it neither wakes the database nor
 vetoes a sleep."""
 
@@ -77,9 +81,9 @@ def on_read(turn: Turn, asked: ReadSealed) -> None:
     hosted = find(turn, asked)
     if hosted is None or not readable(hosted) or not hosted.readers.current_at:
         record = _named(turn, asked)
-        turn.act(
-            SealedCopy(asked.worker, asked.app, asked.name, hops=_elsewhere(turn, record, hosted))
-        )
+        hops = _elsewhere(turn, record, hosted)
+        retry = hosted is not None and asked.current and _about_to_start(hosted)
+        turn.act(SealedCopy(asked.worker, asked.app, asked.name, hops=hops, retry=retry))
         return
     permit(turn, hosted, asked.worker)
 
@@ -91,7 +95,7 @@ def permit(turn: Turn, hosted: Hosted, worker: int, *, proven: bool = False) -> 
     readers, birth = hosted.readers, hosted.record.birth
     readers.admit(worker)
     copy = (hosted.incarnation, hosted.internal, readers.generation, True, readers.current_at)
-    seal = Seal(readers.epoch, readers.index)
+    seal = held(hosted)
     turn.act(SealedCopy(worker, birth.app, birth.name, *copy, proven=proven, seal=seal))
 
 
@@ -112,16 +116,51 @@ def _elsewhere(turn: Turn, record: Record | None, hosted: Hosted | None) -> tupl
     return routing.gateways(turn, record)
 
 
+def held(hosted: Hosted) -> Seal:
+    """What the copy here contains."""
+    return hosted.readers.pristine or Seal(hosted.readers.epoch, hosted.readers.index)
+
+
 def readable(hosted: Hosted) -> bool:
-    """The database sleeps, and the copy here is the one that the seal describes (P34). Every start
-    has revoked it before."""
+    """The copy here is the one that the seal describes (P34). The database sleeps, or its first
+    start since then has begun."""
+    if hosted.state == "waking":
+        return first_start(hosted) and started(hosted)
     return hosted.record.seal == Seal(hosted.readers.epoch, hosted.readers.index)
 
 
+def first_start(hosted: Hosted) -> bool:
+    """Whether this member wakes from the sealed sleep of its record, and no run has been ready or
+    has ended since."""
+    seal = hosted.record.seal
+    return hosted.state == "waking" and seal is not None and seal == hosted.readers.pristine
+
+
+def started(hosted: Hosted) -> bool:
+    """Whether the runtime has got the order to start, and no order to stop."""
+    return hosted.process == "starting" and hosted.held is None
+
+
+def unstarted(hosted: Hosted) -> bool:
+    """Whether a start waits for its ports, for readers or for its turn."""
+    return hosted.process == "reserving" or hosted.held is not None
+
+
+def _about_to_start(hosted: Hosted) -> bool:
+    return first_start(hosted) and unstarted(hosted)
+
+
 def revoke(turn: Turn, hosted: Hosted) -> None:
-    """Something is about to change the copy: from now on nobody reads it, and it no longer matches
-    a seal."""
-    endings.end_current(turn, hosted)
+    """From now on nobody reads the copy, and it no longer matches a seal."""
+    hosted.readers.pristine = None
+    suspend(turn, hosted)
+
+
+def suspend(turn: Turn, hosted: Hosted) -> None:
+    """A start is about to delete the database file: end all readers. They may come back once it has
+    begun, if it is the first one since the seal."""
+    retry = hosted.record.seal is not None and hosted.record.seal == hosted.readers.pristine
+    endings.end_current(turn, hosted, retry=retry)
     birth = hosted.record.birth
     for worker in hosted.readers.close():
         turn.act(
@@ -132,6 +171,7 @@ def revoke(turn: Turn, hosted: Hosted) -> None:
                 hosted.incarnation,
                 hosted.internal,
                 hosted.readers.generation,
+                retry=retry,
             )
         )
 

@@ -29,7 +29,7 @@ def commit(turn: Turn, hosted: Hosted, index: int, conflict: bool = False) -> No
     hosted.sleep.committed = True
     hosted.sleep.index = index
     turn.cancel("votes", hosted.incarnation)
-    turn.after("stops", hosted.incarnation, _stops_window(turn))
+    turn.after("stops", hosted.incarnation, _stops_window(turn, hosted))
     for peer in hosted.record.peers:
         turn.send(peer, SleepCommit(hosted.incarnation, hosted.sleep.epoch, index, conflict))
 
@@ -64,7 +64,7 @@ def on_commit(turn: Turn, sender: Peer, message: SleepCommit) -> None:
             else "every member that is heard voted for it"
         )
         turn.decide("falling asleep", hosted, because, "P31", epoch=message.epoch)
-        turn.after("doubt", hosted.incarnation, _stops_window(turn) + limits.DOUBT)
+        turn.after("doubt", hosted.incarnation, _stops_window(turn, hosted) + limits.DOUBT)
     else:
         turn.decide(
             "commit ignored",
@@ -84,9 +84,10 @@ def _serve_on(turn: Turn, hosted: Hosted, epoch: int) -> None:
         wake.call(turn, hosted, epoch)
 
 
-def _stops_window(turn: Turn) -> int:
+def _stops_window(turn: Turn, hosted: Hosted) -> int:
     """How long a member may take from the commit to its exit."""
-    return limits.SNAPSHOT_WINDOW + turn.state.config.stop_timeout + limits.STOP_MARGIN
+    snapshot = limits.SNAPSHOT_WINDOW + hosted.size // limits.SLOWEST_COPY
+    return snapshot + turn.state.config.stop_timeout + limits.STOP_MARGIN
 
 
 def on_snapshot(turn: Turn, hosted: Hosted, taken: Snapshotted) -> None:

@@ -85,6 +85,7 @@ def follow(turn: Turn, hosted: Hosted, because: str) -> None:
 
 
 def _end_sleep(turn: Turn, hosted: Hosted) -> None:
+    sealed.recover(turn, hosted)  # while its promise still shows that nothing has run since
     # Before its node was restarted, this member may have stopped for a sleep that its record does
     # not name.
     before = hosted.promise.epoch if hosted.resting else 0

@@ -79,6 +79,7 @@ TAGS: Final[dict[int, type]] = {
     136: messages.WithdrawCheck,
     150: messages.SyncAsk,
     151: messages.SyncDone,
+    160: messages.WakeProgress,
     190: messages.PreVoteRequest,
     191: messages.PreVoteResponse,
     # Durable rows are never on the wire. They have the same encoding, so that tools that read

@@ -114,6 +114,14 @@ class CurrentAnswer:
 
 
 @frozen
+class WakeProgress:
+    """Broadcast by a member whose start takes long and makes progress. Whoever waits for this
+    database starts its wake deadline anew (F391)."""
+
+    incarnation: str
+
+
+@frozen
 class ReplacementNeeded:
     """Broadcast by the Raft leader's node: a member of this database is gone. Which node takes its
     place (R44)? ``size``: bytes of the disk that a new copy needs."""

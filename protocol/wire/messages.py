@@ -34,6 +34,7 @@ from protocol.wire.member_messages import (
     Standing,
     StandingAsk,
     StoreMembers,
+    WakeProgress,
 )
 from protocol.wire.node_messages import (
     Awaited,
@@ -409,6 +410,7 @@ Message = (
     | SleepReport
     | SleepWish
     | WakeIntent
+    | WakeProgress
     | PreVoteRequest
     | PreVoteResponse
     | Heartbeat
@@ -495,6 +497,7 @@ __all__ = [
     "SyncWant",
     "Twin",
     "WakeIntent",
+    "WakeProgress",
     "Withdraw",
     "Withdrawn",
 ]

@@ -24,6 +24,7 @@ from runtime.bench.figures import BenchFailed, Figure
 from runtime.bench.floor import FloorFailed
 from runtime.bench.heal import heal
 from runtime.bench.idle import idle
+from runtime.bench.large import large
 from runtime.bench.lifecycle import lifecycle
 from runtime.bench.query import query
 from runtime.bench.scale import scale
@@ -141,6 +142,12 @@ def _parsed(arguments: Sequence[str] | None) -> Any:
     )
     command.set_defaults(run=_heal, shown=("databases", "megabytes"), beside="beside")
 
+    command = commands.add_parser("large", help="how a large database hibernates and wakes")
+    command.add_argument(
+        "--megabytes", type=_at_least(20), default=1_000, help="its size (default: 1000)"
+    )
+    command.set_defaults(run=_large, shown=("megabytes",), beside="beside")
+
     command = commands.add_parser(
         "query", help="reads and writes beside the raw rqlited; a hop; a flood on a sleeper"
     )
@@ -217,6 +224,10 @@ async def _scale(directory: Path, given: Any, console: Console) -> list[Figure]:
 
 async def _heal(directory: Path, given: Any, console: Console) -> list[Figure]:
     return await heal(directory, given.databases, given.megabytes, console)
+
+
+async def _large(directory: Path, given: Any, console: Console) -> list[Figure]:
+    return await large(directory, given.megabytes, console)
 
 
 async def _query(directory: Path, given: Any, console: Console) -> list[Figure]:

@@ -203,6 +203,16 @@ class SealedCopy:
     """Gateways of other nodes that may have a copy, the best first."""
     proven: bool = False
     """It had the newest rows when the worker asked for them (P35)."""
+    retry: bool = False
+    """It is closed only until the database's start has begun (F392)."""
+
+
+@frozen
+class Waking:
+    """The start of this database makes progress, so its queries go on waiting (F391)."""
+
+    app: str
+    name: str
 
 
 @frozen
@@ -405,6 +415,7 @@ ToWorker = (
     | Routed
     | Believe
     | SealedCopy
+    | Waking
     | Names
     | Keys
     | Writes

@@ -53,6 +53,7 @@ from runtime.gateway.frames import (
     SealedCopy,
     ToHost,
     Unpinned,
+    Waking,
     WorkerJoined,
     Writes,
 )
@@ -262,6 +263,8 @@ class Worker:
                 parts.queues.routed(frame)
             case SealedCopy():
                 parts.copies.learn(frame)
+            case Waking():
+                parts.queues.progressed(frame.app, frame.name)
             case Believe():
                 parts.hops.keep(frame.fingerprints)
                 parts.member_port.believe(frame.fingerprints)

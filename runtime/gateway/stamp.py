@@ -29,9 +29,11 @@ class Stamp:
 
 
 def is_sealed(path: str, stamp: tuple[int, ...]) -> bool:
-    """Whether the database at this path has this stamp, and nothing in a write-ahead log."""
+    """Whether the database at this path has this stamp, and nothing in a write-ahead log. A stamp
+    of three numbers leaves out ``changed``, for a file whose other name is about to be deleted."""
     try:
-        same = astuple(Stamp.of(path)) == tuple(stamp)
+        found = astuple(Stamp.of(path))
+        same = tuple(stamp) in (found, found[:3])
     except OSError:
         return False
     try:

@@ -87,6 +87,21 @@ class Instance:
         return self.rqlite / "db.sqlite"
 
     @property
+    def retained(self) -> Path:
+        """During a wake: a hard link to the database file of the last clean stop."""
+        return self.rqlite / "sealed.sqlite"
+
+    @property
+    def file_bytes(self) -> int:
+        """The size of the database file and its write-ahead log."""
+        return _size(self.database) + self.wal_bytes
+
+    @property
+    def restored_bytes(self) -> int:
+        """Grows while a start restores the snapshot to a scratch file, and applies the log."""
+        return self.wal_bytes + sum(map(_size, self.rqlite.glob("rqlite-restore-*")))
+
+    @property
     def raft_log(self) -> Path:
         return self.rqlite / "raft.db"
 
@@ -124,7 +139,7 @@ class Instance:
         """How much of its disk another member may need for a copy. It may be sent Raft's whole log.
         At its first snapshot it then has each page three times: in the write-ahead log, in the
         database, and in the snapshot."""
-        return self.raft_log_bytes + 3 * (_size(self.database) + self.wal_bytes)
+        return self.raft_log_bytes + 3 * self.file_bytes
 
     def drop_database(self) -> None:
         """After a kill: delete what rqlited deletes itself at its next start, when it makes the

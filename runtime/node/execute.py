@@ -14,6 +14,7 @@ from collections import Counter
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
+from pathlib import Path
 from typing import Any, Final, Protocol
 
 import structlog
@@ -112,6 +113,8 @@ class Executor:
             effects.HoldPort: self._hold,
             effects.ReleasePorts: self._release,
             effects.Start: self._start,
+            effects.CheckRestore: self._check_restore,
+            effects.Waking: self._waking,
             effects.Probe: self._probe,
             effects.Campaign: self._campaign,
             effects.CheckLeader: self._check_leader,
@@ -238,6 +241,8 @@ class Executor:
     # rqlited.
 
     def _start(self, action: effects.Start) -> None:
+        place = self._directories.instance(action.internal, action.incarnation)
+        self._resting.begins(place, self._supervisor.spare)  # before the next action reads it
         self._instances.start_soon(
             self._run, action, name=f"rqlited {action.internal} run {action.run}"
         )
@@ -262,6 +267,8 @@ class Executor:
         )
 
         def on_ready(ready: Ready) -> None:
+            self._resting.ready(place)
+            self._release_copy(place)
             file = str(place.database)
             self._urls[action.incarnation] = ready.http_url, file, spec.replicated, action.run
             self._tell(
@@ -275,17 +282,19 @@ class Executor:
                 )
             )
 
+        progressed = partial(self._tell, inputs.StartProgressed(0, action.incarnation, action.run))
         self._runs[action.incarnation] = action.run
         place = self._directories.instance(action.internal, action.incarnation)
-        self._resting.begins(place)
         try:
-            ended = await self._supervisor.run(spec, on_ready)
+            ended = await self._supervisor.run(spec, on_ready, progressed)
         finally:
             if self._runs.get(action.incarnation) == action.run:
                 del self._runs[action.incarnation]
             if not self._runs:
                 self._all_ended.set()
                 self._all_ended = trio.Event()
+        if self._resting.release(place):
+            await _delete(place.retained)
         self._tell(
             inputs.InstanceExited(
                 0,
@@ -297,6 +306,18 @@ class Executor:
                 ended.wal_empty,
             )
         )
+
+    def _release_copy(self, place: Instance) -> None:
+        if self._resting.release(place):
+            self._instances.start_soon(_delete, place.retained)
+
+    def _check_restore(self, action: effects.CheckRestore) -> None:
+        place = self._directories.instance(action.internal, action.incarnation)
+        found = self._resting.restoring(place, action.seal)
+        self._tell(inputs.RestoreChecked(0, action.incarnation, action.asker, action.number, found))
+
+    def _waking(self, action: effects.Waking) -> None:
+        self._gateway.tell(None, frames.Waking(action.app, action.name))
 
     def _probe(self, action: effects.Probe) -> None:
         self._instances.start_soon(self._ask_rqlited, action)
@@ -318,6 +339,7 @@ class Executor:
                 seen.voters,
                 seen.error,
                 seen.bytes_to_copy,
+                seen.file_bytes,
             )
         )
 
@@ -359,6 +381,10 @@ class Executor:
         self._instances.start_soon(self._read_contents, action)
 
     async def _read_contents(self, action: effects.Contents) -> None:
+        async with self._supervisor.no_snapshot(action.incarnation):
+            await self._compare(action)
+
+    async def _compare(self, action: effects.Contents) -> None:
         place = self._directories.instance(action.internal, action.incarnation)
         read = partial(contents.digest, place, place.temporary, thorough=action.thorough)
         # The engine has just probed. The index only grows, so if it is still the same afterwards,
@@ -367,9 +393,11 @@ class Executor:
         digest, detail = b"", before.error
         if before.ok:
             try:
-                digest = await trio.to_thread.run_sync(
+                known = self._resting.digest(place, thorough=action.thorough)
+                digest = known or await trio.to_thread.run_sync(
                     read, limiter=self._readers, abandon_on_cancel=True
                 )
+                log.debug("copy compared", database=action.internal, hashed=not known)
             except (contents.Unreadable, OSError) as error:
                 detail = str(error)
                 log.warning("copy not compared", database=action.internal, because=detail)
@@ -378,6 +406,8 @@ class Executor:
             )
             if digest and (not after.ok or after.applied_index != before.applied_index):
                 digest, detail = b"", "something was written meanwhile"
+        if digest and self._runs.get(action.incarnation) == action.run:
+            self._resting.compared(place, before.applied_index, digest, thorough=action.thorough)
         who = (action.incarnation, action.run, action.thorough)
         self._tell(inputs.ContentsRead(0, *who, before.applied_index, digest, detail))
 
@@ -411,6 +441,7 @@ class Executor:
     # The gateway.
 
     def _door(self, action: effects.Door) -> None:
+        self._supervisor.keep_quiet(action.incarnation, quiet=not action.open)
         # A door opens only after readiness.
         where = self._urls.get(action.incarnation, ("", "", False, 0))
         whose = (action.incarnation, action.app, action.name)
@@ -439,7 +470,9 @@ class Executor:
 
     def _sealed_copy(self, action: effects.SealedCopy) -> None:
         known = (action.app, action.name, action.incarnation, action.generation)
-        copy = frames.SealedCopy(*known, hops=_hops(action.hops), proven=action.proven)
+        copy = frames.SealedCopy(
+            *known, hops=_hops(action.hops), proven=action.proven, retry=action.retry
+        )
         if action.open:
             assert action.seal is not None
             place = self._directories.instance(action.internal, action.incarnation)
@@ -461,6 +494,12 @@ def render(decision: effects.Decision) -> None:
     """Log a decision in one line: the event of R60, its fields, the reason and the law."""
     said = (("database", decision.database), ("because", decision.because), ("law", decision.law))
     log.info(decision.event, **dict(decision.fields), **{name: text for name, text in said if text})
+
+
+async def _delete(file: Path) -> None:
+    """In a thread, since freeing gigabytes takes a while."""
+    with suppress(OSError):
+        await trio.to_thread.run_sync(file.unlink)
 
 
 def _hops(hops: tuple[effects.Hop, ...]) -> tuple[frames.Hop, ...]:

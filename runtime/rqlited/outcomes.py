@@ -39,6 +39,7 @@ class Probe:
     voters: tuple[str, ...] = ()
     error: str = ""
     bytes_to_copy: int = 0
+    file_bytes: int = 0
 
 
 @frozen

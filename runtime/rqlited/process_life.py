@@ -20,7 +20,7 @@ import os
 import re
 import subprocess
 from collections.abc import Callable, Mapping
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from typing import Final
 
 import trio
@@ -63,6 +63,8 @@ _EAGER: Final = 25
 is not committed yet."""
 _READ_TIMEOUT: Final = 10.0
 """Seconds for one strong read during a start: a long log may have to be replayed first."""
+_PROGRESS: Final = 0.5
+"""Seconds between two checks whether a start has advanced."""
 _LINE: Final = 400
 _CHUNK: Final = 65536
 _LAST_LINES: Final = 0.5
@@ -110,9 +112,15 @@ class _NotStarted(Exception):
         self.cause: Cause = cause
 
 
-async def live(run: Run, conditions: Conditions, on_ready: Callable[[Ready], None]) -> Exit:
-    """Start the process, and return once it was reaped. ``on_ready`` is called at most once. If
-    this is cancelled, it first kills and reaps the process."""
+async def live(
+    run: Run,
+    conditions: Conditions,
+    on_ready: Callable[[Ready], None],
+    on_progress: Callable[[], None],
+) -> Exit:
+    """Start the process, and return once it was reaped. ``on_ready`` is called at most once, and
+    ``on_progress`` before that, whenever a long start has advanced. If this is cancelled, it first
+    kills and reaps the process."""
     with ExitStack() as stack:
         if (spec := run.spec).relayed:
             assert conditions.relay is not None
@@ -122,10 +130,15 @@ async def live(run: Run, conditions: Conditions, on_ready: Callable[[Ready], Non
             except OSError as error:
                 taken = f"cannot listen at {spec.raft_address}: {error.strerror}"
                 return Exit(spec.run, None, "port_taken", taken, wal_empty=False)
-        return await _live(run, conditions, on_ready)
+        return await _live(run, conditions, on_ready, on_progress)
 
 
-async def _live(run: Run, conditions: Conditions, on_ready: Callable[[Ready], None]) -> Exit:
+async def _live(
+    run: Run,
+    conditions: Conditions,
+    on_ready: Callable[[Ready], None],
+    on_progress: Callable[[], None],
+) -> Exit:
     try:
         await _prepare(run, conditions)
         try:
@@ -145,6 +158,8 @@ async def _live(run: Run, conditions: Conditions, on_ready: Callable[[Ready], No
             if run.spec.join:
                 nursery.start_soon(_bound_join, run)
             nursery.start_soon(_await_ready, run, conditions, on_ready)
+            if run.spec.mode == "restart" and not run.spec.incomplete:
+                nursery.start_soon(_watch_progress, run, on_progress)
             drained = trio.Event()
             nursery.start_soon(_drain, run, stderr, conditions, drained)
             await run.process.wait()
@@ -347,6 +362,21 @@ async def _arrived(run: Run) -> Store | None:
     return None if elsewhere else store
 
 
+async def _watch_progress(run: Run, on_progress: Callable[[], None]) -> None:
+    """Rqlited prints nothing while it restores its snapshot or applies its log, but its files grow
+    (F391)."""
+    before = 0
+    while True:
+        await trio.sleep(_PROGRESS)
+        if run.ready:
+            return
+        with suppress(OSError):
+            written = run.place.restored_bytes
+            if written != before:
+                before, run.progressed = written, trio.current_time()
+                on_progress()
+
+
 async def _force_files(run: Run) -> None:
     try:
         await trio.to_thread.run_sync(make_durable, run.place)
@@ -357,10 +387,12 @@ async def _force_files(run: Run) -> None:
 
 async def _bound_join(run: Run) -> None:
     """Bound the time of a join (P52). rqlited bounds only the number of its attempts, and one
-    attempt at a silent peer takes half a minute."""
-    with trio.move_on_at(run.began + JOIN_WITHIN):
-        await run.joined.wait()
-        return
+    attempt at a silent peer takes half a minute. A member that has moved joins only after it has
+    restored its snapshot, so its time counts from then (F391)."""
+    while (deadline := max(run.began, run.progressed) + JOIN_WITHIN) > trio.current_time():
+        with trio.move_on_at(deadline):
+            await run.joined.wait()
+            return
     run.give_up(
         "crashed", f"not joined within {JOIN_WITHIN:g} s: {' | '.join(list(run.said)[-2:])}"
     )

@@ -13,6 +13,7 @@ from typing import Final, Literal
 import trio
 from attrs import define, field
 
+from protocol import limits
 from runtime.machine.directories import Instance
 from runtime.rqlited import raft_log
 from runtime.rqlited.exit import Cause
@@ -40,6 +41,11 @@ class Run:
     """A stop cancels this scope while there is no process yet that could get a signal."""
     process: trio.Process | None = None
     ready: bool = False
+    quiet: bool = False
+    """Its gate is closed for a hibernation. A strong read now would add an entry to the log, and
+    the database would get no seal (F393)."""
+    progressed: float = -math.inf
+    """When its start was last seen to make progress."""
     leader: str | None = None
     """The node id of its leader, as it has last logged it. Empty: it knows none. None: Raft has not
     started in it yet."""
@@ -61,6 +67,7 @@ class Run:
     probing: trio.Lock = field(factory=trio.Lock)
     """One probe at a time: otherwise the read of one would look like traffic to another."""
     snapping: trio.Lock = field(factory=trio.Lock)
+    """Held during a snapshot, and by whoever needs the files to stay as they are."""
     applied: int | None = None
     """The applied index that the last probe of its status saw."""
     refused: int = 0
@@ -100,11 +107,14 @@ class Run:
         if store is None:
             return Probe(True, counted - self.own)
         self.applied = store.fsm_index
-        size = self.place.bytes_to_copy
-        return Probe(True, counted - self.own, store.fsm_index, store.leads, store.voters, "", size)
+        seen = counted - self.own, store.fsm_index, store.leads, store.voters
+        return Probe(True, *seen, "", self.place.bytes_to_copy, self.place.file_bytes)
 
     async def snapshot(self, within: float) -> Snapshot:
-        """Fold the WAL into the database file, and read the applied index."""
+        """Fold the WAL into the database file, and read the applied index. A large database gets
+        more than ``within`` seconds: after a timeout the next snapshot copies all of it (P36), and
+        would time out as well (F393)."""
+        within += self.allowance
         deadline = trio.current_time() + within
         try:
             with trio.fail_at(deadline):
@@ -125,6 +135,11 @@ class Run:
             self.snapping.release()
         self.logged = self.place.raft_log_bytes
         return Snapshot(True, store.fsm_index)
+
+    @property
+    def allowance(self) -> float:
+        """Seconds by which a snapshot may take longer because of the size of the database."""
+        return self.place.file_bytes / limits.SLOWEST_COPY / limits.SECOND
 
     @property
     def unfolded(self) -> int:

@@ -66,6 +66,16 @@ def snapshot_index(place: Instance) -> int:
     return snapshot_end(place)[1]
 
 
+def snapshot_file(place: Instance) -> Path | None:
+    """The SQLite file from which the next start restores the database. None if there is no
+    snapshot, or if one is under way or has failed."""
+    folder = place.rqlite / SNAPSHOTS
+    found = [path.parent.name for path in folder.glob(f"*-*-*/{META}")]
+    if len(found) != 1 or folder.joinpath(WHOLE).exists():
+        return None
+    return folder / f"{found[0]}.db"
+
+
 def mend(place: Instance) -> None:
     """Repair an interrupted snapshot before a start. Raises OSError (disk)."""
     if repair := _mend(place):

@@ -6,6 +6,7 @@ its process is reaped, so none stays a zombie (F60)."""
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from contextlib import AbstractAsyncContextManager, nullcontext
 from typing import Final
 
 import trio
@@ -88,9 +89,15 @@ class Supervisor:
             self._conditions.directories, str(self._conditions.binary.path)
         )
 
-    async def run(self, spec: StartSpec, on_ready: Callable[[Ready], None]) -> Exit:
+    async def run(
+        self,
+        spec: StartSpec,
+        on_ready: Callable[[Ready], None],
+        on_progress: Callable[[], None] = lambda: None,
+    ) -> Exit:
         """The whole life of one run, from its files to the reaped process. ``on_ready`` is called
-        at most once. If this is cancelled, it first kills and reaps the process."""
+        at most once, and ``on_progress`` before that, whenever a long start has advanced. If this
+        is cancelled, it first kills and reaps the process."""
         if spec.incarnation in self._runs:
             refused = (
                 f"refused: run {self._runs[spec.incarnation].spec.run} of this directory "
@@ -103,7 +110,7 @@ class Supervisor:
             self._conditions.directories.instance(spec.name, spec.incarnation),
         )
         try:
-            return await process_life.live(run, self._conditions, on_ready)
+            return await process_life.live(run, self._conditions, on_ready, on_progress)
         finally:
             del self._runs[spec.incarnation]
             run.http.close()
@@ -179,6 +186,21 @@ class Supervisor:
             one.give_up("disk", need)
             return Snapshot(ok=False, error=need)
         return await one.snapshot(timeout)
+
+    def no_snapshot(self, incarnation: str) -> AbstractAsyncContextManager[object]:
+        """Waits for a snapshot that is under way, and keeps others from beginning. A snapshot moves
+        pages from the WAL to the database file, so a digest would be of neither state (F393)."""
+        one = self._runs.get(incarnation)
+        return nullcontext() if one is None else one.snapping
+
+    def keep_quiet(self, incarnation: str, *, quiet: bool) -> None:
+        """The gate of this database has closed, or has opened again."""
+        if (one := self._runs.get(incarnation)) is not None:
+            one.quiet = quiet and one.ready
+
+    def spare(self) -> int:
+        """Bytes of the disk that are free beyond the reserve."""
+        return self._reserve.spare()
 
     def running(self) -> tuple[Run, ...]:
         """All runs that have a process."""

@@ -103,7 +103,8 @@ class DatabaseSettings:
         duration(0.1, 30 * 86400.0, zero="never"),
         60.0,
         "A database that nobody has used for this time falls asleep. On a node that is late with "
-        "its work, a quarter of it is enough.",
+        "its work, a quarter of it is enough. A large database waits this time once more for each "
+        "100 MiB, and at most 30 times.",
     )
     create: Literal["write", "explicit"] = setting(
         choice("write", "explicit"),
@@ -263,7 +264,8 @@ class GatewaySettings:
     wake_timeout: float = setting(
         duration(0.5, 600.0),
         8.0,
-        "A query that has waited for this time for a sleeping database fails.",
+        "A query that has waited for this time for a sleeping database fails. While a large "
+        "database is being restored, the time counts from the last progress.",
     )
     max_body: int = setting(
         size(1 << 10, 64 << 20),

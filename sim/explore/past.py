@@ -106,7 +106,8 @@ def written(past: Past, peer: str, incarnation: str) -> None:
 
 def called_current(past: Past, node: int, peers: tuple[str, ...], group: Group) -> None:
     """A worker of this node may answer its client from the sealed copy."""
-    has = group.rested[node]
+    # During a start the copy is the one that the start began with (F392).
+    has = group.applied[node] if group.rested[node] == AWAKE else group.rested[node]
     for one, log in past.wanted:
         if one == node and has < log:
             raise Violation(

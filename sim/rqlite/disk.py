@@ -70,6 +70,8 @@ class Directory:
     one did so meanwhile. This is the model of the file's stamp, so other writers raise it too."""
     kept: tuple[Seal, int] | None = None
     """``seal.json``: the seal of the last clean stop, and the value of ``opens`` then."""
+    retained: list[int] | None = None
+    """During a wake: the rows of the file of the last clean stop, which has a second name."""
     synced: bool = True
     """``db.sqlite`` is on the disk. rqlited never syncs it."""
     torn: bool = False
@@ -150,7 +152,7 @@ class Directory:
                 self.commit(entry)
             self.index += len(kept)
             self.unsynced = []
-        self.pid = 0
+        self.pid, self.retained = 0, None
 
 
 @frozen

@@ -23,14 +23,14 @@ FOREIGN: Final = -1
 RELAY: Final = -2
 """Stands for the node, where it listens on a Raft port that several databases share."""
 
-Trap = Literal["http", "raft", "fail", "hang"]
+Trap = Literal["http", "raft", "fail", "hang", "slow"]
 
 
 @frozen
 class Ambush:
     """A fault that awaits the next start of an rqlited. Either a foreign process binds one of its
     ports just before it (for ``lasts`` µs), or the process fails at once with ``cause``, or it
-    never comes up."""
+    never comes up, or it needs ``lasts`` µs to restore its snapshot."""
 
     trap: Trap
     internal: str | None = None

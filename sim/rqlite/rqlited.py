@@ -52,6 +52,10 @@ class Rqlited(Member):
         self.groups = groups
         self.group: Group | None = None
         self.listening = False
+        self.restoring = True
+        """It has not restored its snapshot yet, so it takes no part in Raft."""
+        self.restores_until = 0
+        """Until then a slow start makes progress."""
         self.counter = 0
         """Requests on the HTTP interface, without those of its supervisor."""
         self._numbers = 0
@@ -111,11 +115,16 @@ class Rqlited(Member):
         if ambush is not None and ambush.trap == "fail":
             self._later(self.end, 1, ambush.cause, "as the scenario wants it")
             return
+        if ambush is not None and ambush.trap == "slow":
+            self.restores_until = self._schedule.now + ambush.lasts
+            self.after((ambush.lasts, ambush.lasts), self._bind)
+            return
         if ambush is not None:
             host.steal(self.start.http if ambush.trap == "http" else self.start.raft, ambush.lasts)
         self.work(timings.PROCESS_UP, self._bind)
 
     def _bind(self) -> None:
+        self.restoring = False
         host = self.host
         bind_raft = host.relay if self.relayed else host.bind
         for port, bind in ((self.start.http, host.bind), (self.start.raft, bind_raft)):

@@ -15,7 +15,7 @@ from attrs import evolve
 
 from protocol.cluster import directory, directory_sync, membership, promises, rollback, standing
 from protocol.ids import Peer
-from protocol.lifecycle import creation, forsaken, serving, sleep, wake
+from protocol.lifecycle import creation, forsaken, sealed, serving, sleep, wake
 from protocol.turn import Turn
 from protocol.wire.messages import CreateRequest, StandingAsk, SyncDone
 from sim.safeguards.birth_switches import as_asked
@@ -89,6 +89,11 @@ BENEATH: Final[tuple[Safeguard, ...]] = (
         replaced(sleep, "commit", commit_with_any_promise),
     ),
     Safeguard("P34", "an acknowledgement of an earlier closing counts", of_any_closing),
+    Safeguard(
+        "F392",
+        "a second start says that nothing was written since the seal",
+        replaced(sealed, "revoke", sealed.suspend),
+    ),
     Safeguard("P15", "a later record ends a quarantine", replaced(directory, "join", later_phase)),
     Safeguard(
         "F54",

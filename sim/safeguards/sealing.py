@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 from typing import Final
+from unittest.mock import patch
 
-from protocol.inputs import Probed
+from protocol.inputs import Probed, StartProgressed
 from protocol.lifecycle import seal, sleep
 from protocol.rounds import SleepRound
 from protocol.state import Hosted
 from protocol.turn import Turn
 from protocol.wire.messages import SealAnswer
 from sim.safeguards.safeguard import Safeguard
-from sim.safeguards.switches import always, nothing, replaced
+from sim.safeguards.switches import INPUTS, Switch, always, nothing, replaced
 from sim.world import resting
 
 
@@ -27,6 +28,10 @@ def seal_at_once(turn: Turn, hosted: Hosted, _sample: Probed) -> None:
 
 def has_voted(hosted: Hosted) -> bool:
     return hosted.vote > 0
+
+
+def ignore_progress() -> Switch:
+    return patch.dict(INPUTS, {StartProgressed: nothing})
 
 
 SEALING: Final[tuple[Safeguard, ...]] = (
@@ -47,6 +52,13 @@ SEALING: Final[tuple[Safeguard, ...]] = (
         "a member answers the question of an earlier sleep in the next one",
         replaced(seal, "_compares", has_voted),
         ("asked_in_an_earlier_sleep",),
+    ),
+    Safeguard("F391", "a start that makes progress is ended", ignore_progress, ("slow_wake",)),
+    Safeguard(
+        "F392",
+        "a member says that it restores its snapshot until its node has seen it ready",
+        replaced(resting, "outside_raft", always),
+        ("read_until_a_write_is_possible",),
     ),
     Safeguard(
         "F390",

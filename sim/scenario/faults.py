@@ -264,6 +264,7 @@ class Faults:
             ("steal", "raft"): ("raft", "its Raft port will be stolen at its next start"),
             ("fail", "start"): ("fail", f"its next {fault.times} starts will fail: {fault.cause}"),
             ("hang", "start"): ("hang", f"its next {fault.times} starts will hang"),
+            ("slow", "start"): ("slow", f"its next {fault.times} starts will restore for long"),
         }
         trap, event = traps[fault.verb, fault.target]
         self._tell(machine, fault, event)
@@ -271,6 +272,9 @@ class Faults:
         machine.host.ambushes += [Ambush(trap, internal, fault.cause, fault.lasts)] * fault.times
 
     def slow(self, machine: Machine, fault: Fault) -> None:
+        if fault.target == "start":
+            self.ambush(machine, fault)
+            return
         self._tell(
             machine, fault, f"the disk is {fault.factor} times slower for {duration(fault.lasts)}"
         )

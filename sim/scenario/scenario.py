@@ -35,7 +35,7 @@ VERBS: Final[dict[str, tuple[str, ...]]] = {
     "steal": ("http", "raft"),
     "fail": ("start", "statement"),
     "hang": ("start",),
-    "slow": ("disk",),
+    "slow": ("disk", "start"),
     "fill": ("disk",),
     "remove": ("binary",),
     "wipe": ("disk", "databases"),
@@ -69,6 +69,7 @@ VERBS: Final[dict[str, tuple[str, ...]]] = {
 
 - ``steal``: a foreign process binds the port just before the database's next start.
 - ``fail``, ``hang``: the database's next start fails or hangs.
+- ``slow: start``: its next start restores its snapshot for ``lasts``, as a large database does.
 - ``repeat``: the last such input arrives once more, late.
 - ``wipe``: the machine loses power and its disk, and comes back under its old identity.
 - ``copy``: somebody takes a snapshot of the disk.

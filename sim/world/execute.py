@@ -91,10 +91,31 @@ class Executor:
         )
         store, runs = self._node.engine.state.store, action.incarnation in self.runs
         self.machine.checks.starts(self.machine, store, action, self.ports, readers, runs)
+        retained = self._resting.begins(action.incarnation)
         rqlited = self.machine.spawn(action, self._ready, self._gone)
         rqlited.on_leader = self._leader_changed
         rqlited.relayed = self.ports.is_shared(action.raft)
         self.runs[action.incarnation] = (action.run, rqlited)
+        if rqlited.directory.pid == rqlited.pid:
+            rqlited.directory.retained = retained
+        if rqlited.restores_until and action.mode == "restart" and not action.incomplete:
+            self._schedule.after(timings.PROGRESS, self._progress, rqlited)
+
+    def _progress(self, rqlited: Rqlited) -> None:
+        if self._node.alive and rqlited.alive and self._schedule.now <= rqlited.restores_until:
+            self._schedule.after(timings.PROGRESS, self._progress, rqlited)
+            if not rqlited.paused:
+                self._feed(inputs.StartProgressed, rqlited.start.incarnation, rqlited.start.run)
+
+    def check_restore(self, action: effects.CheckRestore) -> None:
+        _, rqlited = self.runs.get(action.incarnation, (0, None))
+        found = rqlited is not None and self._resting.restoring(rqlited, action.seal)
+        outcome = (action.incarnation, action.asker, action.number, found)
+        self._schedule.after(1, self._feed, inputs.RestoreChecked, *outcome)
+
+    def waking(self, action: effects.Waking) -> None:
+        for worker in self.workers.values():
+            worker.hear(worker.on_waking, self._arrival(worker), (action.app, action.name))
 
     def _leader_changed(self, member: Member) -> None:
         start = member.start
@@ -129,6 +150,7 @@ class Executor:
 
     def _ready(self, rqlited: Rqlited) -> None:
         start = rqlited.start
+        rqlited.directory.retained = None
         self._schedule.after(LOOK, self._shorten, rqlited)
         self._feed(
             inputs.InstanceReady,
@@ -406,6 +428,8 @@ CARRY_OUT: Final[dict[type, Callable[[Executor, Any], None]]] = {
     effects.HoldPort: Executor.hold_port,
     effects.ReleasePorts: Executor.release_ports,
     effects.Start: Executor.start,
+    effects.CheckRestore: Executor.check_restore,
+    effects.Waking: Executor.waking,
     effects.Probe: Executor.probe,
     effects.Campaign: Executor.campaign,
     effects.CheckLeader: Executor.check_leader,

@@ -52,6 +52,7 @@ class Copies:
         """Queries that want the newest rows. The node has been asked whether the copy has them."""
         self._later: dict[Database, list[Query]] = {}
         """The same, but the question to the node was sent before they came."""
+        self._retrying: list[Query] = []
         self._readers: list[Reader] = []
 
     def take(self, query: Query) -> None:
@@ -114,7 +115,7 @@ class Copies:
                 if copy.open:
                     self._read(query, copy)
                 else:
-                    self._ordinary(query)
+                    self._retry(query, copy)
             self._prove(database)
         for query in self._asking.pop(database, ()):
             if copy.open:
@@ -135,7 +136,20 @@ class Copies:
                 between(self._chance, timings.INTERRUPT), self._worker.do, self._end, reader
             )
             if query is not None:
-                self._ordinary(query)
+                self._retry(query, copy)
+
+    def _retry(self, query: Query, closed: SealedCopy) -> None:
+        """A query for the newest rows asks again while a start is about to begin (F392)."""
+        waited = self._schedule.now - query.begun
+        if closed.retry and query.cold and waited < timings.SEALED_RETRY[1]:
+            self._retrying.append(query)
+            self._schedule.after(max(waited, timings.SEALED_RETRY[0]), self._worker.do, self._again)
+        else:
+            self._ordinary(query)
+
+    def _again(self) -> None:
+        if self._retrying:
+            self._worker.submit(self._retrying.pop(0))
 
     def _acknowledge(self, incarnation: str) -> None:
         ack = (incarnation, self._closed[incarnation], self.reading(incarnation))
@@ -159,6 +173,8 @@ class Copies:
             self._ordinary(query)
             return
         rows = directory.values[: max(0, directory.folded - directory.torn)]
+        if directory.retained is not None:
+            rows = directory.retained
         reader = Reader(copy, directory, directory.opens, rows, query)
         self._readers.append(reader)
         took = query.lasts or between(self._chance, timings.SEALED_READ)
@@ -190,10 +206,16 @@ class Copies:
 
     def die(self) -> list[Query]:
         """The worker and all its connections are gone. Returns the queries that waited for it."""
-        asked = (*self._asking.values(), *self._proving.values(), *self._later.values())
+        asked = (
+            *self._asking.values(),
+            *self._proving.values(),
+            *self._later.values(),
+            self._retrying,
+        )
         waiting = [query for queries in asked for query in queries]
         waiting += [reader.query for reader in self._readers if reader.query is not None]
         for queries in (self._asking, self._proving, self._later):
             queries.clear()
         self._readers.clear()
+        self._retrying = []
         return waiting

@@ -79,6 +79,8 @@ class Worker(Gateway):
         self.copies = Copies(self, machine, self.hops)
         self._after = machine.schedule.after
         self._random = self._chance.random
+        self._extended: dict[Database, int] = {}
+        """Until then queries wait for a database whose start makes progress (F391)."""
         self._gates: dict[str, Gate] = {}
         self._named: dict[Database, Gate] = {}
         self._waiting: dict[Key, list[Query]] = {}
@@ -159,6 +161,9 @@ class Worker(Gateway):
     def on_sealed(self, copy: SealedCopy) -> None:
         self.copies.learn(copy)
 
+    def on_waking(self, database: Database) -> None:
+        self._extended[database] = self._schedule.now + timings.DOOR_TIMEOUT
+
     # Queries.
 
     def submit(self, query: Query) -> None:
@@ -210,7 +215,10 @@ class Worker(Gateway):
 
     def _waited(self, query: Query) -> None:
         waiting = self._waiting.get((query.database, query.forwarded), [])
-        if query in waiting:
+        until = min(query.begun + timings.QUERY_TIMEOUT, self._extended.get(query.database, 0))
+        if query in waiting and until > self._schedule.now:
+            self._schedule.at(until, self.do, self._waited, query)
+        elif query in waiting:
             waiting.remove(query)
             self.refuse(query, "timeout", "no door opened in time")
 

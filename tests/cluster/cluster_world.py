@@ -212,6 +212,15 @@ async def write_on(node: World, written: list[int]) -> None:
         assert reply.status_code == 200, reply.text
 
 
+async def answer(node: World, sql: str, **members: object) -> dict[str, object]:
+    """The whole answer to a read of ``users``, which need not wake it."""
+    async with node.client() as client:
+        asked = {"database": "users", "sql": sql, "format": "rows"} | members
+        reply = await client.post("/v1/database/query", json=asked)
+    assert reply.status_code == 200, reply.text
+    return reply.json()
+
+
 async def own_rows(node: World) -> list[int]:
     """What this member's own copy holds, whatever the others have."""
     async with node.client() as client:

@@ -8,18 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.cluster_world import cluster, merged
+from tests.cluster.cluster_world import answer, cluster, merged
 from tests.node.node_world import World, event, until_asleep
 
 pytestmark = pytest.mark.real
-
-
-async def answer(node: World, sql: str, **members: object) -> dict[str, object]:
-    async with node.client() as client:
-        asked = {"database": "users", "sql": sql, "format": "rows"} | members
-        reply = await client.post("/v1/database/query", json=asked)
-    assert reply.status_code == 200, reply.text
-    return reply.json()
 
 
 async def exported(node: World) -> list[tuple[int]]:

@@ -17,7 +17,7 @@ import pytest
 import trio
 
 from runtime.gateway.callers.key_ring import new_key
-from runtime.gateway.frames import Ask, DoorAck, WorkerJoined, WorkerLeft
+from runtime.gateway.frames import Ask, DoorAck, Waking, WorkerJoined, WorkerLeft
 from runtime.gateway.node_side import bind as bind_module
 from runtime.gateway.node_side import process
 from runtime.gateway.node_side.bind import GatewayFailed
@@ -117,6 +117,27 @@ async def test_R37_waiting_for_a_door_ends_too(rqlited: Rqlited) -> None:
         assert (kind_of(late), late.status_code) == ("wake-timeout", 504)
         world.keeper.reply(world.keeper.of(Ask)[0])  # too late for that one, not for the next
         assert (await post(client, "query", sql="SELECT 1 AS x")).json()["items"] == [{"x": 1}]
+
+
+async def test_F391_progress_of_a_start_keeps_a_query_waiting_until_its_own_timeout(
+    rqlited: Rqlited,
+) -> None:
+    timeouts = {"wait_timeout_s": 0.5, "query_timeout_s": 1.5}
+    async with gateway({("one", "users"): rqlited.url}, **timeouts) as world:
+        world.keeper.silent = True
+
+        async def progress() -> None:
+            while True:
+                world.host.tell(None, Waking("one", "users"))
+                await trio.sleep(0.05)
+
+        async with world.client() as client, trio.open_nursery() as nursery:
+            nursery.start_soon(progress)
+            began = trio.current_time()
+            late = await post(client, "query", sql="SELECT 1")
+            nursery.cancel_scope.cancel()
+        assert late.status_code == 504
+        assert trio.current_time() - began > 1
 
 
 async def test_F89_the_read_of_a_client_that_hangs_up_ends_by_its_timeout(rqlited: Rqlited) -> None:

@@ -95,3 +95,34 @@ def test_F51_many_who_ask_at_once_are_one_question(monkeypatch: pytest.MonkeyPat
         assert (node.questions(), len(node.read)) == (1, 20)
 
     asyncio.run(story())
+
+
+def test_F392_a_read_that_a_start_cuts_off_asks_again_but_not_for_ever(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(sealed, "RETRY_S", (0, 0))
+    not_yet = SealedCopy("one", "users", retry=True)
+
+    async def story() -> None:
+        node = Node()
+        here = copies(node)
+        cut_off = asyncio.create_task(read(here, node))
+        await turns()
+        here.learn(COPY)
+        while not node.read:  # noqa: ASYNC110 (stop between the read and its answer)
+            await asyncio.sleep(0)
+        here.learn(evolve(not_yet, incarnation=COPY.incarnation, generation=2))
+        for answer in (not_yet, evolve(COPY, path="the retained copy", generation=3)):
+            await turns()
+            here.learn(answer)
+        assert await cut_off is not None
+        assert node.read == ["the copy", "the retained copy"]
+
+        in_vain = asyncio.create_task(read(here, node))
+        for _ in range(3):
+            await turns()
+            assert not in_vain.done()
+            here.learn(not_yet)
+        assert await in_vain is None
+
+    asyncio.run(story())

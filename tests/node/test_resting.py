@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import shutil
 from collections.abc import Callable
 from pathlib import Path
@@ -11,14 +12,16 @@ import pytest
 
 from protocol.wire.records import Seal
 from runtime.gateway.frames import SealedCopy
-from runtime.gateway.stamp import Stamp
+from runtime.gateway.stamp import Stamp, is_sealed
 from runtime.machine import clock as since_boot
 from runtime.machine.directories import Directories, Instance
-from runtime.node.resting import Resting, store
+from runtime.node.resting import LARGE, Resting, store
+from runtime.rqlited.snapshot_files import whole_next
 
 COPY = SealedCopy("app", "name", "inc", 3)
 NO_COPY = SealedCopy("app", "name")
 SEAL = Seal(2, 7)
+ROOM = 1 << 40
 
 
 def at_rest(tmp_path: Path) -> Instance:
@@ -31,7 +34,7 @@ def at_rest(tmp_path: Path) -> Instance:
 def stopped(place: Instance) -> Resting:
     """A process that has seen a clean stop, and has stored its seal."""
     resting = Resting()
-    resting.begins(place)
+    resting.begins(place, lambda: ROOM)
     kept = resting.keep(place, SEAL)
     assert kept is not None
     store(place, kept)
@@ -54,7 +57,7 @@ def test_F53_time_in_which_the_machine_was_suspended_counts(tmp_path: Path) -> N
     place, resting = at_rest(tmp_path), Resting()
     hour = 3_600_000_000
     with patch.object(since_boot, "suspended", lambda: hour):
-        resting.begins(place)
+        resting.begins(place, lambda: ROOM)
     with patch.object(since_boot, "suspended", lambda: 2 * hour):
         resting.keep(place, SEAL)
         assert resting.describe(COPY, place, SEAL, 5).current_at == 5 + hour, (
@@ -65,7 +68,7 @@ def test_F53_time_in_which_the_machine_was_suspended_counts(tmp_path: Path) -> N
 def test_F53_a_run_that_left_no_file_left_nothing_to_read(tmp_path: Path) -> None:
     place, resting = at_rest(tmp_path), Resting()
     place.database.unlink()
-    resting.begins(place)
+    resting.begins(place, lambda: ROOM)
     assert resting.keep(place, SEAL) is None
     assert resting.describe(COPY, place, SEAL, 5) == NO_COPY
 
@@ -110,3 +113,71 @@ def test_F390_no_seal_is_stored_for_a_file_that_could_not_be_synced(tmp_path: Pa
     with patch("os.fsync", side_effect=OSError("disk")), pytest.raises(OSError, match="disk"):
         stopped(place)
     assert Resting().describe(COPY, place, SEAL, 5) == NO_COPY
+
+
+def large(tmp_path: Path) -> tuple[Instance, Path]:
+    """A large database that an earlier process has compared and sealed, and its snapshot."""
+    place, resting = at_rest(tmp_path), Resting()
+    os.truncate(place.database, LARGE)
+    meta = place.rqlite / "rsnapshots" / "2-7-1" / "meta.json"
+    meta.parent.mkdir(parents=True)
+    meta.touch()
+    snapshot = meta.parent.with_suffix(".db")
+    snapshot.write_bytes(b"snapshot")
+    resting.begins(place, lambda: ROOM)
+    resting.compared(place, SEAL.applied - 1, b"older", thorough=True)
+    resting.compared(place, SEAL.applied, b"digest", thorough=False)
+    kept = resting.keep(place, SEAL)
+    assert kept is not None
+    store(place, kept)
+    return place, snapshot
+
+
+def test_F392_the_old_file_is_read_until_the_run_is_ready_and_restoring_ends_before_raft_begins(
+    tmp_path: Path,
+) -> None:
+    (place, _), resting = large(tmp_path), Resting()
+    resting.begins(place, lambda: ROOM)
+    copy = resting.describe(COPY, place, SEAL, 5)
+    assert resting.restoring(place, SEAL)
+    assert not resting.restoring(place, Seal(SEAL.epoch - 1, SEAL.applied))
+    place.database.unlink()
+    place.database.write_bytes(bytes(4096))
+    assert resting.restoring(place, SEAL)
+    assert is_sealed(copy.path, copy.stamp)
+    assert Path(copy.path).read_bytes().startswith(b"database")
+    os.truncate(place.database, LARGE)
+    assert not resting.restoring(place, SEAL)
+    assert resting.release(place)
+    assert resting.describe(COPY, place, SEAL, 5) == NO_COPY
+
+
+def test_F392_the_old_file_is_not_retained_on_a_disk_that_needs_its_room(tmp_path: Path) -> None:
+    (place, _), resting = large(tmp_path), Resting()
+    resting.begins(place, lambda: LARGE)
+    assert resting.describe(COPY, place, SEAL, 5) == NO_COPY
+    assert not place.retained.exists()
+
+
+def test_F392_without_its_snapshot_an_empty_database_proves_nothing(tmp_path: Path) -> None:
+    (place, snapshot), resting = large(tmp_path), Resting()
+    snapshot.unlink()
+    resting.begins(place, lambda: ROOM)
+    assert not resting.restoring(place, SEAL)
+
+
+@pytest.mark.parametrize(
+    "change", ["none", "snapshot while asleep", "snapshot failed", "log", "database"]
+)
+def test_F393_a_digest_is_reused_only_if_nothing_has_changed(tmp_path: Path, change: str) -> None:
+    (place, snapshot), resting = large(tmp_path), Resting()
+    if change == "snapshot while asleep":
+        snapshot.write_bytes(b"damaged")
+    resting.begins(place, lambda: ROOM)
+    if change == "snapshot failed":
+        whole_next(place)
+    resting.ready(place)
+    if change in ("log", "database"):
+        getattr(place, change).write_bytes(b"a write")
+    assert resting.digest(place, thorough=False) == (b"digest" if change == "none" else b"")
+    assert resting.digest(place, thorough=True) == b""

@@ -35,6 +35,7 @@ class Solo:
     answers: dict[int, fx.Answer] = field(factory=dict)
     counter: dict[str, int] = field(factory=dict)
     applied: int = 5
+    size: int = 0
     requests: int = 0
     workers: tuple[int, ...] = (1,)
     node: Node = field(init=False)
@@ -104,6 +105,7 @@ class Solo:
                     applied=self.applied,
                     leader=True,
                     voters=self.voters(action.incarnation),
+                    file_bytes=self.size,
                 )
             case fx.Snapshot():
                 self.step(

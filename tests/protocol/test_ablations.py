@@ -28,6 +28,7 @@ from tests.protocol import (
     test_endings,
     test_fate,
     test_keys,
+    test_large,
     test_leftovers,
     test_lifecycle,
     test_maintenance,
@@ -103,6 +104,13 @@ PROOFS: Final[dict[str, Callable[[], None]]] = {
     ),
     "F323 a door stays closed for a sleep that a repair has overtaken": story(
         "sleep_overtaken_by_a_repair"
+    ),
+    "F391 a start that makes progress is ended": story("slow_wake"),
+    "F392 a member says that it restores its snapshot until its node has seen it ready": story(
+        "read_until_a_write_is_possible"
+    ),
+    "F392 a second start says that nothing was written since the seal": (
+        test_large.test_F392_a_member_whose_first_run_has_ended_does_not_say_that_nothing_was_written
     ),
     "F390 the seal is stored beside a file that was not synced": story("cold_read_after_restart"),
     "F390 the file of an earlier seal is read": story("cold_read_of_other_files"),

@@ -43,6 +43,18 @@ async def report(run: Run, seconds: float, ended: trio.Event | None = None) -> N
         ended.set()
 
 
+async def test_F393_no_snapshot_begins_while_the_files_are_being_compared(tmp_path: Path) -> None:
+    async with world(tmp_path, long_log=LONG) as w:
+        run = await w.start("found")
+        await write(run, 3)
+        (running,), watch = w.supervisor.running(), LogWatch(w.supervisor)
+        async with w.supervisor.no_snapshot(running.spec.incarnation):
+            await watch.look()
+            assert not running.place.wal_empty
+        await watch.look()
+        assert running.place.wal_empty
+
+
 async def test_P36_a_long_log_is_folded_in_and_rqlited_does_not_do_it_by_itself(
     tmp_path: Path,
 ) -> None:

@@ -52,6 +52,21 @@ async def named(watch: StuckWatch) -> None:
             await trio.sleep(0.05)
 
 
+async def test_F393_a_process_that_is_about_to_hibernate_gets_no_entry_in_its_log(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(rqlited_stuck, "CORES", 0)
+    async with world(tmp_path) as w:
+        await w.start("found")
+        watch = StuckWatch(w.supervisor)
+        for quiet in (True, False):
+            w.supervisor.keep_quiet(INCARNATION, quiet=quiet)
+            before = await w.supervisor.probe(INCARNATION)
+            await watch.look()
+            after = await w.supervisor.probe(INCARNATION)
+            assert (after.applied_index == before.applied_index) == quiet
+
+
 @pytest.mark.usefixtures("soon")
 async def test_F90_a_write_without_end_is_named_after_a_restart_too_and_a_busy_neighbour_is_not(
     tmp_path: Path,

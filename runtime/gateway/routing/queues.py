@@ -51,6 +51,8 @@ class _Queue:
 
     asked: Request | None = None
     """The question that the node has not answered yet, on behalf of all of them."""
+    extended: float = 0.0
+    """Loop time until which they wait at least, because the start has made progress."""
     waiters: set[asyncio.Future[None]] = field(factory=set[asyncio.Future[None]])
 
 
@@ -96,12 +98,12 @@ class Queues:
         the node's cause, or ``wake-timeout``, ``busy``, ``stopping``."""
         if not refused and (way := self._known_way(app, name, forwarded)):
             return way
-        deadline = min(deadline, asyncio.get_running_loop().time() + self._config.wait_timeout_s)
+        until = min(deadline, asyncio.get_running_loop().time() + self._config.wait_timeout_s)
         pause = min(_FIRST_PAUSE_S * 2 ** min(refused - 1, 8), _LONGEST_PAUSE_S) if refused else 0.0
         while True:
             if pause:
-                await self._pause(pause, deadline)
-            await self._one_turn((app, name, forwarded, creates), deadline)
+                await self._pause(pause, until)
+            until = await self._one_turn((app, name, forwarded, creates), until, deadline)
             if way := self._known_way(app, name, forwarded):
                 return way
             # The door has closed again before this query could enter, or the node takes it for open
@@ -120,8 +122,9 @@ class Queues:
             raise Refusal("wake-timeout", "the database did not stay open")
         await asyncio.sleep(seconds)
 
-    async def _one_turn(self, key: _Key, deadline: float) -> None:
-        """Wait until the door opens or the node answers. Raises the node's cause."""
+    async def _one_turn(self, key: _Key, until: float, deadline: float) -> float:
+        """Wait until the door opens or the node answers. Progress of the start moves ``until``, at
+        most to ``deadline``; returns where it is then. Raises the node's cause."""
         if not self._doors.serving:
             raise Refusal("stopping", "this gateway has lost its node")
         config = self._config
@@ -144,16 +147,28 @@ class Queues:
         queue.waiters.add(waiter)
         self._waiting += 1
         try:
-            async with asyncio.timeout_at(deadline):
-                await waiter
-        except TimeoutError:
-            raise Refusal(
-                "wake-timeout", "the database did not open in time; it may yet: try again"
-            ) from None
+            while True:
+                await asyncio.wait((waiter,), timeout=until - waiter.get_loop().time())
+                before, until = until, max(until, min(deadline, queue.extended))
+                if waiter.done():
+                    waiter.result()
+                    return until
+                if until == before:
+                    raise Refusal(
+                        "wake-timeout", "the database did not open in time; it may yet: try again"
+                    )
         finally:
+            waiter.cancel()
             self._waiting -= 1
             queue.waiters.discard(waiter)
             self._drop_if_over(key, queue)
+
+    def progressed(self, app: str, name: str) -> None:
+        """The start of this database has advanced: its queries wait anew (F391)."""
+        until = asyncio.get_running_loop().time() + self._config.wait_timeout_s
+        for flags in product((False, True), repeat=2):
+            if queue := self._queues.get((app, name, flags[0], flags[1])):
+                queue.extended = until
 
     async def names(self, app: str, prefix: str, cursor: str, deadline: float) -> Names:
         """Ask the node for a page of the application's databases. Raises :class:`Refusal`."""

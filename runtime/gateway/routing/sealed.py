@@ -9,6 +9,8 @@ one, a wrong one is not (P34, F53). So these rules hold:
   those that have not ended yet.
 - A process that has not ended within :data:`GIVEN_UP_S` does not delay the start of the database.
   Its answer is void, it holds no lock and it writes nothing.
+- A copy that is closed for a start can be read again once that has begun. So a query for the newest
+  rows asks again for a moment, rather than wait for the whole wake (F392).
 - The age of an answer is measured when the client gets it. An answer older than the client accepts
   is not given.
 - Without a lease nothing is read: a worker that does not hear its node would not learn that the
@@ -53,6 +55,8 @@ NEWEST_S: Final = 1.0
 GIVEN_UP_S: Final = 0.02
 """How long the start of a database waits for processes that were killed. They usually end within a
 few milliseconds, but on a busy machine a start shall not wait until they get the processor."""
+RETRY_S: Final = (0.005, 0.01, 0.02, 0.04, 0.08, 0.16)
+"""The pauses between the questions for a copy whose start is about to begin."""
 OLDEST_S: Final = 7 * 86400.0
 """No older copy is read, whatever a client accepts. A machine that is cut off does not hear that a
 database was dropped, so without a bound it would give its rows for ever (F188)."""
@@ -65,7 +69,7 @@ class _Question:
     """Whether a copy has the newest rows. The answer is good for queries that came before."""
 
     asked_at: float
-    answer: asyncio.Future[SealedCopy | None]
+    answer: asyncio.Future[SealedCopy]
 
 
 @define(eq=False)
@@ -76,8 +80,8 @@ class _Reading:
     incarnation: str
     result: asyncio.Task[Reply | None]
     """Cancelled to end the process. Done when the process has closed the copy."""
-    void: asyncio.Future[None]
-    """Done when the copy was closed."""
+    void: asyncio.Future[SealedCopy]
+    """Done when the copy was closed, with the message that closed it."""
 
 
 @define(eq=False)
@@ -118,7 +122,7 @@ class Copies:
         if copy.proven or not copy.open:
             question = self._questions.pop(name, None)
             if question is not None and not question.answer.done():
-                question.answer.set_result(copy if copy.open else None)
+                question.answer.set_result(copy)
 
     def _close(self, name: _Name, copy: SealedCopy) -> None:
         known = self._open.get(name)
@@ -129,7 +133,7 @@ class Copies:
         for reading in inside:
             reading.result.cancel()
             if not reading.void.done():
-                reading.void.set_result(None)
+                reading.void.set_result(copy)
         if inside:
             self._closed[copy.incarnation] = copy
             asyncio.get_running_loop().call_later(GIVEN_UP_S, self._give_up, inside)
@@ -186,12 +190,14 @@ class Copies:
             )
             if not ended:
                 raise Refusal("query-timeout", call.too_late)
-            if reading.void.done() or not self._fresh(copy, max_stale_s):
-                return None
-            reply = result.result()
-            return None if reply is None else (reply, self._age(copy) / 1e6)
+            if not reading.void.done():
+                reply = result.result() if self._fresh(copy, max_stale_s) else None
+                return None if reply is None else (reply, self._age(copy) / 1e6)
         finally:
             result.cancel()
+        if max_stale_s is None and reading.void.result().retry:
+            return await self.read(call, name, None, run)
+        return None
 
     async def whole(self, call: Call, name: str) -> BinaryIO | None:
         """An open file with the newest rows of the database. None means that it has to
@@ -235,7 +241,7 @@ class Copies:
         kept until its answer comes, even if nobody waits any more: otherwise the answer would be
         taken for that to a later question, and could lack a write (F172)."""
         key, clock = (call.app, name), asyncio.get_running_loop().time
-        came = clock()
+        came, pauses = clock(), iter(RETRY_S)
         if not call.caller.forwarded and self.routes.get(*key):
             return None
         while self.doors.serving and not self.doors.is_open(*key):
@@ -248,7 +254,10 @@ class Copies:
             if not question.answer.done():
                 return None
             if question.asked_at >= came:
-                return question.answer.result()
+                copy = question.answer.result()
+                if not copy.retry or (pause := next(pauses, None)) is None:
+                    return copy if copy.open else None
+                await asyncio.sleep(pause)
         return None
 
     def _fresh(self, copy: SealedCopy, max_stale_s: float | None) -> bool:

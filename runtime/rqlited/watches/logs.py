@@ -71,7 +71,7 @@ class LogWatch:
         self._looks += 1
         async with trio.open_nursery() as nursery:
             for run in self._supervisor.running():
-                if run.ready:
+                if run.ready and not run.snapping.locked():
                     nursery.start_soon(self._shorten, run, self._looks % ENTRIES_EVERY == 0)
 
     async def _shorten(self, run: Run, count: bool) -> None:

@@ -76,6 +76,9 @@ class StuckWatch:
         """Look once at all processes."""
         now, pids = trio.current_time(), self._supervisor.pids()
         used = self._supervisor.resources()
+        for run in self._supervisor.running():
+            if run.quiet or now - run.progressed < LOOK_S:  # it hibernates, or restores (F391)
+                used.pop(run.spec.incarnation, None)
         for gone in [key for key, seen in self._seen.items() if pids.get(key) != seen.pid]:
             del self._seen[gone]
         async with trio.open_nursery() as nursery:

@@ -15,7 +15,7 @@ from protocol.limits import SECOND
 from protocol.readers import Readers
 from protocol.wire import messages as ms
 from protocol.wire import rows
-from protocol.wire.records import Attempt
+from protocol.wire.records import Attempt, Seal
 from tests.protocol.rules import stories
 from tests.protocol.rules.circumstances import (
     HOUR,
@@ -115,7 +115,7 @@ def test_P34_a_copy_that_nobody_has_read_is_closed_for_good_too() -> None:
     readers = Readers()
     readers.keep(5, 9, 1)
     assert not readers.close()
-    assert readers == Readers()
+    assert readers == Readers(pristine=Seal(5, 9))
 
 
 def test_P30_a_vote_goes_on_when_the_worker_that_it_waited_for_is_gone() -> None:
