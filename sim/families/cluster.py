@@ -17,6 +17,7 @@ from typing import Final
 from attrs import evolve
 
 from protocol import limits
+from sim.families import shared_ports
 from sim.families.generate import DATABASES, MOMENTS, MS, readers
 from sim.families.operators import drops
 from sim.scenario.scenario import ALL, Fault, Machines, Moment, Scenario, Traffic
@@ -102,7 +103,7 @@ def scenario(seed: int, nodes: int = 0, kinds: tuple[str, ...] = ()) -> Scenario
         faults.append(
             Fault("start", "node", FORMED + chance.randrange(0, 40_000) * MS, node=f"n{count}")
         )
-    return Scenario(
+    generated = Scenario(
         title=f"generated from seed {seed}, {count} nodes",
         story="Enabled: " + ", ".join(sorted(enabled)) + ".",
         seed=seed,
@@ -111,6 +112,7 @@ def scenario(seed: int, nodes: int = 0, kinds: tuple[str, ...] = ()) -> Scenario
         workload=(*_clients(chance, machines), *readers(f"cluster/{seed}", machines, FORMED, ENDS)),
         faults=tuple(faults),
     )
+    return shared_ports.sometimes(generated)
 
 
 def _operators(chance: Random, machines: Machines) -> list[Fault]:

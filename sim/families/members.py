@@ -13,7 +13,7 @@ from typing import Final
 from attrs import evolve
 
 from protocol.limits import SECOND
-from sim.families import births
+from sim.families import births, shared_ports
 from sim.families.durability import ASKED, BORN, DATABASE
 from sim.families.generate import MS
 from sim.scenario.scenario import Fault, Machines, Moment, Scenario, Traffic
@@ -53,7 +53,7 @@ def scenario(seed: int) -> Scenario:
         Traffic(DATABASE, at, chance.choice(names[:-1]), queries=3, writes=0.7, strong=True)
         for at in times
     ]
-    return Scenario(
+    generated = Scenario(
         "the members of a database change",
         seed=seed,
         lasts=ENDS,
@@ -61,6 +61,7 @@ def scenario(seed: int) -> Scenario:
         workload=(*clients, *_cold_readers(Random(f"torpor/members/cold/{seed}"), names[:-1])),
         faults=tuple(faults),
     )
+    return shared_ports.sometimes(generated)
 
 
 def _cold_readers(chance: Random, names: tuple[str, ...]) -> list[Traffic]:
