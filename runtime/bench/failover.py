@@ -78,7 +78,8 @@ async def leader_of(nodes: Sequence[SpawnedNode]) -> SpawnedNode:
     """The node whose only rqlited leads, by its own word. Raises :class:`BenchFailed`."""
     for node in nodes:
         for process in node.rqliteds():
-            flags = dict(flag.partition("=")[::2] for flag in process.cmdline())
+            given = (flag.partition("=") for flag in process.cmdline())
+            flags = {name: value for name, _, value in given}
             host, _, port = flags["-http-addr"].partition(":")
             async with RqliteHttp(host, int(port)) as http:
                 (user,) = json.loads(await trio.Path(flags["-auth"]).read_bytes())
