@@ -67,7 +67,7 @@ lint: $(VENV)/.dev ## Style, the import fence, and that no generated page is sta
 	$(PY) -m ruff format --check --quiet
 	$(MDFORMAT) --check $(PAGES)
 	$(PY) -c "from importlinter.cli import lint_imports_command; lint_imports_command()" --no-cache
-	$(PY) -m protocol.describe --check
+	$(PY) -m protocol.report.describe --check
 	$(PY) -m runtime.settings --markdown --check
 
 types: $(VENV)/.dev ## Strict types of protocol, sim and runtime
@@ -80,7 +80,7 @@ format: $(VENV)/.dev ## Bring all code into the form that lint wants
 	$(MDFORMAT) $(PAGES)
 
 pages: $(VENV)/.run ## Write the generated pages of specs/ again
-	$(PY) -m protocol.describe
+	$(PY) -m protocol.report.describe
 	$(PY) -m runtime.settings --markdown
 	$(PY) specs/shown.py
 
@@ -88,7 +88,7 @@ fuzz: dev ## The property tests with the long profile (many minutes; a failure p
 	HYPOTHESIS_PROFILE=long TORPOR_REQUIRE_RQLITED=1 $(PY) -m pytest --timeout=0 -m hypothesis $(ARGS)
 
 seeds: $(VENV)/.run ## Generated scenarios, as CI plays them (SEEDS=2000 FIRST=1 JOBS=2; failures/ gets what breaks)
-	$(PY) -m sim fuzz --profile births --seeds $$(( ($(SEEDS) + 3) / 4 )) --first $(FIRST) --jobs $(JOBS)
+	$(PY) -m sim fuzz --profile creations --seeds $$(( ($(SEEDS) + 3) / 4 )) --first $(FIRST) --jobs $(JOBS)
 	$(PY) -m sim fuzz --profile cluster --seeds $(SEEDS) --first $(FIRST) --jobs $(JOBS) --coverage $(ARGS)
 	@for family in $(FAMILIES); do echo "$$family:"; \
 	  $(PY) -m sim fuzz --profile $$family --seeds $$(( $(SEEDS) / 10 + 1 )) --first $(FIRST) --jobs $(JOBS) $(ARGS) || exit 1; done

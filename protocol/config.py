@@ -47,7 +47,7 @@ class Config:
     gateway: str = ""
     fingerprint: bytes = b""
     zone: str = ""
-    """The failure domain of this node, or empty (``protocol.placement``)."""
+    """The failure domain of this node, or empty (``protocol.cluster.placement``)."""
 
     def __attrs_post_init__(self) -> None:
         if not 1 <= self.replication_factor <= limits.MEMBERS:

@@ -88,8 +88,8 @@ class ReleasePorts:
 
 @frozen
 class Start:
-    """Start rqlited on the incarnation's directory. → InstanceReady at most once, then exactly one
-    InstanceExited."""
+    """Start rqlited on the incarnation's directory. → ProcessReady at most once, then exactly one
+    ProcessExited."""
 
     internal: str
     incarnation: str
@@ -213,7 +213,7 @@ class Contents:
 @frozen
 class Terminate:
     """Send SIGTERM now, and SIGKILL after ``kill_after`` microseconds (0: SIGKILL now). The exit
-    comes back as InstanceExited. If ``run`` is not the current run, nothing happens. A second one
+    comes back as ProcessExited. If ``run`` is not the current run, nothing happens. A second one
     sends no further SIGTERM, and may only bring the SIGKILL forward."""
 
     incarnation: str
@@ -233,8 +233,8 @@ class Trash:
 
 
 @frozen
-class Door:
-    """Open or close the door of this database at ``worker`` (None: at all workers). → DoorAck from
+class Gate:
+    """Open or close the door of this database at ``worker`` (None: at all workers). → GateAck from
     each of them.
 
     An open door leads to the rqlited at HTTP port ``http``. Within a process, generations only
@@ -259,11 +259,11 @@ class Forget:
 
 @frozen
 class Answer:
-    """Answer an :class:`protocol.inputs.Ask` or an operator's command.
+    """Answer an :class:`protocol.inputs.DatabaseRequest` or an operator's command.
 
-    To an ``Ask``, ``problem`` None means that the door is open: a :class:`Door` effect came before.
-    To a command (``request`` is negative), it means that the command is carried out, and ``detail``
-    describes the result."""
+    To an ``DatabaseRequest``, ``problem`` None means that the door is open: a :class:`Gate` effect
+    came before. To a command (``request`` is negative), it means that the command is carried out,
+    and ``detail`` describes the result."""
 
     request: int
     problem: Problem | None = None
@@ -291,8 +291,8 @@ class Hop:
 
 @frozen
 class Route:
-    """Answer an :class:`protocol.inputs.Ask`: other nodes serve this database. ``hops`` are their
-    gateways, the best first, and at least one."""
+    """Answer an :class:`protocol.inputs.DatabaseRequest`: other nodes serve this database. ``hops``
+    are their gateways, the best first, and at least one."""
 
     request: int
     incarnation: str
@@ -381,7 +381,7 @@ Action = (
     | Contents
     | Terminate
     | Trash
-    | Door
+    | Gate
     | Forget
     | Answer
     | Halt
@@ -411,7 +411,7 @@ class Decision:
     """The internal name, or empty."""
     because: str = ""
     """The reason, in plain words."""
-    law: str = ""
+    invariant: str = ""
     """The P-number of the law that it follows, or empty."""
     fields: tuple[tuple[str, str | int | float], ...] = ()
     """Structured fields for the log."""

@@ -78,7 +78,7 @@ class PeerConnected:
 
 
 @frozen
-class Ask:
+class DatabaseRequest:
     """A gateway wants to query a database. The engine creates or wakes the database if
     necessary."""
 
@@ -110,7 +110,7 @@ class Retire:
 
 
 @frozen
-class Drain:
+class Decommission:
     """An operator takes ``peer`` out of service, or wants it to stay (R68). ``request`` is as in
     :class:`Retire`."""
 
@@ -232,7 +232,7 @@ class WorkerLeft:
 
 
 @frozen
-class DoorAck:
+class GateAck:
     """A worker has applied the door of ``generation``, and has ``in_flight`` queries that are not
     finished. A worker sends this as soon as it receives a door, and again when its last query
     behind a closed door has ended (P30)."""
@@ -314,7 +314,7 @@ class PortsRefused:
 
 
 @frozen
-class InstanceReady:
+class ProcessReady:
     """A strong read has passed for the first time on this run of an rqlited. This comes at most
     once for a run, before its exit."""
 
@@ -380,7 +380,7 @@ class RestoreChecked:
 
 
 @frozen
-class InstanceExited:
+class ProcessExited:
     """The runtime has observed the end of a run. Exactly one comes for each
     :class:`protocol.effects.Start`, whatever happened, even when the process could not be
     started."""
@@ -465,9 +465,9 @@ Input = (
     | Tick
     | Received
     | PeerConnected
-    | Ask
+    | DatabaseRequest
     | Retire
-    | Drain
+    | Decommission
     | Stopping
     | PutToSleep
     | SetPreference
@@ -477,17 +477,17 @@ Input = (
     | RevokeKey
     | WorkerJoined
     | WorkerLeft
-    | DoorAck
+    | GateAck
     | Used
     | ReadSealed
     | Visited
     | SealedAck
     | PortsReserved
     | PortsRefused
-    | InstanceReady
+    | ProcessReady
     | StartProgressed
     | RestoreChecked
-    | InstanceExited
+    | ProcessExited
     | LeaderChanged
     | LeaderSuspected
     | LeaderChecked
@@ -499,19 +499,17 @@ Input = (
 )
 
 __all__ = [
-    "Ask",
     "Boot",
     "Cause",
     "ContentsRead",
     "CreateKey",
     "DataFound",
+    "DatabaseRequest",
+    "Decommission",
     "DiskChanged",
-    "DoorAck",
-    "Drain",
     "DropDatabase",
+    "GateAck",
     "Input",
-    "InstanceExited",
-    "InstanceReady",
     "LeaderChanged",
     "LeaderChecked",
     "LeaderSuspected",
@@ -519,6 +517,8 @@ __all__ = [
     "PortsRefused",
     "PortsReserved",
     "Probed",
+    "ProcessExited",
+    "ProcessReady",
     "PutToSleep",
     "ReadSealed",
     "Received",

@@ -11,15 +11,15 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from protocol import deadlines
-from protocol.lifecycle import admission
-from protocol.state import Hosted, State
+from protocol.replica import admission
+from protocol.state.node import NodeState, Replica
 
 
-def violations(state: State) -> Iterator[str]:
+def violations(state: NodeState) -> Iterator[str]:
     """All violations in one node's state. There are none when the state is sound."""
-    for hosted in state.hosted.values():
-        for law in _of_hosted(state, hosted):
-            yield f"{hosted.internal} ({hosted.state}): {law}"
+    for replica in state.replicas.values():
+        for invariant in _of_replica(state, replica):
+            yield f"{replica.internal} ({replica.state}): {invariant}"
     for incarnation, seeking in state.seeking.items():
         if incarnation not in state.records or not seeking.waiters:
             yield (
@@ -29,11 +29,11 @@ def violations(state: State) -> Iterator[str]:
     if back := state.retired & {*state.nodes, *state.peers, *state.exchanges}:
         yield f"{', '.join(sorted(back))} was retired, and is dealt with again (P64)"
     if state.forwarded:
-        waiting = [one.waiters for one in state.hosted.values()]
+        waiting = [one.waiters for one in state.replicas.values()]
         waiting += [one.waiters for one in (*state.pending.values(), *state.seeking.values())]
         if answered := state.forwarded.difference(*waiting):
             yield f"requests {sorted(answered)} are answered, and still held to be forwarded (F93)"
-    if not state.awake <= state.hosted.keys():
+    if not state.awake <= state.replicas.keys():
         yield "a database that is not hosted counts against max_databases (F49)"
     for internal, living in state.by_name.items():
         if (
@@ -42,94 +42,94 @@ def violations(state: State) -> Iterator[str]:
             > 1
         ):
             yield f"{internal} has more than one database: {', '.join(living)} (P15)"
-    tickets = [hosted.ticket for hosted in state.hosted.values()] + list(state.leases)
+    tickets = [replica.ticket for replica in state.replicas.values()] + list(state.leases)
     if len(tickets) != len(set(tickets)):
         yield "two owners of one port ticket (F83)"
     yield from deadlines.violations(state)
 
 
-def of_database(state: State, incarnation: str) -> Iterator[str]:
+def of_database(state: NodeState, incarnation: str) -> Iterator[str]:
     """The same for one database only. A simulator checks this after each step that concerned the
     database."""
-    hosted = state.hosted.get(incarnation)
-    if hosted is not None:
-        for law in _of_hosted(state, hosted):
-            yield f"{hosted.internal} ({hosted.state}): {law}"
+    replica = state.replicas.get(incarnation)
+    if replica is not None:
+        for invariant in _of_replica(state, replica):
+            yield f"{replica.internal} ({replica.state}): {invariant}"
 
 
-def _reads_retained_copy(hosted: Hosted) -> bool:
+def _reads_retained_copy(replica: Replica) -> bool:
     """Whether its readers were admitted after the start began, so that they do not read the file
     that rqlited has open. They are closed once it is ready (F392)."""
-    if hosted.readers.closing:
-        return hosted.process != "starting"
-    return hosted.process in ("starting", "stopping")
+    if replica.readers.closing:
+        return replica.process != "starting"
+    return replica.process in ("starting", "stopping")
 
 
-def _of_hosted(state: State, hosted: Hosted) -> Iterator[str]:
-    if hosted.open and (
-        hosted.state not in ("active", "idle", "replacing") or hosted.process != "ready"
+def _of_replica(state: NodeState, replica: Replica) -> Iterator[str]:
+    if replica.open and (
+        replica.state not in ("active", "idle", "replacing") or replica.process != "ready"
     ):
-        yield f"its door is open although its process is {hosted.process} (F12)"
-    if hosted.vote and (hosted.open or hosted.vote != hosted.promise.epoch):
+        yield f"its door is open although its process is {replica.process} (F12)"
+    if replica.vote and (replica.open or replica.vote != replica.promise.epoch):
         yield (
-            f"voted for {hosted.vote} with the door open or {hosted.promise.epoch} "
+            f"voted for {replica.vote} with the door open or {replica.promise.epoch} "
             "promised (P30, P32)"
         )
-    if hosted.process in ("snapshotting", "stopping") and hosted.open:
+    if replica.process in ("snapshotting", "stopping") and replica.open:
         yield "stopping with an open door (P30)"
-    version = hosted.record.version
+    version = replica.record.version
     # A listening node may be about to find that its store was rolled back (P62).
     if (
-        version.epoch > hosted.promise.epoch
+        version.epoch > replica.promise.epoch
         and version.writer == state.store
-        and not state.listening
+        and not state.syncing
     ):
-        yield f"wrote epoch {version.epoch} with only {hosted.promise.epoch} promised (P5)"
+        yield f"wrote epoch {version.epoch} with only {replica.promise.epoch} promised (P5)"
     # If an active member stops its process to start it again, clients wait for that start.
-    serves = hosted.state in ("active", "idle") and hosted.process != "stopping"
-    if hosted.waiters and (serves or hosted.state in ("failed", "dropped")):
-        yield f"{len(hosted.waiters)} clients wait for nothing (R38)"
+    serves = replica.state in ("active", "idle") and replica.process != "stopping"
+    if replica.waiters and (serves or replica.state in ("failed", "dropped")):
+        yield f"{len(replica.waiters)} clients wait for nothing (R38)"
     if (
-        hosted.state == "hibernating"
-        and hosted.process == "none"
-        and hosted.waiters
-        and not hosted.wanted
+        replica.state == "hibernating"
+        and replica.process == "none"
+        and replica.waiters
+        and not replica.wanted
     ):
-        yield f"{len(hosted.waiters)} clients wait, and no wake is under way (F51)"
-    if hosted.deciding is not None and hosted.record.phase != "creating":
+        yield f"{len(replica.waiters)} clients wait, and no wake is under way (F51)"
+    if replica.deciding is not None and replica.record.phase != "creating":
         yield "the fate of a birth is being decided that is over (P12)"
-    if hosted.withdrawn and (hosted.open or hosted.process not in ("none", "stopping")):
-        yield f"an operator drops it, and its process is {hosted.process} (R8)"
-    if hosted.state == "idle" and hosted.closing and hosted.open:
+    if replica.withdrawn and (replica.open or replica.process not in ("none", "stopping")):
+        yield f"an operator drops it, and its process is {replica.process} (R8)"
+    if replica.state == "idle" and replica.closing and replica.open:
         yield "a sleep is being prepared behind an open door (P30)"
-    incarnation = hosted.record.birth.incarnation
+    incarnation = replica.record.creation.incarnation
     if (
-        hosted.readers.workers
-        and hosted.held is None
-        and hosted.process not in ("none", "reserving")
-        and not _reads_retained_copy(hosted)
+        replica.readers.workers
+        and replica.held is None
+        and replica.process not in ("none", "reserving")
+        and not _reads_retained_copy(replica)
     ):
         yield (
-            f"{len(hosted.readers.workers)} workers may read its copy although its process is "
-            f"{hosted.process} (P34)"
+            f"{len(replica.readers.workers)} workers may read its copy although its process is "
+            f"{replica.process} (P34)"
         )
-    if (hosted.held is not None) != (incarnation in state.held):
+    if (replica.held is not None) != (incarnation in state.held):
         yield "its start is held back, and nobody will begin it, or the other way round (F129)"
     full = len(state.starting) >= state.config.starts
     full = full or admission.running(state) >= state.config.max_databases
-    if hosted.held is not None and not hosted.readers.workers and not full:
-        if not admission.has_its_share(state, hosted.record.birth.app):
+    if replica.held is not None and not replica.readers.workers and not full:
+        if not admission.has_its_share(state, replica.record.creation.app):
             yield "a start is held back that nothing stands against (P34, F129)"
-    if hosted.awake != (incarnation in state.awake):
+    if replica.awake != (incarnation in state.awake):
         yield (
-            f"counted as {'asleep' if hosted.awake else 'awake'} against max_databases, "
+            f"counted as {'asleep' if replica.awake else 'awake'} against max_databases, "
             "wrongly (F49)"
         )
-    if (hosted.lost != "") != (incarnation in state.lacking):
+    if (replica.lost != "") != (incarnation in state.lacking):
         yield "it is counted wrongly whether its copy can be used (F159)"
-    if hosted.troubled and not hosted.awake and incarnation not in state.troubled:
+    if replica.troubled and not replica.awake and incarnation not in state.troubled:
         yield "something is wrong with it, and the status would not look at it (F159)"
-    if incarnation not in state.alike.get(hosted.record.membership, ()):
+    if incarnation not in state.alike.get(replica.record.membership, ()):
         yield "it is not found among the databases with its members (F159)"
-    if state.records.get(incarnation) not in (hosted.record, None):
+    if state.records.get(incarnation) not in (replica.record, None):
         yield "its record is not the directory's"

@@ -50,7 +50,7 @@ ABSENT_GRACE: Final = 500 * MILLISECOND
 """For a node that is not heard. Then the database is born without it (R44)."""
 ROOMLESS: Final = 60 * SECOND
 """When no node had room for a replacement, the next look for one comes so much later."""
-REPAIR_LOOK: Final = 1 * SECOND
+REPAIR_POLL: Final = 1 * SECOND
 """The time between two looks for databases to repair, while there are some."""
 REPAIR_SCAN: Final = 500
 """How many databases without a copy here are examined in one look."""
@@ -60,9 +60,9 @@ REPAIR_REPEAT: Final = 10 * SECOND
 """A database that was woken for a repair is not woken again before that. The time doubles with each
 wake that brought no copy."""
 REPAIR_REPEAT_MAX: Final = 3600 * SECOND
-ASK_PATIENCE: Final = 60 * SECOND
+CANDIDATE_TIMEOUT: Final = 60 * SECOND
 """A newcomer that has not asked to be taken in for so long loses its place to another node."""
-BIRTH_WINDOW: Final = 2 * SECOND
+STORE_CREATION_WINDOW: Final = 2 * SECOND
 CREATION_DEADLINE: Final = 9 * SECOND
 """From the coordinator's first answer to the acknowledged database."""
 INQUIRIES: Final = 64
@@ -85,7 +85,7 @@ REPROBES: Final = 4
 
 CONFIRM_REPEAT: Final = 1 * SECOND
 """A confirm is repeated until all chosen members have reported (F7)."""
-COORDINATOR_PATIENCE: Final = 3 * SECOND
+COORDINATOR_TIMEOUT: Final = 3 * SECOND
 """A requester that has received no confirm by then tries the next coordinator (F8)."""
 TAKEOVER: Final = 6 * SECOND
 """If a birth is not acknowledged by then, a member looks after it itself (F8)."""
@@ -110,7 +110,7 @@ NAMES_PAGE: Final = 10
 """Promises of names in one message."""
 SYNC_ROUND: Final = 500
 """Records, and promises of names, after which an answer stops. The asker requests the rest."""
-SYNC_PATIENCE: Final = 5 * SECOND
+SYNC_TIMEOUT: Final = 5 * SECOND
 
 # Epochs.
 PROMISE_WINDOW: Final = 2 * SECOND
@@ -125,7 +125,7 @@ PRE_VOTE_ROUNDS: Final = 4
 candidate ignores ``TimeoutNow``."""
 
 # Reads of sleeping databases.
-CURRENT_PATIENCE: Final = 500 * MILLISECOND
+CURRENT_TIMEOUT: Final = 500 * MILLISECOND
 """A client that wants the newest rows waits so long for the members' answers, before its database
 is woken (P35). They usually come within a millisecond or two. If they do not, the nodes are busy,
 and a wake would take much longer."""
@@ -174,13 +174,13 @@ WAKE_DEADLINE: Final = 8 * SECOND
 HUNG: Final = 10
 """How often the time of a start that hangs may double. With the deadline above, that makes more
 than two hours."""
-QUORUM_PATIENCE: Final = 2 * SECOND
+QUORUM_POLL: Final = 2 * SECOND
 """A member that wakes and has no quorum by then asks the others how they stand, because they may
 sleep."""
 WAKE_REPEAT: Final = 2 * SECOND
 """The time after which a node that is not a member repeats its wake intent, so that one lost intent
 does not cost the whole deadline."""
-ACTIVATE_PATIENCE: Final = 1 * SECOND
+RANK_DELAY: Final = 1 * SECOND
 """How much longer each further member waits for those with lower peer ids to write that the
 database is awake (P2)."""
 START_SHARE: Final = 2 * SECOND
@@ -193,7 +193,7 @@ CREATIONS_WAITING: Final = 8
 """The same for new databases, for each one that is being created."""
 KEPT_PART: Final = 10
 """One of so many places for awake databases is kept for other applications."""
-ROOM_LOOK: Final = 250 * MILLISECOND
+ROOM_POLL: Final = 250 * MILLISECOND
 """The time between two looks whether there is room for the starts that wait."""
 LEAST_AWAKE: Final = 1 * SECOND
 """A database is not put to sleep for another one if it was used in this time."""
@@ -205,7 +205,7 @@ LATE_FOR: Final = 10 * SECOND
 """How long it counts as overloaded after that."""
 LAG: Final = 25 * MILLISECOND
 """A node that acts on its deadlines so much later on average is strained (F274)."""
-CHOKED: Final = 55 * MILLISECOND
+OVERLOADED: Final = 55 * MILLISECOND
 """From this average on it begins nothing more, until it is no longer strained (F284)."""
 LAG_OF: Final = 16
 """That average is over about so many deadlines."""
@@ -253,7 +253,7 @@ than ``REBUILD_WINDOW``, or a slow leader's order would always come too late."""
 REBUILDS: Final = 2
 """Copies that may be made on one node at the same time."""
 
-assert OFFER_WINDOW + BIRTH_WINDOW < CREATION_DEADLINE < REQUEST_DEADLINE < OFFER_LEASE
+assert OFFER_WINDOW + STORE_CREATION_WINDOW < CREATION_DEADLINE < REQUEST_DEADLINE < OFFER_LEASE
 assert (3 * KNOWN_NODES + RETIRED) * PEER_BYTES < MESSAGE_BYTES - 3_000, (
     "a heartbeat names known, heard, joining, retired"
 )
@@ -265,7 +265,7 @@ assert WAKE_REPEAT < WAKE_DEADLINE
 assert DRAIN_WINDOW < VOTE_WINDOW
 assert SEAL_WINDOW < VOTE_WINDOW
 assert COMPARE_WINDOW < VOTE_WINDOW, "a vote is void after that"
-assert QUORUM_PATIENCE < WAKE_DEADLINE
+assert QUORUM_POLL < WAKE_DEADLINE
 assert RESTART_BACKOFF < RESTART_BACKOFF_MAX
 assert PROMISE_WINDOW << PROMISE_DOUBLES < REBUILD_WINDOW < JOIN_LEASE < COPY_HOLD < COPY_WINDOW
 assert LEASE < DROP_TRIES * DROP_REPEAT < DROP_DEADLINE / 2, "a second member can be asked"

@@ -14,10 +14,10 @@ from typing import Any
 from protocol.effects import NOTHING, Action, Answer, Decision, Effects, Problem, Send, Write
 from protocol.ids import Dot
 from protocol.limits import DETAIL
-from protocol.notes import Decided
-from protocol.state import Hosted, State
+from protocol.state.node import NodeState, Replica
+from protocol.state.notes import Decided
 from protocol.wire import codec
-from protocol.wire.messages import Message, RecordNews
+from protocol.wire.messages import Message, RecordUpdate
 from protocol.wire.records import Record
 
 PROMISES = ("promise/", "name/", "withdrawn/")
@@ -42,7 +42,7 @@ class Turn:
         "writes",
     )
 
-    def __init__(self, state: State, chart: Any, now: int) -> None:
+    def __init__(self, state: NodeState, chart: Any, now: int) -> None:
         self.state = state
         self.me = state.config.peer
         self.chart = chart
@@ -120,25 +120,25 @@ class Turn:
 
     def learn(self, record: Record) -> None:
         """Take in a record that came inside another message, in the same way as a
-        :class:`RecordNews` (F28)."""
-        self.inbox.append(RecordNews(record))
+        :class:`RecordUpdate` (F28)."""
+        self.inbox.append(RecordUpdate(record))
 
     def decide(
         self,
         event: str,
-        hosted: Hosted | None = None,
+        replica: Replica | None = None,
         because: str = "",
-        law: str = "",
+        invariant: str = "",
         /,
         **fields: str | int | float,
     ) -> None:
         """Note a decision with its reason. The database keeps it too, so that an operator can ask
         *why* later."""
-        name = hosted.internal if hosted is not None else str(fields.pop("database", ""))
-        decision = Decision(event, name, because, law, tuple(fields.items()))
+        name = replica.internal if replica is not None else str(fields.pop("database", ""))
+        decision = Decision(event, name, because, invariant, tuple(fields.items()))
         self.decisions.append(decision)
-        if hosted is not None:
-            hosted.decisions.append(Decided(self.now, decision))
+        if replica is not None:
+            replica.decisions.append(Decided(self.now, decision))
 
     # Timers.
 

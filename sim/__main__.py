@@ -15,10 +15,10 @@ from pathlib import Path
 
 from attrs import evolve
 
-from protocol.recording import RecordingError
+from protocol.report.recording import RecordingError
 from sim import bench, replay
 from sim.explore import command
-from sim.families import cluster
+from sim.generators import cluster
 from sim.plan import command as plan
 from sim.scenario import loader, play, tale, writer
 from sim.scenario.scenario import MOST_NODES
@@ -90,7 +90,7 @@ def _as_json(outcome: play.Outcome) -> dict[str, object]:
                 "database": t.database,
                 "event": t.event,
                 "because": t.because,
-                "law": t.law,
+                "law": t.invariant,
             }
             for t in outcome.story
         ],

@@ -21,7 +21,7 @@ from attrs import frozen
 
 from protocol.limits import MILLISECOND, SECOND
 from sim.checks.invariants import Checks
-from sim.families import cluster
+from sim.generators import cluster
 from sim.scenario.play import play, settings
 from sim.scenario.scenario import Machines, Traffic
 from sim.scenario.workload import Workload

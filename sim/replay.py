@@ -17,12 +17,12 @@ from typing import Any, Final, cast
 import attrs
 from attrs import define
 
-from protocol import recording
-from protocol.chart import CHARTS
+from protocol.charts.lifecycle import CHARTS
 from protocol.effects import Effects
 from protocol.inputs import Input
 from protocol.node import Node
-from protocol.recording import RecordingError, Segment, Step, Unbegun
+from protocol.report import recording
+from protocol.report.recording import RecordingError, Segment, Step, Unbegun
 from sim.scenario import tale
 from sim.scenario.play import Engine
 from sim.world.environment import StoryLine
@@ -157,7 +157,12 @@ class Replay:
             at_us = step.input.now - self._began
             for decision in effects.decisions:
                 entry = StoryLine(
-                    at_us, "", decision.database, decision.event, decision.because, decision.law
+                    at_us,
+                    "",
+                    decision.database,
+                    decision.event,
+                    decision.because,
+                    decision.invariant,
                 )
                 self.tell(tale.line(entry))
         if error:

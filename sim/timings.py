@@ -35,7 +35,7 @@ WRITE: Final[Range] = (2 * MILLISECOND, 4 * MILLISECOND)
 EXIT: Final[Range] = (10 * MILLISECOND, 20 * MILLISECOND)
 """From SIGTERM to the end of the process, once HTTP has drained."""
 SNAPSHOT: Final[Range] = (5 * MILLISECOND, 30 * MILLISECOND)
-BOUNDS_LOOK: Final = 250 * MILLISECOND
+BOUNDS_POLL: Final = 250 * MILLISECOND
 """The time between two looks of a node at the room on its disk."""
 BUSY: Final = 5 * SECOND
 """So long a snapshot waits for running reads; then it fails."""
@@ -59,7 +59,7 @@ often."""
 EXIT_SEEN: Final[Range] = (200, 2 * MILLISECOND)
 PROBE_TIMEOUT: Final = 2 * SECOND
 
-# What needs the processor, where a scenario gives machines one (``sim.processor``). Measured while
+# What needs the processor, where a scenario gives machines one (``sim.cpu``). Measured while
 # three nodes created, woke and put to sleep databases of three replicas.
 IDLE_SHARE: Final = 0.012
 """The part of a core that an awake rqlited needs without any request: 3.6 % for three replicas."""
@@ -100,7 +100,7 @@ SEALED_READ: Final[Range] = (1 * MILLISECOND, 4 * MILLISECOND)
 """A read of a sleeping database's file, from opening to closing it."""
 INTERRUPT: Final[Range] = (50, 3 * MILLISECOND)
 """From the order to end such a read until its connection is closed."""
-SEALED_PATIENCE: Final = 500 * MILLISECOND
+SEALED_TIMEOUT: Final = 500 * MILLISECOND
 """So long a worker waits for its node's answer whether there is a copy to read."""
 SEALED_RETRY: Final[Range] = (5 * MILLISECOND, 160 * MILLISECOND)
 """The first and the last pause before it asks again for a copy whose start is about to begin."""
@@ -108,7 +108,7 @@ REVOKE: Final[Range] = (1 * SECOND, 2 * SECOND)
 """A node kills a worker that has not closed a copy by then, because a start waits for it."""
 QUERY_TIMEOUT: Final = 30 * SECOND
 """The time limit of a query (R37)."""
-DOOR_TIMEOUT: Final = 15 * SECOND
+GATE_TIMEOUT: Final = 15 * SECOND
 """How long a worker keeps a query in front of a door: longer than a creation (R40) or a wake (R43)
 may take."""
 
@@ -128,7 +128,7 @@ TO_GATEWAY: Final[Range] = (50, 150)
 LOOPBACK: Final[Range] = (40, 120)
 """Each is the time of one way. A weak read takes 0.97 ms through a gateway, and 0.46 ms without
 one."""
-CLIENT_PATIENCE: Final = 500 * MILLISECOND
+CLIENT_TIMEOUT: Final = 500 * MILLISECOND
 """A client that could not connect for so long tries another node."""
 CLIENT_RETRY: Final = 100 * MILLISECOND
 """A client whose connection was refused tries again: nothing was sent."""

@@ -11,12 +11,12 @@ from pathlib import Path
 
 
 class Violation(Exception):
-    """A safety invariant does not hold. ``law``: the P- or F-number that was broken; ``what``: the
-    facts of this case."""
+    """A safety invariant does not hold. ``invariant``: the P- or F-number that was broken;
+    ``what``: the facts of this case."""
 
-    def __init__(self, law: str, what: str) -> None:
-        super().__init__(f"{law}: {what}")
-        self.law = law
+    def __init__(self, invariant: str, what: str) -> None:
+        super().__init__(f"{invariant}: {what}")
+        self.invariant = invariant
         self.what = what
 
 

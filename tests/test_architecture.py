@@ -15,8 +15,10 @@ import subprocess
 import sys
 import time
 from collections.abc import Iterator
+from graphlib import TopologicalSorter
 from pathlib import Path
 
+import grimp
 import pytest
 
 from protocol.limits import SECOND
@@ -45,7 +47,7 @@ PURE = {
     *("math", "operator", "re", "types", "typing", "zlib"),
 }
 DESCRIBE = {"sys", "textwrap"}
-"""protocol/describe.py is a program that writes the generated pages; nothing of the core imports
+"""protocol/report/describe.py is a program that writes the generated pages; nothing of the core imports
 it."""
 
 NAMELESS = re.compile(r"utils?|helpers?|managers?|base|common|misc")
@@ -82,7 +84,7 @@ def test_the_core_imports_nothing_but_what_computes(path: Path) -> None:
     tree = ast.parse(path.read_text(encoding="utf-8"))
     allowed = PURE | DESCRIBE if path.name == "describe.py" else PURE
     assert {name.partition(".")[0] for name in imports(tree)} <= allowed
-    assert "protocol.describe" not in set(imports(tree))
+    assert "protocol.report.describe" not in set(imports(tree))
     called = {
         node.func.id
         for node in ast.walk(tree)
@@ -92,6 +94,12 @@ def test_the_core_imports_nothing_but_what_computes(path: Path) -> None:
     # `id` and `hash` of text differ from process to process: an order that rests on them would not
     # replay.
     assert not called & forbidden or path.name == "describe.py"
+
+
+def test_no_two_files_of_the_engine_import_each_other() -> None:
+    graph = grimp.build_graph("protocol", cache_dir=None)
+    needs = {name: graph.find_modules_directly_imported_by(name) for name in graph.modules}
+    TopologicalSorter(needs).prepare()
 
 
 def a_life() -> list[str]:

@@ -29,12 +29,12 @@ faults:
   - {hang: start, at: 65093ms, node: n1, database: shop/orders, for: 300ms, back: 0, factor: 5}
   - {hold: both, at: 53578ms, node: n3, for: 8s, back: 20s, factor: 5, side: [n2, n1, n7]}
   - {hold: both, at: 34725ms, node: n5, for: 45s, back: 5s, factor: 5, side: [n1, n4, n5, n2]}
-  - {repeat: InstanceReady, at: 23307ms, node: n2, for: 8s, factor: 5}
+  - {repeat: ProcessReady, at: 23307ms, node: n2, for: 8s, factor: 5}
   - {crash: machine, at: 29278ms, node: all, for: 25s, back: 5s, factor: 50}
   - {crash: machine, at: 53699ms, node: all, for: 300ms, back: 0, factor: 50}
   - {pause: rqlited, at: {event: Start, nth: 4}, node: n2, database: shop/orders, for: 8s, factor: 50}
   - {repeat: Snapshotted, at: {event: Write, nth: 4}, node: n6, for: 25s, back: 5s, factor: 50}
-  - {repeat: Snapshotted, at: {event: InstanceReady}, node: n7, for: 8s, factor: 50}
-  - {repeat: DoorAck, at: {event: woken, nth: 4}, node: n3, for: 25s, back: 20s, factor: 50}
+  - {repeat: Snapshotted, at: {event: ProcessReady}, node: n7, for: 8s, factor: 50}
+  - {repeat: GateAck, at: {event: woken, nth: 4}, node: n3, for: 25s, back: 20s, factor: 50}
   - {repeat: PortsReserved, at: {event: "commit ignored", after: 5ms}, node: n2, for: 2s, factor: 50}
   - {start: node, at: 27640ms, node: n7}

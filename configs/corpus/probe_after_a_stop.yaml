@@ -14,10 +14,10 @@ workload:
 faults:
   - {partition: out, at: {event: Probe, nth: 3}, node: n4, for: 8s, back: 5s, factor: 5, side: [n3, n2, n4]}
   - {wipe: disk, at: {event: woken, after: 1ms}, node: n1, for: 25s, back: 20s, factor: 5}
-  - {crash: machine, at: {event: InstanceExited, nth: 4, after: 60ms}, node: n4, for: 8s, back: 20s, factor: 50}
+  - {crash: machine, at: {event: ProcessExited, nth: 4, after: 60ms}, node: n4, for: 8s, back: 20s, factor: 50}
   - {pause: worker, at: {event: "falling asleep", nth: 3}, node: n5, database: shop/users, for: 8s, back: 0, factor: 5}
   - {crash: machine, at: {event: "database created", nth: 5}, node: n4, for: 2s, back: 0, factor: 5}
-  - {crash: machine, at: {event: InstanceExited, nth: 3}, node: n3, for: 8s, back: 0, factor: 50}
+  - {crash: machine, at: {event: ProcessExited, nth: 3}, node: n3, for: 8s, back: 0, factor: 50}
   - {fill: disk, at: 56045ms, node: n5, for: 8s, back: 0, factor: 50}
   - {wipe: disk, at: 22593ms, node: n1, for: 300ms, back: 0, factor: 5}
   - {fill: disk, at: 45034ms, node: n1, for: 45s, back: 0, factor: 5}
@@ -25,7 +25,7 @@ faults:
   - {slow: disk, at: 48337ms, node: n4, for: 45s, back: 0, factor: 50}
   - {slow: disk, at: 45389ms, node: n4, for: 25s, factor: 5}
   - {crash: machine, at: {event: Snapshotted}, node: n3, for: 300ms, factor: 50}
-  - {partition: out, at: {event: InstanceReady, nth: 6}, node: n5, for: 2s, factor: 50, side: [n5]}
+  - {partition: out, at: {event: ProcessReady, nth: 6}, node: n5, for: 2s, factor: 50, side: [n5]}
   - {partition: in, at: 60335ms, node: n5, for: 45s, back: 0, factor: 5, side: [n2, n4]}
   - {create: key, at: 36451ms, node: n4, key: k0}
   - {create: key, at: 34617ms, node: n2, key: k1}

@@ -17,10 +17,10 @@ faults:
   - {hold: in, at: 56405ms, node: n2, for: 8s, back: 0, factor: 5, side: [n1]}
   - {stop: node, at: 26824ms, node: n2, for: 45s, back: 20s, factor: 50}
   - {stop: node, at: {event: Forget, after: 60ms}, node: n1, for: 2s, back: 20s, factor: 5}
-  - {crash: machine, at: {event: Door, nth: 6}, node: n2, for: 2s, back: 20s, factor: 50}
+  - {crash: machine, at: {event: Gate, nth: 6}, node: n2, for: 2s, back: 20s, factor: 50}
   - {crash: machine, at: 38360ms, node: n3, for: 8s, back: 20s, factor: 5}
   - {partition: both, at: 44925ms, node: n1, for: 8s, back: 20s, factor: 50, side: [n3]}
-  - {kill: node, at: {event: InstanceReady, nth: 2}, node: n2, for: 2s, back: 20s, factor: 50}
+  - {kill: node, at: {event: ProcessReady, nth: 2}, node: n2, for: 2s, back: 20s, factor: 50}
   - {copy: disk, at: 27310ms, node: n2}
   - {create: key, at: 30791ms, node: n1, key: k0}
   - {revoke: key, at: 53256ms, node: n3, key: k0}

@@ -18,13 +18,13 @@ faults:
   - {pause: rqlited, at: {event: "database idle", nth: 3}, database: a_b/c, for: 300ms, back: 3s, factor: 5}
   - {steal: raft, at: 23463ms, database: a_b/c, back: 3s, factor: 50}
   - {repeat: Probed, at: 724ms, for: 4s, back: 0, factor: 50}
-  - {repeat: DoorAck, at: {event: Terminate}, for: 50ms, back: 50ms, factor: 50}
+  - {repeat: GateAck, at: {event: Terminate}, for: 50ms, back: 50ms, factor: 50}
   - {pause: rqlited, at: {event: Snapshot, after: 60ms}, for: 50ms, back: 50ms, factor: 50}
   - {kill: node, at: 14060ms, database: a/b_c, for: 50ms, back: 3s, factor: 5}
   - {steal: raft, at: {event: ReleasePorts, nth: 3}, database: shop/users, for: 300ms, factor: 50}
-  - {repeat: DoorAck, at: {event: "database created", after: 400ms}, for: 300ms, back: 0, factor: 5}
+  - {repeat: GateAck, at: {event: "database created", after: 400ms}, for: 300ms, back: 0, factor: 5}
   - {pause: node, at: 20857ms, database: a/b_c, for: 7s, back: 50ms, factor: 5}
-  - {repeat: DoorAck, at: {event: hibernated, nth: 2}, for: 300ms, back: 50ms, factor: 50}
+  - {repeat: GateAck, at: {event: hibernated, nth: 2}, for: 300ms, back: 50ms, factor: 50}
   - {kill: worker, at: 18323ms, database: shop/orders, for: 300ms, back: 50ms, factor: 5}
   - {kill: node, at: {event: Probed, nth: 5}, database: a/b_c, back: 3s, factor: 50}
   - {remove: binary, at: {event: "wakeup request received", nth: 5, after: 200us}, back: 50ms, factor: 50}
@@ -43,7 +43,7 @@ faults:
   - {stop: node, at: 3984ms, factor: 50}
   - {fail: start, at: 12901ms, database: shop/users, back: 0, times: 5, factor: 50}
   - {fail: start, at: {event: Snapshotted, nth: 2, after: 200us}, for: 7s, times: 5, factor: 5}
-  - {repeat: InstanceExited, at: 20034ms, for: 300ms, factor: 5}
+  - {repeat: ProcessExited, at: 20034ms, for: 300ms, factor: 5}
 expect:
   - {seen: birth abandoned}
   - {seen: creation failed}

@@ -13,6 +13,6 @@ workload:
   - {database: shop/orders, at: 23266ms, node: n1, writes: 1.0}
 faults:
   - {hold: both, at: {event: Start, nth: 5}, node: n2, for: 300ms, back: 20s, factor: 50, side: [n3]}
-  - {crash: machine, at: {event: InstanceReady, nth: 2, after: 5ms}, node: n3, for: 2s, back: 20s, factor: 5}
+  - {crash: machine, at: {event: ProcessReady, nth: 2, after: 5ms}, node: n3, for: 2s, back: 20s, factor: 5}
 expect:
   - {seen: "database created"}

@@ -13,24 +13,24 @@ workload:
   - {database: a_b/c, at: 15849ms, until: 30s, every: 1600ms, writes: 0.0, strong: true}
   - {database: shop/users, at: 16778ms, queries: 28}
 faults:
-  - {repeat: DoorAck, at: 12855ms, factor: 50}
+  - {repeat: GateAck, at: 12855ms, factor: 50}
   - {stop: node, at: 2064ms, factor: 50}
   - {slow: disk, at: {event: "database created", nth: 4, after: 5ms}, for: 4s, factor: 5}
   - {pause: node, at: 19143ms, for: 7s, back: 3s, factor: 5}
-  - {pause: rqlited, at: {event: Door, nth: 2, after: 400ms}, for: 300ms, factor: 5}
+  - {pause: rqlited, at: {event: Gate, nth: 2, after: 400ms}, for: 300ms, factor: 5}
   - {steal: raft, at: 8336ms, database: a_b/c, for: 300ms, back: 0, factor: 5}
   - {pause: node, at: 27574ms, database: a/b_c, for: 300ms, back: 3s, factor: 50}
   - {kill: worker, at: {event: Used, nth: 3}, database: shop/users, for: 4s, back: 3s, factor: 50}
   - {pause: node, at: {event: Answer, nth: 4}, database: a_b/c, for: 7s, back: 0, factor: 50}
-  - {repeat: DoorAck, at: {event: Probed, nth: 3, after: 5ms}, back: 0, factor: 50}
+  - {repeat: GateAck, at: {event: Probed, nth: 3, after: 5ms}, back: 0, factor: 50}
   - {crash: machine, at: {event: Used, nth: 2, after: 60ms}, for: 300ms, back: 0, factor: 50}
   - {steal: raft, at: {event: ReservePorts, nth: 5}, for: 300ms, factor: 50}
   - {kill: worker, at: {event: Used}, for: 50ms, factor: 50}
   - {kill: node, at: 17578ms, database: a_b/c, for: 50ms, back: 0, factor: 5}
-  - {repeat: InstanceExited, at: 1185ms, back: 0, factor: 50}
-  - {repeat: DoorAck, at: {event: Used, nth: 5, after: 400ms}, for: 300ms, factor: 5}
+  - {repeat: ProcessExited, at: 1185ms, back: 0, factor: 50}
+  - {repeat: GateAck, at: {event: Used, nth: 5, after: 400ms}, for: 300ms, factor: 5}
   - {hang: start, at: 16755ms, database: shop/users, factor: 50}
-  - {pause: worker, at: {event: InstanceExited, nth: 2, after: 200us}, database: shop/users, for: 50ms, back: 3s, factor: 50}
+  - {pause: worker, at: {event: ProcessExited, nth: 2, after: 200us}, database: shop/users, for: 50ms, back: 3s, factor: 50}
   - {hang: start, at: 16370ms, for: 300ms, back: 3s, times: 5, factor: 50}
   - {crash: machine, at: 10456ms, factor: 50}
   - {fail: start, at: {event: Snapshotted, nth: 5, after: 400ms}, database: a_b/c, for: 7s, back: 0, times: 2, factor: 50}
@@ -41,7 +41,7 @@ faults:
   - {fail: start, at: {event: Used, after: 60ms}, database: shop/orders, factor: 50}
   - {kill: worker, at: 27932ms, database: shop/orders, for: 7s, factor: 50}
   - {hang: start, at: {event: "wakeup request received", nth: 4}, database: a_b/c, for: 4s, times: 5, factor: 5}
-  - {repeat: DoorAck, at: 10982ms, for: 7s, back: 0, factor: 50}
+  - {repeat: GateAck, at: 10982ms, for: 7s, back: 0, factor: 50}
   - {remove: binary, at: {event: Answer, after: 60ms}, for: 7s, back: 0, factor: 50}
 expect:
   - {seen: wake failed}

@@ -8,9 +8,9 @@ lasts: 20s
 nodes: {workers: 1, hibernation_timeout: 4s}
 workload:
   - {database: myapp/users, at: 1s, writes: 1}
-  - {database: myapp/users, at: {event: Door, nth: 2}, writes: 1, direct: true}
+  - {database: myapp/users, at: {event: Gate, nth: 2}, writes: 1, direct: true}
 faults:
-  - {pause: worker, at: {event: Door, nth: 2}, for: 50ms}
+  - {pause: worker, at: {event: Gate, nth: 2}, for: 50ms}
 expect:
   - {seen: sleep vetoed, times: 1}
   - {answered: all}

@@ -16,8 +16,8 @@ workload:
 faults:
   - {pause: rqlited, node: n1, database: myapp/users, at: {event: Start, after: 1ms}, for: 500ms}
   - {pause: rqlited, node: n2, database: myapp/users, at: {event: Start, after: 100ms}, for: 1200ms}
-  - {pause: node, node: n1, at: {event: InstanceReady, after: 200ms}, for: 3s}
-  - {pause: rqlited, node: n3, database: myapp/users, at: {event: InstanceReady, after: 580ms}, for: 3s}
+  - {pause: node, node: n1, at: {event: ProcessReady, after: 200ms}, for: 3s}
+  - {pause: rqlited, node: n3, database: myapp/users, at: {event: ProcessReady, after: 580ms}, for: 3s}
   - {kill: rqlited, node: n2, at: {event: Start, after: 1301ms}}
   - {partition: both, node: n2, at: {event: birth abandoned}, for: 25s}
 expect:

@@ -8,9 +8,9 @@ lasts: 30s
 nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 4s}
 workload:
   - {database: myapp/users, node: n1, at: 4s, until: 5s, every: 50ms, writes: 1}
-  - {database: myapp/users, node: n3, at: {event: Door, nth: 2}, writes: 1}
+  - {database: myapp/users, node: n3, at: {event: Gate, nth: 2}, writes: 1}
 faults:
-  - {hold: out, node: n3, at: {event: Door, nth: 2}, for: 2s}
+  - {hold: out, node: n3, at: {event: Gate, nth: 2}, for: 2s}
 expect:
   - {seen: sleep vetoed, node: n3, at: 12s}
   - {never: falling asleep, at: 12s}

@@ -10,11 +10,11 @@ workload:
   - {database: myapp/users, at: 1s, writes: 1}
   - {database: myapp/users, at: 8s, until: 12s, every: 100ms, writes: 0.5}
 faults:
-  - {repeat: InstanceExited, at: 9s}
+  - {repeat: ProcessExited, at: 9s}
   - {repeat: Snapshotted, at: 9500ms}
-  - {repeat: DoorAck, at: 10s}
+  - {repeat: GateAck, at: 10s}
   - {repeat: Probed, at: 10500ms}
-  - {repeat: InstanceReady, at: 11s}
+  - {repeat: ProcessReady, at: 11s}
   - {repeat: PortsReserved, at: 11500ms}
 expect:
   - {seen: hibernated, database: myapp/users, times: 1}

@@ -10,7 +10,7 @@ workload:
   - {database: myapp/users, node: n2, at: 4s, until: 60s, every: 500ms, writes: 0.8}
 faults:
   - {wipe: disk, node: n3, at: 9s, back: 1s}
-  - {kill: node, node: n3, at: {event: InstanceReady, nth: 2}, back: 1s}
+  - {kill: node, node: n3, at: {event: ProcessReady, nth: 2}, back: 1s}
   - {crash: machine, node: n1, at: {event: member taken in anew, after: 100ms}, back: never}
 expect:
   - {seen: copy complete, node: n3, at: 40s}

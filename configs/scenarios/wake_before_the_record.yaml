@@ -9,8 +9,8 @@ lasts: 40s
 nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 4s}
 workload:
   - {database: myapp/users, node: n1, at: 4s, until: 5s, every: 50ms, writes: 1}
-  - {database: myapp/users, node: n2, at: {event: InstanceExited, after: 20ms}, writes: 1}
-  - {database: myapp/users, node: n2, at: {event: InstanceExited, after: 700ms}, writes: 1}
+  - {database: myapp/users, node: n2, at: {event: ProcessExited, after: 20ms}, writes: 1}
+  - {database: myapp/users, node: n2, at: {event: ProcessExited, after: 700ms}, writes: 1}
 faults:
   - {hold: out, node: n1, at: {event: Snapshotted}, for: 600ms}
 expect:

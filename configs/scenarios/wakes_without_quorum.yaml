@@ -19,7 +19,7 @@ faults:
   - {disturb: network, at: 33288ms, node: n2, for: 25s, factor: 50, slowest: 20ms}
   - {fail: start, at: 8773ms, node: n3, database: shop/users, for: 25s, back: 0, factor: 50}
   - {slow: disk, at: 40159ms, node: n1, for: 300ms, back: 5s, factor: 5}
-  - {kill: node, at: {event: InstanceExited, nth: 2}, node: n1, database: shop/orders, for: 300ms, factor: 5}
+  - {kill: node, at: {event: ProcessExited, nth: 2}, node: n1, database: shop/orders, for: 300ms, factor: 5}
   - {pause: node, at: {event: "falling asleep"}, node: n3, for: 300ms, back: 20s, factor: 5}
   - {crash: machine, at: 9304ms, node: n2, for: 300ms, back: 5s, factor: 50}
   - {disturb: network, at: 59400ms, node: n1, for: 300ms, loss: 1.0}

@@ -14,7 +14,7 @@ from __future__ import annotations
 import hashlib
 
 from protocol import limits
-from protocol.state import State
+from protocol.state.node import NodeState
 from protocol.wire import codec
 from protocol.wire.records import ApiKey
 
@@ -30,7 +30,7 @@ def leaf_of(incarnation: str) -> int:
     return hashlib.blake2b(incarnation.encode(), digest_size=2).digest()[0] % limits.BUCKETS
 
 
-def replace(state: State, incarnation: str, row: bytes | None) -> None:
+def replace(state: NodeState, incarnation: str, row: bytes | None) -> None:
     """Update the tree with a record's new value, as it is stored, or with None when the record is
     gone."""
     new = 0 if row is None else _hash(row)
@@ -44,7 +44,7 @@ def replace(state: State, incarnation: str, row: bytes | None) -> None:
         state.in_leaf.get(leaf, set[str]()).discard(incarnation)
 
 
-def replace_key(state: State, key: ApiKey) -> None:
+def replace_key(state: NodeState, key: ApiKey) -> None:
     """Update the tree with a key's new value, in place of the known one."""
     known = state.keys.get(key.digest)
     before = 0 if known is None else _hash(codec.encode(known))
@@ -60,18 +60,18 @@ def _hash(row: bytes) -> int:
     return int.from_bytes(hashlib.blake2b(row, digest_size=SIZE).digest(), "big")
 
 
-def short(state: State, incarnation: str) -> bytes:
+def short(state: NodeState, incarnation: str) -> bytes:
     """The hash of one record, as lists for other nodes contain it."""
     return (state.hashes[incarnation] >> (8 * (SIZE - SHORT))).to_bytes(SHORT, "big")
 
 
-def leaves(state: State) -> bytes:
+def leaves(state: NodeState) -> bytes:
     """All leaves that are not empty, each as one byte for its number and ``SIZE`` bytes for the
     leaf. So few databases make a short list."""
     return _joined(state.leaves)
 
 
-def key_leaves(state: State) -> bytes:
+def key_leaves(state: NodeState) -> bytes:
     """The same for API keys."""
     return _joined(state.key_leaves)
 
@@ -101,7 +101,7 @@ def _parted(joined: bytes) -> dict[int, int]:
     }
 
 
-def root(state: State) -> bytes:
+def root(state: NodeState) -> bytes:
     """The digest of all leaves. It is computed once for each change, not for each heartbeat."""
     if not state.root:
         records, keys = leaves(state), key_leaves(state)
@@ -111,13 +111,13 @@ def root(state: State) -> bytes:
     return state.root
 
 
-def differing(state: State, theirs: bytes) -> list[int]:
+def differing(state: NodeState, theirs: bytes) -> list[int]:
     """Leaves, ascending, in which this node's directory differs from one whose leaves are
     ``theirs``."""
     return _differing(state.leaves, theirs)
 
 
-def differing_keys(state: State, theirs: bytes) -> list[int]:
+def differing_keys(state: NodeState, theirs: bytes) -> list[int]:
     """The same for API keys."""
     return _differing(state.key_leaves, theirs)
 

@@ -10,13 +10,13 @@ from __future__ import annotations
 
 from protocol.cluster import digest
 from protocol.ids import dot_of
-from protocol.state import State
+from protocol.state.node import NodeState
 from protocol.turn import Turn
-from protocol.wire.records import Record, by_birth, join, quarantined
+from protocol.wire.records import Record, by_creation, join, quarantined
 from protocol.wire.rows import NamePromise
 
 
-def dropped(state: State, incarnation: str) -> bool:
+def dropped(state: NodeState, incarnation: str) -> bool:
     """Whether the incarnation was dropped: it was seen, and is absent. A cloned store may have used
     one number for two births. Then the number is seen because of the incarnation that lives, which
     says nothing about the other one (P14, F32)."""
@@ -33,16 +33,16 @@ def merge(turn: Turn, record: Record) -> Record | None:
     if known is None:
         if dropped(state, incarnation):
             return None
-        turn.see(record.birth.dot)
-        state.dots.setdefault(record.birth.dot, []).append(incarnation)
-        state.by_name.setdefault(record.birth.internal, []).append(incarnation)
+        turn.see(record.creation.dot)
+        state.dots.setdefault(record.creation.dot, []).append(incarnation)
+        state.by_name.setdefault(record.creation.internal, []).append(incarnation)
         merged = record
     else:
         merged = join(known, record)
         if merged == known:
             return known
     _keep(turn, merged)
-    _part(turn, merged.birth.internal)
+    _part(turn, merged.creation.internal)
     return state.records[incarnation]
 
 
@@ -51,9 +51,9 @@ def _keep(turn: Turn, record: Record) -> None:
     state.catalog.put(record)
     state.records[incarnation] = record
     digest.replace(state, incarnation, turn.write(f"record/{incarnation}", record))
-    hosted = state.hosted.get(incarnation)
-    if hosted is not None:
-        state.renew(hosted, record)
+    replica = state.replicas.get(incarnation)
+    if replica is not None:
+        state.renew(replica, record)
 
 
 def _part(turn: Turn, internal: str) -> None:
@@ -63,7 +63,7 @@ def _part(turn: Turn, internal: str) -> None:
     born = [record for record in turn.state.living(internal) if record.phase != "creating"]
     if len(born) < 2:
         return
-    chosen = max(born, key=by_birth)
+    chosen = max(born, key=by_creation)
     for record in born:
         if record is not chosen and record.phase != "quarantined":
             because = (
@@ -77,12 +77,12 @@ def _part(turn: Turn, internal: str) -> None:
             turn.learn(turn.state.records[record.incarnation])
 
 
-def chosen(state: State, internal: str) -> Record | None:
+def chosen(state: NodeState, internal: str) -> Record | None:
     """The record that a name stands for, or None when all its databases are quarantined. Among
     several it is the one with the latest birth: this node has only not learned yet that the older
     one was dropped."""
     free = [record for record in state.living(internal) if record.phase != "quarantined"]
-    return max(free, key=by_birth, default=None)
+    return max(free, key=by_creation, default=None)
 
 
 def drop(turn: Turn, incarnation: str) -> Record | None:
@@ -95,16 +95,16 @@ def drop(turn: Turn, incarnation: str) -> Record | None:
         return None
     digest.replace(state, incarnation, None)
     turn.erase(f"record/{incarnation}")
-    state.dots[record.birth.dot].remove(incarnation)
-    if not state.dots[record.birth.dot]:
-        del state.dots[record.birth.dot]
-    internal = record.birth.internal
+    state.dots[record.creation.dot].remove(incarnation)
+    if not state.dots[record.creation.dot]:
+        del state.dots[record.creation.dot]
+    internal = record.creation.internal
     state.by_name[internal].remove(incarnation)
     if not state.by_name[internal]:
         del state.by_name[internal]
     state.catalog.remove(record, last_of_name=internal not in state.by_name)
     held = state.names.get(internal)
-    if held is not None and held.birth is not None and held.birth.incarnation == incarnation:
+    if held is not None and held.creation is not None and held.creation.incarnation == incarnation:
         state.names[internal] = NamePromise(internal, held.attempt)
         turn.write(f"name/{internal}", state.names[internal])
     return record

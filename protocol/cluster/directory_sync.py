@@ -43,27 +43,27 @@ from collections.abc import Iterator
 from itertools import count
 
 from protocol import limits
-from protocol.cluster import digest, directory, keys, membership, rollback, twins
-from protocol.cluster.membership import majority
-from protocol.cluster.suspicion import hears, heartbeat
-from protocol.cluster.suspicion import on_heartbeat as hear
+from protocol.cluster import digest, directory, keys, known_nodes, rollback, twins
+from protocol.cluster.known_nodes import majority
+from protocol.cluster.liveness import heartbeat, is_live
+from protocol.cluster.liveness import on_heartbeat as hear
 from protocol.ids import Peer
 from protocol.inputs import Retire
-from protocol.peers import Exchange
-from protocol.state import State
+from protocol.state.node import NodeState
+from protocol.state.peers import Exchange
 from protocol.turn import Turn
 from protocol.wire.messages import (
     Dropped,
     Echo,
     Entry,
     Heartbeat,
-    SyncAsk,
     SyncCursor,
     SyncDone,
     SyncKeys,
     SyncNames,
     SyncPage,
     SyncRecords,
+    SyncRequest,
     SyncWant,
 )
 from protocol.wire.node_messages import SYNC_START
@@ -83,7 +83,7 @@ def on_heartbeat(turn: Turn, sender: Peer, beat: Heartbeat) -> None:
     if not beat.whole:
         return
     consider(turn)
-    if beat.root == digest.root(state) and not (state.listening and sender not in state.synced):
+    if beat.root == digest.root(state) and not (state.syncing and sender not in state.synced):
         return
     begin(turn, sender)
 
@@ -91,7 +91,7 @@ def on_heartbeat(turn: Turn, sender: Peer, beat: Heartbeat) -> None:
 def begin(turn: Turn, peer: Peer) -> None:
     """Begin an exchange with one peer, unless one is under way that may still end."""
     under_way = turn.state.exchanges.get(peer)
-    if under_way is None or turn.now - under_way.asked > limits.SYNC_PATIENCE:
+    if under_way is None or turn.now - under_way.asked > limits.SYNC_TIMEOUT:
         ask(turn, peer)
 
 
@@ -108,70 +108,70 @@ def ask(turn: Turn, peer: Peer) -> None:
     ):
         exchange.queued, exchange.advanced = True, 0
         return
-    if state.listening:
+    if state.syncing:
         turn.send(
             peer, heartbeat(turn)
         )  # it answers only nodes that it knows, and may not have heard this one yet
     store = (state.store, state.life, state.process, state.promised, state.trail, state.whole)
     leaves = digest.leaves(state), digest.key_leaves(state)
-    turn.send(peer, SyncAsk(state.asks, *leaves, *store, exchange.cursor))
+    turn.send(peer, SyncRequest(state.asks, *leaves, *store, exchange.cursor))
 
 
 def _advancing(turn: Turn, exchange: Exchange) -> bool:
     """Repeated requests do not count, or a peer that never answers would keep the others queued."""
-    return exchange.advanced > 0 and turn.now - exchange.advanced <= limits.SYNC_PATIENCE
+    return exchange.advanced > 0 and turn.now - exchange.advanced <= limits.SYNC_TIMEOUT
 
 
 def on_echo(turn: Turn, sender: Peer, echo: Echo) -> None:
     """If this store was rolled back, ask all peers that are heard for what it lost, at once."""
     if rollback.on_echo(turn, sender, echo):
-        begin_listening(turn)
+        begin_syncing(turn)
 
 
-def begin_listening(turn: Turn) -> None:
+def begin_syncing(turn: Turn) -> None:
     """The store was rolled back. Tell the gateway workers that this node may lack API keys until it
     has listened again, and ask the other nodes."""
     keys.tell_all(turn, ())
-    on_listening(turn)
+    on_sync_timer(turn)
 
 
-def on_listening(turn: Turn, _key: str = "") -> None:
+def on_sync_timer(turn: Turn, _key: str = "") -> None:
     """While this node listens, ask again, because a question or its answer may be lost. Log which
     nodes it waits for whenever that changes, so that an operator can act (F33)."""
     state = turn.state
-    turn.after("listen", "", limits.SYNC_PATIENCE)
-    missing = tuple(sorted(membership.joined(turn) - state.synced))
+    turn.after("listen", "", limits.SYNC_TIMEOUT)
+    missing = tuple(sorted(known_nodes.joined(turn) - state.synced))
     for peer in missing:
         exchange = state.exchanges.get(peer)
-        if hears(turn, peer) and not (exchange and _advancing(turn, exchange)):
+        if is_live(turn, peer) and not (exchange and _advancing(turn, exchange)):
             ask(turn, peer)
-    silent = ", ".join(peer for peer in missing if not hears(turn, peer))
+    silent = ", ".join(peer for peer in missing if not is_live(turn, peer))
     because = "it has heard nobody of its cluster yet: see discovery.bootstrap_peers"
     if silent:
         because = (
             f"the directories of a majority are not merged, and {silent} cannot be heard; "
             "retire those that are gone for good"
         )
-    if because != state.listens_because and (silent or not missing):
-        state.listens_because = because
+    if because != state.sync_reason and (silent or not missing):
+        state.sync_reason = because
         turn.decide("still listening", None, because[: limits.DETAIL], "P61")
 
 
 def on_retire(turn: Turn, order: Retire) -> None:
     """Retire a node. With fewer known nodes, the merged directories may already be a majority's."""
-    membership.on_retire(turn, order)
+    known_nodes.on_retire(turn, order)
     consider(turn)
 
 
 # --- as the one that is asked ---------------------------------------------------------------------
 
 
-def on_sync_ask(turn: Turn, sender: Peer, ask: SyncAsk) -> None:
+def on_sync_request(turn: Turn, sender: Peer, ask: SyncRequest) -> None:
     """List what differs. If the asking node's store was rolled back, tell it that, and nothing else
     (P62)."""
     if not rollback.note(turn, sender, ask):
         return
-    membership.may_join(
+    known_nodes.may_join(
         turn, sender
     )  # this may be the last answer that it needs, and its message that it has joined may be lost
     state, pages = turn.state, count()
@@ -189,12 +189,12 @@ def on_sync_ask(turn: Turn, sender: Peer, ask: SyncAsk) -> None:
     rest = None
     if next_leaf < limits.BUCKETS or len(names) == limits.SYNC_ROUND:
         rest = SyncCursor(next_leaf, names[-1] if names else ask.cursor.name)
-    known = membership.counted(turn) if state.whole else ()
+    known = known_nodes.counted(turn) if state.whole else ()
     store = state.whole, state.store, state.life
     turn.send(sender, SyncDone(ask.number, next(pages), *store, known, rest))
 
 
-def _leaves_of_round(state: State, ask: SyncAsk) -> tuple[list[int], int]:
+def _leaves_of_round(state: NodeState, ask: SyncRequest) -> tuple[list[int], int]:
     """The differing leaves that this round lists, and the first leaf of the next round."""
     leaves: list[int] = []
     listed = 0
@@ -207,7 +207,7 @@ def _leaves_of_round(state: State, ask: SyncAsk) -> tuple[list[int], int]:
     return leaves, limits.BUCKETS
 
 
-def _listed(state: State, leaf: int) -> Iterator[tuple[str, str, tuple[Entry, ...]]]:
+def _listed(state: NodeState, leaf: int) -> Iterator[tuple[str, str, tuple[Entry, ...]]]:
     """The contents of one leaf, in pages that together cover the whole leaf."""
     incarnations = sorted(state.in_leaf.get(leaf, ()))
     after = ""
@@ -291,7 +291,7 @@ def on_sync_names(turn: Turn, sender: Peer, message: SyncNames) -> None:
         held = state.names.get(promise.internal, NamePromise(promise.internal, nobody))
         latest = promise if (promise.stored or nobody) > (held.stored or nobody) else held
         joined = NamePromise(
-            promise.internal, max(held.attempt, promise.attempt), latest.birth, latest.stored
+            promise.internal, max(held.attempt, promise.attempt), latest.creation, latest.stored
         )
         if joined != held:
             state.names[promise.internal] = joined
@@ -332,7 +332,7 @@ def on_sync_records(turn: Turn, sender: Peer, message: SyncRecords) -> None:
 def on_sync_done(turn: Turn, sender: Peer, done: SyncDone) -> None:
     exchange = _under_way(turn, sender, done.number)
     if exchange is not None:
-        membership.count_too(turn, done.known)
+        known_nodes.count_too(turn, done.known)
         exchange.total, exchange.whole, exchange.rest = done.pages, done.whole, done.rest
         if not done.whole:
             turn.state.unjoined[sender] = done.store if done.life == 1 else ""
@@ -356,13 +356,13 @@ def _conclude(turn: Turn, sender: Peer, exchange: Exchange) -> None:
         state.unjoined.pop(sender, None)
     consider(turn)
     for peer in sorted(peer for peer, other in state.exchanges.items() if other.queued):
-        state.exchanges[peer].advanced = turn.now if hears(turn, peer) else 0
+        state.exchanges[peer].advanced = turn.now if is_live(turn, peer) else 0
         ask(turn, peer)
     if (
-        state.listening and not state.whole
+        state.syncing and not state.whole
     ):  # this exchange may have named further nodes that may have joined
         for peer in sorted(
-            membership.joined(turn) - state.synced - state.unjoined.keys() - state.exchanges.keys()
+            known_nodes.joined(turn) - state.synced - state.unjoined.keys() - state.exchanges.keys()
         ):
             ask(turn, peer)
 
@@ -371,9 +371,9 @@ def consider(turn: Turn) -> None:
     """End listening as soon as the directories of a majority are merged (P61). A heartbeat at once
     lets all nodes know."""
     state = turn.state
-    if not state.listening or not enough(turn):
+    if not state.syncing or not enough(turn):
         return
-    state.listening = False
+    state.syncing = False
     turn.cancel("listen", "")
     if not state.whole:
         state.whole = True
@@ -388,6 +388,6 @@ def consider(turn: Turn) -> None:
 def enough(turn: Turn) -> bool:
     """Whether this process has merged the directories of a majority (P61)."""
     state = turn.state
-    others = membership.may_have_voted(turn)
+    others = known_nodes.may_have_voted(turn)
     needed = majority(len(others) + 1) - 1 if state.whole else majority(len(others))
     return len(state.synced & others) >= needed

@@ -22,13 +22,13 @@ from attrs import evolve
 
 from protocol import limits
 from protocol.cluster import digest
-from protocol.cluster.suspicion import hears
+from protocol.cluster.liveness import is_live
 from protocol.effects import Keys
 from protocol.ids import Peer
 from protocol.inputs import CreateKey, RevokeKey
-from protocol.state import State
+from protocol.state.node import NodeState
 from protocol.turn import Turn
-from protocol.wire.messages import KeyNews
+from protocol.wire.messages import KeyUpdate
 from protocol.wire.records import ApiKey, join_keys
 
 # --- an operator's commands -----------------------------------------------------------------------
@@ -61,7 +61,7 @@ def on_create(turn: Turn, order: CreateKey) -> None:
             f"{limits.KEYS} keys are known, revoked and expired ones too: no more can be created",
         )
     else:
-        turn.broadcast(KeyNews(key))
+        turn.broadcast(KeyUpdate(key))
         turn.answer(
             order.request,
             None,
@@ -73,16 +73,14 @@ def on_revoke(turn: Turn, order: RevokeKey) -> None:
     """Revoke every key with that id. If there are two, neither may be used any more."""
     found = [key for key in turn.state.keys.values() if key.id == order.id]
     if not found:
-        listens = (
-            "; this node still listens, and may not know it yet" if turn.state.listening else ""
-        )
+        listens = "; this node still listens, and may not know it yet" if turn.state.syncing else ""
         turn.answer(
             order.request, "key-refused", f"no key {order.id[:64]!r} is known here{listens}"
         )
         return
     left = [key for key in found if not key.revoked]
     for key in left:
-        turn.broadcast(KeyNews(evolve(key, revoked=True)))
+        turn.broadcast(KeyUpdate(evolve(key, revoked=True)))
     said = f"is revoked{_unheard(turn, 'refuse')}" if left else "was revoked before"
     turn.answer(order.request, None, f"key {order.id} of {found[0].app} {said}")
 
@@ -90,14 +88,14 @@ def on_revoke(turn: Turn, order: RevokeKey) -> None:
 def _unheard(turn: Turn, will: str) -> str:
     """The nodes that the news cannot reach now. An operator who revokes a key needs to know them
     (R61)."""
-    silent = [peer for peer in turn.state.known if not hears(turn, peer)]
+    silent = [peer for peer in turn.state.known if not is_live(turn, peer)]
     return f"; not heard now, and to {will} it once they are: {', '.join(silent)}" if silent else ""
 
 
 # --- keys of other nodes --------------------------------------------------------------------------
 
 
-def on_news(turn: Turn, sender: Peer, message: KeyNews) -> None:
+def on_news(turn: Turn, sender: Peer, message: KeyUpdate) -> None:
     take_in(turn, sender, (message.key,))
 
 
@@ -127,7 +125,7 @@ def take_in(turn: Turn, sender: Peer, keys: tuple[ApiKey, ...]) -> None:
         tell_all(turn, tuple(changed))
 
 
-def differing(state: State, theirs: bytes) -> Iterator[tuple[ApiKey, ...]]:
+def differing(state: NodeState, theirs: bytes) -> Iterator[tuple[ApiKey, ...]]:
     """All keys in leaves that differ from ``theirs``, in pages."""
     leaves = set(digest.differing_keys(state, theirs))
     if leaves:
@@ -147,20 +145,20 @@ def _pages(found: list[ApiKey]) -> Iterator[tuple[ApiKey, ...]]:
 def tell_all(turn: Turn, changed: tuple[ApiKey, ...]) -> None:
     """Send these keys to every worker, and whether this node may lack others (P61)."""
     if turn.state.workers:
-        turn.act(Keys(None, changed, not turn.state.listening))
+        turn.act(Keys(None, changed, not turn.state.syncing))
 
 
-def tell_worker(turn: Turn, worker: int) -> None:
+def notify_worker(turn: Turn, worker: int) -> None:
     """Send all keys to a worker that has joined. Only the last part says that they are complete."""
     for some in _pages([key for _, key in sorted(turn.state.keys.items())]):
         turn.act(Keys(worker, some, False))
-    turn.act(Keys(worker, (), not turn.state.listening))
+    turn.act(Keys(worker, (), not turn.state.syncing))
 
 
 # --- after a restart ------------------------------------------------------------------------------
 
 
-def load(state: State, rows: list[ApiKey]) -> None:
+def load(state: NodeState, rows: list[ApiKey]) -> None:
     """Take over the keys that an earlier process stored."""
     for key in rows:
         digest.replace_key(state, key)

@@ -4,7 +4,7 @@
 it before ``maintenance`` is over.
 
 *For good*: the node drains. It becomes a member of no further database, and other nodes take its
-place in those that it has (:mod:`protocol.lifecycle.vacancy`). It goes on serving its clients, so
+place in those that it has (:mod:`protocol.membership.observe`). It goes on serving its clients, so
 nobody notices. Once it is a member of nothing, it can be stopped and retired.
 
 Both are said by the node itself, in its heartbeats. So no two nodes can disagree on it.
@@ -12,16 +12,16 @@ Both are said by the node itself, in its heartbeats. So no two nodes can disagre
 
 from __future__ import annotations
 
-from protocol.cluster import suspicion
+from protocol.cluster import liveness
 from protocol.ids import Peer
-from protocol.inputs import Drain, Stopping
+from protocol.inputs import Decommission, Stopping
 from protocol.turn import Turn
-from protocol.wire.messages import DrainOrder
+from protocol.wire.messages import DecommissionOrder
 
 
 def on_stopping(turn: Turn, _stopping: Stopping) -> None:
     turn.state.stopping = True
-    suspicion.beat(turn)
+    liveness.beat(turn)
 
 
 def expected(turn: Turn, peer: Peer) -> bool:
@@ -29,22 +29,22 @@ def expected(turn: Turn, peer: Peer) -> bool:
     return turn.now < turn.state.away.get(peer, 0)
 
 
-def drains(turn: Turn, peer: Peer) -> bool:
+def is_decommissioning(turn: Turn, peer: Peer) -> bool:
     """Whether an operator takes this node out of service."""
     if peer == turn.me:
-        return turn.state.draining
+        return turn.state.decommissioning
     view = turn.state.peers.get(peer)
-    return view is not None and view.draining
+    return view is not None and view.decommissioning
 
 
-def on_drain(turn: Turn, order: Drain) -> None:
+def on_decommission(turn: Turn, order: Decommission) -> None:
     """An operator's command, which may be given on any node."""
     peer = order.peer
-    if not suspicion.hears(turn, peer):
+    if not liveness.is_live(turn, peer):
         detail = f"{peer} is not heard; if its machine is gone for good: torpor node retire {peer}"
         turn.answer(order.request, "not-drained", detail)
         return
-    turn.send(peer, DrainOrder(order.begin))
+    turn.send(peer, DecommissionOrder(order.begin))
     count = turn.state.catalog.per_node[peer]
     having = f"is a member of {count} database{'' if count == 1 else 's'}"
     detail = f"{peer} {having}, and keeps {'it' if count == 1 else 'them'}"
@@ -53,11 +53,11 @@ def on_drain(turn: Turn, order: Drain) -> None:
     turn.answer(order.request, None, detail)
 
 
-def on_order(turn: Turn, message: DrainOrder) -> None:
+def on_order(turn: Turn, message: DecommissionOrder) -> None:
     """What an operator has said on another node, or on this one."""
-    if message.begin == turn.state.draining:
+    if message.begin == turn.state.decommissioning:
         return
-    turn.state.draining = message.begin
+    turn.state.decommissioning = message.begin
     turn.write_identity()
     if message.begin:
         turn.decide("node drains", None, "an operator takes it out of service", "R68")

@@ -8,8 +8,8 @@ by promising it to nobody (P3). So each epoch has at most one writer, and a spen
 from __future__ import annotations
 
 from protocol.ids import Peer
-from protocol.leaving import Leaving
-from protocol.state import Hosted
+from protocol.state.leaving import Leaving
+from protocol.state.node import Replica
 from protocol.turn import Turn
 from protocol.wire.records import Phase, Record, Seal, Version
 from protocol.wire.rows import EpochPromise
@@ -17,34 +17,34 @@ from protocol.wire.rows import EpochPromise
 NOBODY = ""
 
 
-def _raise(turn: Turn, hosted: Hosted, epoch: int, holder: Peer) -> None:
-    if hosted.vote:  # a vote holds only while its epoch is the highest promise (P32)
-        hosted.leaving = Leaving("closing", hosted.vote)
-    hosted.promise = EpochPromise(hosted.incarnation, epoch, holder)
-    turn.write(f"promise/{hosted.incarnation}", hosted.promise)
+def _raise(turn: Turn, replica: Replica, epoch: int, holder: Peer) -> None:
+    if replica.vote:  # a vote holds only while its epoch is the highest promise (P32)
+        replica.leaving = Leaving("closing", replica.vote)
+    replica.promise = EpochPromise(replica.incarnation, epoch, holder)
+    turn.write(f"promise/{replica.incarnation}", replica.promise)
 
 
-def promise(turn: Turn, hosted: Hosted, epoch: int, to: Peer) -> bool:
+def promise(turn: Turn, replica: Replica, epoch: int, to: Peer) -> bool:
     """Promise ``epoch`` to ``to``, unless this epoch or a higher one is promised already. The same
     question gets the same answer again (P1)."""
-    if epoch == hosted.promise.epoch:
-        return hosted.promise.holder == to
-    if epoch < hosted.promise.epoch:
+    if epoch == replica.promise.epoch:
+        return replica.promise.holder == to
+    if epoch < replica.promise.epoch:
         return False
-    _raise(turn, hosted, epoch, to)
+    _raise(turn, replica, epoch, to)
     return True
 
 
-def spend(turn: Turn, hosted: Hosted, epoch: int) -> None:
+def fence(turn: Turn, replica: Replica, epoch: int) -> None:
     """Raise this member's promise to ``epoch`` in nobody's favour. If the epoch was promised to a
     coordinator, that coordinator can no longer write in it (P3)."""
-    if epoch > hosted.promise.epoch or (
-        epoch == hosted.promise.epoch and hosted.promise.holder != NOBODY
+    if epoch > replica.promise.epoch or (
+        epoch == replica.promise.epoch and replica.promise.holder != NOBODY
     ):
-        _raise(turn, hosted, epoch, NOBODY)
+        _raise(turn, replica, epoch, NOBODY)
 
 
-def next_version(turn: Turn, hosted: Hosted, epoch: int) -> Version | None:
+def next_version(turn: Turn, replica: Replica, epoch: int) -> Version | None:
     """The version under which this node may write the record in ``epoch``, or None when the epoch
     no longer belongs to it (P5).
 
@@ -54,10 +54,10 @@ def next_version(turn: Turn, hosted: Hosted, epoch: int) -> Version | None:
     An only member whose store was rolled back may have promised itself epochs that it no longer
     knows. So it writes in a new generation for each life of its store. That is above all that it
     may have written before (P62)."""
-    if hosted.promise != EpochPromise(hosted.incarnation, epoch, turn.me):
+    if replica.promise != EpochPromise(replica.incarnation, epoch, turn.me):
         return None
-    current = hosted.record.version
-    alone = len(hosted.record.joined) == 1
+    current = replica.record.version
+    alone = len(replica.record.joined) == 1
     generation = max(current.generation, turn.state.life - 1) if alone else current.generation
     sequence = (
         current.sequence + 1 if (current.generation, current.epoch) == (generation, epoch) else 0
@@ -67,8 +67,8 @@ def next_version(turn: Turn, hosted: Hosted, epoch: int) -> Version | None:
 
 
 def next_record(
-    turn: Turn, hosted: Hosted, epoch: int, phase: Phase, seal: Seal | None = None
+    turn: Turn, replica: Replica, epoch: int, phase: Phase, seal: Seal | None = None
 ) -> Record | None:
     """The record in another phase, written in ``epoch``; None when the epoch is lost (P5)."""
-    version = next_version(turn, hosted, epoch)
-    return None if version is None else hosted.record.at(version, phase, seal)
+    version = next_version(turn, replica, epoch)
+    return None if version is None else replica.record.at(version, phase, seal)

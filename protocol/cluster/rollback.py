@@ -23,17 +23,18 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from protocol import endings, limits
-from protocol.cluster import membership, promises
+from protocol import limits
+from protocol.cluster import known_nodes, promises
 from protocol.ids import Peer, derived
-from protocol.state import Hosted, State
+from protocol.replica import endings
+from protocol.state.node import NodeState, Replica
 from protocol.turn import Turn
-from protocol.wire.messages import Echo, Heartbeat, HighestPromise, Recall, Recalled, SyncAsk
+from protocol.wire.messages import Echo, Heartbeat, HighestPromise, Recall, Recalled, SyncRequest
 from protocol.wire.records import Member, Record
 from protocol.wire.rows import Forgotten, Known, Stay
 
 
-def behind(said: Heartbeat | SyncAsk | State, newest: Known | Echo) -> bool:
+def behind(said: Heartbeat | SyncRequest | NodeState, newest: Known | Echo) -> bool:
     """Whether a store that describes itself as ``said`` was once further, as ``newest`` remembers
     it."""
     if said.life != newest.life:
@@ -47,7 +48,7 @@ def behind(said: Heartbeat | SyncAsk | State, newest: Known | Echo) -> bool:
     return remembered is None or remembered < newest.promised
 
 
-def note(turn: Turn, sender: Peer, said: Heartbeat | SyncAsk) -> bool:
+def note(turn: Turn, sender: Peer, said: Heartbeat | SyncRequest) -> bool:
     """Remember the newest state of a peer's store, or tell the peer that its store is behind.
     Returns False when it is behind, and for an unknown peer."""
     row = turn.state.nodes.get(sender)
@@ -58,7 +59,7 @@ def note(turn: Turn, sender: Peer, said: Heartbeat | SyncAsk) -> bool:
         return False
     now = Known(row.peer, row.joined, said.store, said.life, said.process, said.promised)
     if now != row:
-        membership.write(turn, now)
+        known_nodes.write(turn, now)
     return True
 
 
@@ -80,17 +81,17 @@ def on_record(turn: Turn, record: Record) -> bool:
     """Whether a record shows that this store was rolled back: this store wrote it, in an epoch
     above all that it knows to have promised. So a lost promise is noticed even if no heartbeat
     reported it (P5, P62)."""
-    hosted = turn.state.hosted.get(record.incarnation)
+    replica = turn.state.replicas.get(record.incarnation)
     version = record.version
     if (
-        hosted is None
+        replica is None
         or version.writer != turn.state.store
-        or version.epoch <= hosted.promise.epoch
+        or version.epoch <= replica.promise.epoch
     ):
         return False
     because = (
-        f"it has written {hosted.internal} in epoch {version.epoch}, and knows of "
-        f"{hosted.promise.epoch} promised"
+        f"it has written {replica.internal} in epoch {version.epoch}, and knows of "
+        f"{replica.promise.epoch} promised"
     )
     _went_back(turn, turn.state.life, because)
     return True
@@ -101,8 +102,8 @@ def _went_back(turn: Turn, life: int, because: str) -> None:
     state = turn.state
     state.life = life + 1
     state.store = derived(state.entropy, "store", turn.me, state.life)
-    state.births, state.promised, state.trail = 0, 0, ()
-    state.whole, state.listening = False, True
+    state.created, state.promised, state.trail = 0, 0, ()
+    state.whole, state.syncing = False, True
     turn.write_identity()
     turn.decide("store rolled back", None, because, "P62", store=state.store)
     state.synced.clear()
@@ -110,31 +111,31 @@ def _went_back(turn: Turn, life: int, because: str) -> None:
     state.exchanges.clear()
     for creation in tuple(state.creations.values()):
         endings.end_creation(turn, creation)
-    for hosted in state.hosted.values():
+    for replica in state.replicas.values():
         # Everything that rests on the promises of this store ends: rounds, votes, and the sleeps
         # that this node coordinates. By this old copy some coordinator, perhaps this node itself,
         # holds the highest promise, but it may have lost it since. So that epoch is spent.
-        endings.end_all(turn, hosted)
-        promises.spend(turn, hosted, hosted.promise.epoch)
-        forget(turn, hosted)
+        endings.end_all(turn, replica)
+        promises.fence(turn, replica, replica.promise.epoch)
+        forget(turn, replica)
     recall(turn)
 
 
-def forget(turn: Turn, hosted: Hosted) -> None:
+def forget(turn: Turn, replica: Replica) -> None:
     """The store was rolled back or lost, so this node no longer knows what it promised for this
     database."""
-    turn.state.forgotten[hosted.incarnation] = {}
-    hosted.readers.pristine = None  # it may have run since, and forgotten that too
-    turn.write(f"forgotten/{hosted.incarnation}", Forgotten(hosted.incarnation))
+    turn.state.forgotten[replica.incarnation] = {}
+    replica.readers.pristine = None  # it may have run since, and forgotten that too
+    turn.write(f"forgotten/{replica.incarnation}", Forgotten(replica.incarnation))
     turn.after("recall", "", 0)
 
 
-def rejoined(turn: Turn, hosted: Hosted) -> None:
+def rejoined(turn: Turn, replica: Replica) -> None:
     """This node has joined the database again, under a newer stamp of the members. It refuses
     everyone who asks under an older stamp, so its lost promises do not matter any more (P1,
     P62)."""
-    if hosted.incarnation in turn.state.forgotten:
-        _remember(turn, hosted.incarnation)
+    if replica.incarnation in turn.state.forgotten:
+        _remember(turn, replica.incarnation)
 
 
 def may_promise(turn: Turn, incarnation: str) -> bool:
@@ -148,18 +149,18 @@ def recall(turn: Turn, _key: str = "") -> None:
     state = turn.state
     asked: dict[Peer, list[str]] = {}
     for incarnation in list(state.forgotten):
-        hosted = state.hosted.get(incarnation)
-        if hosted is None:
+        replica = state.replicas.get(incarnation)
+        if replica is None:
             _remember(turn, incarnation)
-        elif not _complete(turn, hosted):
-            for peer in hosted.record.peers:
+        elif not _complete(turn, replica):
+            for peer in replica.record.peers:
                 if peer != turn.me and peer not in state.forgotten[incarnation]:
                     asked.setdefault(peer, []).append(incarnation)
     for peer, incarnations in sorted(asked.items()):
         for at in range(0, len(incarnations), limits.RECALL_BATCH):
             turn.send(peer, Recall(tuple(incarnations[at : at + limits.RECALL_BATCH])))
     if state.forgotten:
-        turn.after("recall", "", limits.SYNC_PATIENCE)
+        turn.after("recall", "", limits.SYNC_TIMEOUT)
 
 
 def on_recall(turn: Turn, sender: Peer, message: Recall) -> None:
@@ -167,14 +168,16 @@ def on_recall(turn: Turn, sender: Peer, message: Recall) -> None:
     which it has lost its own promises."""
     highest: list[HighestPromise] = []
     for incarnation in message.incarnations:
-        hosted = turn.state.hosted.get(incarnation)
+        replica = turn.state.replicas.get(incarnation)
         if (
-            hosted is not None
+            replica is not None
             and may_promise(turn, incarnation)
-            and hosted.record.member(sender) is not None
+            and replica.record.member(sender) is not None
         ):
             highest.append(
-                HighestPromise(incarnation, max(hosted.promise.epoch, hosted.record.version.epoch))
+                HighestPromise(
+                    incarnation, max(replica.promise.epoch, replica.record.version.epoch)
+                )
             )
     if highest:
         turn.send(sender, Recalled(tuple(highest)))
@@ -182,43 +185,43 @@ def on_recall(turn: Turn, sender: Peer, message: Recall) -> None:
 
 def on_recalled(turn: Turn, sender: Peer, message: Recalled) -> None:
     for incarnation, epoch in message.promises:
-        hosted = turn.state.hosted.get(incarnation)
+        replica = turn.state.replicas.get(incarnation)
         if (
-            hosted is not None
+            replica is not None
             and incarnation in turn.state.forgotten
-            and hosted.record.member(sender) is not None
+            and replica.record.member(sender) is not None
         ):
             turn.state.forgotten[incarnation][sender] = epoch
-            _complete(turn, hosted)
+            _complete(turn, replica)
 
 
-def _complete(turn: Turn, hosted: Hosted) -> bool:
+def _complete(turn: Turn, replica: Replica) -> bool:
     """Promise again, once every other member that has a say has reported, and this node no longer
     listens. Everything up to the highest reported epoch is spent, so a new promise is above all
     that were ever given (P3)."""
-    epochs = turn.state.forgotten[hosted.incarnation]
-    own = hosted.record.member(turn.me)
-    if turn.state.listening or own is None:
+    epochs = turn.state.forgotten[replica.incarnation]
+    own = replica.record.member(turn.me)
+    if turn.state.syncing or own is None:
         return False
-    if not _half(hosted.record, own, epochs):
-        if {one.peer for one in hosted.record.joined} - {turn.me} - epochs.keys():
+    if not _half(replica.record, own, epochs):
+        if {one.peer for one in replica.record.joined} - {turn.me} - epochs.keys():
             return False
-        if hosted.needs_copy and (not own.raft or own.join != hosted.joining):
+        if replica.needs_copy and (not own.raft or own.join != replica.joining):
             return False  # a newcomer has no say before it is ordered to join (P6)
     epoch = (
-        max(hosted.record.version.epoch, *epochs.values())
+        max(replica.record.version.epoch, *epochs.values())
         if epochs
-        else hosted.record.version.epoch
+        else replica.record.version.epoch
     )
-    if epoch > hosted.promise.epoch:
-        promises.spend(turn, hosted, epoch)
+    if epoch > replica.promise.epoch:
+        promises.fence(turn, replica, epoch)
     turn.decide(
         "promises again",
-        hosted,
+        replica,
         f"every other member has reported its own, up to epoch {epoch}",
         "P62",
     )
-    _remember(turn, hosted.incarnation)
+    _remember(turn, replica.incarnation)
     return True
 
 

@@ -18,10 +18,10 @@ that holds the cluster's secret is trusted that far.
 
 from __future__ import annotations
 
-from protocol.cluster.suspicion import heartbeat
+from protocol.cluster.liveness import heartbeat
 from protocol.effects import Halt
 from protocol.ids import Peer
-from protocol.peers import PeerView
+from protocol.state.peers import PeerView
 from protocol.turn import Turn
 from protocol.wire.messages import Heartbeat, Twin
 

@@ -14,7 +14,7 @@ from protocol.wire.rows import Outcome
 
 
 @frozen
-class Standing:
+class ReplicaStatus:
     """Direct: how the sender stands with this database. It answers a question or a stale message,
     and is part of every refusal (P4).
 
@@ -36,7 +36,7 @@ class Standing:
 
 
 @frozen
-class StandingAsk:
+class ReplicaStatusRequest:
     """Direct, to members: how do you stand? A member asks this when it stopped for a sleep that no
     record confirms, or when it runs alone (P33)."""
 
@@ -59,11 +59,11 @@ class MembersStored:
     incarnation: str
     epoch: int
     stored: bool
-    standing: Standing | None = None
+    status: ReplicaStatus | None = None
 
 
 @frozen
-class RebuildAsk:
+class JoinRequest:
     """Direct, to each other member: the sender has no copy any more and asks to be taken in again
     (P54).
 
@@ -80,7 +80,7 @@ class RebuildAsk:
 
 @frozen
 class JoinOrder:
-    """Direct, in answer to a :class:`RebuildAsk`: join as the member that this record names (P51,
+    """Direct, in answer to a :class:`JoinRequest`: join as the member that this record names (P51,
     P53).
 
     It is sent only after the receiver's former node id has left the Raft configuration. ``index``:
@@ -94,7 +94,7 @@ class JoinOrder:
 
 
 @frozen
-class CurrentAsk:
+class CurrentRequest:
     """Direct, to each member: does the database sleep on, under the seal of this epoch? ``stamp``:
     the newest members that the sender knows (P35)."""
 
@@ -105,8 +105,8 @@ class CurrentAsk:
 
 
 @frozen
-class CurrentAnswer:
-    """Direct, in answer to a :class:`CurrentAsk` of that ``number``."""
+class CurrentResponse:
+    """Direct, in answer to a :class:`CurrentRequest` of that ``number``."""
 
     incarnation: str
     number: int

@@ -13,51 +13,51 @@ from typing import Literal
 
 from attrs import frozen
 
-from protocol.wire.birth_messages import (
-    BirthAnswer,
-    NameAsk,
-    NameUnknown,
+from protocol.wire.creation_messages import (
+    CreationStored,
+    LookupMiss,
+    LookupRequest,
     OutcomeStored,
-    StoreBirth,
+    StoreCreation,
     StoreOutcome,
 )
 from protocol.wire.member_messages import (
-    CurrentAnswer,
-    CurrentAsk,
+    CurrentRequest,
+    CurrentResponse,
     JoinOrder,
+    JoinRequest,
     MembersStored,
     PreVoteRequest,
     PreVoteResponse,
-    RebuildAsk,
     ReplacementNeeded,
     ReplacementOffer,
-    Standing,
-    StandingAsk,
+    ReplicaStatus,
+    ReplicaStatusRequest,
     StoreMembers,
     WakeProgress,
 )
 from protocol.wire.node_messages import (
     Awaited,
     Counted,
-    DrainOrder,
+    DecommissionOrder,
     Echo,
     Entry,
     Heartbeat,
     HighestPromise,
-    KeyNews,
+    KeyUpdate,
     Recall,
     Recalled,
-    SyncAsk,
     SyncCursor,
     SyncDone,
     SyncKeys,
     SyncNames,
     SyncPage,
     SyncRecords,
+    SyncRequest,
     SyncWant,
     Twin,
 )
-from protocol.wire.records import ApiKey, Attempt, Birth, Member, Record, Seal, Stamp
+from protocol.wire.records import ApiKey, Attempt, Creation, Member, Record, Seal, Stamp
 
 Stance = Literal["known", "denied", "unsure", "superseded"]
 Shortage = Literal["busy", "max-databases", "no-ports"]
@@ -78,7 +78,7 @@ class CreateRequest:
 
 
 @frozen
-class CreateAnswer:
+class CreateResponse:
     """Direct, to the coordinator: what the sender knows about the name (P10), and its offer or
     refusal.
 
@@ -86,8 +86,8 @@ class CreateAnswer:
     the name to this attempt. *unsure*: it still listens. *superseded*: it has promised the name to
     an attempt with the number ``higher``.
 
-    ``birth``: a birth that is already stored for the name; ``stored``: the attempt under which it
-    was last stored. ``room``: how many databases the sender could take; 0 beside an offer means
+    ``creation``: a birth that is already stored for the name; ``stored``: the attempt under which
+    it was last stored. ``room``: how many databases the sender could take; 0 beside an offer means
     that its disk is nearly full (F303). ``shortage`` is what a node that refuses is short of, and
     ``refusal`` says it in words.
 
@@ -103,7 +103,7 @@ class CreateAnswer:
     room: int = 0
     shortage: Shortage | None = None
     refusal: str = ""
-    birth: Birth | None = None
+    creation: Creation | None = None
     stored: Attempt | None = None
     record: Record | None = None
     higher: int = 0
@@ -144,7 +144,7 @@ class CreateFailed:
 
 
 @frozen
-class DropAsk:
+class DropRequest:
     """Direct, to a member: an operator drops this database. See to it (R8)."""
 
     incarnation: str
@@ -162,19 +162,19 @@ class DropCheck:
 
 
 @frozen
-class Withdraw:
+class PrepareDrop:
     """Direct, to each member, under a promised epoch: an operator drops this database. End its
     rqlited, and start it no more (R8)."""
 
     incarnation: str
     epoch: int
     until: int = 0
-    """From that member's :class:`WithdrawCheck`; 0 before it."""
+    """From that member's :class:`PrepareDropCheck`; 0 before it."""
 
 
 @frozen
-class WithdrawCheck:
-    """Direct, in answer to a :class:`Withdraw`: is this drop still under way? (F335)"""
+class PrepareDropCheck:
+    """Direct, in answer to a :class:`PrepareDrop`: is this drop still under way? (F335)"""
 
     incarnation: str
     epoch: int
@@ -183,7 +183,7 @@ class WithdrawCheck:
 
 
 @frozen
-class Withdrawn:
+class DropPrepared:
     """Direct: the sender has durably withdrawn the database, and has observed the exit of its
     rqlited (R8)."""
 
@@ -217,7 +217,7 @@ class Report:
 
 
 @frozen
-class RecordNews:
+class RecordUpdate:
     """Broadcast: the new version of a record."""
 
     record: Record
@@ -227,7 +227,7 @@ class RecordNews:
 
 
 @frozen
-class PromiseAsk:
+class PromiseRequest:
     """Direct, to each member: promise this epoch to me, durably. ``stamp`` belongs to the members
     that the sender knows: a member that knows newer ones refuses (P1)."""
 
@@ -238,14 +238,14 @@ class PromiseAsk:
 
 
 @frozen
-class PromiseAnswer:
+class PromiseResponse:
     """Direct: the epoch is promised or refused. Either way the answer contains how the sender
     stands (P4)."""
 
     incarnation: str
     epoch: int
     granted: bool
-    standing: Standing
+    status: ReplicaStatus
     abstains: bool = False
     """The sender has neither a copy nor its earlier promises, so it cannot promise or refuse."""
 
@@ -254,7 +254,7 @@ class PromiseAnswer:
 
 
 @frozen
-class IdleNews:
+class IdleUpdate:
     """Direct, to the lowest eligible member: whether the database is idle at the sender. Idle means
     that no query has passed its doors or reached rqlite directly for long enough."""
 
@@ -286,11 +286,11 @@ class SleepVote:
     leader: bool = False
     reason: str = ""
     absent: bool = False
-    standing: Standing | None = None
+    status: ReplicaStatus | None = None
 
 
 @frozen
-class SealAsk:
+class SealRequest:
     """Direct, once all have voted. With ``index`` -1, to the Raft leader's node: make a strong read
     and answer with the applied index. Then with that index, to all: as soon as you have applied
     that much, answer with the digest of your copy (P34). ``thorough``: compute it from the rows,
@@ -303,7 +303,7 @@ class SealAsk:
 
 
 @frozen
-class SealAnswer:
+class SealResponse:
     """Direct, to the coordinator: the applied index, or -1 when it is not known. ``digest``: of the
     copy; empty in answer to the strong read (P34)."""
 
@@ -348,7 +348,7 @@ class SleepReport:
 
 
 @frozen
-class SleepWish:
+class SleepRequest:
     """Direct, to each member: let this database sleep early, once nobody has used it for ``idle``
     µs. The sender needs its room (F49), or an operator wants it."""
 
@@ -370,134 +370,134 @@ class WakeIntent:
 
 Message = (
     CreateRequest
-    | CreateAnswer
+    | CreateResponse
     | CreateSuperseded
-    | StoreBirth
-    | BirthAnswer
+    | StoreCreation
+    | CreationStored
     | CreateConfirm
     | CreateFailed
-    | NameAsk
-    | NameUnknown
-    | DropAsk
+    | LookupRequest
+    | LookupMiss
+    | DropRequest
     | DropCheck
-    | WithdrawCheck
-    | Withdraw
-    | Withdrawn
+    | PrepareDropCheck
+    | PrepareDrop
+    | DropPrepared
     | Dropped
     | Report
-    | RecordNews
-    | Standing
-    | StandingAsk
-    | PromiseAsk
-    | PromiseAnswer
+    | RecordUpdate
+    | ReplicaStatus
+    | ReplicaStatusRequest
+    | PromiseRequest
+    | PromiseResponse
     | StoreMembers
     | MembersStored
     | StoreOutcome
     | OutcomeStored
-    | RebuildAsk
-    | CurrentAsk
-    | CurrentAnswer
+    | JoinRequest
+    | CurrentRequest
+    | CurrentResponse
     | ReplacementNeeded
     | ReplacementOffer
     | JoinOrder
-    | IdleNews
+    | IdleUpdate
     | SleepProposal
     | SleepVote
-    | SealAsk
-    | SealAnswer
+    | SealRequest
+    | SealResponse
     | SleepCommit
     | SleepAbort
     | SleepReport
-    | SleepWish
+    | SleepRequest
     | WakeIntent
     | WakeProgress
     | PreVoteRequest
     | PreVoteResponse
     | Heartbeat
-    | DrainOrder
+    | DecommissionOrder
     | Twin
     | Echo
     | Recall
     | Recalled
-    | SyncAsk
+    | SyncRequest
     | SyncPage
     | SyncNames
     | SyncDone
     | SyncWant
     | SyncRecords
     | SyncKeys
-    | KeyNews
+    | KeyUpdate
 )
 
 __all__ = [
     "ApiKey",
     "Attempt",
     "Awaited",
-    "Birth",
-    "BirthAnswer",
     "Counted",
-    "CreateAnswer",
     "CreateConfirm",
     "CreateFailed",
     "CreateRequest",
+    "CreateResponse",
     "CreateSuperseded",
-    "CurrentAnswer",
-    "CurrentAsk",
-    "DrainOrder",
-    "DropAsk",
+    "Creation",
+    "CreationStored",
+    "CurrentRequest",
+    "CurrentResponse",
+    "DecommissionOrder",
+    "DropPrepared",
+    "DropRequest",
     "Dropped",
     "Echo",
     "Entry",
     "Heartbeat",
     "HighestPromise",
-    "IdleNews",
+    "IdleUpdate",
     "JoinOrder",
-    "KeyNews",
+    "JoinRequest",
+    "KeyUpdate",
+    "LookupMiss",
+    "LookupRequest",
     "Member",
     "MembersStored",
     "Message",
-    "NameAsk",
-    "NameUnknown",
     "OutcomeStored",
     "PreVoteRequest",
     "PreVoteResponse",
-    "PromiseAnswer",
-    "PromiseAsk",
+    "PrepareDrop",
+    "PromiseRequest",
+    "PromiseResponse",
     "Purpose",
-    "RebuildAsk",
     "Recall",
     "Recalled",
     "Record",
-    "RecordNews",
+    "RecordUpdate",
     "ReplacementNeeded",
     "ReplacementOffer",
+    "ReplicaStatus",
+    "ReplicaStatusRequest",
     "Report",
     "Seal",
-    "SealAnswer",
-    "SealAsk",
+    "SealRequest",
+    "SealResponse",
     "SleepAbort",
     "SleepCommit",
     "SleepProposal",
     "SleepReport",
+    "SleepRequest",
     "SleepVote",
-    "SleepWish",
     "Stance",
-    "Standing",
-    "StandingAsk",
-    "StoreBirth",
+    "StoreCreation",
     "StoreMembers",
     "StoreOutcome",
-    "SyncAsk",
     "SyncCursor",
     "SyncDone",
     "SyncKeys",
     "SyncNames",
     "SyncPage",
     "SyncRecords",
+    "SyncRequest",
     "SyncWant",
     "Twin",
     "WakeIntent",
     "WakeProgress",
-    "Withdraw",
-    "Withdrawn",
 ]

@@ -38,9 +38,9 @@ class Heartbeat:
     """Broadcast by every node in every health interval, and sent directly to a peer that has just
     connected. Its size depends on the number of nodes, never on the number of databases.
 
-    ``store``, ``births``, ``life``, ``promised``, ``trail`` and ``whole`` describe the sender's
+    ``store``, ``created``, ``life``, ``promised``, ``trail`` and ``whole`` describe the sender's
     store, as its row does (P62). ``room``: how many more databases it could take. ``root``: the
-    digest of its directory. ``listening``: it promises nothing yet (P61). ``joining``: the nodes of
+    digest of its directory. ``syncing``: it promises nothing yet (P61). ``joining``: the nodes of
     ``known`` whose store was never whole. ``retired``: the nodes that operators retired (P64).
 
     ``process``: each process draws a new one. ``twin``: another process under the same peer id,
@@ -50,18 +50,18 @@ class Heartbeat:
     forwards a query.
 
     ``away``: the sender was told to stop, and wants to be back within so many µs. ``awaited``: the
-    others that have said so to it, and are not back. ``draining``: an operator takes it out of
-    service (R68). ``zone`` and ``stored``: its ``node.zone``, and the bytes of all its replicas,
+    others that have said so to it, and are not back. ``decommissioning``: an operator takes it out
+    of service (R68). ``zone`` and ``stored``: its ``node.zone``, and the bytes of all its replicas,
     for placement."""
 
     cluster: str
     store: str
-    births: int
+    created: int
     known: tuple[str, ...]
     heard: tuple[str, ...]
     room: int
     root: bytes
-    listening: bool
+    syncing: bool
     addresses: tuple[str, ...] = ()
     gateway: str = ""
     fingerprint: bytes = b""
@@ -75,13 +75,13 @@ class Heartbeat:
     twin: str = ""
     away: int = 0
     awaited: tuple[Awaited, ...] = ()
-    draining: bool = False
+    decommissioning: bool = False
     zone: str = ""
     stored: int = 0
 
 
 @frozen
-class DrainOrder:
+class DecommissionOrder:
     """Direct: an operator takes the receiver out of service, or wants it to stay (R68)."""
 
     begin: bool
@@ -148,7 +148,7 @@ SYNC_START: Final = SyncCursor()
 
 
 @frozen
-class SyncAsk:
+class SyncRequest:
     """Direct: these are the leaves of my digest tree; list what differs in yours.
 
     ``leaves``: those that are not empty, ascending, each as one byte for its number and 16 for the
@@ -246,7 +246,7 @@ class SyncKeys:
 
 
 @frozen
-class KeyNews:
+class KeyUpdate:
     """Broadcast: an API key was created or revoked (P23)."""
 
     key: ApiKey

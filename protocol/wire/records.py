@@ -18,7 +18,7 @@ from protocol.ids import DatabaseName, Dot, Peer, check_pattern, dot_of, node_id
 
 Phase = Literal["creating", "active", "hibernating", "quarantined"]
 """The phase on which all nodes agree. Finer states (idle, waking, …) are each member's own view:
-``protocol.chart``."""
+``protocol.charts.lifecycle``."""
 
 Scope = Literal["read", "write", "admin"]
 """What a key may do."""
@@ -107,7 +107,7 @@ def voters(incarnation: str, members: tuple[Member, ...]) -> tuple[str, ...]:
 
 
 @frozen
-class Birth:
+class Creation:
     """The facts of an incarnation's birth, which never change. The founder is one of them (P12).
     ``attempt`` is the attempt that made the birth; a later attempt that carries it on changes
     nothing (P11)."""
@@ -134,7 +134,7 @@ class Record:
     """The database record of one incarnation. ``members`` is a register of its own, with its own
     stamp (P22)."""
 
-    birth: Birth
+    creation: Creation
     version: Version
     phase: Phase
     members: tuple[Member, ...]
@@ -144,7 +144,7 @@ class Record:
 
     @property
     def incarnation(self) -> str:
-        return self.birth.incarnation
+        return self.creation.incarnation
 
     def member(self, peer: Peer) -> Member | None:
         return next((member for member in self.members if member.peer == peer), None)
@@ -167,7 +167,7 @@ class Record:
     @property
     def wanted(self) -> int:
         """So many members it should have."""
-        return self.preference.replicas or len(self.birth.members)
+        return self.preference.replicas or len(self.creation.members)
 
     @property
     def membership(self) -> Membership:
@@ -204,18 +204,18 @@ def enough(peers: Iterable[Peer], record: Record) -> bool:
     return sum([record.counts(peer) for peer in peers]) >= record.quorum
 
 
-def newborn(birth: Birth) -> Record:
+def initial_record(creation: Creation) -> Record:
     """The first record of a birth. In epoch 1 the birth itself is the writer, so every node that
     carries the birth on writes exactly this record (P5)."""
     return Record(
-        birth, Version(0, 1, 0, birth.dot.store), "creating", birth.members, Stamp(0, 0, 0)
+        creation, Version(0, 1, 0, creation.dot.store), "creating", creation.members, Stamp(0, 0, 0)
     )
 
 
 def acknowledged(record: Record) -> Record:
     """The other record of epoch 1: the birth is finished (P13). It too is the same, whichever node
     writes it (P5)."""
-    return record.at(Version(0, 1, 1, record.birth.dot.store), "active")
+    return record.at(Version(0, 1, 1, record.creation.dot.store), "active")
 
 
 def quarantined(record: Record) -> Record:
@@ -224,11 +224,11 @@ def quarantined(record: Record) -> Record:
     return evolve(record, phase="quarantined", seal=None)
 
 
-def by_birth(record: Record) -> tuple[Attempt, str]:
+def by_creation(record: Record) -> tuple[Attempt, str]:
     """The key that chooses between two databases of one name. It consists of facts of their births,
     which never change (P15). If one was made after the other was dropped, the newer one has the
     higher attempt (P10)."""
-    return record.birth.attempt, record.incarnation
+    return record.creation.attempt, record.incarnation
 
 
 def join(left: Record, right: Record) -> Record:

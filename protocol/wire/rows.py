@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 from attrs import frozen
 
-from protocol.wire.records import Attempt, Birth
+from protocol.wire.records import Attempt, Creation
 
 
 class Stay(NamedTuple):
@@ -32,7 +32,7 @@ class Identity:
 
     peer: str
     store: str
-    births: int
+    created: int
     """How many births this store has made. Neither the store's id nor a birth's number ever repeats
     (P14, F32)."""
     life: int
@@ -45,7 +45,7 @@ class Identity:
     whole: bool
     """The store holds all that its peer ever promised. This is true from the founding of the
     cluster, or from the end of the first listening (P61)."""
-    draining: bool
+    decommissioning: bool
     """An operator takes the node out of service (R68)."""
 
 
@@ -56,7 +56,7 @@ class NamePromise:
 
     internal: str
     attempt: Attempt
-    birth: Birth | None = None
+    creation: Creation | None = None
     """The birth that is stored for the name."""
     stored: Attempt | None = None
     """The attempt under which that birth was last stored. It is not the birth's own if another
@@ -74,7 +74,7 @@ class EpochPromise:
 
 
 @frozen
-class Instance:
+class ReplicaPorts:
     """This node's own replica: its directory, and the ports of its last start."""
 
     incarnation: str
@@ -114,7 +114,7 @@ class Outcome:
 
 
 @frozen
-class Withdrawal:
+class PreparedDrop:
     """An operator drops this database, and this node's rqlited of it has ended for that, in this
     epoch. It starts no more, unless the record is written in a later epoch: then the drop came to
     nothing (R8)."""

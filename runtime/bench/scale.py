@@ -114,7 +114,7 @@ def _clone(data: Path, count: int) -> None:
     with Store(data) as store:
         rows = store.rows()
         record: Record = codec.decode_row(next(v for k, v in rows if k.startswith("record/")))
-        incarnation, internal = record.incarnation, record.birth.internal
+        incarnation, internal = record.incarnation, record.creation.internal
         own = [(k, cbor2.loads(v)) for k, v in rows if k.endswith((incarnation, internal))]
         model = directories.instance(internal, incarnation)
         marker, writes = model.marker.read_text(), list[Write]()

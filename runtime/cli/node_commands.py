@@ -39,7 +39,7 @@ def status(it: Asker) -> None:
         ("reached at", ", ".join(answer["addresses"]) or "(by nobody: no other node is known)"),
         ("state", "listening" if answer["listening"] else "serving"),
         ("nodes", f"{heard} of {len(answer['peers'])} known are heard"),
-        ("databases", f"{answer['databases']} known, {answer['hosted']} here"),
+        ("databases", f"{answer['databases']} known, {answer['replicas']} here"),
         ("awake here", f"{answer['awake']} of at most {answer['max_databases']}"),
         ("broadcast", _counted(answer["sent"]["broadcast"])),
         ("sent directly", _counted(answer["sent"]["direct"])),

@@ -20,8 +20,8 @@ from runtime.gateway.calls import Call
 from runtime.gateway.edge.members import MemberPort
 from runtime.gateway.frames import FromWorker, ToHost
 from runtime.gateway.log import Log
-from runtime.gateway.routing.doors import Doors
 from runtime.gateway.routing.forwarding import Forwarding
+from runtime.gateway.routing.gates import Gates
 from runtime.gateway.routing.hops import Hops, Routes
 from runtime.gateway.routing.liveness import Liveness
 from runtime.gateway.routing.peers import Peers
@@ -33,8 +33,8 @@ from runtime.gateway.routing.sessions import Sessions
 from runtime.gateway.routing.siblings import Siblings
 from runtime.gateway.routing.storage import Storage
 from runtime.gateway.routing.writer import Services
+from runtime.gateway.sandbox.files import FileChecks
 from runtime.gateway.sql.messages import Limits
-from runtime.gateway.untrusted.files import FileChecks
 from runtime.gateway.upstream.client import Upstream
 from runtime.gateway.worker_config import WorkerConfig
 from runtime.machine.spare import Spare
@@ -44,7 +44,7 @@ from runtime.machine.spare import Spare
 class Parts:
     """The parts of a worker that its node's frames concern, and the application that uses them."""
 
-    doors: Doors
+    doors: Gates
     queues: Queues
     copies: Copies
     sandboxes: Sandboxes
@@ -66,7 +66,7 @@ def assemble(
     config: WorkerConfig, send: Callable[[FromWorker | ToHost], None], log: Log, storage: Storage
 ) -> Parts:
     """``storage`` tells what the node has room for now."""
-    doors = Doors(config.worker, config.lease_s, send, time.monotonic)
+    doors = Gates(config.worker, config.lease_s, send, time.monotonic)
     routes = Routes(time.monotonic)
     queues = Queues(config, doors, routes, send)
     copies = Copies(config, doors, routes, send)

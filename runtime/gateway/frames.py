@@ -81,8 +81,8 @@ class Leave:
 
 
 @frozen
-class Door:
-    """The door of this database is open, or closed. The worker answers with :class:`DoorAck`.
+class Gate:
+    """The door of this database is open, or closed. The worker answers with :class:`GateAck`.
 
     Within one process of the node, the generations of an incarnation only grow. The worker ignores
     an older one."""
@@ -130,8 +130,8 @@ class Forget:
 
 @frozen
 class Answer:
-    """The answer to an :class:`Ask` or a :class:`DropDatabase`. Without ``type`` it is success: the
-    database is dropped, or its :class:`Door` has come before."""
+    """The answer to an :class:`DatabaseRequest` or a :class:`DropDatabase`. Without ``type`` it is
+    success: the database is dropped, or its :class:`Gate` has come before."""
 
     request: Request
     type: str = ""
@@ -151,8 +151,8 @@ class Hop:
 
 @frozen
 class Routed:
-    """The answer to an :class:`Ask` when other nodes serve the database: their gateways, the best
-    first."""
+    """The answer to an :class:`DatabaseRequest` when other nodes serve the database: their
+    gateways, the best first."""
 
     request: Request
     app: str
@@ -289,7 +289,7 @@ class WorkerLeft:
 
 
 @frozen
-class Ask:
+class DatabaseRequest:
     """A query waits for this database: wake it, or create it if necessary. A worker has only one
     such question for each database at a time (F51)."""
 
@@ -363,8 +363,8 @@ class SealedAck:
 
 
 @frozen
-class DoorAck:
-    """The worker has applied the :class:`Door` of this generation. ``in_flight`` of its queries are
+class GateAck:
+    """The worker has applied the :class:`Gate` of this generation. ``in_flight`` of its queries are
     still on their way. It is sent at once, and again when the last one behind a closed door has
     ended (P30, F56)."""
 
@@ -407,7 +407,7 @@ ToWorker = (
     | Lease
     | Renewed
     | Leave
-    | Door
+    | Gate
     | NewLeader
     | Folding
     | Forget
@@ -426,13 +426,13 @@ ToWorker = (
 FromWorker = (
     WorkerJoined
     | WorkerLeft
-    | Ask
+    | DatabaseRequest
     | ListNames
     | DropDatabase
     | ReadSealed
     | Visited
     | SealedAck
-    | DoorAck
+    | GateAck
     | Used
     | Diverged
     | LeaderSuspected

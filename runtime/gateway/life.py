@@ -39,10 +39,10 @@ from runtime.gateway.frames import (
     Believe,
     ChannelBroken,
     Closed,
-    Door,
     Folding,
     Forget,
     FromWorker,
+    Gate,
     Keys,
     Lease,
     Leave,
@@ -58,7 +58,7 @@ from runtime.gateway.frames import (
     Writes,
 )
 from runtime.gateway.log import Log
-from runtime.gateway.routing.doors import REPORT_S
+from runtime.gateway.routing.gates import REPORT_S
 from runtime.gateway.routing.storage import Storage
 from runtime.gateway.worker_config import WorkerConfig
 from runtime.machine.quota import AppLimits, Full
@@ -241,7 +241,7 @@ class Worker:
         match frame:
             case Lease():
                 self._channel.send(Alive(parts.doors.worker))
-            case Door():
+            case Gate():
                 if parts.doors.tell(frame):
                     parts.router.opened(frame)
                     parts.queues.opened(frame.app, frame.name)

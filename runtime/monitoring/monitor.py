@@ -14,9 +14,9 @@ from typing import Any, Final
 import msgspec
 import trio
 
-from protocol import advice
-from protocol.catalog import size_of
 from protocol.node import Node
+from protocol.report import advice
+from protocol.state.catalog import size_of
 from protocol.wire.records import Member, Record
 from runtime.machine.directories import Directories
 from runtime.monitoring import health, notes, plain
@@ -170,7 +170,7 @@ class Monitor:
 
     def _fellows(self) -> list[Member]:
         state = self._state
-        members = (one for key in state.awake for one in state.hosted[key].record.joined)
+        members = (one for key in state.awake for one in state.replicas[key].record.joined)
         return [one for one in members if one.peer != state.config.peer]
 
     async def _is_at(self, member: Member) -> bool:
@@ -243,9 +243,9 @@ class Monitor:
 
     def _row(self, record: Record, heard: set[str]) -> dict[str, Any]:
         """A query is counted by one node, and a wake by each member."""
-        birth, nothing = record.birth, (0, 0, 0, 0, False)
+        creation, nothing = record.creation, (0, 0, 0, 0, False)
         counts = {
-            peer: self._counts[peer].get(birth.incarnation, nothing)
+            peer: self._counts[peer].get(creation.incarnation, nothing)
             for peer in self._state.known
             if peer in self._counts
         }
@@ -253,8 +253,8 @@ class Monitor:
         lacking = {peer for peer, (*_, incomplete) in counts.items() if incomplete}
         copies, verdict = health.copies(record, heard - lacking)
         return {
-            "database": f"{birth.app}/{birth.name}",
-            "incarnation": birth.incarnation,
+            "database": f"{creation.app}/{creation.name}",
+            "incarnation": creation.incarnation,
             "phase": record.phase,
             "health": verdict,
             "copies": copies,
@@ -321,9 +321,9 @@ class Monitor:
         return [*found, *self.raft_ports.problems(), *troubles][:PROBLEMS]
 
     def _own_copy(self, incarnation: str) -> Copy:
-        hosted, now = self._state.hosted.get(incarnation), self._clock()
+        hosted, now = self._state.replicas.get(incarnation), self._clock()
         if hosted is None:
-            return Copy(lacking=not self._state.listening)
+            return Copy(lacking=not self._state.syncing)
         hourly, hour = self.usage.databases.get(incarnation, Use()).hourly, self.usage.hour
         names = self.names.shown()
         return Copy(

@@ -8,7 +8,7 @@ from typing import Final
 
 from attrs import Factory, define
 
-from protocol.advice import roughly
+from protocol.report.advice import roughly
 
 LOOKS: Final = 30
 """So many looks are remembered."""

@@ -7,7 +7,7 @@ from typing import Any
 
 import attrs
 
-from protocol import views
+from protocol.report import views
 
 
 def database(view: views.DatabaseView, now: int) -> dict[str, Any]:
@@ -18,7 +18,7 @@ def database(view: views.DatabaseView, now: int) -> dict[str, Any]:
             "ago_s": round((now - one.at) / 1e6, 3),
             "event": one.decision.event,
             "because": one.decision.because,
-            "law": one.decision.law,
+            "law": one.decision.invariant,
             "fields": dict(one.decision.fields),
         }
         for one in view.decisions

@@ -18,7 +18,7 @@ import msgspec
 import trio
 
 from protocol.ids import DatabaseName, InvalidName
-from protocol.state import State
+from protocol.state.node import NodeState
 from runtime.machine.quota import AppLimits
 from runtime.monitoring import notes
 from runtime.monitoring.others import Question
@@ -61,7 +61,7 @@ class Applications:
 
     def __init__(
         self,
-        state: State,
+        state: NodeState,
         heard: Callable[[], set[str]],
         network: Network,
         data_dir: Path,

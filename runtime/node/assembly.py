@@ -21,11 +21,11 @@ import structlog
 import trio
 from attrs import asdict, evolve, frozen
 
-from protocol import views
-from protocol.chart import TABLE, Chart
+from protocol.charts.lifecycle import TABLE, Chart
 from protocol.inputs import Boot, DiskChanged, Input, LeaderChanged
-from protocol.lifecycle import admission
 from protocol.node import Config, Node
+from protocol.replica import admission
+from protocol.report import views
 from protocol.wire import codec
 from runtime import __version__, logs
 from runtime.gateway.frames import FromWorker, NewLeader
@@ -53,16 +53,16 @@ from runtime.node_names import name_of
 from runtime.rqlited import tls as database_keys
 from runtime.rqlited.binary import Binary
 from runtime.rqlited.confinement import Walls
+from runtime.rqlited.monitors.bounds import BoundsWatch
+from runtime.rqlited.monitors.cpu_share import CpuShareMonitor
+from runtime.rqlited.monitors.deleted import DeletedWatch
+from runtime.rqlited.monitors.logs import LogWatch
+from runtime.rqlited.monitors.sizes import SizeWatch
+from runtime.rqlited.monitors.stall import StallMonitor
+from runtime.rqlited.monitors.stuck import StuckWatch
 from runtime.rqlited.relay import Relay
 from runtime.rqlited.supervisor import StartSpec, Supervisor, Timers
 from runtime.rqlited.tls import KeyService
-from runtime.rqlited.watches.bounds import BoundsWatch
-from runtime.rqlited.watches.deleted import DeletedWatch
-from runtime.rqlited.watches.greed import GreedWatch
-from runtime.rqlited.watches.logs import LogWatch
-from runtime.rqlited.watches.sizes import SizeWatch
-from runtime.rqlited.watches.standstill import StandstillWatch
-from runtime.rqlited.watches.stuck import StuckWatch
 from runtime.settings.load import Settings
 from runtime.settings.sections import GatewaySettings
 from runtime.transport.addresses import PeerAddress, advertised, advertised_host
@@ -102,12 +102,12 @@ class Watches:
     """The watches that look after the running rqlited processes."""
 
     stuck: StuckWatch
-    standstill: StandstillWatch
+    standstill: StallMonitor
     logs: LogWatch
     bounds: BoundsWatch
     deleted: DeletedWatch
     sizes: SizeWatch
-    greed: GreedWatch
+    greed: CpuShareMonitor
 
     async def run(self) -> None:
         """Until cancelled."""
@@ -250,7 +250,7 @@ async def assemble(means: Prerequisites, instances: trio.Nursery) -> Parts:
         longest_s=_longest(settings.gateway),
         stderr=logs.descriptor(),
     )
-    hosted = engine.state.hosted
+    hosted = engine.state.replicas
 
     def size_of(app: str) -> int:
         return applications.size(app)
@@ -263,7 +263,7 @@ async def assemble(means: Prerequisites, instances: trio.Nursery) -> Parts:
 
     watches = Watches(
         StuckWatch(supervisor),
-        StandstillWatch(supervisor),
+        StallMonitor(supervisor),
         LogWatch(supervisor, gateway.folds.unpinned),
         BoundsWatch(
             supervisor,
@@ -282,10 +282,10 @@ async def assemble(means: Prerequisites, instances: trio.Nursery) -> Parts:
             Quota(size_of),
             gateway.limit,
         ),
-        GreedWatch(
+        CpuShareMonitor(
             supervisor,
-            lambda key: hosted[key].record.birth.app if key in hosted else "",
-            lambda: admission.choked(engine.state),
+            lambda key: hosted[key].record.creation.app if key in hosted else "",
+            lambda: admission.overloaded(engine.state),
         ),
     )
 
@@ -401,7 +401,7 @@ def _member(engine: Node) -> Callable[[str, str], str | None]:
     def member(peer: str, incarnation: str) -> str | None:
         record = engine.state.records.get(incarnation)
         return (
-            record.birth.internal
+            record.creation.internal
             if record is not None and record.member(peer) is not None
             else None
         )
@@ -422,7 +422,9 @@ def _about(
     beat, records = executor.heartbeat, engine.state.records
 
     def name(key: str) -> str:
-        return f"{records[key].birth.app}/{records[key].birth.name}" if key in records else key
+        return (
+            f"{records[key].creation.app}/{records[key].creation.name}" if key in records else key
+        )
 
     def named(found: Mapping[str, Any]) -> list[dict[str, Any]]:
         """What a watch has found, with the names of the databases."""

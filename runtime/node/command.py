@@ -18,7 +18,7 @@ from typing import Final, cast
 import structlog
 import trio
 
-from protocol.chart import TABLE, LibraryChart
+from protocol.charts.lifecycle import TABLE, LibraryChart
 from protocol.wire.codec import CodecError
 from runtime import logs
 from runtime.gateway.node_side import bind

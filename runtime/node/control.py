@@ -27,14 +27,13 @@ import msgspec
 import structlog
 import trio
 
-from protocol import views
-from protocol.cluster.membership import beyond_agreement
+from protocol.cluster.known_nodes import beyond_agreement
 from protocol.effects import Answer
 from protocol.ids import DatabaseName, InvalidName
 from protocol.inputs import (
-    Ask,
     CreateKey,
-    Drain,
+    DatabaseRequest,
+    Decommission,
     DropDatabase,
     Input,
     PutToSleep,
@@ -43,6 +42,7 @@ from protocol.inputs import (
     SetPreference,
 )
 from protocol.node import Node
+from protocol.report import views
 from protocol.wire.records import SCOPES, Record, Scope
 from runtime.gateway.node_side.workers import NotRestarted
 from runtime.monitoring import plain
@@ -300,9 +300,11 @@ class Control:
 
     async def _wake(self, request: Mapping[str, Any]) -> Any:
         """Ask for a database as a gateway does for its client."""
-        birth = self._record(request).birth
-        await self._done(lambda number: Ask(0, number, birth.app, birth.name, creates=False))
-        return {"detail": f"{birth.app}/{birth.name} is awake"}
+        creation = self._record(request).creation
+        await self._done(
+            lambda number: DatabaseRequest(0, number, creation.app, creation.name, creates=False)
+        )
+        return {"detail": f"{creation.app}/{creation.name} is awake"}
 
     async def _set(self, request: Mapping[str, Any]) -> Any:
         """Change what an operator wants for one database. What the request does not name stays."""
@@ -352,7 +354,7 @@ class Control:
                 await self._give_up(record)
         if (
             recovery.incarnation
-            in state.leftovers.keys() - state.records.keys() - state.hosted.keys()
+            in state.leftovers.keys() - state.records.keys() - state.replicas.keys()
         ):
             # The node has ended between the drop of an earlier try and the move to the trash.
             await self._done(lambda number: DropDatabase(0, number, recovery.incarnation))
@@ -363,7 +365,7 @@ class Control:
         copy a moment later (F320). If they do not, the name is opened again."""
         newer: list[str] = []
         for _ in range(_LOOKS):
-            ends = await self._monitor.log_ends(record.birth.internal, record.incarnation)
+            ends = await self._monitor.log_ends(record.creation.internal, record.incarnation)
             own = ends.get(self._engine.state.config.peer, (0, 0))
             newer = [peer for peer in record.peers if ends.get(peer, own) > own]
             if not newer:
@@ -424,7 +426,9 @@ class Control:
 
     async def _drain(self, request: Mapping[str, Any]) -> Any:
         peer = self._peer(str(request.get("peer") or self._engine.state.config.peer))
-        return await self._done(lambda number: Drain(0, number, peer, not request.get("keep")))
+        return await self._done(
+            lambda number: Decommission(0, number, peer, not request.get("keep"))
+        )
 
     async def _app_set(self, request: Mapping[str, Any]) -> Any:
         return {"detail": with_names(await self._applications.change(request), self._names())}

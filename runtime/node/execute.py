@@ -4,7 +4,7 @@ The effects of one step begin in the order that :mod:`protocol.effects` gives, a
 the outcome of the one before. Every outcome returns to the engine as an input, exactly once,
 whatever happened. Nothing is decided here.
 
-Each start of an rqlited is one task that ends with exactly one InstanceExited; probes and snapshots
+Each start of an rqlited is one task that ends with exactly one ProcessExited; probes and snapshots
 are tasks that always report. All actions and outcomes are also logged at level ``debug``: the
 decisions say why something happened, these lines say when."""
 
@@ -123,7 +123,7 @@ class Executor:
             effects.Contents: self._contents,
             effects.Terminate: self._terminate,
             effects.Trash: self._trash,
-            effects.Door: self._door,
+            effects.Gate: self._gate,
             effects.Forget: self._forget,
             effects.Answer: self._answer,
             effects.Halt: self._halt,
@@ -178,9 +178,11 @@ class Executor:
                 self._tell(inputs.WorkerJoined(0, worker))
             case frames.WorkerLeft(worker):
                 self._tell(inputs.WorkerLeft(0, worker))
-            case frames.Ask(_, request, app, name, forwarded, elsewhere, creates):
+            case frames.DatabaseRequest(_, request, app, name, forwarded, elsewhere, creates):
                 creates = creates and self._may_create(app, name)
-                self._tell(inputs.Ask(0, request, app, name, forwarded, elsewhere, creates))
+                self._tell(
+                    inputs.DatabaseRequest(0, request, app, name, forwarded, elsewhere, creates)
+                )
             case frames.ListNames(_, request, app, prefix, cursor):
                 names = frames.Names(request, *self._names(app, prefix, cursor, NAMES_PAGE))
                 self._gateway.tell(frames.worker_of(request), names)
@@ -198,8 +200,8 @@ class Executor:
                 self._tell(inputs.Visited(0, incarnation))
             case frames.SealedAck(worker, incarnation, generation, in_flight):
                 self._tell(inputs.SealedAck(0, worker, incarnation, generation, in_flight))
-            case frames.DoorAck(worker, incarnation, generation, in_flight):
-                self._tell(inputs.DoorAck(0, worker, incarnation, generation, in_flight))
+            case frames.GateAck(worker, incarnation, generation, in_flight):
+                self._tell(inputs.GateAck(0, worker, incarnation, generation, in_flight))
             case frames.Used(worker, incarnation, count, in_flight):
                 self._tell(inputs.Used(0, worker, incarnation, count, in_flight))
             case frames.LeaderSuspected(_, incarnation):
@@ -272,7 +274,7 @@ class Executor:
             file = str(place.database)
             self._urls[action.incarnation] = ready.http_url, file, spec.replicated, action.run
             self._tell(
-                inputs.InstanceReady(
+                inputs.ProcessReady(
                     0,
                     action.incarnation,
                     action.run,
@@ -296,7 +298,7 @@ class Executor:
         if self._resting.release(place):
             await _delete(place.retained)
         self._tell(
-            inputs.InstanceExited(
+            inputs.ProcessExited(
                 0,
                 action.incarnation,
                 action.run,
@@ -440,12 +442,12 @@ class Executor:
 
     # The gateway.
 
-    def _door(self, action: effects.Door) -> None:
+    def _gate(self, action: effects.Gate) -> None:
         self._supervisor.keep_quiet(action.incarnation, quiet=not action.open)
         # A door opens only after readiness.
         where = self._urls.get(action.incarnation, ("", "", False, 0))
         whose = (action.incarnation, action.app, action.name)
-        door = frames.Door(*whose, action.generation, action.open, *where)
+        door = frames.Gate(*whose, action.generation, action.open, *where)
         self._gateway.tell(action.worker, door)
 
     def _forget(self, action: effects.Forget) -> None:
@@ -492,7 +494,11 @@ class Executor:
 
 def render(decision: effects.Decision) -> None:
     """Log a decision in one line: the event of R60, its fields, the reason and the law."""
-    said = (("database", decision.database), ("because", decision.because), ("law", decision.law))
+    said = (
+        ("database", decision.database),
+        ("because", decision.because),
+        ("law", decision.invariant),
+    )
     log.info(decision.event, **dict(decision.fields), **{name: text for name, text in said if text})
 
 

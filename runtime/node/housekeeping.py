@@ -13,9 +13,9 @@ from typing import Final
 import structlog
 import trio
 
-from protocol import views
 from protocol.inputs import DataFound, Input
 from protocol.node import Node
+from protocol.report import views
 from runtime.machine.directories import Directories
 from runtime.node.driver import monotonic
 from runtime.node.recoveries import Recoveries
@@ -56,7 +56,7 @@ async def look(
     """Look once."""
     try:
         # Without Raft's log, what a member has is no copy any more (F300).
-        found = await trio.to_thread.run_sync(directories.marked, frozenset(engine.state.hosted))
+        found = await trio.to_thread.run_sync(directories.marked, frozenset(engine.state.replicas))
         feed(DataFound(0, tuple(found)))
     except OSError as error:  # the next look may succeed, and nothing depends on it
         log.warning("data directory not looked at", because=str(error))

@@ -19,7 +19,7 @@ from typing import Final
 import msgspec
 import trio
 
-from protocol.state import State
+from protocol.state.node import NodeState
 from runtime.monitoring import notes
 from runtime.monitoring.others import Question
 from runtime.node.ask import Refused
@@ -60,7 +60,7 @@ class Recoveries:
 
     def __init__(
         self,
-        state: State,
+        state: NodeState,
         heard: Callable[[], set[str]],
         network: Network,
         data_dir: Path,

@@ -153,7 +153,7 @@ class Supervisor:
     async def campaign(self, incarnation: str, run: int, within: float) -> bool:
         """Have this run start a Raft election, if that can be done in ``within`` seconds. Returns
         whether it has taken the request. This deposes any leader, so see
-        :mod:`protocol.lifecycle.election` first."""
+        :mod:`protocol.replica.election` first."""
         one = self._runs.get(incarnation)
         if one is None or one.spec.run != run or one.process is None:
             return False

@@ -21,8 +21,8 @@ from attrs import define, field
 
 from protocol.ids import DatabaseName, InvalidName
 from runtime.machine.directories import Directories, Instance
+from runtime.rqlited.monitors.sizes import LEAST
 from runtime.rqlited.size import size
-from runtime.rqlited.watches.sizes import LEAST
 
 FILES: Final = 4
 """A copy usually takes twice its size on the disk. One that takes more than this multiple has a

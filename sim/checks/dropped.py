@@ -23,7 +23,9 @@ def gone(world: World, cluster: list[Machine]) -> None:
     }
     for machine in rest.present(cluster) if dropped else ():
         state = machine.node.engine.state if machine.node is not None else None
-        known = dropped & (state.records.keys() | state.hosted.keys()) if state is not None else ()
+        known = (
+            dropped & (state.records.keys() | state.replicas.keys()) if state is not None else ()
+        )
         running = {one.start.incarnation for one in machine.processes.values()}
         left = dropped & machine.disk.directories.keys()
         if state is not None:

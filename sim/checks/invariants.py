@@ -15,12 +15,12 @@ from typing import Any, Final, cast
 
 from attrs import evolve
 
-from protocol import durable, invariants
+from protocol import invariants
 from protocol.cluster import digest
 from protocol.effects import (
-    Door,
     Effects,
     Forget,
+    Gate,
     Probe,
     SealedCopy,
     Snapshot,
@@ -29,9 +29,10 @@ from protocol.effects import (
     Trash,
     Write,
 )
-from protocol.state import State
+from protocol.state import durable
+from protocol.state.node import NodeState
 from protocol.wire.records import ApiKey, Attempt, Record, Version, quarantined
-from protocol.wire.rows import EpochPromise, NamePromise, Outcome, Withdrawal
+from protocol.wire.rows import EpochPromise, NamePromise, Outcome, PreparedDrop
 from sim.checks import quiet
 from sim.checks.client_history import History
 from sim.checks.quorums import Quorums
@@ -42,7 +43,7 @@ from sim.world import wire
 from sim.world.machine import Machine
 from sim.world.site import Site
 
-OF_DATABASE: Final = frozenset((Start, Probe, Snapshot, Terminate, Trash, Door, Forget, SealedCopy))
+OF_DATABASE: Final = frozenset((Start, Probe, Snapshot, Terminate, Trash, Gate, Forget, SealedCopy))
 """Effects that name an incarnation. From them the checks know which databases a step touched."""
 ASLEEP: Final = "hibernating"
 
@@ -85,7 +86,7 @@ class Checks:
             "key": (ApiKey, self._key),
             "outcome": (Outcome, lambda machine, row: self.quorums.outcome(machine.peer, row)),
             "withdrawn": (
-                Withdrawal,
+                PreparedDrop,
                 lambda machine, row: self.quorums.withdrawn(machine.peer, row),
             ),
         }
@@ -114,7 +115,7 @@ class Checks:
                 assert isinstance(row, kind)
                 check(machine, row)
 
-    def stepped(self, machine: Site, state: State, wanted: Effects) -> None:
+    def stepped(self, machine: Site, state: NodeState, wanted: Effects) -> None:
         """After a step: the databases that it touched are sound, and each decision in its messages
         has its majority."""
         for action in wanted.actions:
@@ -122,7 +123,7 @@ class Checks:
                 for violation in invariants.of_database(state, cast("Any", action).incarnation):
                     raise Violation("invariant", violation)
                 if type(action) is Snapshot:
-                    self.quorums.stops(state, state.hosted[action.incarnation])
+                    self.quorums.stops(state, state.replicas[action.incarnation])
         if wanted.sends or wanted.broadcasts:
             self.quorums.said(machine, state, wanted)
         if self.asleep:
@@ -147,8 +148,8 @@ class Checks:
                 f"{machine.name} promised {row.internal} to {before} and now to {row.attempt}",
             )
         self._named[key] = row.attempt
-        if row.birth is not None and row.stored is not None:
-            incarnation = row.birth.incarnation
+        if row.creation is not None and row.stored is not None:
+            incarnation = row.creation.incarnation
             born = self._births.setdefault((row.internal, row.stored), incarnation)
             if born != incarnation:
                 raise Violation(
@@ -261,13 +262,13 @@ class Checks:
                 "predecessor is seen",
             )
 
-    def stops(self, state: State, rqlited: Rqlited, inside: int) -> None:
+    def stops(self, state: NodeState, rqlited: Rqlited, inside: int) -> None:
         """SIGTERM for a sleep comes only when no worker has a query inside (P30)."""
-        hosted = state.hosted.get(rqlited.start.incarnation)
-        if hosted is None or hosted.state != ASLEEP or hosted.record.phase == "creating":
+        replica = state.replicas.get(rqlited.start.incarnation)
+        if replica is None or replica.state != ASLEEP or replica.record.phase == "creating":
             return
         if inside:
-            raise Violation("P30", f"{hosted.internal} is stopped with {inside} queries in flight")
+            raise Violation("P30", f"{replica.internal} is stopped with {inside} queries in flight")
 
     def passes(self, rqlited: Rqlited, incarnation: str) -> None:
         """A query reaches the rqlited of its own database, and never one that got SIGTERM for a
@@ -281,13 +282,13 @@ class Checks:
                 "P30", f"a query reached {rqlited.start.internal} after SIGTERM for its sleep"
             )
 
-    def slept(self, machine: Site, state: State, ports: Ports, internal: str) -> None:
+    def slept(self, machine: Site, state: NodeState, ports: Ports, internal: str) -> None:
         """A hibernating database has no process and no HTTP port (R42)."""
         for incarnation in state.by_name.get(internal, ()):
-            hosted = state.hosted.get(incarnation)
-            if hosted is None or hosted.state != ASLEEP or hosted.process != "none":
+            replica = state.replicas.get(incarnation)
+            if replica is None or replica.state != ASLEEP or replica.process != "none":
                 continue
-            self._holds_nothing(machine, ports, incarnation, hosted.ticket, internal)
+            self._holds_nothing(machine, ports, incarnation, replica.ticket, internal)
 
     def _holds_nothing(
         self, machine: Site, ports: Ports, incarnation: str, ticket: int, internal: str
@@ -325,10 +326,10 @@ class Checks:
                     "F45", f"two rqlited on {rqlited.start.internal}'s directory (pid {pid} is one)"
                 )
             directories.add(key)
-        for hosted in node.engine.state.hosted.values():
-            if hosted.process == "none" and hosted.incarnation in node.hands.runs:
+        for replica in node.engine.state.replicas.values():
+            if replica.process == "none" and replica.incarnation in node.hands.runs:
                 raise Violation(
-                    "F61", f"{hosted.internal}: a process runs that the engine does not know of"
+                    "F61", f"{replica.internal}: a process runs that the engine does not know of"
                 )
 
     def agreed(self, cluster: list[Machine]) -> None:
@@ -372,7 +373,7 @@ class Checks:
         if node is None or not node.alive:
             return
         owners = {
-            hosted.ticket for hosted in node.engine.state.hosted.values()
+            replica.ticket for replica in node.engine.state.replicas.values()
         } | node.engine.state.leases.keys()
         for ticket, ports in node.hands.ports.held.items():
             if ticket not in owners:
@@ -394,8 +395,8 @@ class Checks:
                     "F87",
                     f"{machine.name}: worker {worker.number} knows other API keys than its node",
                 )
-        for hosted in node.engine.state.hosted.values():
-            if hosted.state == ASLEEP and hosted.process == "none":
+        for replica in node.engine.state.replicas.values():
+            if replica.state == ASLEEP and replica.process == "none":
                 self._holds_nothing(
-                    machine, node.hands.ports, hosted.incarnation, hosted.ticket, hosted.internal
+                    machine, node.hands.ports, replica.incarnation, replica.ticket, replica.internal
                 )

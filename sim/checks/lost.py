@@ -12,9 +12,9 @@ Both count only where a disk was lost or put back.
 
 from __future__ import annotations
 
-from protocol.cluster.membership import majority
+from protocol.cluster.known_nodes import majority
 from protocol.ids import Peer
-from protocol.state import State
+from protocol.state.node import NodeState
 from sim.world.machine import Machine
 from sim.world.world import World
 
@@ -36,10 +36,10 @@ def directory(cluster: list[Machine]) -> bool:
         if one.config.peer not in whole and _hears_enough(one, whole, fresh)
     }:
         whole |= more
-    return any(state.listening and not _hears_enough(state, whole, fresh) for state in states)
+    return any(state.syncing and not _hears_enough(state, whole, fresh) for state in states)
 
 
-def _hears_enough(state: State, whole: set[Peer], fresh: set[Peer]) -> bool:
+def _hears_enough(state: NodeState, whole: set[Peer], fresh: set[Peer]) -> bool:
     """Whether this node can stop listening, by the words of P61."""
     others = {
         peer
@@ -57,7 +57,7 @@ def replicas(world: World, cluster: list[Machine], internal: str) -> bool:
         if machine.node is None or not machine.node.alive:
             continue
         for record in machine.node.engine.state.living(internal):
-            born = {member.peer for member in record.birth.members if member.raft}
+            born = {member.peer for member in record.creation.members if member.raft}
             left = sum(
                 _has(world, machines[one.peer], record.incarnation, one.peer in born)
                 for one in record.joined
@@ -80,5 +80,7 @@ def _has(world: World, machine: Machine, incarnation: str, born: bool) -> bool:
         return False
     if born and not machine.robbed:
         return True
-    hosted = machine.node.engine.state.hosted.get(incarnation) if machine.node is not None else None
-    return hosted is not None and not hosted.lost
+    replica = (
+        machine.node.engine.state.replicas.get(incarnation) if machine.node is not None else None
+    )
+    return replica is not None and not replica.lost

@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import Final
 
 from protocol.effects import Decision, Effects
-from protocol.lifecycle.sleep import COPYING, OVERTAKEN
+from protocol.hibernate.voting import COPYING, OVERTAKEN
 from protocol.wire.messages import Heartbeat
 from sim.violation import Violation
 

@@ -14,36 +14,36 @@ from collections import defaultdict
 from collections.abc import Callable, Collection
 from typing import Any, Final
 
-from protocol.cluster import membership, standing, suspicion
+from protocol.cluster import known_nodes, liveness, replica_status
 from protocol.effects import Effects, Start
-from protocol.state import Hosted, State
+from protocol.state.node import NodeState, Replica
 from protocol.turn import Turn
 from protocol.wire.messages import (
-    BirthAnswer,
-    CreateAnswer,
     CreateConfirm,
+    CreateResponse,
+    CreationStored,
     Dropped,
     MembersStored,
     OutcomeStored,
-    PromiseAnswer,
-    RecordNews,
+    PrepareDrop,
+    PromiseResponse,
+    RecordUpdate,
     Report,
-    SealAnswer,
-    SealAsk,
+    SealRequest,
+    SealResponse,
     SleepCommit,
     SleepProposal,
     SleepReport,
     SleepVote,
     StoreMembers,
     StoreOutcome,
-    Withdraw,
 )
 from protocol.wire.records import Record
-from protocol.wire.rows import EpochPromise, NamePromise, Outcome, Withdrawal
+from protocol.wire.rows import EpochPromise, NamePromise, Outcome, PreparedDrop
 from sim.violation import Violation
 from sim.world.site import Site
 
-Looks = dict[type, Callable[[Site, State, Any], None]]
+Looks = dict[type, Callable[[Site, NodeState, Any], None]]
 Owners = defaultdict[Any, set[str]]
 """A promise, a stored row or a report → the peers that gave it."""
 
@@ -105,23 +105,23 @@ class Quorums:
         self._to_one: Final[Looks] = {
             SleepVote: self._vote,
             SleepProposal: self._propose,
-            SealAnswer: self._answer,
+            SealResponse: self._answer,
             SleepCommit: self._commit,
             SleepReport: self._report_stop,
             Report: self._report_ready,
             StoreMembers: self._move,
             StoreOutcome: self._decide,
-            Withdraw: self._withdraw,
+            PrepareDrop: self._withdraw,
             **dict.fromkeys(
-                (CreateAnswer, BirthAnswer, MembersStored, OutcomeStored),
+                (CreateResponse, CreationStored, MembersStored, OutcomeStored),
                 self._give_word,
             ),
-            PromiseAnswer: self._promise,
+            PromiseResponse: self._promise,
         }
         self._to_all: Final[Looks] = {
             CreateConfirm: self._confirm,
             Dropped: self._drop,
-            RecordNews: self._write,
+            RecordUpdate: self._write,
         }
         """The check for each kind of message. Messages to all announce decisions."""
         self._robbed = False
@@ -136,13 +136,13 @@ class Quorums:
         self._promised[row.incarnation, row.epoch, row.holder].add(peer)
 
     def name(self, peer: str, row: NamePromise) -> None:
-        if row.birth is not None:
-            self._births[row.birth.incarnation, row.stored].add(peer)
+        if row.creation is not None:
+            self._births[row.creation.incarnation, row.stored].add(peer)
 
     def outcome(self, peer: str, row: Outcome) -> None:
         self._outcomes[row.incarnation, row.epoch, row.finished].add(peer)
 
-    def withdrawn(self, peer: str, row: Withdrawal) -> None:
+    def withdrawn(self, peer: str, row: PreparedDrop) -> None:
         self._withdrawn[row.incarnation, row.epoch].add(peer)
         if (known := self._stored.get((peer, row.incarnation))) is not None:
             members = tuple(one.peer for one in known.joined)
@@ -183,10 +183,10 @@ class Quorums:
 
     # What the messages of a step say.
 
-    def said(self, machine: Site, state: State, wanted: Effects) -> None:
+    def said(self, machine: Site, state: NodeState, wanted: Effects) -> None:
         """Raise Violation when a decision has no majority behind it."""
         for send in wanted.sends:
-            if isinstance(send.message, SealAsk):
+            if isinstance(send.message, SealRequest):
                 self._questioned[send.message.incarnation, send.message.epoch].add(send.to)
             if (look := self._to_one.get(type(send.message))) is not None:
                 look(machine, state, send.message)
@@ -194,7 +194,7 @@ class Quorums:
             if (look := self._to_all.get(type(message))) is not None:
                 look(machine, state, message)
 
-    def _behind(self, state: State, incarnation: str, epoch: int, what: str) -> None:
+    def _behind(self, state: NodeState, incarnation: str, epoch: int, what: str) -> None:
         """Check that a majority of the members has promised this epoch to this node. The node
         itself counts only if its own promise was durable before it asked."""
         me, record = state.config.peer, self._record(state, incarnation)
@@ -212,58 +212,58 @@ class Quorums:
                 "promised it",
             )
 
-    def _record(self, state: State, incarnation: str) -> Record:
+    def _record(self, state: NodeState, incarnation: str) -> Record:
         return state.records.get(incarnation) or self._records[incarnation]
 
-    def _vote(self, _machine: Site, state: State, vote: SleepVote) -> None:
+    def _vote(self, _machine: Site, state: NodeState, vote: SleepVote) -> None:
         me, key = state.config.peer, (vote.incarnation, vote.epoch)
         if vote.granted:
             self._votes[key].add(me)
         elif vote.absent:
             self._absent[key].add(me)
-            hosted = state.hosted.get(vote.incarnation)
-            if hosted is not None and not hosted.lost:
+            replica = state.replicas.get(vote.incarnation)
+            if replica is not None and not replica.lost:
                 raise Violation(
                     "P54",
-                    f"{me} says that it has nothing of {hosted.internal}, which is "
-                    f"{hosted.state} there",
+                    f"{me} says that it has nothing of {replica.internal}, which is "
+                    f"{replica.state} there",
                 )
 
-    def _promise(self, machine: Site, state: State, answer: PromiseAnswer) -> None:
+    def _promise(self, machine: Site, state: NodeState, answer: PromiseResponse) -> None:
         """A member that promises an epoch while it sleeps has stopped: the epoch may be for a
         record of that (F130)."""
         self._give_word(machine, state, answer)
-        if answer.granted and answer.standing.state not in standing.RUNNING:
+        if answer.granted and answer.status.state not in replica_status.RUNNING:
             self._stopped[answer.incarnation, answer.epoch].add(state.config.peer)
 
-    def _propose(self, machine: Site, state: State, proposal: SleepProposal) -> None:
+    def _propose(self, machine: Site, state: NodeState, proposal: SleepProposal) -> None:
         key = (proposal.incarnation, proposal.epoch)
         if key not in self._asked:
             self._behind(state, *key, "proposes a sleep")
             turn = Turn(state, None, machine.clock())
             peers = self._record(state, proposal.incarnation).peers
-            self._asked[key] = {peer for peer in peers if suspicion.hears(turn, peer)}
+            self._asked[key] = {peer for peer in peers if liveness.is_live(turn, peer)}
 
-    def _answer(self, _machine: Site, state: State, answer: SealAnswer) -> None:
+    def _answer(self, _machine: Site, state: NodeState, answer: SealResponse) -> None:
         me = state.config.peer
         if me not in self._questioned[answer.incarnation, answer.epoch]:
             raise Violation(
                 "F334", f"{me} answers for the seal of epoch {answer.epoch}, and was not asked"
             )
 
-    def _commit(self, machine: Site, state: State, commit: SleepCommit) -> None:
+    def _commit(self, machine: Site, state: NodeState, commit: SleepCommit) -> None:
         """A sleep is committed with the votes of a majority, and of all members that were heard
         since the proposal (P31). When the commit has an index, all members have voted and have
         applied it (P34)."""
         me, key = state.config.peer, (commit.incarnation, commit.epoch)
-        hosted = state.hosted[commit.incarnation]
+        replica = state.replicas[commit.incarnation]
         voted = set(self._votes[key])
-        if commit.epoch in (hosted.vote, hosted.stopping):
+        if commit.epoch in (replica.vote, replica.stopping):
             voted.add(me)
-        peers, turn = hosted.record.peers, Turn(state, None, machine.clock())
-        silent = [peer for peer in self._asked.get(key, ()) if suspicion.hears(turn, peer)]
+        peers, turn = replica.record.peers, Turn(state, None, machine.clock())
+        silent = [peer for peer in self._asked.get(key, ()) if liveness.is_live(turn, peer)]
         silent = sorted(set(silent) - voted - self._absent[key])
-        if not _decide(voted, hosted.record) or silent:
+        if not _decide(voted, replica.record) or silent:
             raise Violation(
                 "P31",
                 f"{me} commits a sleep for which {sorted(voted)} of {peers} voted; "
@@ -272,7 +272,7 @@ class Quorums:
         if commit.index < 0:
             return
         for peer in peers:
-            one = machine.sites[peer].running(hosted.internal)
+            one = machine.sites[peer].running(replica.internal)
             behind = (
                 one is not None and one.group is not None and one.group.applied(one) < commit.index
             )
@@ -282,42 +282,40 @@ class Quorums:
                     f"{me} commits a sleep at index {commit.index}, which {peer} has not applied",
                 )
 
-    def _give_word(self, _machine: Site, state: State, answer: Any) -> None:
+    def _give_word(self, _machine: Site, state: NodeState, answer: Any) -> None:
         """A listening node promises nothing, and stores nothing that others count (P61)."""
         given = getattr(answer, "stance", "") == "denied" or any(
             getattr(answer, one, False) for one in ("granted", "stored")
         )
-        if state.listening and given:
+        if state.syncing and given:
             raise Violation("P61", f"{state.config.peer} listens, and gives its word: {answer}")
 
-    def _report_ready(self, _machine: Site, state: State, report: Report) -> None:
+    def _report_ready(self, _machine: Site, state: NodeState, report: Report) -> None:
         if report.state == "ready":
             self._complete[report.incarnation].add(state.config.peer)
 
-    def _report_stop(self, _machine: Site, state: State, report: SleepReport) -> None:
+    def _report_stop(self, _machine: Site, state: NodeState, report: SleepReport) -> None:
         self._stopped[report.incarnation, report.epoch].add(state.config.peer)
 
-    def _move(self, _machine: Site, state: State, message: StoreMembers) -> None:
+    def _move(self, _machine: Site, state: NodeState, message: StoreMembers) -> None:
         self._behind(
             state, message.record.incarnation, message.record.version.epoch, "changes the members"
         )
 
-    def _decide(self, _machine: Site, state: State, message: StoreOutcome) -> None:
+    def _decide(self, _machine: Site, state: NodeState, message: StoreOutcome) -> None:
         self._behind(
             state, message.outcome.incarnation, message.outcome.epoch, "decides on a birth"
         )
 
-    def _confirm(self, _machine: Site, state: State, message: CreateConfirm) -> None:
+    def _confirm(self, _machine: Site, state: NodeState, message: CreateConfirm) -> None:
         """Check a birth that is confirmed. A majority of the known nodes has stored it under this
         attempt (P11), and no other living database of its name was confirmed (P10)."""
         record, me = message.record, state.config.peer
         given = self._births[record.incarnation, message.attempt]
         if not _more_than_half(given, state.known):
-            what = (
-                f"{record.birth.internal}, which only {sorted(given)} of {state.known} have stored"
-            )
+            what = f"{record.creation.internal}, stored only by {sorted(given)} of {state.known}"
             raise Violation("P11", f"{me} confirms {what}")
-        living = self._confirmed[state.config.cluster, record.birth.internal]
+        living = self._confirmed[state.config.cluster, record.creation.internal]
         living.add(record.incarnation)
         living -= self._dropped
         if len(living) > 1 and not self._robbed:
@@ -325,13 +323,13 @@ class Quorums:
                 "P10", f"{me} confirms {record.incarnation} beside another one: {sorted(living)}"
             )
 
-    def _drop(self, machine: Site, state: State, message: Dropped) -> None:
+    def _drop(self, machine: Site, state: NodeState, message: Dropped) -> None:
         record = self._records.get(message.incarnation)
         # The birth may be confirmed and dropped in one step: then no record of it was ever durable.
         self._dropped.add(message.incarnation)
         if record is None or len(record.members) == 1:
             return
-        me, internal = state.config.peer, record.birth.internal
+        me, internal = state.config.peer, record.creation.internal
         if message.incarnation in self._born:
             self._withdrawn_last(machine, state, record)
             self._drop_born(state, self._newest[message.incarnation])
@@ -344,16 +342,16 @@ class Quorums:
         if not any(_decide(peers, record) for peers in stored):
             raise Violation("P12", f"{me} drops {internal}, and no majority has stored that")
 
-    def _withdrawn_last(self, machine: Site, state: State, record: Record) -> None:
+    def _withdrawn_last(self, machine: Site, state: NodeState, record: Record) -> None:
         """If the rqlited of the member that sees to a drop is the last one to end, that member
         withdraws and drops the database in one step. It stores only the drop (F339)."""
         me, incarnation = state.config.peer, record.incarnation
-        if machine.running(record.birth.internal) is None and incarnation not in state.records:
+        if machine.running(record.creation.internal) is None and incarnation not in state.records:
             for begun, epoch, holder in self._drops:
                 if (begun, holder) == (incarnation, me):
                     self._withdrawn[incarnation, epoch].add(me)
 
-    def _drop_born(self, state: State, record: Record) -> None:
+    def _drop_born(self, state: NodeState, record: Record) -> None:
         """An operator drops a database. A majority of its members has withdrawn it before, or can
         never agree again (R8, F67). If a majority has withdrawn it without knowing the newest list
         of members, that list has never counted (P6)."""
@@ -367,18 +365,18 @@ class Quorums:
             incarnation == record.incarnation and _more_than_half(peers, members)
             for (incarnation, _, members), peers in self._withdrawn_from.items()
         )
-        if not agreed and not membership.beyond_agreement(state, record):
-            what = f"{record.birth.internal}, which only {withdrawn} of {record.peers} withdrew"
+        if not agreed and not known_nodes.beyond_agreement(state, record):
+            what = f"{record.creation.internal}, which only {withdrawn} of {record.peers} withdrew"
             raise Violation("R8", f"{state.config.peer} drops {what}")
 
-    def _withdraw(self, _machine: Site, state: State, message: Withdraw) -> None:
+    def _withdraw(self, _machine: Site, state: NodeState, message: PrepareDrop) -> None:
         """Check the first request of an epoch. It may be repeated after the node has learnt of
         another list of members, whose majority is a different one."""
         if (key := (message.incarnation, message.epoch, state.config.peer)) not in self._drops:
             self._behind(state, message.incarnation, message.epoch, "drops a database")
             self._drops.add(key)
 
-    def _write(self, _machine: Site, state: State, news: RecordNews) -> None:
+    def _write(self, _machine: Site, state: NodeState, news: RecordUpdate) -> None:
         """Check a record that this node wrote itself, when it is sent for the first time."""
         record, me = news.record, state.config.peer
         version, key = record.version, (record.incarnation, record.version)
@@ -396,41 +394,41 @@ class Quorums:
             if not _decide(given, record):
                 raise Violation(
                     "P12",
-                    f"{me} finishes {record.birth.internal}; only {sorted(given)} have stored that",
+                    f"{me} finishes {record.creation.internal}; only {sorted(given)} stored it",
                 )
         if record.phase == "hibernating":
             stopped = self._stopped[record.incarnation, version.epoch] | {me}
             if not _decide(stopped, record):
                 raise Violation(
                     "P33",
-                    f"{me} records a sleep of {record.birth.internal}; stopped have "
+                    f"{me} records a sleep of {record.creation.internal}; stopped have "
                     f"{sorted(stopped)}",
                 )
 
-    def _finish(self, state: State, record: Record) -> None:
+    def _finish(self, state: NodeState, record: Record) -> None:
         """A creation succeeds once a majority of the members has reported that the Raft
         configuration is the chosen one (P13)."""
-        hosted = state.hosted.get(record.incarnation)
+        replica = state.replicas.get(record.incarnation)
         ready = set(self._complete[record.incarnation])
-        if hosted is not None and hosted.complete:
+        if replica is not None and replica.complete:
             ready.add(state.config.peer)
         if record.phase == "active" and not _decide(ready, record):
-            what = f"{record.birth.internal}, of which only {sorted(ready)} saw all voters"
+            what = f"{record.creation.internal}, of which only {sorted(ready)} saw all voters"
             raise Violation("P13", f"{state.config.peer} acknowledges {what}")
 
     # What a step does.
 
-    def stops(self, state: State, hosted: Hosted) -> None:
+    def stops(self, state: NodeState, replica: Replica) -> None:
         """A member stops only for a sleep that it voted for or that is recorded, and only if it has
         promised no newer epoch (P32, P33)."""
-        me, epoch, version = state.config.peer, hosted.stopping, hosted.record.version
-        self._obeyed[me, state.store, hosted.incarnation] = epoch
-        recorded = hosted.record.phase == "hibernating" and version.epoch == epoch
-        voted = hosted.promise.holder == me or me in self._votes[hosted.incarnation, epoch]
-        if hosted.promise.epoch > epoch or not (recorded or voted):
-            what = f"{hosted.internal} for a sleep of epoch {epoch}"
+        me, epoch, version = state.config.peer, replica.stopping, replica.record.version
+        self._obeyed[me, state.store, replica.incarnation] = epoch
+        recorded = replica.record.phase == "hibernating" and version.epoch == epoch
+        voted = replica.promise.holder == me or me in self._votes[replica.incarnation, epoch]
+        if replica.promise.epoch > epoch or not (recorded or voted):
+            what = f"{replica.internal} for a sleep of epoch {epoch}"
             raise Violation(
-                "P32", f"{me} stops {what}, has promised {hosted.promise.epoch}; voted: {voted}"
+                "P32", f"{me} stops {what}, has promised {replica.promise.epoch}; voted: {voted}"
             )
 
     def starts(self, peer: str, store: str, start: Start, promised: int) -> None:

@@ -10,7 +10,7 @@ from typing import Final
 
 from protocol.cluster import digest
 from protocol.limits import SECOND
-from protocol.state import State
+from protocol.state.node import NodeState
 from protocol.wire.records import enough
 from sim.world.machine import Machine
 from sim.world.world import World
@@ -47,20 +47,20 @@ def uncalled(world: World) -> set[tuple[str, str]]:
     found: set[tuple[str, str]] = set()
     states = _states(list(world.machines.values()))
     for state in states:
-        for incarnation, hosted in state.hosted.items():
-            if (hosted.state, hosted.process) != ("waking", "starting") or hosted.needs_copy:
+        for incarnation, replica in state.replicas.items():
+            if (replica.state, replica.process) != ("waking", "starting") or replica.needs_copy:
                 continue
             sleepers = [one.config.peer for one in states if _sleeps_well(one, incarnation)]
-            if sleepers and enough([state.config.peer, *sleepers], hosted.record):
-                found.add((state.config.peer, hosted.record.birth.internal))
+            if sleepers and enough([state.config.peer, *sleepers], replica.record):
+                found.add((state.config.peer, replica.record.creation.internal))
     return found
 
 
-def _sleeps_well(state: State, incarnation: str) -> bool:
-    hosted = state.hosted.get(incarnation)
-    if hosted is None or hosted.needs_copy or state.listening:
+def _sleeps_well(state: NodeState, incarnation: str) -> bool:
+    replica = state.replicas.get(incarnation)
+    if replica is None or replica.needs_copy or state.syncing:
         return False
-    return (hosted.state, hosted.process) == ("hibernating", "none")
+    return (replica.state, replica.process) == ("hibernating", "none")
 
 
 def quiet(world: World) -> bool:
@@ -75,27 +75,27 @@ def quiet(world: World) -> bool:
     ):
         return False
     for machine in machines:
-        hosted = machine.node.engine.state.hosted if machine.node is not None else {}
-        found = [machine.disk.directory(one) for one in hosted]
+        replica = machine.node.engine.state.replicas if machine.node is not None else {}
+        found = [machine.disk.directory(one) for one in replica]
         if any(one is None or one.marker is None or not one.complete for one in found):
             return False
         if not machine.disk.synced():  # what it has decided is not told yet
             return False
-    hosted = [one for state in _states(list(machines)) for one in state.hosted.values()]
+    replica = [one for state in _states(list(machines)) for one in state.replicas.values()]
     left = any(
-        one.closing or one.following or one.moved_from or one.lost or one.joining for one in hosted
+        one.closing or one.following or one.moved_from or one.lost or one.joining for one in replica
     )
     return settled(world) and not left and not _moving(_states(list(machines)))
 
 
-def _moving(states: list[State]) -> bool:
+def _moving(states: list[NodeState]) -> bool:
     """Whether a node that is taken out of service still has a database that could move (R68)."""
-    staying = sum(not state.draining for state in states)
+    staying = sum(not state.decommissioning for state in states)
     return any(
-        min(len(hosted.record.joined), hosted.record.wanted) <= staying
+        min(len(replica.record.joined), replica.record.wanted) <= staying
         for state in states
-        if state.draining
-        for hosted in state.hosted.values()
+        if state.decommissioning
+        for replica in state.replicas.values()
     )
 
 
@@ -104,7 +104,7 @@ def present(cluster: list[Machine]) -> list[Machine]:
     return [machine for machine in cluster if not machine.halted]
 
 
-def _states(cluster: list[Machine]) -> list[State]:
+def _states(cluster: list[Machine]) -> list[NodeState]:
     nodes = [machine.node for machine in cluster]
     return [
         node.engine.state
@@ -136,28 +136,28 @@ def _led(machine: Machine) -> bool:
     return all(one.group is not None and one.group.leader_of(one) is not None for one in running)
 
 
-def _hears_all(state: State, now: int, names: frozenset[str]) -> bool:
+def _hears_all(state: NodeState, now: int, names: frozenset[str]) -> bool:
     """Whether each other node was heard within its interval, and reported that it is done listening
     and hears everybody. When a newer heartbeat was overtaken by an older one, the next one
     counts."""
-    if state.listening:
+    if state.syncing:
         return False
     fresh = now - state.config.health_interval - LATE
     for name in names:
         if name != state.config.peer:
             view = state.peers.get(name)
-            if view is None or view.last_heard < fresh or view.listening or not names <= view.heard:
+            if view is None or view.last_seen < fresh or view.syncing or not names <= view.heard:
                 return False
     return True
 
 
-def _calm(state: State) -> bool:
+def _calm(state: NodeState) -> bool:
     if state.creations or state.pending or state.leases or state.seeking:
         return False
     return all(
-        hosted.state in CALM
-        and hosted.process == ("none" if hosted.state == "hibernating" else "ready")
-        and hosted.round is None
-        and hosted.sleep is None
-        for hosted in state.hosted.values()
+        replica.state in CALM
+        and replica.process == ("none" if replica.state == "hibernating" else "ready")
+        and replica.round is None
+        and replica.sleep is None
+        for replica in state.replicas.values()
     )

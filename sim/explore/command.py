@@ -13,11 +13,11 @@ from typing import Final
 
 from attrs import fields, frozen
 
+from sim.ablations import table as safeguards
 from sim.explore.search import Found, search
 from sim.explore.stories import STORIES, Story
 from sim.explore.tale import narration
 from sim.explore.world import Bounds, State, World
-from sim.safeguards import table as safeguards
 
 Say = Callable[[str], None]
 STATES: Final = 40_000
@@ -47,11 +47,11 @@ def chosen(names: Sequence[str], laws: Sequence[str]) -> tuple[Story, ...]:
     for name in names:
         if name not in known:
             raise Unknown(f"no story {name!r}: there are {', '.join(known)}")
-    for law in laws:
-        if not safeguards.of(law):
-            there = dict.fromkeys(one.law for one in safeguards.SAFEGUARDS)
+    for invariant in laws:
+        if not safeguards.of(invariant):
+            there = dict.fromkeys(one.invariant for one in safeguards.ABLATIONS)
             raise Unknown(
-                f"no safeguard of {law!r} can be switched off: there are those of "
+                f"no safeguard of {invariant!r} can be switched off: there are those of "
                 f"{', '.join(there)}"
             )
     if names:
@@ -68,8 +68,8 @@ def explore(
 ) -> tuple[bool, list[str]]:
     """Search one story. Returns whether a law was broken, and the lines of the report."""
     lines = [f"{story.name}: {story.title}"]
-    gone = [one for law in laws for one in safeguards.of(law)]
-    lines += [f"  without {safeguard}" for safeguard in gone]
+    gone = [one for invariant in laws for one in safeguards.of(invariant)]
+    lines += [f"  without {ablation}" for ablation in gone]
     with safeguards.without(*gone):
         for one in searches(story, depth, states, say):
             lines.append(f"  {_bounds(one.bounds)}: {_covered(one.found, depth)}")

@@ -26,12 +26,12 @@ import attrs
 
 from protocol import effects as fx
 from protocol import inputs as ip
-from protocol.clocks import Context
 from protocol.node import Config, Node
-from protocol.state import State
+from protocol.state.clocks import Context
+from protocol.state.node import NodeState
 from protocol.timers import Timers
 from protocol.wire.messages import Message
-from sim.explore import laws
+from sim.explore import invariants
 from sim.violation import Violation
 
 TIMES: Final = frozenset(
@@ -40,7 +40,7 @@ TIMES: Final = frozenset(
         "last_used",
         "woken_at",
         "begun",
-        "last_heard",
+        "last_seen",
         "asked",
         "deadline",
         "set_aside_at",
@@ -95,7 +95,7 @@ class Step(NamedTuple):
     after: int
     sends: int
     actions: tuple[fx.Action, ...]
-    events: tuple[laws.Event, ...]
+    events: tuple[invariants.Event, ...]
     decisions: tuple[fx.Decision, ...]
     broken: Violation | None
 
@@ -190,16 +190,16 @@ class Lives:
             queue.append(ip.WorkerJoined(first.now, WORKER))
         sends = 0
         actions: list[fx.Action] = []
-        events: list[laws.Event] = []
+        events: list[invariants.Event] = []
         decisions: list[fx.Decision] = []
         broken: Violation | None = None
         while queue and broken is None:
             given = queue.pop(0)
-            before = laws.glance(engine.state)
+            before = invariants.glance(engine.state)
             effects = fx.NOTHING
             try:
                 effects = engine.step(given)
-                events += laws.watch(before, given, engine.state, effects)
+                events += invariants.watch(before, given, engine.state, effects)
             except AssertionError as error:
                 broken = Violation("invariant", f"an assertion of the engine fails: {error}")
             except Violation as violation:
@@ -228,10 +228,12 @@ class Lives:
         blob = pickle.dumps(engine.state, pickle.HIGHEST_PROTOCOL)
         deadline = engine.deadline
         soon = deadline if deadline is not None and deadline < now + NEVER // 2 else 0
-        doors = tuple(
-            sorted(hosted.incarnation for hosted in engine.state.hosted.values() if hosted.open)
+        gates = tuple(
+            sorted(
+                replica.incarnation for replica in engine.state.replicas.values() if replica.open
+            )
         )
-        return self._number(key, Life(blob, now, boots, rows, soon, doors))
+        return self._number(key, Life(blob, now, boots, rows, soon, gates))
 
     def _number(self, key: Any, life: Life) -> int:
         number = self._numbers.get(key)
@@ -250,13 +252,13 @@ def at_once(node: int, action: fx.Action, now: int) -> ip.Input | None:
             return ip.PortsReserved(
                 now, ticket, http or 20_001 + node, raft or 40_001 + node, asked
             )
-        case fx.Door(incarnation=incarnation, generation=generation):
-            return ip.DoorAck(now, WORKER, incarnation, generation, 0)
+        case fx.Gate(incarnation=incarnation, generation=generation):
+            return ip.GateAck(now, WORKER, incarnation, generation, 0)
         case _:
             return None
 
 
-def canonical(state: State, now: int) -> Any:
+def canonical(state: NodeState, now: int) -> Any:
     """A hashable value. It is equal for two states of a node exactly when the engine cannot tell
     them apart."""
     tickets = {

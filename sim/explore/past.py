@@ -19,7 +19,7 @@ from typing import NamedTuple
 
 from protocol.wire.records import Attempt
 from sim.explore.group import AWAKE, NOTHING, Group
-from sim.explore.laws import Event
+from sim.explore.invariants import Event
 from sim.violation import Violation
 
 

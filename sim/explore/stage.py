@@ -143,11 +143,11 @@ class Stage:
                 self.settle(lost)
         raise AssertionError(f"{self.world.peers[node]} never comes to where the story begins")
 
-    def pause(self, node: int, hears: int) -> None:
-        """Pause a node for so long that it no longer hears any other, except ``hears``, whose
+    def pause(self, node: int, is_live: int) -> None:
+        """Pause a node for so long that it no longer hears any other, except ``is_live``, whose
         heartbeat it finds when it goes on. The others did not notice the pause."""
         self.drop()
-        self.meet(hears, node)
+        self.meet(is_live, node)
         mail, later = (
             self.world.lives.mail,
             self.world.lives.all[self.state.lives[node]].now + 4 * NEVER,
@@ -156,7 +156,7 @@ class Stage:
         self.drop()
         peer = self.world.peers[sender]
         self.state = self.world.given(
-            self.state, node, ("paused", hears), lambda _now: ip.Received(later, peer, beat)
+            self.state, node, ("paused", is_live), lambda _now: ip.Received(later, peer, beat)
         )
         self.drop(lambda _from, _to, message: isinstance(message, Heartbeat))
 

@@ -29,9 +29,9 @@ def narration(world: World, start: State, found: Found) -> Iterator[str]:
         finally:
             world.decisions = None
         for peer, decision in decisions:
-            law = f" ({decision.law})" if decision.law else ""
+            invariant = f" ({decision.invariant})" if decision.invariant else ""
             because = f": {decision.because}" if decision.because else ""
-            yield f"       {peer} — {decision.event}{because}{law}"
+            yield f"       {peer} — {decision.event}{because}{invariant}"
         if broken is not None:
             yield from (
                 f"     lost or late: {line}" for line in _messages(world, state.sent & ~start.sent)

@@ -350,7 +350,7 @@ class World:
                     group.leads(node),
                     group.counters[node],
                 )
-                given = ip.InstanceReady(0, incarnation, run, *facts)
+                given = ip.ProcessReady(0, incarnation, run, *facts)
             case "snapshot":
                 group = group.fold(node) if well else group
                 given = ip.Snapshotted(0, incarnation, run, well, group.applied[node])
@@ -362,11 +362,11 @@ class World:
             case "exit" if well:
                 group = group.end(node, True)
                 empty = group.rested[node] != NOTHING
-                given = ip.InstanceExited(0, incarnation, run, 0, "stopped", wal_empty=empty)
+                given = ip.ProcessExited(0, incarnation, run, 0, "stopped", wal_empty=empty)
             case _:
                 group = group.end(node, False)
                 cause = _FAILED[due.what]
-                given = ip.InstanceExited(0, incarnation, run, None, cause)
+                given = ip.ProcessExited(0, incarnation, run, None, cause)
         step = self.lives.step(node, state.lives[node], given, lambda now: evolve(given, now=now))
         return self._took(state, self._grouped(rest, group), node, step)
 
@@ -397,7 +397,7 @@ class World:
             state, rest = self._written(state, rest, node)
             return state._replace(rest=self.number(rest))
         step = self.lives.step(
-            node, state.lives[node], "ask", lambda now: ip.Ask(now, node + 1, APP, NAME)
+            node, state.lives[node], "ask", lambda now: ip.DatabaseRequest(now, node + 1, APP, NAME)
         )
         return self._took(state, rest, node, step)
 

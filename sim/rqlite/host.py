@@ -14,7 +14,7 @@ from typing import Any, Final, Literal
 from attrs import Factory, define, frozen
 
 from protocol.inputs import Cause
-from sim.processor import Processor
+from sim.cpu import Processor
 from sim.rqlite.disk import Disk
 from sim.schedule import Call, Schedule
 

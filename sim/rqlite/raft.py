@@ -112,7 +112,7 @@ class Group:
 
     # Who takes part.
 
-    def hears(self, one: Member, other: Member) -> bool:
+    def is_live(self, one: Member, other: Member) -> bool:
         """Whether ``other`` takes part, as far as ``one`` can see: it runs, is not paused, and
         listens at the address of the configuration."""
         if not other.alive or other.paused or self._address(other) != other.address:
@@ -128,7 +128,7 @@ class Group:
             self.voters,
             self.groups.cut,
             self.groups.linked,
-        )  # as :meth:`hears`, without a call for each member
+        )  # as :meth:`is_live`, without a call for each member
         heard = [
             one
             for one in self.running.values()
@@ -185,7 +185,7 @@ class Group:
         if leader is None or leader.paused or not self.groups.linked(leader.host, joiner.host):
             return False
         voters = {*self.voters, node_id} if joiner.start.votes else {*self.voters}
-        heard = {one.start.node_id for one in self.running.values() if self.hears(leader, one)}
+        heard = {one.start.node_id for one in self.running.values() if self.is_live(leader, one)}
         if 2 * len(voters & {*heard, node_id}) <= len(voters):
             return False
         if joiner.start.votes and node_id in self.copying:
@@ -228,7 +228,7 @@ class Group:
             heard = [
                 one
                 for one in self.running.values()
-                if one.start.node_id in left and self.hears(leader, one)
+                if one.start.node_id in left and self.is_live(leader, one)
             ]
             if 2 * len(heard) <= len(left):
                 return False
@@ -276,7 +276,7 @@ class Group:
         leader = self.leader
         if leader is None or self.running.get(member.start.node_id) is not member:
             return False
-        if not self.hears(member, leader) or (member.unreachable and member is not leader):
+        if not self.is_live(member, leader) or (member.unreachable and member is not leader):
             return False
         self._catch_up(member)
         member.follow()
@@ -312,7 +312,7 @@ class Group:
         if self.running.get(member.start.node_id) is not member or not member.candidate:
             return
         votes = self.voters.get(member.start.node_id) == member.address
-        reached = [one for one in self.running.values() if votes and self.hears(member, one)]
+        reached = [one for one in self.running.values() if votes and self.is_live(member, one)]
         electors = [
             one
             for one in reached
@@ -336,10 +336,10 @@ class Group:
         member.log_leader("")
         member.candidate = True
         votes = self.voters.get(member.start.node_id) == member.address
-        electors = self.quorum(member) if votes and self.hears(member, member) else []
-        if leader is not None and self.hears(leader, leader):
+        electors = self.quorum(member) if votes and self.is_live(member, member) else []
+        if leader is not None and self.is_live(leader, leader):
             electors = [
-                one for one in electors if not self.hears(one, leader)
+                one for one in electors if not self.is_live(one, leader)
             ]  # members that reach the leader do not vote
         if 2 * len(electors) > len(self.voters):
             self._elect(max((member, *electors), key=_log_length), electors)
@@ -411,7 +411,7 @@ class Group:
         leader = self.leader
         if leader is not None and not leader.paused:
             for member in self.running.values():
-                if self.hears(leader, member):
+                if self.is_live(leader, member):
                     self._catch_up(member)
 
     def _catch_up(self, member: Member) -> None:

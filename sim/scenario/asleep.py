@@ -12,8 +12,8 @@ from typing import Any, Final
 from protocol.effects import Write
 from protocol.ids import Dot, incarnation_id
 from protocol.wire import codec
-from protocol.wire.records import Attempt, Birth, Member, Record, Stamp, Version
-from protocol.wire.rows import EpochPromise, Instance, Seen
+from protocol.wire.records import Attempt, Creation, Member, Record, Stamp, Version
+from protocol.wire.rows import EpochPromise, ReplicaPorts, Seen
 from sim.rqlite.raft import Group
 from sim.world.machine import Machine
 from sim.world.world import World
@@ -35,7 +35,7 @@ def put(world: World, cluster: list[Machine], count: int) -> None:
     for number in range(count):
         hosts = [cluster[(number + place) % len(cluster)] for place in range(replicas)]
         record = _record(number, hosts)
-        world.client(hosts[0], APP, record.birth.name)
+        world.client(hosts[0], APP, record.creation.name)
         for machine in cluster:
             _write(machine, f"record/{record.incarnation}", record)
         _store_copies(world, hosts, record)
@@ -47,8 +47,8 @@ def _record(number: int, hosts: list[Machine]) -> Record:
     members = tuple(Member(one.peer, one.name, _raft_port(one, number)) for one in hosts)
     incarnation = incarnation_id(Dot(STORE, number + 1), "0" * 8)
     attempt = Attempt(1, hosts[0].peer)
-    birth = Birth(incarnation, APP, f"d{number}", len(hosts), hosts[0].peer, members, attempt)
-    return Record(birth, Version(0, SLEPT, 0, STORE), "hibernating", members, Stamp(0, 0, 0))
+    creation = Creation(incarnation, APP, f"d{number}", len(hosts), hosts[0].peer, members, attempt)
+    return Record(creation, Version(0, SLEPT, 0, STORE), "hibernating", members, Stamp(0, 0, 0))
 
 
 def _raft_port(machine: Machine, number: int) -> int:
@@ -58,12 +58,14 @@ def _raft_port(machine: Machine, number: int) -> int:
 
 
 def _store_copies(world: World, hosts: list[Machine], record: Record) -> None:
-    incarnation, internal = record.incarnation, record.birth.internal
+    incarnation, internal = record.incarnation, record.creation.internal
     group = Group(world.groups, len(world.groups.all), index=LOGGED)
     world.groups.all.append(group)
     for machine, member in zip(hosts, record.members, strict=True):
         _write(machine, f"promise/{incarnation}", EpochPromise(incarnation, SLEPT, ""))
-        _write(machine, f"instance/{incarnation}", Instance(incarnation, internal, 0, member.raft))
+        _write(
+            machine, f"instance/{incarnation}", ReplicaPorts(incarnation, internal, 0, member.raft)
+        )
         node_id = member.node_id(incarnation)
         group.voters[node_id] = member.address
         directory = machine.disk.make(internal, incarnation)

@@ -13,7 +13,7 @@ from typing import Any, Final, cast
 from protocol.ids import DatabaseName
 from protocol.inputs import (
     CreateKey,
-    Drain,
+    Decommission,
     DropDatabase,
     Retire,
     RevokeKey,
@@ -289,7 +289,7 @@ class Faults:
         self._tell(machine, fault, f"the disk is full for {duration(fault.lasts)}")
         machine.disk.full = True
         self._after(
-            int(machine.streams["node"].random() * timings.BOUNDS_LOOK), machine.look_at_the_disk
+            int(machine.streams["node"].random() * timings.BOUNDS_POLL), machine.look_at_the_disk
         )
 
         def over() -> None:
@@ -370,7 +370,7 @@ class Faults:
     def drain(self, machine: Machine, fault: Fault) -> None:
         begin, peer = fault.verb == "drain", fault.source or machine.name
         wants = f"takes {peer} out of service" if begin else f"wants {peer} to stay"
-        self._order(machine, fault, wants, Drain, peer, begin)
+        self._order(machine, fault, wants, Decommission, peer, begin)
 
     def resize(self, machine: Machine, fault: Fault) -> None:
         """An operator wants another number of replicas of a database that this node knows."""

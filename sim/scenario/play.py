@@ -14,8 +14,8 @@ from typing import Final, Literal
 
 from attrs import define, evolve, field
 
-from protocol.chart import CHARTS
-from protocol.cluster import suspicion
+from protocol.charts.lifecycle import CHARTS
+from protocol.cluster import liveness
 from protocol.limits import (
     DRAIN_WINDOW,
     HEALTH_MISSES,
@@ -346,7 +346,7 @@ def _able(world: World) -> None:
         unable = [
             peer
             for peer in state.known
-            if not suspicion.eligible(Turn(state, None, machine.clock()), peer)
+            if not liveness.eligible(Turn(state, None, machine.clock()), peer)
         ]
         if unable:
             raise Violation("F75", f"{machine.name} waits for nobody of {unable}, whom all hear")
@@ -390,8 +390,8 @@ def _no_strays(world: World, cluster: list[Machine], asked: set[str]) -> None:
     """A database that was awake after the faults has no voter that its record does not name (P52).
     Such a voter counts in every majority, and never votes."""
     for machine in rest.present(cluster):
-        hosted = machine.node.engine.state.hosted if machine.node is not None else {}
-        for one in hosted.values():
+        replica = machine.node.engine.state.replicas if machine.node is not None else {}
+        for one in replica.values():
             directory = machine.disk.directory(one.incarnation)
             group = None if directory is None else world.groups.of(directory)
             if group is None or one.internal not in asked or one.record.phase != "hibernating":

@@ -52,10 +52,10 @@ def line(entry: StoryLine, count: int = 1, node_width: int = 0, database_width: 
     """One line of the story."""
     mark = "⚡ " if entry.kind == "fault" else ""
     because = f" — {entry.because}" if entry.because else ""
-    law = f" [{entry.law}]" if entry.law else ""
+    invariant = f" [{entry.invariant}]" if entry.invariant else ""
     return (
         f"{entry.at / 1e6:9.3f}s  {entry.node:{node_width}}  "
-        f"{entry.database:{database_width}}  {mark}{event(entry, count)}{because}{law}"
+        f"{entry.database:{database_width}}  {mark}{event(entry, count)}{because}{invariant}"
     )
 
 
@@ -75,7 +75,7 @@ def lines(outcome: Outcome) -> Iterator[str]:
         yield f"stopped at {outcome.now / 1e6:.3f} s, as asked: nothing is judged"
     else:
         yield from (f"  {finding}" for finding in outcome.findings)
-        law = "no law was broken; every database answered and slept again after the faults"
-        yield f"  ✗ {outcome.broken}" if outcome.broken else f"  ✓ {law}"
+        invariant = "no law was broken; every database answered and slept again after the faults"
+        yield f"  ✗ {outcome.broken}" if outcome.broken else f"  ✓ {invariant}"
         yield f"verdict: {'held' if outcome.held else 'FAILED'}"
     yield f"digest:  {outcome.digest}  ({outcome.events} events)"

@@ -12,9 +12,9 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
-from sim.safeguards.table import SAFEGUARDS, Safeguard
+from sim.ablations.table import ABLATIONS, Ablation
 from sim.search import catch, workers
-from sim.search.catch import Ablation
+from sim.search.catch import AblationResult
 from sim.search.workers import Verdict
 
 SEEDS: Final = 200
@@ -56,7 +56,7 @@ class Unknown(ValueError):
 def run(given: argparse.Namespace, say: Say) -> bool:
     """Run the command. Returns whether all chosen safeguards were noticed. Raises Unknown."""
     chosen = tuple(
-        safeguard for safeguard in SAFEGUARDS if given.only.lower() in str(safeguard).lower()
+        ablation for ablation in ABLATIONS if given.only.lower() in str(ablation).lower()
     )
     if not chosen:
         raise Unknown(
@@ -72,7 +72,7 @@ def run(given: argparse.Namespace, say: Say) -> bool:
 
 
 def ablate(
-    chosen: tuple[Safeguard, ...], seeds: int, jobs: int, say: Say = lambda _text: None
+    chosen: tuple[Ablation, ...], seeds: int, jobs: int, say: Say = lambda _text: None
 ) -> list[Verdict]:
     """Switch each of them off in turn, in ``jobs`` processes. Returns the verdicts in the order of
     the table."""
@@ -89,31 +89,31 @@ def ablate(
     return done
 
 
-def _judge(number: int, chosen: tuple[Safeguard, ...], seeds: int) -> Verdict:
+def _judge(number: int, chosen: tuple[Ablation, ...], seeds: int) -> Verdict:
     return catch.caught(number, chosen[number], seeds)
 
 
 def _caught(verdict: Verdict) -> bool:
     """Whether something noticed. It is False when the process of the search died or the search
     itself failed, because that says nothing about the safeguard."""
-    return isinstance(verdict, Ablation) and bool(verdict.why)
+    return isinstance(verdict, AblationResult) and bool(verdict.why)
 
 
-def _line(safeguard: Safeguard, verdict: Verdict) -> str:
-    if not isinstance(verdict, Ablation):
-        return f"{safeguard}\n    {verdict.why}"
+def _line(ablation: Ablation, verdict: Verdict) -> str:
+    if not isinstance(verdict, AblationResult):
+        return f"{ablation}\n    {verdict.why}"
     twice = (
-        f", and kept twice: “{safeguard.twin.off}” was off too"
-        if safeguard.twin and verdict.why
+        f", and kept twice: “{ablation.twin.off}” was off too"
+        if ablation.twin and verdict.why
         else ""
     )
     noticed = f"{twice}: {verdict.why}" if verdict.why else ""
-    return f"{safeguard}\n    {verdict.by}{noticed} ({verdict.seconds:.1f} s)"
+    return f"{ablation}\n    {verdict.by}{noticed} ({verdict.seconds:.1f} s)"
 
 
 def _summary(done: list[Verdict]) -> str:
-    ways = [one.how for one in done if isinstance(one, Ablation) and one.why]
-    seconds = sum(one.seconds for one in done if isinstance(one, Ablation))
+    ways = [one.how for one in done if isinstance(one, AblationResult) and one.why]
+    seconds = sum(one.seconds for one in done if isinstance(one, AblationResult))
     return (
         f"{len(done)} safeguards, {len(ways)} caught: {ways.count('scenario')} by a "
         f"scenario, {ways.count('story')} by the explorer, "
@@ -122,14 +122,14 @@ def _summary(done: list[Verdict]) -> str:
     )
 
 
-def _as_json(safeguard: Safeguard, verdict: Verdict) -> dict[str, object]:
+def _as_json(ablation: Ablation, verdict: Verdict) -> dict[str, object]:
     document: dict[str, object] = {
-        "law": safeguard.law,
-        "off": safeguard.off,
+        "law": ablation.invariant,
+        "off": ablation.off,
         "caught": _caught(verdict),
         "noticed": verdict.why,
     }
-    if isinstance(verdict, Ablation):
+    if isinstance(verdict, AblationResult):
         document |= {
             "how": verdict.how,
             "name": verdict.name,

@@ -18,9 +18,9 @@ from typing import Final
 
 from attrs import frozen
 
+from sim.ablations.table import Ablation, without
 from sim.explore import command
 from sim.explore.stories import STORIES
-from sim.safeguards.table import Safeguard, without
 from sim.scenario import loader
 from sim.scenario.play import play
 from sim.search import fuzz
@@ -31,7 +31,7 @@ SWITCHES: Final = "switches.py"
 
 
 @frozen(kw_only=True)
-class Ablation(Verdict):
+class AblationResult(Verdict):
     """What noticed that one safeguard was off. ``seed`` is its number in the table. ``why`` is the
     law or the check that noticed, or empty. ``how`` is scenario, story or seeds, ``name`` is which
     one, and ``count`` is the number of states or seeds that it took."""
@@ -59,35 +59,35 @@ class Unsound(ValueError):
     breaks more than it should take away."""
 
 
-def caught(number: int, safeguard: Safeguard, seeds: int) -> Ablation:
+def caught(number: int, ablation: Ablation, seeds: int) -> AblationResult:
     """Switch one safeguard off until something notices, with at most ``seeds`` seeds. Raises
     Unsound and loader.ScenarioError."""
     begun = process_time()
-    for how, name, count, why in _tries(safeguard, seeds):
+    for how, name, count, why in _tries(ablation, seeds):
         if f"[{SWITCHES}:" in why:
             raise Unsound(f"the switch itself fails, in {how} {name}: {why}")
         if why:
-            return Ablation(
+            return AblationResult(
                 number, why, how=how, name=name, count=count, seconds=process_time() - begun
             )
-    return Ablation(number, seconds=process_time() - begun)
+    return AblationResult(number, seconds=process_time() - begun)
 
 
-def _tries(safeguard: Safeguard, seeds: int) -> Iterator[tuple[str, str, int, str]]:
-    for name in safeguard.scenarios:
+def _tries(ablation: Ablation, seeds: int) -> Iterator[tuple[str, str, int, str]]:
+    for name in ablation.scenarios:
         _must_hold(name)
-        if safeguard.twin is not None:
-            with safeguard.twin.switch():
-                _must_hold(name, safeguard.twin.off)
-        with without(safeguard), safeguard.twin.switch() if safeguard.twin else nullcontext():
+        if ablation.twin is not None:
+            with ablation.twin.switch():
+                _must_hold(name, ablation.twin.off)
+        with without(ablation), ablation.twin.switch() if ablation.twin else nullcontext():
             why = play(loader.load(loader.find(name))).failure
         yield "scenario", name, 1, why
-    if safeguard.twin is not None:
+    if ablation.twin is not None:
         return  # nothing else has to notice that one of the two is off
     for story in STORIES:
-        if safeguard.law in story.laws:
+        if ablation.invariant in story.laws:
             states, why = 0, ""
-            with without(safeguard):
+            with without(ablation):
                 for searched in command.searches(story):
                     states += searched.found.states
                     why = str(searched.found.violation or "")
@@ -95,7 +95,7 @@ def _tries(safeguard: Safeguard, seeds: int) -> Iterator[tuple[str, str, int, st
                         break
             yield "story", story.name, states, why
     for seed in range(1, seeds + 1):
-        with without(safeguard):
+        with without(ablation):
             why = play(fuzz.scenario(seed)).failure
         if why and play(fuzz.scenario(seed)).failure:
             why = ""  # it also fails with the safeguard on, so it says nothing

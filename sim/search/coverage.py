@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Final
 
 import protocol
-from protocol.chart import TABLE
+from protocol.charts.lifecycle import TABLE
 from protocol.inputs import Input
 from protocol.wire.messages import Message
 from sim.scenario.scenario import VERBS
@@ -45,9 +45,9 @@ def _decisions(file: Path) -> set[str]:
             and node.func.attr == "decide"
         ):
             continue
-        event, law = (_literal(node.args[i]) if i < len(node.args) else "" for i in (0, 3))
-        if event is not None and law is not None:
-            found.add(decision(event, law))
+        event, invariant = (_literal(node.args[i]) if i < len(node.args) else "" for i in (0, 3))
+        if event is not None and invariant is not None:
+            found.add(decision(event, invariant))
     return found
 
 

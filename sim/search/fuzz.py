@@ -15,11 +15,11 @@ from typing import Final
 
 from attrs import Factory, define
 
-from sim.families import (
+from sim.generators import (
     apart,
-    births,
     calm,
     cluster,
+    creations,
     drops,
     durability,
     generate,
@@ -42,7 +42,7 @@ SHOWN_EVERY: Final = 2.0
 """Seconds between two lines of progress."""
 
 
-FAMILIES: Final[dict[str, Callable[[int], Scenario]]] = {
+GENERATORS: Final[dict[str, Callable[[int], Scenario]]] = {
     "durability": durability.scenario,
     "members": members.scenario,
     "drops": drops.scenario,
@@ -56,9 +56,9 @@ FAMILIES: Final[dict[str, Callable[[int], Scenario]]] = {
 }
 """Each family reaches situations that the others do not, with as many nodes as it needs. ``make
 seeds`` plays a share of each."""
-SIZED: Final = ("mixed", "cluster", "births")
+SIZED: Final = ("mixed", "cluster", "creations")
 """Profiles for which the command can choose the number of nodes."""
-PROFILES: Final = ("one", *SIZED, *FAMILIES)
+PROFILES: Final = ("one", *SIZED, *GENERATORS)
 
 
 def scenario(
@@ -66,16 +66,16 @@ def scenario(
 ) -> Scenario:
     """The scenario of this seed. ``nodes`` and ``kinds`` (which faults a cluster suffers) replace
     what the seed would choose. *mixed*: of each four seeds one has a single node, two have several
-    nodes with fast heartbeats, and one is a cluster as it is shipped. *births*:
-    :mod:`sim.families.births`."""
+    nodes with fast heartbeats, and one is a cluster as it is shipped. *creations*:
+    :mod:`sim.generators.creations`."""
     if profile == "one" or (profile == "mixed" and seed % 4 == 0):
         return generate.scenario(seed)
     if profile == "mixed" and seed % 4 != 3:
         return generate.together(seed, nodes)
-    if profile in FAMILIES:
-        return FAMILIES[profile](seed)
-    if profile == "births":
-        return births.scenario(seed, nodes)
+    if profile in GENERATORS:
+        return GENERATORS[profile](seed)
+    if profile == "creations":
+        return creations.scenario(seed, nodes)
     return cluster.scenario(seed, nodes, kinds)
 
 

@@ -32,8 +32,8 @@ def kind_of(outcome: Outcome) -> str:
     """What failed, without the facts of the case: a law, an exception, or an expectation's text.
     Empty when the scenario held."""
     if outcome.broken:
-        law, _, what = outcome.broken.partition(":")
-        return " ".join([law, *(end for end in ENDS if end in what)])
+        invariant, _, what = outcome.broken.partition(":")
+        return " ".join([invariant, *(end for end in ENDS if end in what)])
     return next((finding.text for finding in outcome.findings if not finding.held), "")
 
 

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from protocol import recording
-from protocol.recording import RecordingError, Segment
+from protocol.report import recording
+from protocol.report.recording import RecordingError, Segment
 from sim import replay
 from sim.timeline.story import Row, Story
 
@@ -53,9 +53,9 @@ def _take(story: Story, segment: Segment, name: str, newest: dict[str, str]) -> 
         spans.append([header.wall, header.wall])
         if state.store:
             story.add(Row(header.wall, node, "boot", "its recording begins"))
-        for hosted in state.hosted.values():
-            if hosted.process not in ("none", "reserving") and hosted.held is None:
-                story.add(Row(header.wall, node, "start", "rqlited runs", hosted.internal))
+        for replica in state.replicas.values():
+            if replica.process not in ("none", "reserving") and replica.held is None:
+                story.add(Row(header.wall, node, "start", "rqlited runs", replica.internal))
     newest[node] = name
     for step in segment.steps():
         at = spans[-1][1] = step.input.now - header.clock + header.wall

@@ -33,7 +33,7 @@ class Row:
     event: str
     database: str = ""
     because: str = ""
-    law: str = ""
+    invariant: str = ""
     fields: dict[str, Any] = Factory(dict[str, Any])
     to: dict[str, int | str] = Factory(dict[str, int | str])
     """For a message: receiver → how many µs it took, or ``lost``, or ``unknown``."""
@@ -72,16 +72,16 @@ class Story:
                 self.spans.setdefault(given.sender, [])
                 self._arrows.arrived(at, given.sender, given.message, node)
                 self.database(given.message)
-            case inputs.InstanceExited():
+            case inputs.ProcessExited():
                 because = ": ".join(filter(None, (given.cause, given.detail)))
                 self.add(Row(at, node, "exit", "rqlited has ended", self.database(given), because))
-            case inputs.Ask():
+            case inputs.DatabaseRequest():
                 self.database(given)
             case _:
                 pass
         self._last[node] = at
         for one in wanted.decisions:
-            told = one.event, one.database, one.because, one.law, dict(one.fields)
+            told = one.event, one.database, one.because, one.invariant, dict(one.fields)
             self.add(Row(at, node, "decision", *told))
         for action in wanted.actions:
             if isinstance(action, Start):

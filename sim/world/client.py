@@ -119,7 +119,7 @@ class Client:
     def _connect(self, query: Query) -> None:
         workers = self.gateway.accepting
         if not workers:
-            if query.begun + timings.CLIENT_PATIENCE < self._schedule.now:
+            if query.begun + timings.CLIENT_TIMEOUT < self._schedule.now:
                 self._go_on()
             if self._schedule.now + timings.CLIENT_RETRY > query.begun + timings.QUERY_TIMEOUT:
                 query.end("timeout", "no gateway listens", NO_ROWS, 0)

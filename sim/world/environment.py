@@ -34,7 +34,7 @@ class StoryLine:
     database: str
     event: str
     because: str = ""
-    law: str = ""
+    invariant: str = ""
     kind: Literal["decision", "fault", "client"] = "decision"
     fields: tuple[tuple[str, str | int | float], ...] = ()
 
@@ -67,7 +67,7 @@ class Environment:
         if self.on_decision is not None:
             self.on_decision(node, decision)
         if self.paths is not None:
-            self.paths[names.decision(decision.event, decision.law)] += 1
+            self.paths[names.decision(decision.event, decision.invariant)] += 1
         if self._telling:
             entry = StoryLine(
                 self.schedule.now,
@@ -75,7 +75,7 @@ class Environment:
                 decision.database,
                 decision.event,
                 decision.because,
-                decision.law,
+                decision.invariant,
                 fields=decision.fields,
             )
             self.story.append(entry)

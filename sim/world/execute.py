@@ -153,7 +153,7 @@ class Executor:
         rqlited.directory.retained = None
         self._schedule.after(LOOK, self._shorten, rqlited)
         self._feed(
-            inputs.InstanceReady,
+            inputs.ProcessReady,
             start.incarnation,
             start.run,
             rqlited.applied,
@@ -171,7 +171,7 @@ class Executor:
         if self.runs.get(start.incarnation, (0, None))[1] is rqlited:
             del self.runs[start.incarnation]
         empty = rqlited.directory.wal_empty
-        self._feed(inputs.InstanceExited, start.incarnation, start.run, code, cause, detail, empty)
+        self._feed(inputs.ProcessExited, start.incarnation, start.run, code, cause, detail, empty)
 
     def _run(self, incarnation: str, run: int) -> Rqlited | None:
         current, rqlited = self.runs.get(incarnation, (0, None))
@@ -321,8 +321,8 @@ class Executor:
         )
         self.machine.checks.stops(state, rqlited, inside)
         if action.kill_after:
-            hosted = state.hosted.get(action.incarnation)
-            rqlited.terminate(hosted.state if hosted is not None else "")
+            replica = state.replicas.get(action.incarnation)
+            rqlited.terminate(replica.state if replica is not None else "")
         self._schedule.after(action.kill_after, self._kill, rqlited)
 
     def _kill(self, rqlited: Rqlited) -> None:
@@ -339,14 +339,14 @@ class Executor:
 
     # The channel to the workers.
 
-    def door(self, action: effects.Door) -> None:
+    def gate(self, action: effects.Gate) -> None:
         if action.worker is not None:
             worker = self.workers.get(action.worker)
             if worker is not None:
-                worker.hear(worker.on_door, self._arrival(worker), action)
+                worker.hear(worker.on_gate, self._arrival(worker), action)
             return
         for worker in self.workers.values():
-            worker.hear(worker.on_door, self._arrival(worker), action)
+            worker.hear(worker.on_gate, self._arrival(worker), action)
 
     def forget(self, action: effects.Forget) -> None:
         for worker in self.workers.values():
@@ -438,7 +438,7 @@ CARRY_OUT: Final[dict[type, Callable[[Executor, Any], None]]] = {
     effects.Contents: Executor.contents,
     effects.Terminate: Executor.terminate,
     effects.Trash: Executor.trash,
-    effects.Door: Executor.door,
+    effects.Gate: Executor.gate,
     effects.Forget: Executor.forget,
     effects.Answer: Executor.answer,
     effects.Halt: Executor.halt,

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from protocol.chart import Chart
+from protocol.charts.lifecycle import Chart
 from protocol.inputs import DiskChanged
 from sim import timings
 from sim.rqlite.disk import Copy
@@ -214,5 +214,5 @@ class Machine(Site):
         if self.node is None or not self.node.alive or not self.node.booted:
             return "down"
         state = self.node.engine.state
-        living = [state.hosted.get(one) for one in state.by_name.get(internal, ())]
+        living = [state.replicas.get(one) for one in state.by_name.get(internal, ())]
         return next((one.state for one in living if one is not None), "absent")

@@ -1,6 +1,6 @@
 """Moments in a run of the protocol for which a fault or a client can wait.
 
-A moment is the name of an input (``InstanceReady``), of an effect (``Start``, or ``Write`` for a
+A moment is the name of an input (``ProcessReady``), of an effect (``Start``, or ``Write`` for a
 step's durable rows), or of a decision (``hibernated``). It never names a line of code, so a
 scenario stays true when the code changes. An effect's moment is just before it is carried out.
 """

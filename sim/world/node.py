@@ -16,7 +16,7 @@ from typing import Any, Final
 from attrs import evolve
 
 from protocol import inputs
-from protocol.chart import Chart
+from protocol.charts.lifecycle import Chart
 from protocol.effects import NOTHING, Effects
 from protocol.node import Node
 from sim import timings
@@ -31,9 +31,9 @@ ASLEEP_AFTER: Final = ("hibernated", "wake failed", "asleep after the others")
 """After these decisions a database may be asleep on this node."""
 NOTED: Final = frozenset(
     (
-        inputs.Ask,
+        inputs.DatabaseRequest,
         inputs.Retire,
-        inputs.Drain,
+        inputs.Decommission,
         inputs.SetPreference,
         inputs.DropDatabase,
         inputs.CreateKey,
@@ -100,7 +100,7 @@ class NodeProcess:
             self.hands.workers[worker.number] = worker
         else:
             asker = (
-                fields[0] >> 32 if kind is inputs.Ask else 0
+                fields[0] >> 32 if kind is inputs.DatabaseRequest else 0
             )  # 0 is an operator: no worker has this number
             self.hands.asks[fields[0]] = (asker, self._schedule.now)
         return True

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from collections import Counter
 
-from protocol.chart import Chart, Facts
+from protocol.charts.lifecycle import Chart, Facts
 from protocol.inputs import Input, Received
 
 
@@ -34,8 +34,8 @@ def transition(source: str, event: str, target: str) -> str:
     return f"transition {source} --{event}--> {target}"
 
 
-def decision(event: str, law: str) -> str:
-    return f"decision “{event}”" + (f" [{law}]" if law else "")
+def decision(event: str, invariant: str) -> str:
+    return f"decision “{event}”" + (f" [{invariant}]" if invariant else "")
 
 
 def fault(verb: str, target: str) -> str:

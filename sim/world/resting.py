@@ -62,7 +62,7 @@ class Resting:
         return same_seal(kept[0], copy.seal) and same_stamp(kept[1], directory)
 
 
-# Each of these is a safeguard that ``sim.safeguards.sealing`` switches off.
+# Each of these is a safeguard that ``sim.ablations.sealing`` switches off.
 
 
 def sync(directory: Directory) -> None:

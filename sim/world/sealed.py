@@ -66,13 +66,13 @@ class Copies:
             query.current = True
             return
         if query.cold:
-            self._schedule.after(timings.SEALED_PATIENCE, self._worker.do, self._unproven, query)
+            self._schedule.after(timings.SEALED_TIMEOUT, self._worker.do, self._unproven, query)
             self._later.setdefault(query.database, []).append(query)
             self._prove(query.database)
             return
         waiting = self._asking.setdefault(query.database, [])
         waiting.append(query)
-        self._schedule.after(timings.SEALED_PATIENCE, self._worker.do, self._unanswered, query)
+        self._schedule.after(timings.SEALED_TIMEOUT, self._worker.do, self._unanswered, query)
         if len(waiting) == 1:
             self._worker.tell_node(ReadSealed, self._worker.number, *query.database)
 

@@ -17,9 +17,9 @@ from protocol.ids import DatabaseName, InvalidName
 from protocol.inputs import Cause
 from protocol.limits import SECOND
 from protocol.node import Config, Node
-from protocol.state import State
+from protocol.state.node import NodeState
 from sim import timings
-from sim.processor import Processor
+from sim.cpu import Processor
 from sim.rqlite.disk import Disk
 from sim.rqlite.host import Host, Ports
 from sim.rqlite.rqlited import Rqlited
@@ -75,10 +75,10 @@ class Observer(Protocol):
     def durable(self, machine: Site, writes: tuple[Write, ...]) -> None:
         """These rows are durable now."""
 
-    def stepped(self, machine: Site, state: State, wanted: Effects) -> None:
+    def stepped(self, machine: Site, state: NodeState, wanted: Effects) -> None:
         """Its engine has taken a step."""
 
-    def slept(self, machine: Site, state: State, ports: Ports, internal: str) -> None:
+    def slept(self, machine: Site, state: NodeState, ports: Ports, internal: str) -> None:
         """Its engine has decided that a database sleeps, and all effects of that decision are
         carried out."""
 
@@ -89,7 +89,7 @@ class Observer(Protocol):
         connections to its sealed copy are still open; ``runs`` is true when the exit of its
         predecessor was not observed yet."""
 
-    def stops(self, state: State, rqlited: Rqlited, inside: int) -> None:
+    def stops(self, state: NodeState, rqlited: Rqlited, inside: int) -> None:
         """An rqlited is about to get SIGTERM, while ``inside`` queries are behind its doors."""
 
     def passes(self, rqlited: Rqlited, incarnation: str) -> None:

@@ -13,8 +13,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from protocol.effects import Door, Problem, Route, SealedCopy
-from protocol.inputs import Ask, DoorAck, LeaderSuspected, Used, WorkerJoined
+from protocol.effects import Gate, Problem, Route, SealedCopy
+from protocol.inputs import DatabaseRequest, GateAck, LeaderSuspected, Used, WorkerJoined
 from protocol.wire.records import ApiKey
 from sim import timings
 from sim.rqlite.member import NO_ROWS
@@ -38,7 +38,7 @@ _CLIENT_FROM: Final = timings.TO_GATEWAY[0]
 _CLIENT_SPAN: Final = timings.TO_GATEWAY[1] - timings.TO_GATEWAY[0]
 
 
-class Gate:
+class WorkerGate:
     """The door of one incarnation in one worker, and the queries behind it."""
 
     __slots__ = (
@@ -81,15 +81,15 @@ class Worker(Gateway):
         self._random = self._chance.random
         self._extended: dict[Database, int] = {}
         """Until then queries wait for a database whose start makes progress (F391)."""
-        self._gates: dict[str, Gate] = {}
-        self._named: dict[Database, Gate] = {}
+        self._gates: dict[str, WorkerGate] = {}
+        self._named: dict[Database, WorkerGate] = {}
         self._waiting: dict[Key, list[Query]] = {}
         self._asked: dict[int, Key] = {}
         self._asking: set[Key] = set()
         self._asked_members: dict[int, Database] = {}
         self._expires_at: int | None = None
         """When the one timer for the timeouts of all queries fires."""
-        self._inside: dict[Query, Gate] = {}
+        self._inside: dict[Query, WorkerGate] = {}
         self._questions = 0
         took = between(self._chance, timings.WORKER_UP)
         machine.host.after(self, took, took, self.do, self._join)
@@ -101,17 +101,19 @@ class Worker(Gateway):
 
     # Messages from the node.
 
-    def on_door(self, door: Door) -> None:
+    def on_gate(self, order: Gate) -> None:
         """Open or close a door as the node says, and acknowledge it. A newer generation has
         overtaken an older one, which is ignored."""
-        gate = self._gates.get(door.incarnation)
+        gate = self._gates.get(order.incarnation)
         if gate is None:
-            gate = self._gates[door.incarnation] = Gate(door.incarnation, (door.app, door.name))
-        if door.generation < gate.generation:
+            gate = self._gates[order.incarnation] = WorkerGate(
+                order.incarnation, (order.app, order.name)
+            )
+        if order.generation < gate.generation:
             return
-        gate.generation, gate.open, gate.http = door.generation, door.open, door.http
-        self.tell_node(DoorAck, self.number, gate.incarnation, gate.generation, gate.in_flight)
-        if door.open:
+        gate.generation, gate.open, gate.http = order.generation, order.open, order.http
+        self.tell_node(GateAck, self.number, gate.incarnation, gate.generation, gate.in_flight)
+        if gate.open:
             self._named[gate.database] = gate
             self._let_in(gate.database)
 
@@ -162,7 +164,7 @@ class Worker(Gateway):
         self.copies.learn(copy)
 
     def on_waking(self, database: Database) -> None:
-        self._extended[database] = self._schedule.now + timings.DOOR_TIMEOUT
+        self._extended[database] = self._schedule.now + timings.GATE_TIMEOUT
 
     # Queries.
 
@@ -192,7 +194,7 @@ class Worker(Gateway):
         key = (query.database, query.forwarded)
         self._waiting.setdefault(key, []).append(query)
         deadline = min(
-            query.begun + timings.QUERY_TIMEOUT, self._schedule.now + timings.DOOR_TIMEOUT
+            query.begun + timings.QUERY_TIMEOUT, self._schedule.now + timings.GATE_TIMEOUT
         )
         self._schedule.at(deadline, self.do, self._waited, query)
         if key not in self._asking:
@@ -202,12 +204,12 @@ class Worker(Gateway):
         request = self._next_request()
         self._asked[request] = key
         self._asking.add(key)
-        self.tell_node(Ask, request, *key[0], key[1])
+        self.tell_node(DatabaseRequest, request, *key[0], key[1])
 
     def ask_members(self, database: Database) -> None:
         request = self._next_request()
         self._asked_members[request] = database
-        self.tell_node(Ask, request, *database, False, True)
+        self.tell_node(DatabaseRequest, request, *database, False, True)
 
     def _next_request(self) -> int:
         self._questions += 1
@@ -229,7 +231,7 @@ class Worker(Gateway):
                 for query in self._waiting.pop(key, ()):
                     self._enter(gate, query)
 
-    def _enter(self, gate: Gate, query: Query) -> None:
+    def _enter(self, gate: WorkerGate, query: Query) -> None:
         gate.in_flight += 1
         gate.unreported += 1
         if not gate.reporting:
@@ -316,7 +318,7 @@ class Worker(Gateway):
         else:
             self.refuse(query, "timeout", "no connection")
 
-    def _suspect(self, gate: Gate, query: Query) -> None:
+    def _suspect(self, gate: WorkerGate, query: Query) -> None:
         """The local member could not run this query. Report it, if no other has answered yet."""
         now = self._schedule.now
         if self.alive and not self.paused and query.verdict is None:
@@ -328,7 +330,7 @@ class Worker(Gateway):
         gate = self._inside.pop(query)
         gate.in_flight -= 1
         if gate.in_flight == 0 and not gate.open:
-            self.tell_node(DoorAck, self.number, gate.incarnation, gate.generation, 0)
+            self.tell_node(GateAck, self.number, gate.incarnation, gate.generation, 0)
             if (
                 self._named.get(gate.database) is not gate
                 and self._gates.get(gate.incarnation) is gate
@@ -337,7 +339,7 @@ class Worker(Gateway):
         elif not gate.reporting and not gate.in_flight:
             self._report_soon(gate)
 
-    def _report_soon(self, gate: Gate) -> None:
+    def _report_soon(self, gate: WorkerGate) -> None:
         gate.reporting = True
         wait = gate.reported_at + timings.USED_EVERY - self._schedule.now
         if wait <= 0:
@@ -345,7 +347,7 @@ class Worker(Gateway):
         else:
             self._schedule.after(wait, self.do, self._report, gate)
 
-    def _report(self, gate: Gate) -> None:
+    def _report(self, gate: WorkerGate) -> None:
         gate.reporting = False
         gate.reported_at = self._schedule.now
         self.tell_node(Used, self.number, gate.incarnation, gate.unreported, gate.in_flight)

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections import Counter
 from typing import Final, Protocol
 
-from protocol.chart import TABLE, Chart
+from protocol.charts.lifecycle import TABLE, Chart
 from protocol.limits import MILLISECOND
 from sim.world.answers import Answers
 from sim.world.client import Client

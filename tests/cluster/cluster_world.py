@@ -93,7 +93,7 @@ async def cluster(
             await start(number, **joining(nodes[0]))
         running = [node for node in nodes if node is not None]
         for one in running:
-            await one.until(hears(*(other for other in running if other is not one)))
+            await one.until(is_live(*(other for other in running if other is not one)))
         for joiner in running[1:]:
             await joiner.until(merged)
         for (
@@ -141,7 +141,7 @@ def shared_cluster(directory: Path, size: int = 3, **options: Any) -> Generator[
             serving.result()
 
 
-def hears(*others: World) -> Callable[[Line], bool]:
+def is_live(*others: World) -> Callable[[Line], bool]:
     """Whether the node has heard all of these; for one :meth:`World.until`."""
     left = {other.peer for other in others}
 

@@ -14,7 +14,7 @@ import trio
 
 from runtime.node.command import main
 from runtime.spawned_cluster import ask
-from tests.cluster.cluster_world import cluster, die, hears, joining, merged
+from tests.cluster.cluster_world import cluster, die, is_live, joining, merged
 from tests.node.node_world import World, event, inspected, until_one
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
@@ -117,7 +117,7 @@ async def test_F16_F34_the_first_node_loses_its_disk_right_after_a_birth_and_joi
         first.configure(**joining(*others))
         await first.start()
         assert first.peer != before
-        await first.until(hears(*others), since=since)
+        await first.until(is_live(*others), since=since)
         await first.until(merged, since=since)
         assert await first.rows("users", "SELECT n FROM t ORDER BY n") == [
             {"n": 7},

@@ -29,7 +29,7 @@ HIBERNATION = "600ms"
 RECOVERS_WITHIN = 40.0
 
 CREATE: dict[str, Seen] = {
-    "asked": outcome("Ask"),
+    "asked": outcome("DatabaseRequest"),
     "ports": action("ReservePorts"),
     "birth": event("birth confirmed"),
     "process": lambda line: (
@@ -38,25 +38,25 @@ CREATE: dict[str, Seen] = {
     "leader": lambda line: (
         line.get("event") == "rqlited" and "is now Leader" in line.get("line", "")
     ),
-    "ready": outcome("InstanceReady"),
+    "ready": outcome("ProcessReady"),
     "answered": action("Answer"),
 }
 SLEEP: dict[str, Seen] = {
     "idle": event("database idle"),
-    "closing": action("Door", open=False),
+    "closing": action("Gate", open=False),
     "seal": action("Probe", strong=True),
     "commit": event("falling asleep"),
     "snapshot": outcome("Snapshotted"),
     "terminate": action("Terminate"),
-    "exited": outcome("InstanceExited"),
+    "exited": outcome("ProcessExited"),
     "hibernated": event("hibernated"),
 }
 WAKE: dict[str, Seen] = {
-    "asked": outcome("Ask"),
+    "asked": outcome("DatabaseRequest"),
     "intent": event("wakeup request received"),
     "process": CREATE["process"],
     "leader": CREATE["leader"],
-    "ready": outcome("InstanceReady"),
+    "ready": outcome("ProcessReady"),
     "answered": action("Answer"),
 }
 

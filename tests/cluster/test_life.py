@@ -115,7 +115,7 @@ async def test_F3_F45_F51_three_clients_create_one_database_and_three_hundred_wa
 
 def door_closes(line: Line) -> bool:
     return (
-        line.get("event") == "action" and line.get("kind") == "Door" and line.get("open") is False
+        line.get("event") == "action" and line.get("kind") == "Gate" and line.get("open") is False
     )
 
 
@@ -125,7 +125,7 @@ MOMENTS: dict[str, Seen] = {
     "the commit": event("falling asleep"),
     "the snapshot": action("Snapshot"),
     "SIGTERM": action("Terminate"),
-    "the first exit": event("outcome", kind="InstanceExited"),
+    "the first exit": event("outcome", kind="ProcessExited"),
 }
 
 

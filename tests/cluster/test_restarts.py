@@ -14,7 +14,7 @@ import psutil
 import pytest
 import trio
 
-from tests.cluster.cluster_world import cluster, die, hears, merged, until_named, until_unheard
+from tests.cluster.cluster_world import cluster, die, is_live, merged, until_named, until_unheard
 from tests.node.node_world import World, event, until_asleep, until_one
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
@@ -51,7 +51,7 @@ async def test_F33_three_machines_lose_their_power_at_once_and_serve_all_that_wa
             for node in nodes:
                 nursery.start_soon(node.start)
         for node, seen in zip(nodes, since, strict=True):
-            await node.until(hears(*(other for other in nodes if other is not node)), since=seen)
+            await node.until(is_live(*(other for other in nodes if other is not node)), since=seen)
             await node.until(merged, since=seen)
             rows = [row["n"] for row in await node.rows("users", "SELECT n FROM t ORDER BY n")]
             assert rows[:20] == acknowledged[:20]

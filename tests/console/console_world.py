@@ -17,8 +17,8 @@ from prometheus_client.parser import text_string_to_metric_families
 from protocol.effects import Write
 from protocol.ids import Dot, incarnation_id
 from protocol.wire import codec
-from protocol.wire.records import Attempt, Birth, Member, Record, Stamp, Version
-from protocol.wire.rows import EpochPromise, Instance, Seen
+from protocol.wire.records import Attempt, Creation, Member, Record, Stamp, Version
+from protocol.wire.rows import EpochPromise, ReplicaPorts, Seen
 from runtime.machine.directories import Directories
 from runtime.node.store import Store
 from runtime.spawned_cluster import ask
@@ -78,12 +78,12 @@ async def add_sleepers(w: World, count: int) -> None:
     for number in range(count):
         key, raft = incarnation_id(Dot(born, number + 1), "0" * 8), 2000 + number
         members = (Member(w.peer, "127.0.0.1", raft),)
-        birth = Birth(key, "old", f"d{number}", 1, w.peer, members, Attempt(1, w.peer))
+        creation = Creation(key, "old", f"d{number}", 1, w.peer, members, Attempt(1, w.peer))
         version = Version(0, 2, 0, born)
-        rows[f"record/{key}"] = Record(birth, version, "hibernating", members, Stamp(0, 0, 0))
+        rows[f"record/{key}"] = Record(creation, version, "hibernating", members, Stamp(0, 0, 0))
         rows[f"promise/{key}"] = EpochPromise(key, 2, "")
-        rows[f"instance/{key}"] = Instance(key, birth.internal, 0, raft)
-        Directories(w.data).create(birth.internal, key, members[0].node_id(key)).raft_log.touch()
+        rows[f"instance/{key}"] = ReplicaPorts(key, creation.internal, 0, raft)
+        Directories(w.data).create(creation.internal, key, members[0].node_id(key)).raft_log.touch()
     with Store(w.data) as store:
         store.write(Write(key, codec.encode(row)) for key, row in rows.items())
     await w.start()

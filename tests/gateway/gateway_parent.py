@@ -13,7 +13,7 @@ import psutil
 import structlog
 import trio
 
-from runtime.gateway.frames import Answer, Ask, Door, FromWorker, WorkerJoined
+from runtime.gateway.frames import Answer, DatabaseRequest, FromWorker, Gate, WorkerJoined
 from runtime.gateway.node_side.workers import GatewayHost
 from runtime.gateway.worker_config import WorkerConfig
 
@@ -22,8 +22,8 @@ async def main(listen: str, lease_s: str, url: str, file: str, digest: str) -> N
     def deliver(frame: FromWorker) -> None:
         if isinstance(frame, WorkerJoined):
             print(psutil.Process().children()[0].pid, flush=True)
-        if isinstance(frame, Ask):
-            host.tell(None, Door("i", frame.app, frame.name, 1, True, url, file))
+        if isinstance(frame, DatabaseRequest):
+            host.tell(None, Gate("i", frame.app, frame.name, 1, True, url, file))
             host.tell(frame.worker, Answer(frame.request))
 
     config = WorkerConfig({digest: "one"}, lease_s=float(lease_s))

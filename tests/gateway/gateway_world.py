@@ -30,11 +30,11 @@ from runtime.gateway.callers.key_ring import new_key
 from runtime.gateway.calls import public_path
 from runtime.gateway.frames import (
     Answer,
-    Ask,
-    Door,
-    DoorAck,
+    DatabaseRequest,
     DropDatabase,
     FromWorker,
+    Gate,
+    GateAck,
     Hop,
     Key,
     Keys,
@@ -175,7 +175,7 @@ class Keeper:
         self.frames.append(frame)
         self._changed.set()
         self._changed = trio.Event()
-        if isinstance(frame, Ask) and not self.silent:
+        if isinstance(frame, DatabaseRequest) and not self.silent:
             self.reply(frame)
         if isinstance(frame, WorkerJoined):
             self.host.tell(frame.worker, Keys(tuple(self.directory), True))
@@ -195,7 +195,7 @@ class Keeper:
             )
             self.host.tell(frame.worker, Names(frame.request, names))
 
-    def reply(self, ask: Ask) -> None:
+    def reply(self, ask: DatabaseRequest) -> None:
         assert self.host is not None
         if self.refuse is not None:
             self.host.tell(ask.worker, Answer(ask.request, self.refuse.type, self.refuse.detail))
@@ -217,7 +217,7 @@ class Keeper:
         assert self.host is not None
         self.generation += 1
         url = self.urls.get((app, name), "http://127.0.0.1:1")
-        door = Door(
+        door = Gate(
             f"{app}-{name}", app, name, self.generation, is_open, url, databases.get(url, "")
         )
         self.host.tell(worker, door)
@@ -226,9 +226,9 @@ class Keeper:
     def of(self, kind: type[Any]) -> list[Any]:
         return [frame for frame in self.frames if isinstance(frame, kind)]
 
-    def ways(self) -> list[Ask]:
+    def ways(self) -> list[DatabaseRequest]:
         """The requests for the way to a database, without those for its other members."""
-        return [ask for ask in self.of(Ask) if not ask.elsewhere]
+        return [ask for ask in self.of(DatabaseRequest) if not ask.elsewhere]
 
     async def until(self, holds: Callable[[], Any], seconds: float = 20) -> Any:
         """Wait until frames make something hold; what held."""
@@ -237,17 +237,17 @@ class Keeper:
                 await self._changed.wait()
             return what
 
-    async def acknowledged(self, generation: int) -> DoorAck:
+    async def acknowledged(self, generation: int) -> GateAck:
         """The first acknowledgement of this generation. Its worker has read all earlier frames."""
         return await self.until(
-            lambda: next((a for a in self.of(DoorAck) if a.generation == generation), None)
+            lambda: next((a for a in self.of(GateAck) if a.generation == generation), None)
         )
 
-    async def drained(self, generation: int) -> DoorAck:
+    async def drained(self, generation: int) -> GateAck:
         """The acknowledgement that would enable this generation's vote."""
         return await self.until(
             lambda: next(
-                (a for a in self.of(DoorAck) if (a.generation, a.in_flight) == (generation, 0)),
+                (a for a in self.of(GateAck) if (a.generation, a.in_flight) == (generation, 0)),
                 None,
             )
         )
@@ -349,7 +349,7 @@ async def _sandboxes_ready(world: World) -> None:
     async with world.client("", base_url=world.host.rqlite_url, auth=auth) as client:
         while (await client.post("/db/query", json=["SELECT 1"])).status_code == 504:
             pass
-    keeper.frames[:] = [frame for frame in keeper.frames if not isinstance(frame, Ask)]
+    keeper.frames[:] = [frame for frame in keeper.frames if not isinstance(frame, DatabaseRequest)]
 
 
 async def in_flight(world: World) -> Used:

@@ -6,7 +6,7 @@ import time
 
 import trio
 
-from runtime.gateway.frames import DoorAck, SealedAck, SealedCopy, WorkerLeft
+from runtime.gateway.frames import GateAck, SealedAck, SealedCopy, WorkerLeft
 from runtime.gateway.node_side.process import KILL_MARGIN_S, REVOKE_S
 from tests.gateway.gateway_world import gateway
 
@@ -21,7 +21,7 @@ async def test_F279_many_frames_take_few_turns_of_the_loop() -> None:
         for _ in range(200):
             world.keeper.door("one", "users", is_open=False)
         turns = 0
-        while len(world.keeper.of(DoorAck)) < 200:
+        while len(world.keeper.of(GateAck)) < 200:
             await slow_turn(0.05)
             turns += 1
         assert turns < 200

@@ -40,7 +40,7 @@ ANY_FRAME = st.one_of(
         ).map(tuple),
         st.booleans(),
     ),
-    st.builds(frames.Door, TEXTS, TEXTS, TEXTS, NUMBERS, st.booleans(), TEXTS),
+    st.builds(frames.Gate, TEXTS, TEXTS, TEXTS, NUMBERS, st.booleans(), TEXTS),
     st.builds(frames.Forget, TEXTS),
     st.builds(frames.Answer, REQUESTS, TEXTS, TEXTS),
     st.builds(
@@ -68,10 +68,10 @@ ANY_FRAME = st.one_of(
     st.builds(frames.Names, REQUESTS, st.lists(TEXTS, max_size=4).map(tuple), TEXTS),
     st.builds(frames.WorkerJoined, NUMBERS),
     st.builds(frames.Alive, NUMBERS),
-    st.builds(frames.Ask, NUMBERS, REQUESTS, TEXTS, TEXTS, st.booleans()),
+    st.builds(frames.DatabaseRequest, NUMBERS, REQUESTS, TEXTS, TEXTS, st.booleans()),
     st.builds(frames.ListNames, NUMBERS, REQUESTS, TEXTS, TEXTS, TEXTS),
     st.builds(frames.DropDatabase, NUMBERS, REQUESTS, TEXTS, TEXTS, st.floats(0, 1e9)),
-    st.builds(frames.DoorAck, NUMBERS, TEXTS, NUMBERS, NUMBERS),
+    st.builds(frames.GateAck, NUMBERS, TEXTS, NUMBERS, NUMBERS),
     st.builds(frames.Used, NUMBERS, TEXTS, NUMBERS, NUMBERS),
 )
 

@@ -6,8 +6,8 @@ import hypothesis.strategies as st
 from hypothesis import given, settings
 from hypothesis.stateful import Bundle, RuleBasedStateMachine, consumes, invariant, rule
 
-from runtime.gateway.frames import Door, DoorAck, Used
-from runtime.gateway.routing.doors import REPORT_S, Doors, Passage
+from runtime.gateway.frames import Gate, GateAck, Used
+from runtime.gateway.routing.gates import REPORT_S, Gates, Permit
 
 LEASE_S = 5.0
 
@@ -17,21 +17,21 @@ class Station:
 
     def __init__(self) -> None:
         self.now = 100.0
-        self.sent: list[DoorAck | Used] = []
-        self.doors = Doors(7, LEASE_S, self.sent.append, lambda: self.now)
+        self.sent: list[GateAck | Used] = []
+        self.doors = Gates(7, LEASE_S, self.sent.append, lambda: self.now)
 
     def tell(
         self, generation: int, *, is_open: bool, incarnation: str = "i1", name: str = "users"
     ) -> bool:
         url = f"http://127.0.0.1:{5000 + generation}"
-        return self.doors.tell(Door(incarnation, "app", name, generation, is_open, url))
+        return self.doors.tell(Gate(incarnation, "app", name, generation, is_open, url))
 
-    def enter(self, name: str = "users") -> Passage | None:
+    def enter(self, name: str = "users") -> Permit | None:
         return self.doors.enter("app", name)
 
     @property
     def acks(self) -> list[tuple[int, int]]:
-        return [(f.generation, f.in_flight) for f in self.sent if isinstance(f, DoorAck)]
+        return [(f.generation, f.in_flight) for f in self.sent if isinstance(f, GateAck)]
 
     @property
     def used(self) -> list[tuple[int, int]]:
@@ -169,7 +169,7 @@ def test_F40_use_is_told_before_the_acknowledgement_that_could_put_the_database_
     s.tell(1, is_open=True)
     assert s.enter() is not None
     s.tell(2, is_open=False)
-    assert [type(f) for f in s.sent] == [DoorAck, Used, DoorAck]
+    assert [type(f) for f in s.sent] == [GateAck, Used, GateAck]
 
 
 def test_F107_P30_a_passage_given_back_twice_counts_once() -> None:
@@ -220,7 +220,7 @@ class AnyInterleaving(RuleBasedStateMachine):
         self.station.doors.forget(incarnation)
 
     @rule(target=passages)
-    def query(self) -> Passage | None:
+    def query(self) -> Permit | None:
         passage = self.station.enter()
         if passage is not None:
             assert self.newest[passage.incarnation][1], "it entered by a closed or forgotten door"
@@ -228,7 +228,7 @@ class AnyInterleaving(RuleBasedStateMachine):
         return passage
 
     @rule(passage=consumes(passages))
-    def end(self, passage: Passage | None) -> None:
+    def end(self, passage: Permit | None) -> None:
         if passage is not None:
             self.flying[passage.incarnation] -= 1
             self.station.doors.leave(passage)
@@ -245,7 +245,7 @@ class AnyInterleaving(RuleBasedStateMachine):
     @invariant()
     def every_acknowledgement_was_true(self) -> None:
         for frame in self.station.sent[self.seen :]:
-            if isinstance(frame, DoorAck):
+            if isinstance(frame, GateAck):
                 generation, _is_open = self.newest[frame.incarnation]
                 assert frame.generation == generation, "only the newest generation speaks"
                 assert frame.in_flight == self.flying.get(frame.incarnation, 0)
@@ -254,9 +254,9 @@ class AnyInterleaving(RuleBasedStateMachine):
 
     @invariant()
     def an_enabled_vote_stays_enabled(self) -> None:
-        last: dict[str, DoorAck] = {}
+        last: dict[str, GateAck] = {}
         for frame in self.station.sent:
-            if isinstance(frame, DoorAck):
+            if isinstance(frame, GateAck):
                 last[frame.incarnation] = frame
         for incarnation, ack in last.items():
             if self.newest.get(incarnation) == (ack.generation, False) and ack.in_flight == 0:

@@ -21,7 +21,7 @@ from uvicorn.server import ServerState
 from runtime.gateway import tls
 from runtime.gateway.edge.intake import Turns
 from runtime.gateway.edge.members import MemberConnection, MemberPort
-from runtime.gateway.frames import Ask, Believe, Used, WorkerLeft
+from runtime.gateway.frames import Believe, DatabaseRequest, Used, WorkerLeft
 from runtime.gateway.node_side.certificates import Certificate
 from runtime.machine.ports import free_port
 from runtime.transport import identity
@@ -66,8 +66,8 @@ async def test_F93_reads_and_writes_go_one_hop_and_are_counted_at_the_member(
         read = await post(client, "query", sql="SELECT v FROM t WHERE v = :v", args={"v": 7})
         assert read.json() == {"items": [{"v": 7}], "count": 1}
         assert two.asks() == (1, 1), "neither node is in every query's path"
-        assert two.member.keeper.of(Ask)[0].forwarded
-        assert not two.outside.keeper.of(Ask)[0].forwarded
+        assert two.member.keeper.of(DatabaseRequest)[0].forwarded
+        assert not two.outside.keeper.of(DatabaseRequest)[0].forwarded
         assert two.member.keeper.of(Used), "its door has counted them"
         assert not two.outside.keeper.of(Used)
 
@@ -541,7 +541,7 @@ async def test_F51_queries_that_wait_at_a_member_ask_its_node_once(
 
             for _ in range(150):
                 nursery.start_soon(one)
-            ask = await two.member.keeper.until(lambda: two.member.keeper.of(Ask))
+            ask = await two.member.keeper.until(lambda: two.member.keeper.of(DatabaseRequest))
             two.member.keeper.silent = False
             two.member.keeper.reply(ask[0])
         assert [a.status_code for a in answers] == [200] * 150

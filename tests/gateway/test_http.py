@@ -10,7 +10,7 @@ import pytest
 import trio
 
 from runtime.gateway.callers.key_ring import new_key
-from runtime.gateway.frames import Ask, Used
+from runtime.gateway.frames import DatabaseRequest, Used
 from tests.gateway.gateway_world import (
     ENDLESS,
     Problem,
@@ -154,7 +154,7 @@ async def test_R36_every_endpoint_needs_a_key(served: World) -> None:
         answer = await client.get("/v1/database/list", headers={"X-API-Key": served.keys["two"]})
         assert answer.json() == {"databases": ["users"]}
         assert (await client.get("/healthz")).json() == {"status": "ok"}
-    assert not [a for a in served.keeper.of(Ask) if a.app not in ("one", "two")]
+    assert not [a for a in served.keeper.of(DatabaseRequest) if a.app not in ("one", "two")]
 
 
 async def test_R35_R36_two_applications_never_see_each_other(served: World) -> None:
@@ -173,7 +173,7 @@ async def test_R35_R36_two_applications_never_see_each_other(served: World) -> N
             "/v1/database/query", json={"database": "users", "sql": "SELECT 1", "app": "one"}
         )
         assert kind_of(more) == "bad-request"
-    assert {(a.app, a.name) for a in served.keeper.of(Ask)} == {
+    assert {(a.app, a.name) for a in served.keeper.of(DatabaseRequest)} == {
         ("one", "users"),
         ("two", "users"),
         ("two", "one_users"),

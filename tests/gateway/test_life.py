@@ -17,7 +17,7 @@ import pytest
 import trio
 
 from runtime.gateway.callers.key_ring import new_key
-from runtime.gateway.frames import Ask, DoorAck, Waking, WorkerJoined, WorkerLeft
+from runtime.gateway.frames import DatabaseRequest, GateAck, Waking, WorkerJoined, WorkerLeft
 from runtime.gateway.node_side import bind as bind_module
 from runtime.gateway.node_side import process
 from runtime.gateway.node_side.bind import GatewayFailed
@@ -51,7 +51,7 @@ async def test_F297_a_query_that_has_waited_through_the_drop_of_a_recovery_may_c
     async with gateway({}) as world, world.client() as client, trio.open_nursery() as nursery:
 
         async def recover() -> None:
-            (ask,) = await world.keeper.until(lambda: world.keeper.of(Ask))
+            (ask,) = await world.keeper.until(lambda: world.keeper.of(DatabaseRequest))
             world.host.close(("one/users",))
             world.keeper.reply(ask)
 
@@ -75,13 +75,15 @@ async def test_F41_P30_a_query_during_the_drain_is_answered_and_the_vote_waits_f
             world.keeper.silent = True  # the engine is asleep to asks while it proposes
             closed = world.keeper.door("one", "users", is_open=False)
             first = await world.keeper.until(
-                lambda: [a for a in world.keeper.of(DoorAck) if a.generation == closed]
+                lambda: [a for a in world.keeper.of(GateAck) if a.generation == closed]
             )
             assert first[0].in_flight, "acknowledged at once, with what is still on its way"
             nursery.start_soon(slow)  # arrives during the drain
             await world.keeper.until(lambda: len(world.keeper.ways()) == 2)
             await world.keeper.drained(closed)
-            world.keeper.reply(world.keeper.of(Ask)[-1])  # the engine vetoes, and opens again
+            world.keeper.reply(
+                world.keeper.of(DatabaseRequest)[-1]
+            )  # the engine vetoes, and opens again
         assert [a.json()["items"] for a in answers] == [[{"n": 3_000_000}]] * 2
 
 
@@ -101,10 +103,10 @@ async def test_F51_however_many_queries_wait_the_node_is_asked_once(rqlited: Rql
                 nursery.start_soon(one)
             await refused.wait()  # the one too many: the 200 others wait now
             assert [kind_of(a) for a in answers] == ["busy"]
-            (ask,) = world.keeper.of(Ask)
+            (ask,) = world.keeper.of(DatabaseRequest)
             world.keeper.reply(ask)
         assert [a.status_code for a in answers].count(200) == 200
-        assert len(world.keeper.of(Ask)) == 1
+        assert len(world.keeper.of(DatabaseRequest)) == 1
 
 
 async def test_R37_waiting_for_a_door_ends_too(rqlited: Rqlited) -> None:
@@ -115,7 +117,9 @@ async def test_R37_waiting_for_a_door_ends_too(rqlited: Rqlited) -> None:
         world.keeper.silent = True
         late = await post(client, "query", sql="SELECT 1")
         assert (kind_of(late), late.status_code) == ("wake-timeout", 504)
-        world.keeper.reply(world.keeper.of(Ask)[0])  # too late for that one, not for the next
+        world.keeper.reply(
+            world.keeper.of(DatabaseRequest)[0]
+        )  # too late for that one, not for the next
         assert (await post(client, "query", sql="SELECT 1 AS x")).json()["items"] == [{"x": 1}]
 
 
@@ -156,7 +160,7 @@ async def test_F60_a_dead_rqlited_is_asked_for_again_and_reads_and_writes_arrive
         await post(client, "exec", sql="CREATE TABLE t (v)")
         rqlited.kill()
         world.keeper.silent = True
-        asked = len(world.keeper.of(Ask))
+        asked = len(world.keeper.of(DatabaseRequest))
         answers: dict[str, httpx.Response] = {}
 
         async def send(endpoint: str, sql: str) -> None:
@@ -165,11 +169,11 @@ async def test_F60_a_dead_rqlited_is_asked_for_again_and_reads_and_writes_arrive
         async with trio.open_nursery() as nursery:
             nursery.start_soon(send, "exec", "INSERT INTO t VALUES (1)")
             nursery.start_soon(send, "query", "SELECT 1 AS x")
-            await world.keeper.until(lambda: world.keeper.of(Ask)[asked:])
+            await world.keeper.until(lambda: world.keeper.of(DatabaseRequest)[asked:])
             rqlited.start()
             await rqlited.ready()
             world.keeper.silent = False
-            for ask in world.keeper.of(Ask)[asked:]:
+            for ask in world.keeper.of(DatabaseRequest)[asked:]:
                 world.keeper.reply(ask)
         assert answers["exec"].json()["rows_affected"] == 1
         assert answers["query"].json()["items"] == [{"x": 1}]
@@ -189,7 +193,7 @@ async def test_R37_F90_a_write_beyond_its_deadline_is_told_and_stays_counted(
         assert late.json()["may_have_committed"] is True
         closed = world.keeper.door("one", "users", is_open=False)
         first = await world.keeper.until(
-            lambda: [a for a in world.keeper.of(DoorAck) if a.generation == closed]
+            lambda: [a for a in world.keeper.of(GateAck) if a.generation == closed]
         )
         assert first[0].in_flight, "rqlited still has it: the database must not hibernate now"
         batch.release.set()
@@ -221,7 +225,7 @@ async def test_F56_a_stopped_worker_is_replaced_so_that_votes_do_not_wait_for_ev
         worker.suspend()
         closed = world.keeper.door("one", "users", is_open=False)
         await world.keeper.until(lambda: world.keeper.of(WorkerLeft))
-        assert not [a for a in world.keeper.of(DoorAck) if a.generation == closed], (
+        assert not [a for a in world.keeper.of(GateAck) if a.generation == closed], (
             "it never acknowledged"
         )
         await world.keeper.until(lambda: len(world.keeper.of(WorkerJoined)) == 2)

@@ -12,7 +12,7 @@ from attrs import define, evolve, field
 from runtime.gateway.calls import Call, Caller
 from runtime.gateway.frames import ReadSealed, SealedCopy
 from runtime.gateway.routing import sealed
-from runtime.gateway.routing.doors import Doors
+from runtime.gateway.routing.gates import Gates
 from runtime.gateway.routing.hops import Routes
 from runtime.gateway.routing.sandboxes import Source
 from runtime.gateway.sql.messages import Outcome, Reply
@@ -40,7 +40,7 @@ def every_file_is_sealed(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def copies(node: Node) -> sealed.Copies:
     clock = asyncio.get_running_loop().time
-    doors = Doors(1, 1e6, node.frames.append, clock)
+    doors = Gates(1, 1e6, node.frames.append, clock)
     config = WorkerConfig(worker=1, keys={})
     return sealed.Copies(config, doors, Routes(clock), node.frames.append)
 

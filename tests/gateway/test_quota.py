@@ -13,7 +13,7 @@ import httpx
 import pytest
 import trio
 
-from runtime.gateway.frames import Ask
+from runtime.gateway.frames import DatabaseRequest
 from runtime.machine.quota import KEYED, NOTHING, TRIGGERED, Full
 from tests.gateway.gateway_world import World, gateway, kind_of, post, rqliteds
 from tests.gateway.pair_world import USERS, certificate, pair
@@ -133,7 +133,7 @@ async def test_F144_a_full_application_creates_no_more_databases(served: World) 
             assert kind_of(refused) == "quota-reached"
             assert "database.max_size_per_app" in refused.json()["detail"]
             await post(neighbour, endpoint, database="new", **more)
-        asked = {(ask.app, ask.name) for ask in served.keeper.of(Ask) if ask.creates}
+        asked = {(ask.app, ask.name) for ask in served.keeper.of(DatabaseRequest) if ask.creates}
         assert (("one", "new") in asked, ("two", "new") in asked) == (False, True)
         assert await outcome(client, "exec", False, sql="DELETE FROM t") == "done"
         insert = {"sql": "INSERT INTO t(v) VALUES (1)"}

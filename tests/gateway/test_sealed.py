@@ -16,7 +16,7 @@ import pytest
 import trio
 from attrs import astuple, evolve
 
-from runtime.gateway.frames import Ask, ReadSealed, SealedAck, SealedCopy, WorkerLeft
+from runtime.gateway.frames import DatabaseRequest, ReadSealed, SealedAck, SealedCopy, WorkerLeft
 from runtime.gateway.routing.sealed import OLDEST_S, READERS
 from runtime.gateway.stamp import Stamp
 from tests.gateway.gateway_world import ENDLESS, World, gateway, kind_of, post
@@ -63,7 +63,7 @@ async def test_P34_an_old_answer_has_its_age_and_wakes_nothing(asleep: World) ->
             ).json()
             assert 5 <= answer.pop("age_s") < 3600
             assert answer == {"items": [{"n": 100}], "count": 1}
-    assert asleep.keeper.of(Ask) == []
+    assert asleep.keeper.of(DatabaseRequest) == []
     assert len(asleep.keeper.of(ReadSealed)) == 1, "what it was told once it knows"
 
 
@@ -81,7 +81,7 @@ async def test_F53_what_the_copy_does_not_answer_goes_the_ordinary_way(
 ) -> None:
     async with asleep.client() as client:
         assert kind_of(await post(client, "query", **members)) == ASLEEP.type
-    assert len(asleep.keeper.of(Ask)) == 1
+    assert len(asleep.keeper.of(DatabaseRequest)) == 1
 
 
 async def test_F53_a_file_that_is_not_the_one_of_the_stop_answers_nothing(
@@ -116,7 +116,7 @@ async def test_P34_reading_a_copy_changes_no_file_and_errors_wake_nothing(
         assert kind_of(missing) == "sql-error"
         checked = await post(client, "query", sql="PRAGMA integrity_check", max_stale="1h")
         assert checked.json()["items"] == [{"integrity_check": "ok"}]
-    assert asleep.keeper.of(Ask) == []
+    assert asleep.keeper.of(DatabaseRequest) == []
     assert astuple(Stamp.of(copy.path)) == copy.stamp
     assert [path.name for path in await trio.Path(tmp_path).iterdir()] == ["db.sqlite"]
 

@@ -10,7 +10,7 @@ from typing import Any
 import httpx
 import pytest
 
-from runtime.gateway.frames import Ask, Believe, Hop, ReadSealed, SealedCopy
+from runtime.gateway.frames import Believe, DatabaseRequest, Hop, ReadSealed, SealedCopy
 from tests.gateway.gateway_world import World, gateway, kind_of, post
 from tests.gateway.pair_world import USERS, Pair, certificate, nobody, pair
 from tests.gateway.sealed_world import ASLEEP, sealed_copy
@@ -55,7 +55,7 @@ async def test_P34_what_is_too_old_there_is_woken_by_the_member_alone(two: Pair)
     async with two.outside.client() as client:
         assert kind_of(await old(client, "4s")) == ASLEEP.type
         assert two.asks() == (0, 1)
-        assert two.member.keeper.of(Ask)[0].forwarded
+        assert two.member.keeper.of(DatabaseRequest)[0].forwarded
         assert "age_s" in (await old(client)).json()
 
 

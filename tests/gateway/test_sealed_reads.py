@@ -68,7 +68,7 @@ async def test_P34_a_sleeping_database_answers_without_waking(tmp_path: Path) ->
             )
             assert tables["items"] == [{"n": 1}]
             assert w.count(action("Start"), since=at) == 0
-            assert w.count(outcome("Ask"), since=at) == 0
+            assert w.count(outcome("DatabaseRequest"), since=at) == 0
             new = await query(client, sql, args=[7], max_stale=0.001, wake=True)
             assert w.count(action("Start"), since=at) == 1
             assert new == old, "the same answer, without an age"
@@ -122,10 +122,12 @@ async def test_P34_each_member_answers_from_its_own_copy_and_who_is_none_sends_t
             old = await query(client, STATE, max_stale="1h")
             assert old.pop("age_s") > 0
             assert [node.count(action("Start"), since=at[node.peer]) for node in its] == [0, 0]
-            assert outside.count(outcome("Ask"), since=at[outside.peer]) == 0
+            assert outside.count(outcome("DatabaseRequest"), since=at[outside.peer]) == 0
             new = await query(client, STATE, max_stale=0.001, wake=True)
             assert new == old, "the same answer, without an age"
-        assert outside.count(outcome("Ask"), since=at[outside.peer]) == 0, "the member has woken it"
+        assert outside.count(outcome("DatabaseRequest"), since=at[outside.peer]) == 0, (
+            "the member has woken it"
+        )
         for node in its:
             await node.until(event("woken"), since=at[node.peer])
         assert outside.count(action("Start")) == 0

@@ -13,7 +13,7 @@ import pytest
 import trio
 from attrs import frozen
 
-from runtime.gateway.frames import Ask, Believe, Used
+from runtime.gateway.frames import Believe, DatabaseRequest, Used
 from runtime.gateway.routing.liveness import SILENT_S
 from runtime.gateway.routing.replica import LEASE_S
 from tests.gateway.gateway_world import (
@@ -45,7 +45,7 @@ class Members:
 
     def asks(self) -> int:
         """How often the worker has asked where else its queries could go."""
-        return sum(ask.elsewhere for ask in self.own.keeper.of(Ask))
+        return sum(ask.elsewhere for ask in self.own.keeper.of(DatabaseRequest))
 
 
 @contextmanager

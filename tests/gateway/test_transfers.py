@@ -19,12 +19,12 @@ import trio
 from runtime.cli.importing.reading import read
 from runtime.gateway.api.transfers import Exports
 from runtime.gateway.calls import Call, Caller
-from runtime.gateway.frames import Believe, DoorAck
+from runtime.gateway.frames import Believe, GateAck
 from runtime.gateway.node_side.certificates import Certificate, provide
 from runtime.gateway.problems import Refusal
-from runtime.gateway.untrusted.database import connected
-from runtime.gateway.untrusted.file_process import definitions
-from runtime.gateway.untrusted.file_statements import by_kind, columns_of, values_of, with_rows
+from runtime.gateway.sandbox.database import connected
+from runtime.gateway.sandbox.file_process import definitions
+from runtime.gateway.sandbox.file_statements import by_kind, columns_of, values_of, with_rows
 from runtime.gateway.upstream.connection import Broken, Incoming
 from tests.gateway.gateway_world import World, gateway, keyed, kind_of, post, prepare, rqliteds
 from tests.gateway.transactions_world import rows
@@ -223,7 +223,7 @@ async def test_P30_an_export_is_counted_until_its_client_has_it_or_has_left(serv
             generation = served.keeper.door("one", "users", is_open=False)
             ack = await served.keeper.until(
                 lambda: next(
-                    (a for a in served.keeper.of(DoorAck) if a.generation == generation), None
+                    (a for a in served.keeper.of(GateAck) if a.generation == generation), None
                 )
             )
             assert ack.in_flight == 1

@@ -36,7 +36,7 @@ SLOW_FILE = (
 
 CONFINED = """
 import os, socket, sys, time
-from runtime.gateway.untrusted import limits
+from runtime.gateway.sandbox import limits
 limits.confine(64 << 20)
 limits.allow_seconds(1)
 refused = 0

@@ -62,7 +62,7 @@ def kept() -> Iterator[tuple[str, Scenario]]:
 
 
 def generated(seed: int) -> Iterator[tuple[str, Scenario]]:
-    for profile in ("cluster", "births", *fuzz.FAMILIES):
+    for profile in ("cluster", "births", *fuzz.GENERATORS):
         yield f"{profile}, seed {seed}", fuzz.scenario(seed, profile)
 
 

@@ -133,7 +133,7 @@ class World:
             line.get("internal"),
             self.incarnations.get(line.get("incarnation", "")),
         } - {None}
-        if line.get("kind") == "Ask":
+        if line.get("kind") == "DatabaseRequest":
             said = {f"{line['app']}_{line['name']}"}
         return not said or said == {internal}
 

@@ -12,7 +12,7 @@ import trio
 import trio.testing
 
 from protocol.effects import Answer, Effects, ReservePorts, Start, Write
-from protocol.inputs import Ask, Boot, Input, PortsReserved, Tick
+from protocol.inputs import Boot, DatabaseRequest, Input, PortsReserved, Tick
 from protocol.node import Config, Node
 from runtime.node.driver import Driver, EngineFailed, QueueFull
 from runtime.node.store import Store
@@ -58,7 +58,7 @@ async def test_P3_when_rqlited_is_started_its_birth_is_on_the_disk(tmp_path: Pat
         async with trio.open_nursery() as nursery:
             nursery.start_soon(driver.run)
             driver.feed(Boot(0, SEED, found=True))
-            driver.feed(Ask(0, 1, "app", "users"))
+            driver.feed(DatabaseRequest(0, 1, "app", "users"))
             with trio.fail_after(10):
                 await started.wait()
             nursery.cancel_scope.cancel()
@@ -79,7 +79,7 @@ async def test_one_commit_for_all_that_waits(tmp_path: Path) -> None:
         driver = Driver(node(starts=100), store, carry_out)
         driver.feed(Boot(0, SEED, found=True))
         for n in range(50):
-            driver.feed(Ask(0, n, "app", f"db{n}"))
+            driver.feed(DatabaseRequest(0, n, "app", f"db{n}"))
         async with trio.open_nursery() as nursery:
             nursery.start_soon(driver.run)
             with trio.fail_after(10):
@@ -93,7 +93,7 @@ async def test_P1_a_write_that_fails_ends_the_driver_before_any_action(tmp_path:
         done: list[Effects] = []
         driver = Driver(node(), store, done.append)
         driver.feed(Boot(0, SEED, found=True))
-        driver.feed(Ask(0, 1, "app", "users"))
+        driver.feed(DatabaseRequest(0, 1, "app", "users"))
         store.close()
         with pytest.raises(sqlite3.Error):
             await driver.run()
@@ -119,13 +119,13 @@ async def test_F43_deadlines_are_met_without_an_input_and_time_is_stamped_at_the
             node(), store, carry_out, clock=lambda: now, record=lambda given, _: seen.append(given)
         )
         driver.feed(Boot(0, SEED, found=True))
-        driver.feed(Ask(0, 1, "app", "users"))
+        driver.feed(DatabaseRequest(0, 1, "app", "users"))
         async with trio.open_nursery() as nursery:
             nursery.start_soon(driver.run)
             with trio.fail_after(10):
                 await answered.wait()
             nursery.cancel_scope.cancel()
-    assert [type(each) for each in seen] == [Boot, Ask, Tick]
+    assert [type(each) for each in seen] == [Boot, DatabaseRequest, Tick]
     assert [each.now for each in seen] == [1_000_000, 1_000_000, 12_000_000]
 
 

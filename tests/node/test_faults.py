@@ -125,7 +125,7 @@ async def test_F54_P54_a_wiped_sleeper_never_comes_back_as_an_empty_database(
         assert reply.status_code == 503
         assert "data_missing" in reply.json()["detail"]
         assert w.rqliteds() == []
-        assert w.count(outcome("InstanceExited", cause="data_missing")) >= 1
+        assert w.count(outcome("ProcessExited", cause="data_missing")) >= 1
 
 
 async def test_F110_data_that_another_major_wrote_is_named_by_status_and_other_databases_serve(

@@ -18,18 +18,18 @@ import pytest
 import trio
 import trio.testing
 
-from protocol import recording
 from protocol.effects import Effects
-from protocol.inputs import Ask, Boot, Input, PortsRefused, Probed, Tick
+from protocol.inputs import Boot, DatabaseRequest, Input, PortsRefused, Probed, Tick
 from protocol.limits import SECOND
 from protocol.node import Config, Node
+from protocol.report import recording
 from protocol.wire import codec
 from runtime.node.driver import Driver, EngineFailed
 from runtime.node.recorder import LAST_FLUSH, PAUSE, Recorder
 from runtime.node.store import Store
 from runtime.transport import identity
 from tests.node.node_world import action, event, world
-from tests.protocol.rules.nodes.bench import replica
+from tests.protocol.rules.nodes.bench import replica_rows
 
 ROOT = Path(__file__).resolve().parents[2]
 KIB = 1024
@@ -74,7 +74,9 @@ class Fed:
     def boot(self, databases: int = 0) -> None:
         """``databases``: so many hibernate here."""
         found = [
-            row for n in range(databases) for row in replica("123", f"s9-{n + 1}-00", name=f"d{n}")
+            row
+            for n in range(databases)
+            for row in replica_rows("123", f"s9-{n + 1}-00", name=f"d{n}")
         ]
         rows = tuple(("", codec.encode(row)) for row in found)
         self.step(Boot(self.now, bytes(32), rows, found=True))
@@ -90,7 +92,7 @@ class Fed:
         for _ in range(times):
             self._asked += 1
             self.now += SECOND
-            wanted = self.step(Ask(self.now, self._asked, "app", "users"))
+            wanted = self.step(DatabaseRequest(self.now, self._asked, "app", "users"))
             for one in wanted.actions:
                 if type(one).__name__ == "ReservePorts":
                     self.now += 1

@@ -84,14 +84,14 @@ async def test_R4_a_timeout_of_zero_means_never(tmp_path: Path) -> None:
 async def test_F41_queries_during_the_whole_way_into_sleep_are_answered(tmp_path: Path) -> None:
     """At each step of falling asleep a query comes in; every one is answered, and no acknowledged
     write is lost."""
-    closing = action("Door", open=False)
+    closing = action("Gate", open=False)
     steps = {
-        "ack": outcome("DoorAck", in_flight=0),
+        "ack": outcome("GateAck", in_flight=0),
         "seal": action("Probe", strong=True),
         "snapshot": action("Snapshot"),
         "snapshotted": outcome("Snapshotted"),
         "terminate": action("Terminate"),
-        "exited": outcome("InstanceExited"),
+        "exited": outcome("ProcessExited"),
         "hibernated": event("hibernated"),
     }
     moments = {"door": closing} | {moment: _after(closing, step) for moment, step in steps.items()}

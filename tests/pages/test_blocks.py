@@ -12,10 +12,10 @@ import pytest
 import yaml
 
 from protocol import limits
-from protocol.lifecycle.orders import Subject
+from protocol.replica.transitions import Subject
 from runtime.settings.load import load
 from runtime.spawned import write_settings
-from sim.safeguards.switches import replaced
+from sim.ablations.switches import replaced
 from sim.scenario import loader, play
 from tests.pages.blocks import Block, blocks, files_in, settings_in_sentences
 from tests.protocol import test_lifecycle

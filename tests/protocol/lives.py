@@ -7,9 +7,9 @@ from collections.abc import Callable
 from typing import Any
 
 from protocol import inputs as ip
-from protocol import views
 from protocol.limits import SECOND
-from protocol.state import Hosted
+from protocol.report import views
+from protocol.state.node import Replica
 from protocol.wire.messages import (
     Report,
 )
@@ -94,19 +94,19 @@ def being_born(world: Several) -> str:
     return incarnation
 
 
-def here(world: Several, peer: str, incarnation: str) -> Hosted:
-    return world.state(peer).hosted[incarnation]
+def here(world: Several, peer: str, incarnation: str) -> Replica:
+    return world.state(peer).replicas[incarnation]
 
 
 def dies_unseen(world: Several, peer: str, incarnation: str) -> None:
     """Its rqlited ends before its node has looked at the voters for the last time: a voter once,
     for all that it knows."""
-    hosted = here(world, peer, incarnation)
-    hosted.complete = False
+    replica = here(world, peer, incarnation)
+    replica.complete = False
     group = world.groups[incarnation]
     group.running = {one: where for one, where in group.running.items() if where[0] != peer}
     end = {"code": -9, "cause": "crashed", "wal_empty": False}
-    world.step(peer, ip.InstanceExited, incarnation=incarnation, run=hosted.run, **end)
+    world.step(peer, ip.ProcessExited, incarnation=incarnation, run=replica.run, **end)
 
 
 def slept_and_woken(world: Several) -> None:
@@ -134,11 +134,11 @@ def lose(world: Several, peer: str) -> None:
 
 def die(world: Several, peer: str) -> None:
     (group,) = world.groups.values()
-    (hosted,) = world.state(peer).hosted.values()
+    (replica,) = world.state(peer).replicas.values()
     for node_id in [one for one, (owner, _run) in group.running.items() if owner == peer]:
         del group.running[node_id]
     gone = {"code": -9, "cause": "killed", "wal_empty": False}
-    world.step(peer, ip.InstanceExited, incarnation=hosted.incarnation, run=hosted.run, **gone)
+    world.step(peer, ip.ProcessExited, incarnation=replica.incarnation, run=replica.run, **gone)
 
 
 def order(world: Several, peer: str) -> int:

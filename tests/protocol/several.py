@@ -10,13 +10,13 @@ from typing import Any
 
 from attrs import define, evolve, field
 
-from protocol import durable
 from protocol import effects as fx
 from protocol import inputs as ip
 from protocol.invariants import violations
 from protocol.limits import MILLISECOND, SECOND
 from protocol.node import Config, Node
-from protocol.state import State
+from protocol.state import durable
+from protocol.state.node import NodeState
 from protocol.wire import codec
 
 START = 40 * MILLISECOND
@@ -298,12 +298,12 @@ class Several:
             case fx.Start(mode="restart") if (peer, action.incarnation) in self.trash:
                 gone = {"code": None, "cause": "data_missing", "wal_empty": False}
                 back(
-                    START, ip.InstanceExited, incarnation=action.incarnation, run=action.run, **gone
+                    START, ip.ProcessExited, incarnation=action.incarnation, run=action.run, **gone
                 )
             case fx.Start(mode="restart") if peer in self.damaged:
                 gone = {"code": 1, "cause": "crashed", "wal_empty": False}
                 back(
-                    START, ip.InstanceExited, incarnation=action.incarnation, run=action.run, **gone
+                    START, ip.ProcessExited, incarnation=action.incarnation, run=action.run, **gone
                 )
             case fx.Start() if peer in self.foreign or (
                 peer in self.wiped and action.mode != "join"
@@ -311,7 +311,7 @@ class Several:
                 cause = "data_missing" if peer in self.wiped else "data_foreign"
                 gone = {"code": None, "cause": cause, "wal_empty": False}
                 back(
-                    START, ip.InstanceExited, incarnation=action.incarnation, run=action.run, **gone
+                    START, ip.ProcessExited, incarnation=action.incarnation, run=action.run, **gone
                 )
             case fx.Start():
                 group = self.groups.setdefault(action.incarnation, Group())
@@ -375,17 +375,17 @@ class Several:
                     del group.running[node_id]
                 back(
                     10 * MILLISECOND,
-                    ip.InstanceExited,
+                    ip.ProcessExited,
                     incarnation=action.incarnation,
                     run=action.run,
                     code=0,
                     cause="stopped",
                     wal_empty=True,
                 )
-            case fx.Door():
+            case fx.Gate():
                 back(
                     MILLISECOND,
-                    ip.DoorAck,
+                    ip.GateAck,
                     worker=1,
                     incarnation=action.incarnation,
                     generation=action.generation,
@@ -464,7 +464,7 @@ class Several:
             group.voters.add(start.node_id)
         self.step(
             machine.peer,
-            ip.InstanceReady,
+            ip.ProcessReady,
             incarnation=start.incarnation,
             run=start.run,
             applied=group.applied,
@@ -479,7 +479,7 @@ class Several:
     ) -> int:
         self.requests += 1
         said = {"name": name, "forwarded": forwarded, "elsewhere": elsewhere}
-        self.step(peer, ip.Ask, request=self.requests, app="myapp", **said)
+        self.step(peer, ip.DatabaseRequest, request=self.requests, app="myapp", **said)
         return self.requests
 
     def read(self, peer: str) -> fx.SealedCopy:
@@ -508,13 +508,13 @@ class Several:
         assert isinstance(answer, fx.Answer)
         return answer
 
-    def state(self, peer: str) -> State:
+    def state(self, peer: str) -> NodeState:
         node = self.machines[peer].node
         assert node is not None
         return node.state
 
-    def listening(self) -> set[str]:
-        return {peer for peer, m in self.machines.items() if m.node and m.node.state.listening}
+    def syncing(self) -> set[str]:
+        return {peer for peer, m in self.machines.items() if m.node and m.node.state.syncing}
 
     def problem(self, request: int) -> str | None:
         """What the client is told; None: its query may go to the door here, or where :meth:`hops`
@@ -549,6 +549,6 @@ class Several:
 
     def story(self) -> str:
         return "\n".join(
-            f"{now / SECOND:8.3f} {peer} {d.database} {d.event} — {d.because} {d.law}"
+            f"{now / SECOND:8.3f} {peer} {d.database} {d.event} — {d.because} {d.invariant}"
             for now, peer, d in self.log
         )

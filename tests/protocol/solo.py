@@ -69,7 +69,7 @@ class Solo:
         for message in (*effects.broadcasts, *(send.message for send in effects.sends)):
             self.answer_as_p2(message)
         for send in effects.sends:
-            if isinstance(send.message, ms.SyncAsk):
+            if isinstance(send.message, ms.SyncRequest):
                 done = ms.SyncDone(send.message.number, 0, True)
                 self.step(ip.Received, sender=send.to, message=done)
         for action in effects.actions:
@@ -117,7 +117,7 @@ class Solo:
                 )
             case fx.Terminate():
                 self.exited(action.incarnation, action.run)
-            case fx.Door(open=False):
+            case fx.Gate(open=False):
                 for worker in self.workers:
                     self.ack(action, worker)
             case fx.SealedCopy(open=False) if action.incarnation:
@@ -138,22 +138,22 @@ class Solo:
             return
         match message:
             case ms.CreateRequest():
-                denied = ms.CreateAnswer(message.attempt, message.app, message.name, 1, "denied")
+                denied = ms.CreateResponse(message.attempt, message.app, message.name, 1, "denied")
                 self.step(ip.Received, sender="p2", message=denied)
-            case ms.StoreBirth():
-                stored = ms.BirthAnswer(message.birth.incarnation, message.attempt, True)
+            case ms.StoreCreation():
+                stored = ms.CreationStored(message.creation.incarnation, message.attempt, True)
                 self.step(ip.Received, sender="p2", message=stored)
             case _:
                 pass
 
     def voters(self, incarnation: str) -> tuple[str, ...]:
         """Every member of the record has its vote."""
-        hosted = self.node.state.hosted.get(incarnation)
-        return voters(incarnation, hosted.record.members) if hosted else (f"p1.{incarnation}.0",)
+        replica = self.node.state.replicas.get(incarnation)
+        return voters(incarnation, replica.record.members) if replica else (f"p1.{incarnation}.0",)
 
     def ready(self, start: fx.Start) -> Effects:
         return self.step(
-            ip.InstanceReady,
+            ip.ProcessReady,
             incarnation=start.incarnation,
             run=start.run,
             applied=self.applied,
@@ -168,7 +168,7 @@ class Solo:
         clean = cause == "stopped"
         code = 0 if clean else 1
         return self.step(
-            ip.InstanceExited,
+            ip.ProcessExited,
             incarnation=incarnation,
             run=run,
             code=code,
@@ -177,12 +177,12 @@ class Solo:
             wal_empty=clean,
         )
 
-    def ack(self, door: fx.Door, worker: int = 1, in_flight: int = 0) -> Effects:
+    def ack(self, gate: fx.Gate, worker: int = 1, in_flight: int = 0) -> Effects:
         return self.step(
-            ip.DoorAck,
+            ip.GateAck,
             worker=worker,
-            incarnation=door.incarnation,
-            generation=door.generation,
+            incarnation=gate.incarnation,
+            generation=gate.generation,
             in_flight=in_flight,
         )
 
@@ -210,7 +210,7 @@ class Solo:
 
     def ask(self, name: str = "users", app: str = "myapp") -> int:
         self.requests += 1
-        self.step(ip.Ask, request=self.requests, app=app, name=name)
+        self.step(ip.DatabaseRequest, request=self.requests, app=app, name=name)
         return self.requests
 
     def used(self, count: int = 1, in_flight: int = 0) -> Effects:

@@ -2,7 +2,7 @@
 fails, or the story that names its law is broken when it is explored
 (``tests/sim/test_explore.py``).
 
-The switches are in ``sim/safeguards/table.py``; production code carries none. A row here that stops
+The switches are in ``sim/ablations/table.py``; production code carries none. A row here that stops
 failing means that its test proves nothing any more, or that the safeguard is kept twice.
 """
 
@@ -13,9 +13,9 @@ from typing import Final
 
 import pytest
 
+from sim.ablations.beneath import BENEATH
+from sim.ablations.table import ABLATIONS, Ablation, without
 from sim.explore.stories import STORIES
-from sim.safeguards.beneath import BENEATH
-from sim.safeguards.table import SAFEGUARDS, Safeguard, without
 from sim.scenario import loader
 from sim.scenario.play import play
 from tests.protocol import (
@@ -466,22 +466,22 @@ PROOFS: Final[dict[str, Callable[[], None]]] = {
 
 
 @pytest.mark.parametrize(
-    "safeguard", [one for one in (*SAFEGUARDS, *BENEATH) if str(one) in PROOFS], ids=str
+    "safeguard", [one for one in (*ABLATIONS, *BENEATH) if str(one) in PROOFS], ids=str
 )
-def test_a_safeguard_switched_off_is_caught(safeguard: Safeguard) -> None:
-    proof = PROOFS[str(safeguard)]
+def test_a_safeguard_switched_off_is_caught(ablation: Ablation) -> None:
+    proof = PROOFS[str(ablation)]
     proof()
-    with without(safeguard), pytest.raises((AssertionError, StopIteration, KeyError, ValueError)):
+    with without(ablation), pytest.raises((AssertionError, StopIteration, KeyError, ValueError)):
         proof()
     proof()
 
 
 def test_each_safeguard_has_a_proof() -> None:
-    names = [str(one) for one in (*SAFEGUARDS, *BENEATH)]
+    names = [str(one) for one in (*ABLATIONS, *BENEATH)]
     assert len(names) == len(set(names))
     assert PROOFS.keys() <= set(names)
-    explored = {law for story in STORIES for law in story.laws}
+    explored = {invariant for story in STORIES for invariant in story.laws}
     assert [str(one) for one in BENEATH if str(one) not in PROOFS] == []
     assert [
-        str(one) for one in SAFEGUARDS if str(one) not in PROOFS and one.law not in explored
+        str(one) for one in ABLATIONS if str(one) not in PROOFS and one.invariant not in explored
     ] == []

@@ -4,7 +4,7 @@ again (P54, F112)."""
 from __future__ import annotations
 
 from protocol.limits import SECOND
-from protocol.wire.messages import RebuildAsk
+from protocol.wire.messages import JoinRequest
 from tests.protocol.lives import all_asleep, asleep
 from tests.protocol.several import only
 
@@ -14,7 +14,7 @@ def test_F112_a_member_that_has_its_data_again_is_reckoned_with_again() -> None:
     their idleness to p2, and p1 waited to be told: nobody ever asked for a sleep."""
     world = asleep()
     world.wiped.add("p1")
-    world.lose = only(RebuildAsk)
+    world.lose = only(JoinRequest)
     request = world.ask("p2")
     world.run(3 * SECOND)
     assert world.problem(request) is None

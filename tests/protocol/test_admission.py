@@ -10,7 +10,7 @@ from protocol import inputs as ip
 from protocol import limits
 from protocol.limits import MILLISECOND, SECOND
 from protocol.node import Config
-from protocol.wire.messages import SleepWish
+from protocol.wire.messages import SleepRequest
 from tests.protocol.lives import until
 from tests.protocol.several import Several
 from tests.protocol.solo import Solo
@@ -135,7 +135,7 @@ def test_R4_a_database_that_never_sleeps_makes_no_room() -> None:
     solo = Solo(evolve(FEW, max_databases=1, hibernation_timeout=0)).awake()
     solo.wait(60 * SECOND)
     assert solo.answers[solo.ask("other")].problem == "max-databases"
-    wish = SleepWish(solo.db.incarnation, limits.LEAST_AWAKE)
+    wish = SleepRequest(solo.db.incarnation, limits.LEAST_AWAKE)
     solo.step(ip.Received, sender="p1", message=wish)
     assert solo.db.state == "active"
 
@@ -179,8 +179,8 @@ def test_R4_one_that_never_sleeps_and_waits_for_the_others_is_looked_at_in_peace
     world.run(3 * SECOND)
     assert world.problem(request) is None
     (incarnation,) = world.incarnations()
-    world.lose = lambda _from, _to, message: isinstance(message, SleepWish)
-    world.step("p1", ip.Received, sender="p2", message=SleepWish(incarnation, 0))
+    world.lose = lambda _from, _to, message: isinstance(message, SleepRequest)
+    world.step("p1", ip.Received, sender="p2", message=SleepRequest(incarnation, 0))
     before = world.state("p1").probes
     world.run(5 * SECOND)
     assert world.state("p1").probes - before <= 10

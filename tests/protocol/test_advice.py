@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from attrs import evolve
 
-from protocol import advice
-from protocol.inputs import Drain
+from protocol.inputs import Decommission
 from protocol.limits import SECOND
+from protocol.report import advice
 from tests.protocol.lives import record, said, until
 from tests.protocol.replaced import born, created, want
 from tests.protocol.several import Several
@@ -127,7 +127,7 @@ def test_R68_an_only_copy_that_has_moved_is_not_missed() -> None:
     world.run(2 * SECOND)
     world.ask("p1")
     world.run(2 * SECOND)
-    world.command("p1", Drain, peer="p1")
+    world.command("p1", Decommission, peer="p1")
     until(world, "member left")
     world.run(SECOND)
     assert "recover" not in said(world, "p2")
@@ -153,8 +153,8 @@ def test_F67_the_status_names_first_what_can_be_recovered() -> None:
     assert "lost all machines for good; torpor drop myapp/users frees" in said(world, other)
     state, lost = world.state(other), record(world)
     members = (*lost.members, evolve(lost.members[0], peer=other))
-    birth = evolve(lost.birth, incarnation="later", name="two")
-    state.records["later"] = evolve(lost.of(members), birth=birth)
+    creation = evolve(lost.creation, incarnation="later", name="two")
+    state.records["later"] = evolve(lost.of(members), creation=creation)
     state.catalog.put(state.records["later"])
     assert f"torpor recover myapp/two, on {other}" in said(world, other)
 

@@ -9,7 +9,13 @@ from attrs import evolve
 
 from protocol import inputs as ip
 from protocol.limits import MILLISECOND, SECOND
-from protocol.wire.messages import CreateConfirm, CreateRequest, Heartbeat, RecordNews, StoreBirth
+from protocol.wire.messages import (
+    CreateConfirm,
+    CreateRequest,
+    Heartbeat,
+    RecordUpdate,
+    StoreCreation,
+)
 from tests.protocol.several import Several
 
 PEERS = ("p1", "p2", "p3", "p4", "p5")
@@ -77,7 +83,7 @@ def test_F104_P11_nodes_that_join_between_a_denial_and_the_birth_are_counted() -
             world.step(old, ip.PeerConnected, peer=new)
             world.step(new, ip.PeerConnected, peer=old)
     world.run(20 * MILLISECOND)
-    assert not world.listening()
+    assert not world.syncing()
     assert not world.events("birth confirmed")
     world.cut = away | between(("p2",), ("p3", "p4", "p5"))
     second = world.ask("p3")
@@ -99,7 +105,7 @@ def test_F104_P61_who_joins_counts_those_that_may_have_joined_and_were_not_heard
     world.boot("p4")
     world.boot("p5")
     world.run(50 * MILLISECOND)
-    assert not world.listening()
+    assert not world.syncing()
     world.partition("p4", "p5")
     world.boot("p2")
     world.boot("p3")
@@ -109,14 +115,14 @@ def test_F104_P61_who_joins_counts_those_that_may_have_joined_and_were_not_heard
     assert world.problem(requests[0]) is not None
     assert world.problem(requests[1]) is None
     one_is_born(world)
-    assert not world.listening()
+    assert not world.syncing()
 
 
 def test_P61_many_join_at_the_same_time_and_none_waits_for_another() -> None:
     """Each is told that the others may have joined, and hears from them that they have not."""
     world = Several(9, 3)
     world.run(SECOND // 2)
-    assert not world.listening()
+    assert not world.syncing()
 
 
 # --- who loses its disk meanwhile -----------------------------------------------------------------
@@ -130,7 +136,7 @@ def test_F104_P62_what_a_store_had_promised_before_it_was_lost_counts_no_more() 
     late: list[Any] = []
 
     def hold(_sender: str, to: str, message: object) -> bool:
-        if isinstance(message, StoreBirth) and to == "p3" and not late:
+        if isinstance(message, StoreCreation) and to == "p3" and not late:
             late.append(message)
             return True
         return False
@@ -146,7 +152,7 @@ def test_F104_P62_what_a_store_had_promised_before_it_was_lost_counts_no_more() 
     world.run(100 * MILLISECOND)
     world.boot("p2")
     world.run(3 * SECOND)
-    assert not world.listening()
+    assert not world.syncing()
     world.deliver("p1", "p3", late[0])
     world.run(5 * MILLISECOND)
     world.cut = between(("p1", "p3"), ("p2", "p4", "p5"))
@@ -167,7 +173,7 @@ def test_F105_P11_a_coordinator_that_lost_its_disk_uses_no_attempt_twice() -> No
     world.run(3300 * MILLISECOND)
     world.lose = lambda _sender, to, message: (
         (isinstance(message, CreateRequest) and to == "p4")
-        or (isinstance(message, StoreBirth) and to != "p3")
+        or (isinstance(message, StoreCreation) and to != "p3")
     )
     world.ask("p5")
     world.run(100 * MILLISECOND)
@@ -180,14 +186,14 @@ def test_F105_P11_a_coordinator_that_lost_its_disk_uses_no_attempt_twice() -> No
     world.boot("p5")
     world.boot("p1")
     world.run(4 * SECOND)
-    assert not world.listening()
+    assert not world.syncing()
     world.ask("p4")
     world.run(SECOND)
     births = {
-        (held.stored, held.birth.incarnation)
+        (held.stored, held.creation.incarnation)
         for peer in PEERS
         for held in world.state(peer).names.values()
-        if held.birth is not None
+        if held.creation is not None
     }
     assert len(births) == 2
     assert len({attempt for attempt, _ in births}) == 2, births
@@ -259,7 +265,7 @@ def test_F106_P13_what_was_acknowledged_is_not_dropped_when_its_members_are_reti
         machine.config = evolve(machine.config, max_databases=5 if peer in ("p1", "p5") else 10)
         world.boot(peer)
     world.run(3 * SECOND)
-    world.lose = lambda _sender, to, message: isinstance(message, RecordNews) and to == "p5"
+    world.lose = lambda _sender, to, message: isinstance(message, RecordUpdate) and to == "p5"
     request = world.ask("p1")
     while not world.events("database created"):
         world.run(MILLISECOND)

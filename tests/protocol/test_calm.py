@@ -16,12 +16,12 @@ from protocol.wire.messages import (
     Dropped,
     Echo,
     Heartbeat,
-    RebuildAsk,
+    JoinRequest,
     Recall,
     Recalled,
-    Standing,
-    StandingAsk,
-    SyncAsk,
+    ReplicaStatus,
+    ReplicaStatusRequest,
+    SyncRequest,
     WakeIntent,
 )
 from tests.protocol.lives import (
@@ -37,8 +37,8 @@ from tests.protocol.lives import (
 from tests.protocol.several import Several
 
 OTHERS_ALONE = (
-    *(Standing, StandingAsk, WakeIntent, RebuildAsk, CreateConfirm, Dropped),
-    *(Heartbeat, SyncAsk, Echo, Recall, Recalled),
+    *(ReplicaStatus, ReplicaStatusRequest, WakeIntent, JoinRequest, CreateConfirm, Dropped),
+    *(Heartbeat, SyncRequest, Echo, Recall, Recalled),
 )
 """What a node asks others, or tells them, because they may know what it does not. Broadcasts reach
 it too, and are not meant here."""
@@ -58,18 +58,33 @@ def test_R40_R42_R43_the_messages_of_each_operation_are_counted() -> None:
     counted(world)
     world.ask("p4")
     world.run(2 * SECOND)
-    born = ("CreateRequest", "CreateAnswer", "StoreBirth", "BirthAnswer", "CreateConfirm")
-    directories = {"SyncAsk": 2, "SyncDone": 2}  # a heartbeat comes while the news is on its way
-    assert counted(world) == {**dict.fromkeys(born, 3), "RecordNews": 3, "Report": 2, **directories}
+    born = ("CreateRequest", "CreateResponse", "StoreCreation", "CreationStored", "CreateConfirm")
+    directories = {
+        "SyncRequest": 2,
+        "SyncDone": 2,
+    }  # a heartbeat comes while the news is on its way
+    assert counted(world) == {
+        **dict.fromkeys(born, 3),
+        "RecordUpdate": 3,
+        "Report": 2,
+        **directories,
+    }
     until(world, "hibernated")
     world.run(SECOND)
-    stood = {"IdleNews": 4, "StandingAsk": 4, "Standing": 4}
-    promised = {"PromiseAsk": 2, "PromiseAnswer": 2}
-    voted = ("SleepProposal", "SleepVote", "SealAsk", "SealAnswer", "SleepCommit", "SleepReport")
-    assert counted(world) == {**stood, **promised, **dict.fromkeys(voted, 2), "RecordNews": 3}
+    stood = {"IdleUpdate": 4, "ReplicaStatusRequest": 4, "ReplicaStatus": 4}
+    promised = {"PromiseRequest": 2, "PromiseResponse": 2}
+    voted = (
+        "SleepProposal",
+        "SleepVote",
+        "SealRequest",
+        "SealResponse",
+        "SleepCommit",
+        "SleepReport",
+    )
+    assert counted(world) == {**stood, **promised, **dict.fromkeys(voted, 2), "RecordUpdate": 3}
     world.ask("p1")
     world.run(3 * SECOND)
-    assert counted(world) == {"WakeIntent": 3, **promised, "RecordNews": 3}
+    assert counted(world) == {"WakeIntent": 3, **promised, "RecordUpdate": 3}
 
 
 @pytest.mark.parametrize("life", [formed, created, asleep])

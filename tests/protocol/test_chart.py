@@ -9,7 +9,15 @@ from typing import Any
 import pytest
 from statemachine import State, StateMachine
 
-from protocol.chart import EVENTS, LIBRARY, STATES, TABLE, ChartError, Facts, compile_chart
+from protocol.charts.lifecycle import (
+    EVENTS,
+    LIBRARY,
+    STATES,
+    TABLE,
+    ChartError,
+    Facts,
+    compile_chart,
+)
 from tests.protocol.solo import Solo
 
 FACTS = tuple(name for name, what in vars(Facts).items() if isinstance(what, property))

@@ -9,31 +9,31 @@ from typing import Any
 
 from attrs import evolve
 
-from protocol import endings
 from protocol import inputs as ip
-from protocol.chart import TABLE
+from protocol.charts.lifecycle import TABLE
 from protocol.limits import DOUBT, MILLISECOND, SECOND
+from protocol.replica import endings
 from protocol.turn import Turn
 from protocol.wire.messages import (
     CreateConfirm,
     CreateRequest,
     HighestPromise,
     OutcomeStored,
-    PromiseAsk,
+    PromiseRequest,
     Recalled,
-    RecordNews,
+    RecordUpdate,
+    ReplicaStatus,
     Report,
     SleepReport,
     SleepVote,
-    Standing,
-    StoreBirth,
+    StoreCreation,
     StoreOutcome,
     SyncDone,
     SyncNames,
     SyncRecords,
     WakeIntent,
 )
-from protocol.wire.records import Attempt, Birth, Member, Stamp, Version, newborn
+from protocol.wire.records import Attempt, Creation, Member, Stamp, Version, initial_record
 from protocol.wire.rows import NamePromise, Outcome
 from tests.protocol.lives import (
     all_asleep,
@@ -51,10 +51,10 @@ from tests.protocol.lives import (
 from tests.protocol.several import Several, only
 
 
-def born(attempt: int) -> Birth:
+def born(attempt: int) -> Creation:
     """A birth that p2 made in this attempt, and that was not confirmed."""
     members = (Member("p2", "hp2", 7009),)
-    return Birth(f"aa-{attempt}-00", "myapp", "users", 1, "p2", members, Attempt(attempt, "p2"))
+    return Creation(f"aa-{attempt}-00", "myapp", "users", 1, "p2", members, Attempt(attempt, "p2"))
 
 
 def when(world: Several, holds: Callable[[], bool]) -> None:
@@ -92,10 +92,10 @@ def test_P61_a_directory_is_merged_once_its_records_have_come() -> None:
     world.lose = only(SyncRecords, to="p3")
     world.boot("p3")
     world.run(3 * SECOND)
-    assert world.listening() == {"p3"}
+    assert world.syncing() == {"p3"}
     world.lose = nothing
     world.run(12 * SECOND)
-    assert world.listening() == set()
+    assert world.syncing() == set()
 
 
 def test_P61_P10_P11_of_each_name_the_highest_attempt_and_the_last_birth_are_taken_over() -> None:
@@ -112,7 +112,7 @@ def test_P61_P10_P11_of_each_name_the_highest_attempt_and_the_last_birth_are_tak
     state = world.state("p3")
     number, both = (
         state.exchanges["p1"].number,
-        NamePromise("myapp_users", high.attempt, late.birth, late.stored),
+        NamePromise("myapp_users", high.attempt, late.creation, late.stored),
     )
     higher = NamePromise("myapp_users", Attempt(20, "p1"), None, None)
     world.step("p3", ip.Received, sender="p1", message=SyncNames(number + 1, 7, (higher,)))
@@ -138,7 +138,7 @@ def test_P61_names_that_come_last_end_an_exchange() -> None:
         pages = len(state.exchanges[peer].pages) + 1
         world.step("p3", ip.Received, sender=peer, message=SyncDone(number, pages, whole=True))
         world.step("p3", ip.Received, sender=peer, message=SyncNames(number, pages - 1, ()))
-    assert not state.listening
+    assert not state.syncing
 
 
 # --- promises that were forgotten -----------------------------------------------------------------
@@ -151,7 +151,10 @@ def test_P62_P12_who_may_have_promised_above_stores_no_outcome() -> None:
     incarnation = being_born(world)
     copy = dict(world.machines["p3"].rows)
     world.step(
-        "p3", ip.Received, sender="p2", message=PromiseAsk(incarnation, 7, "create", Stamp(0, 0, 0))
+        "p3",
+        ip.Received,
+        sender="p2",
+        message=PromiseRequest(incarnation, 7, "create", Stamp(0, 0, 0)),
     )
     world.run(1500 * MILLISECOND)
     world.cut = {("p3", "p2"), ("p2", "p3")}
@@ -164,7 +167,7 @@ def test_P62_P12_who_may_have_promised_above_stores_no_outcome() -> None:
 
     world.lose = lose
     restored(world, "p3", copy)
-    when(world, lambda: not world.listening() and bool(world.events("store rolled back")))
+    when(world, lambda: not world.syncing() and bool(world.events("store rolled back")))
     assert incarnation in world.state("p3").forgotten
     assert here(world, "p3", incarnation).record.phase == "creating"
     world.step("p3", ip.Received, sender="p1", message=StoreOutcome(Outcome(incarnation, 5, False)))
@@ -180,7 +183,7 @@ def test_P62_every_other_member_has_to_tell_and_the_highest_that_is_told_is_spen
     world.lose = only(Recalled)
     restored(world, "p3", copy)
     world.run(8 * SECOND)
-    assert world.listening() == set()
+    assert world.syncing() == set()
     assert set(world.state("p3").forgotten) == {incarnation}
 
     def tell(sender: str, epoch: int, of: str = incarnation) -> None:
@@ -205,10 +208,10 @@ def test_P31_a_vote_for_an_earlier_epoch_counts_for_nothing_in_the_next() -> Non
     world = created()
     world.lose = lambda sender, _to, message: sender == "p3" and isinstance(message, SleepVote)
     (incarnation,) = world.incarnations()
-    hosted = here(world, "p1", incarnation)
-    when(world, lambda: hosted.sleep is not None and len(hosted.sleep.votes) == 2)
-    assert hosted.sleep is not None
-    late = SleepVote(incarnation, hosted.sleep.epoch - 1, granted=True, leader=True)
+    replica = here(world, "p1", incarnation)
+    when(world, lambda: replica.sleep is not None and len(replica.sleep.votes) == 2)
+    assert replica.sleep is not None
+    late = SleepVote(incarnation, replica.sleep.epoch - 1, granted=True, leader=True)
     world.step("p1", ip.Received, sender="p3", message=late)
     world.run(500 * MILLISECOND)
     assert not world.events("falling asleep"), world.story()
@@ -219,32 +222,32 @@ def test_F22_P33_news_of_an_earlier_epoch_wakes_nobody_who_has_stopped_since() -
     what comes then, that it is awake again."""
     world = created()
     (incarnation,) = world.incarnations()
-    lost = PromiseAsk(incarnation, 6, "sleep", Stamp(0, 0, 0))
+    lost = PromiseRequest(incarnation, 6, "sleep", Stamp(0, 0, 0))
     world.step("p1", ip.Received, sender="p3", message=lost)
     until(world, "falling asleep", 3)
     world.cut = {(one, "p2") for one in world.machines}
     world.run(500 * MILLISECOND)
-    hosted = here(world, "p2", incarnation)
-    asleep_in, record = hosted.stopping, hosted.record
+    replica = here(world, "p2", incarnation)
+    asleep_in, record = replica.stopping, replica.record
     assert (asleep_in, record.phase, record.version.epoch) == (7, "active", 1)
     for epoch in (asleep_in - 1, asleep_in + 2):
         assert not world.events("started after the others")
-        news = RecordNews(record.at(Version(0, epoch, 9, "ff"), "active"))
+        news = RecordUpdate(record.at(Version(0, epoch, 9, "ff"), "active"))
         world.step("p2", ip.Received, sender="p3", message=news)
     assert world.events("started after the others") == ["p2"]
-    assert hosted.promise.epoch > asleep_in, "the sleep's epoch is spent (P41)"
+    assert replica.promise.epoch > asleep_in, "the sleep's epoch is spent (P41)"
 
 
 def test_P33_one_of_two_that_doubts_a_sleep_asks_the_other_before_it_starts() -> None:
     """p1 has recorded the sleep, and p2 has not heard so."""
     world = created(2, 2)
     (incarnation,) = world.incarnations()
-    world.lose = only(RecordNews, to="p2")
+    world.lose = only(RecordUpdate, to="p2")
     until(world, "hibernated")
     world.cut = {("p1", "p2")}
-    hosted = here(world, "p2", incarnation)
-    assert hosted.record.phase == "active"
-    when(world, lambda: hosted.doubt != "")
+    replica = here(world, "p2", incarnation)
+    assert replica.record.phase == "active"
+    when(world, lambda: replica.doubt != "")
     world.run(2 * DOUBT)  # that nobody answers says nothing
     assert not world.events("started after the others")
     world.cut, world.lose = set(), nothing
@@ -298,14 +301,14 @@ def test_P11_the_birth_that_was_stored_under_the_highest_attempt_is_carried_on()
     world = formed(5, 1)
     first, second = (born(n) for n in (1, 2))
     for peer in ("p2", "p3", "p4"):
-        world.step(peer, ip.Received, sender="p1", message=StoreBirth(first, Attempt(3, "p1")))
-    world.step("p5", ip.Received, sender="p2", message=StoreBirth(second, Attempt(2, "p2")))
+        world.step(peer, ip.Received, sender="p1", message=StoreCreation(first, Attempt(3, "p1")))
+    world.step("p5", ip.Received, sender="p2", message=StoreCreation(second, Attempt(2, "p2")))
     carried: set[str] = set()
 
     def watch(_sender: str, _to: str, message: object) -> bool:
-        if isinstance(message, StoreBirth):
-            carried.add(message.birth.incarnation)
-        return isinstance(message, StoreBirth)
+        if isinstance(message, StoreCreation):
+            carried.add(message.creation.incarnation)
+        return isinstance(message, StoreCreation)
 
     world.lose = watch
     for peer in world.machines:
@@ -319,14 +322,14 @@ def test_P11_how_a_birth_goes_is_reported_to_the_highest_attempt_that_carries_it
     fails."""
     world = formed(4)
     incarnation = being_born(world)
-    hosted = here(world, "p2", incarnation)
-    hosted.complete = False
+    replica = here(world, "p2", incarnation)
+    replica.complete = False
     for attempt in (Attempt(3, "p4"), Attempt(1, "p1")):
         world.step(
             "p2",
             ip.Received,
             sender=attempt.coordinator,
-            message=CreateConfirm(hosted.record, attempt),
+            message=CreateConfirm(replica.record, attempt),
         )
     receivers: list[str] = []
 
@@ -358,7 +361,7 @@ def test_P13_P12_who_restarts_in_a_birth_may_have_seen_it_complete() -> None:
     """p1 has acknowledged it on the reports of p2 and p3, and is gone before they hear so. Both
     restart, and cannot start their copies yet."""
     world = formed(4)
-    world.lose = only(RecordNews)
+    world.lose = only(RecordUpdate)
     world.ask("p1")
     until(world, "database created")
     (incarnation,) = world.incarnations()
@@ -384,11 +387,11 @@ def test_P33_a_stop_that_was_reported_for_another_sleep_counts_for_nothing() -> 
     world.lose = only(SleepReport, to="p1")
     until(world, "falling asleep", 3)
     (incarnation,) = world.incarnations()
-    hosted = here(world, "p1", incarnation)
-    assert hosted.sleep is not None
+    replica = here(world, "p1", incarnation)
+    assert replica.sleep is not None
     for peer in ("p2", "p3"):
         report = SleepReport(
-            incarnation, hosted.sleep.epoch - 1, clean=True, applied=hosted.sleep.index
+            incarnation, replica.sleep.epoch - 1, clean=True, applied=replica.sleep.index
         )
         world.step("p1", ip.Received, sender=peer, message=report)
     world.run(SECOND)
@@ -400,14 +403,14 @@ def test_P33_an_answer_that_comes_after_the_record_of_a_sleep_wakes_nobody() -> 
     answered before it stopped itself."""
     world = created(2, 2)
     (incarnation,) = world.incarnations()
-    world.lose = only(RecordNews, to="p2")
+    world.lose = only(RecordUpdate, to="p2")
     until(world, "hibernated")
     world.partition("p1")
-    hosted = here(world, "p2", incarnation)
-    when(world, lambda: hosted.doubt != "")
+    replica = here(world, "p2", incarnation)
+    when(world, lambda: replica.doubt != "")
     recorded = here(world, "p1", incarnation).record
-    late = Standing(incarnation, hosted.stopping, "idle", 0, True, True)
-    for message in (RecordNews(recorded), late):
+    late = ReplicaStatus(incarnation, replica.stopping, "idle", 0, True, True)
+    for message in (RecordUpdate(recorded), late):
         world.step("p2", ip.Received, sender="p1", message=message)
     assert not world.events("started after the others"), world.story()
 
@@ -416,9 +419,9 @@ def test_P11_a_member_that_restarts_reports_to_the_last_coordinator_of_its_birth
     """p4 carried on what p2 had begun."""
     world = formed(4)
     members = (Member("p2", "hp2", 7009), Member("p3", "hp3", 7010))
-    birth = evolve(born(1), members=members, replication_factor=2)
-    confirm = CreateConfirm(newborn(birth), Attempt(3, "p4"))
+    creation = evolve(born(1), members=members, replication_factor=2)
+    confirm = CreateConfirm(initial_record(creation), Attempt(3, "p4"))
     world.step("p2", ip.Received, sender="p4", message=confirm)
     world.crash("p2")
     world.boot("p2")
-    assert here(world, "p2", birth.incarnation).attempt == Attempt(3, "p4")
+    assert here(world, "p2", creation.incarnation).attempt == Attempt(3, "p4")

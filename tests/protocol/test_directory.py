@@ -9,27 +9,27 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from protocol import effects
-from protocol.chart import TABLE
-from protocol.clocks import Context
+from protocol.charts.lifecycle import TABLE
 from protocol.cluster import directory
 from protocol.config import Config
 from protocol.ids import Dot
-from protocol.state import State
+from protocol.state.clocks import Context
+from protocol.state.node import NodeState
 from protocol.turn import Turn
 from protocol.wire.records import (
     Attempt,
-    Birth,
+    Creation,
     Member,
     Record,
     Seal,
     Stamp,
     Version,
     acknowledged,
+    initial_record,
     join,
-    newborn,
 )
 
-BIRTH = Birth(
+BIRTH = Creation(
     "aa-1-bb", "myapp", "users", 1, "p1", (Member("p1", "127.0.0.1", 7001),), Attempt(1, "p1")
 )
 
@@ -87,7 +87,7 @@ def test_P20_a_context_covers_exactly_what_was_seen(dots: list[Dot]) -> None:
 
 
 def turn() -> Turn:
-    return Turn(State(Config("p1")), TABLE, 0)
+    return Turn(NodeState(Config("p1")), TABLE, 0)
 
 
 def test_F26_F31_what_was_dropped_never_comes_back() -> None:
@@ -106,7 +106,7 @@ def test_F32_two_nonces_on_one_dot_are_two_incarnations() -> None:
     record = Record(BIRTH, Version(0, 1, 0, "aa"), "active", BIRTH.members, Stamp(0, 0, 0))
     directory.merge(here, record)
     with pytest.raises(AssertionError):
-        join(record, evolve(record, birth=clone))
+        join(record, evolve(record, creation=clone))
 
 
 def test_F20_repetition_writes_nothing() -> None:
@@ -125,6 +125,6 @@ def test_F20_repetition_writes_nothing() -> None:
 
 def test_P5_P11_the_first_two_records_of_a_birth_are_the_same_whoever_writes_them() -> None:
     """Another version of Torpor may carry the birth on, so these numbers may never change."""
-    born = newborn(BIRTH)
+    born = initial_record(BIRTH)
     assert (born.version, born.stamp) == (Version(0, 1, 0, "aa"), Stamp(0, 0, 0))
     assert acknowledged(born).version == Version(0, 1, 1, "aa")

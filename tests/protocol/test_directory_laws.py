@@ -15,15 +15,16 @@ from attrs import define, evolve, field
 from hypothesis import HealthCheck, Phase, find, given, settings
 from hypothesis import strategies as st
 
-from protocol import clocks, limits
+from protocol import limits
 from protocol.cluster import digest, directory, directory_sync
 from protocol.config import Config
 from protocol.ids import Dot, incarnation_id
-from protocol.state import State
+from protocol.state import clocks
+from protocol.state.node import NodeState
 from protocol.turn import Turn
 from protocol.wire import codec
-from protocol.wire.messages import Dropped, RecordNews, SyncPage, SyncRecords
-from protocol.wire.records import Attempt, Birth, Member, Record, Stamp, Version
+from protocol.wire.messages import Dropped, RecordUpdate, SyncPage, SyncRecords
+from protocol.wire.records import Attempt, Creation, Member, Record, Stamp, Version
 from protocol.wire.rows import Seen
 from tests.protocol.three import PEERS, STORES, Three
 
@@ -45,7 +46,7 @@ class Directories(Three):
         self.births += 1
         member = Member("elsewhere", "h", 7001)
         name = f"db{self.births}"
-        birth = Birth(
+        creation = Creation(
             incarnation_id(Dot(store, n), f"{self.births}"),
             "a",
             name,
@@ -55,12 +56,12 @@ class Directories(Three):
             Attempt(1, peer),
         )
         self.write(
-            peer, Record(birth, Version(0, 1, 0, store), "active", (member,), Stamp(0, 0, 0))
+            peer, Record(creation, Version(0, 1, 0, store), "active", (member,), Stamp(0, 0, 0))
         )
 
     def write(self, peer: str, record: Record) -> None:
         self.facts.setdefault(record.incarnation, []).append(record)
-        self.turn(peer, lambda turn: turn.broadcast(RecordNews(record)))
+        self.turn(peer, lambda turn: turn.broadcast(RecordUpdate(record)))
 
     def update(self, peer: str, pick: int, members: bool) -> None:
         """A newer version, or newer members, by a writer of its own epoch (P5)."""
@@ -112,9 +113,9 @@ class Directories(Three):
                     assert now.version >= record.version
                     assert now.stamp >= record.stamp
             assert all(dot in state.context for dot in seen[peer]), "a context forgot (P20)"
-            gone = seen[peer] - {record.birth.dot for record in before[peer].values()}
+            gone = seen[peer] - {record.creation.dot for record in before[peer].values()}
             for record in state.records.values():
-                assert record.birth.dot not in gone, "what was dropped came back (F26, F31)"
+                assert record.creation.dot not in gone, "what was dropped came back (F26, F31)"
 
 
 STEP = st.one_of(
@@ -157,7 +158,7 @@ def happen(history: list[tuple[Any, ...]]) -> Directories:
                 pass
         all_of.monotone(before, seen)
         for peer, state in all_of.states.items():
-            seen[peer] |= {record.birth.dot for record in state.records.values()}
+            seen[peer] |= {record.creation.dot for record in state.records.values()}
     return all_of
 
 
@@ -201,7 +202,7 @@ def test_F20_the_order_and_the_number_of_news_change_nothing(
     news: list[Any] = []
     source = happen(history)
     for written in source.facts.values():
-        news += [RecordNews(record) for record in written]
+        news += [RecordUpdate(record) for record in written]
     news += [Dropped(incarnation) for incarnation in source.dropped]
     roots: set[bytes] = set()
     contexts: set[tuple[Any, ...]] = set()
@@ -251,7 +252,7 @@ def test_F25_the_tree_names_what_is_there_and_nothing_of_what_was() -> None:
     for incarnation in tuple(state.records):
         digest.replace(state, incarnation, None)
     assert digest.leaves(state) == b""
-    assert digest.root(state) == digest.root(State(Config("fresh")))
+    assert digest.root(state) == digest.root(NodeState(Config("fresh")))
 
 
 @given(st.binary(max_size=2 * limits.BUCKETS * (1 + digest.SIZE)))
@@ -273,7 +274,9 @@ def test_F25_a_day_away_costs_the_differences_only() -> None:
         for _sender, to, message in all_of.flying:
             all_of.deliver("p1", to, message)
         all_of.flying.clear()
-    world = sum(len(codec.encode(RecordNews(one))) for one in all_of.states["p1"].records.values())
+    world = sum(
+        len(codec.encode(RecordUpdate(one))) for one in all_of.states["p1"].records.values()
+    )
     for n in range(10):
         all_of.update("p1", 97 * n, members=False)
         all_of.drop("p1", 13 * n)
@@ -300,7 +303,7 @@ def test_F25_pages_and_answers_stay_below_the_bound_however_long_the_names() -> 
         Member(f"12D3KooW{n:044d}", "a-host-name." * 20, 65535, 2**40)
         for n in range(limits.MEMBERS)
     )
-    birth = Birth(
+    creation = Creation(
         f"{'f' * 16}-{2**32}-{'f' * 8}",
         "a" * 63,
         "b" * 63,
@@ -310,16 +313,20 @@ def test_F25_pages_and_answers_stay_below_the_bound_however_long_the_names() -> 
         Attempt(2**32, members[0].peer),
     )
     record = Record(
-        birth, Version(9, 2**32, 2**32, "f" * 16), "hibernating", members, Stamp(9, 2**32, 2**32)
+        creation, Version(9, 2**32, 2**32, "f" * 16), "hibernating", members, Stamp(9, 2**32, 2**32)
     )
     batch = limits.SYNC_BATCH
     assert (
         len(codec.encode(SyncRecords(2**32, 2**32, (record,) * batch, (), ())))
         < limits.MESSAGE_BYTES
     )
-    entries = tuple((birth.incarnation, b"x" * digest.SHORT) for _ in range(limits.SYNC_PAGE))
+    entries = tuple((creation.incarnation, b"x" * digest.SHORT) for _ in range(limits.SYNC_PAGE))
     assert (
-        len(codec.encode(SyncPage(2**32, 99, 255, birth.incarnation, birth.incarnation, entries)))
+        len(
+            codec.encode(
+                SyncPage(2**32, 99, 255, creation.incarnation, creation.incarnation, entries)
+            )
+        )
         < limits.MESSAGE_BYTES
     )
 
@@ -337,7 +344,7 @@ def volatile_fields_in_the_digest(patch: pytest.MonkeyPatch) -> None:
     """What one node has seen and another need not have is hashed too."""
     replace = digest.replace
 
-    def with_turns(state: State, incarnation: str, row: bytes | None) -> None:
+    def with_turns(state: NodeState, incarnation: str, row: bytes | None) -> None:
         replace(state, incarnation, row)
         if row is not None:
             leaf = digest.leaf_of(incarnation)

@@ -7,11 +7,11 @@ from protocol import limits
 from protocol.limits import SECOND
 from protocol.wire.messages import (
     Dropped,
+    DropPrepared,
     Heartbeat,
-    RebuildAsk,
-    RecordNews,
-    Withdraw,
-    Withdrawn,
+    JoinRequest,
+    PrepareDrop,
+    RecordUpdate,
 )
 from tests.protocol.lives import (
     agreed,
@@ -80,7 +80,7 @@ def wiped(world: Several, peer: str) -> None:
     world.machines[peer].rows.clear()
     world.boot(peer)
     world.run(5 * SECOND)
-    assert peer not in world.listening()
+    assert peer not in world.syncing()
 
 
 def test_F328_an_only_member_without_its_store_agrees_once_it_has_asked_every_node() -> None:
@@ -124,7 +124,7 @@ def test_R8_who_missed_the_drop_learns_of_it() -> None:
     assert drop(world, "p1") == ""
     world.lose = nothing
     world.run(30 * SECOND)
-    assert not world.state("p3").hosted
+    assert not world.state("p3").replica
     agreed(world)
 
 
@@ -136,7 +136,7 @@ def test_F164_nobody_hears_of_a_drop_before_most_members_have_ended_their_rqlite
     def lose(sender: str, _to: str, message: object) -> bool:
         if isinstance(message, Dropped):
             heard.append(len(group.running))
-        return isinstance(message, Withdrawn) and sender == "p2"
+        return isinstance(message, DropPrepared) and sender == "p2"
 
     world.lose = lose
     request = order(world, "p1")
@@ -151,7 +151,7 @@ def test_F164_nobody_hears_of_a_drop_before_most_members_have_ended_their_rqlite
 def test_F165_a_drop_of_which_most_members_never_heard_comes_to_nothing() -> None:
     world = created()
     before = record(world).incarnation
-    world.lose = only(Withdraw)
+    world.lose = only(PrepareDrop)
     request = order(world, "p1")
     world.run(SECOND)
     assert world.states()["p1"] == "withdrawn"
@@ -191,7 +191,7 @@ def test_F165_a_drop_that_others_may_know_of_is_carried_on() -> None:
 
 def only_p1_withdraws(world: Several) -> None:
     """An operator's drop fails, since its orders are lost. Meanwhile p3 has crashed."""
-    world.lose = only(Withdraw)
+    world.lose = only(PrepareDrop)
     order(world, "p1")
     world.run(SECOND)
     world.crash("p3")
@@ -226,7 +226,7 @@ def test_F165_what_a_silent_member_may_know_is_waited_for_or_ordered_again() -> 
 def test_R8_R1_who_waits_for_a_database_that_is_dropped_gets_a_new_one() -> None:
     world = asleep()
     before = record(world).incarnation
-    world.lose = only(Withdrawn)
+    world.lose = only(DropPrepared)
     order(world, "p1")
     world.run(SECOND // 10)
     assert world.states()["p3"] == "withdrawn"
@@ -251,7 +251,7 @@ def test_F335_F179_a_drop_that_has_begun_ends_although_messages_are_slow() -> No
 def test_F328_a_newcomer_beside_an_only_member_without_its_store_holds_no_drop_up() -> None:
     world = created(3, rf=1)
     (alone,) = record(world).peers
-    world.lose = only(RebuildAsk)
+    world.lose = only(JoinRequest)
     wish = {"incarnation": record(world).incarnation, "sleep_after": -1, "replicas": 2}
     world.command(alone, ip.SetPreference, **wish)
     until(world, "newcomer named")
@@ -265,7 +265,7 @@ def test_F328_a_newcomer_beside_an_only_member_without_its_store_holds_no_drop_u
 def test_F339_a_member_that_was_stopping_for_a_quarantine_stores_its_withdrawal() -> None:
     world = created()
     old = record(world)
-    news = RecordNews(old.at(old.version._replace(sequence=9), "quarantined", None))
+    news = RecordUpdate(old.at(old.version._replace(sequence=9), "quarantined", None))
     for peer in world.machines:
         world.step(peer, ip.Received, sender="p2" if peer == "p1" else "p1", message=news)
     order(world, "p1")

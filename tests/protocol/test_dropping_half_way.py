@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from protocol import inputs as ip
 from protocol.limits import SECOND
-from protocol.wire.messages import DropAsk, PromiseAsk, RecordNews, Withdraw
+from protocol.wire.messages import DropRequest, PrepareDrop, PromiseRequest, RecordUpdate
 from tests.protocol.lives import (
     asleep,
     created,
@@ -71,7 +71,7 @@ def test_F340_a_drop_that_has_begun_is_not_called_done_while_others_could_serve(
     world = sleepless(5)
     without_room(world, "p4", "p5")
     world.lose = lambda _from, to, message: (
-        to in ("p1", "p2") and isinstance(message, DropAsk | Withdraw)
+        to in ("p1", "p2") and isinstance(message, DropRequest | PrepareDrop)
     )
     order(world, "p3")
     run_until(world, lambda: world.states()["p5"] == "withdrawn")
@@ -115,7 +115,9 @@ def test_F346_a_member_that_runs_without_a_vote_is_not_relied_on_when_a_voter_le
     fewer = {"incarnation": record(world).incarnation, "sleep_after": -1, "replicas": 6}
     world.command("p1", ip.SetPreference, **fewer)
     run_until(world, lambda: len(group.voters) == 6)
-    world.lose = lambda _from, _to, ask: isinstance(ask, PromiseAsk) and ask.purpose == "replace"
+    world.lose = lambda _from, _to, ask: (
+        isinstance(ask, PromiseRequest) and ask.purpose == "replace"
+    )
     for peer in sorted(one.partition(".")[0] for one in group.voters)[3:]:
         world.crash("p1")  # it forgets for how long the one that leaves has had no vote
         world.boot("p1")
@@ -135,16 +137,16 @@ def is_ended_while_p2_serves(world: Several) -> bool:
     for _ in range(30):
         world.ask("p2")
         world.run(SECOND)
-    (withdrawn,), (serving,) = (world.state(peer).hosted.values() for peer in ("p1", "p2"))
+    (withdrawn,), (serving,) = (world.state(peer).replicas.values() for peer in ("p1", "p2"))
     assert serving.record.phase == "active"
     return serving.record.version.epoch > withdrawn.withdrawn
 
 
 def test_F344_a_failed_drop_is_ended_by_members_that_were_restarted_after_a_vain_try() -> None:
     world = sleepless(3)
-    world.lose = only(Withdraw)
+    world.lose = only(PrepareDrop)
     p1_withdraws(world)
-    world.lose = lambda _from, _to, message: isinstance(message, PromiseAsk | Withdraw)
+    world.lose = lambda _from, _to, message: isinstance(message, PromiseRequest | PrepareDrop)
     world.run(20 * SECOND)
     for peer in ("p2", "p3"):
         world.crash(peer)
@@ -154,12 +156,12 @@ def test_F344_a_failed_drop_is_ended_by_members_that_were_restarted_after_a_vain
 
 def test_F344_a_failed_drop_is_ended_if_it_has_overtaken_the_record_of_a_wake() -> None:
     world = asleep()
-    held: list[tuple[str, str, RecordNews]] = []
+    held: list[tuple[str, str, RecordUpdate]] = []
 
     def hold(sender: str, to: str, message: object) -> bool:
-        if isinstance(message, RecordNews):
+        if isinstance(message, RecordUpdate):
             held.append((sender, to, message))
-        return isinstance(message, RecordNews | Withdraw)
+        return isinstance(message, RecordUpdate | PrepareDrop)
 
     world.lose = hold
     world.ask("p2")

@@ -30,12 +30,12 @@ def test_F111_a_vote_that_the_death_of_a_process_ended_leaves_no_deadline() -> N
     """p1's rqlited dies while p1 counts the votes for a sleep."""
     world = created()
     world.lose = lambda _sender, to, message: to == "p1" and isinstance(message, SleepVote)
-    while world.state("p1").hosted and not next(iter(world.state("p1").hosted.values())).sleep:
+    while world.state("p1").replica and not next(iter(world.state("p1").replicas.values())).sleep:
         world.run(SECOND // 100)
     state = world.state("p1")
-    (hosted,) = state.hosted.values()
-    assert state.timers.is_set("votes", hosted.incarnation)
+    (replica,) = state.replicas.values()
+    assert state.timers.is_set("votes", replica.incarnation)
     gone = {"code": -9, "cause": "crashed", "wal_empty": False}
-    world.step("p1", ip.InstanceExited, incarnation=hosted.incarnation, run=hosted.run, **gone)
-    assert hosted.sleep is None
-    assert not state.timers.is_set("votes", hosted.incarnation)
+    world.step("p1", ip.ProcessExited, incarnation=replica.incarnation, run=replica.run, **gone)
+    assert replica.sleep is None
+    assert not state.timers.is_set("votes", replica.incarnation)

@@ -6,25 +6,25 @@ from __future__ import annotations
 import pytest
 
 from protocol import inputs as ip
-from protocol.chart import TABLE
-from protocol.cluster import standing, suspicion
-from protocol.lifecycle import fate, takeover
+from protocol.charts.lifecycle import TABLE
+from protocol.cluster import liveness, replica_status
+from protocol.create import decision, takeover
 from protocol.limits import SECOND
-from protocol.rounds import PromiseRound
+from protocol.state.rounds import PromiseRound
 from protocol.turn import Turn
 from protocol.wire import codec
 from protocol.wire.messages import (
-    BirthAnswer,
     CreateRequest,
+    CreationStored,
     Dropped,
     OutcomeStored,
-    PromiseAnswer,
-    PromiseAsk,
-    RecordNews,
+    PromiseRequest,
+    PromiseResponse,
+    RecordUpdate,
+    ReplicaStatus,
+    ReplicaStatusRequest,
     Report,
-    Standing,
-    StandingAsk,
-    StoreBirth,
+    StoreCreation,
     StoreOutcome,
 )
 from protocol.wire.records import Attempt, Stamp, acknowledged
@@ -44,7 +44,7 @@ def test_P12_who_finishes_a_birth_and_is_cut_off_is_not_contradicted() -> None:
     cut: list[str] = []
 
     def lose(sender: str, to: str, message: object) -> bool:
-        if sender == "p1" and isinstance(message, RecordNews):
+        if sender == "p1" and isinstance(message, RecordUpdate):
             cut.append(to)
         return bool(cut) and "p1" in (sender, to)
 
@@ -122,22 +122,25 @@ def test_P12_who_stores_an_outcome_promises_its_epoch_and_no_lower_one_after_it(
     incarnation = being_born(world)
     world.partition("p1")
     world.step("p3", ip.Received, sender="p2", message=StoreOutcome(Outcome(incarnation, 5, False)))
-    hosted = here(world, "p3", incarnation)
-    assert (hosted.promise.epoch, hosted.promise.holder) == (5, "p2")
+    replica = here(world, "p3", incarnation)
+    assert (replica.promise.epoch, replica.promise.holder) == (5, "p2")
     sent: list[object] = []
     world.lose = lambda sender, _to, message: sender == "p3" and bool(sent.append(message))
     world.step("p3", ip.Received, sender="p1", message=StoreOutcome(Outcome(incarnation, 4, True)))
     world.step("p3", ip.Received, sender="p1", message=StoreOutcome(Outcome(incarnation, 5, True)))
-    assert hosted.outcome == Outcome(incarnation, 5, False)
+    assert replica.outcome == Outcome(incarnation, 5, False)
     world.cut.clear()
     world.step(
-        "p3", ip.Received, sender="p1", message=PromiseAsk(incarnation, 6, "create", Stamp(0, 0, 0))
+        "p3",
+        ip.Received,
+        sender="p1",
+        message=PromiseRequest(incarnation, 6, "create", Stamp(0, 0, 0)),
     )
     world.step("p3", ip.Received, sender="p1", message=StoreOutcome(Outcome(incarnation, 5, False)))
-    answers = [one for one in sent if isinstance(one, PromiseAnswer)]
-    assert [one.standing.outcome for one in answers] == [Outcome(incarnation, 5, False)]
+    answers = [one for one in sent if isinstance(one, PromiseResponse)]
+    assert [one.status.outcome for one in answers] == [Outcome(incarnation, 5, False)]
     assert not any(isinstance(one, OutcomeStored) for one in sent)
-    assert isinstance(sent[-1], Standing), "who refuses says how it stands (P4)"
+    assert isinstance(sent[-1], ReplicaStatus), "who refuses says how it stands (P4)"
 
 
 def test_P12_F24_a_stored_outcome_survives_its_process_and_ends_with_the_birth() -> None:
@@ -170,10 +173,10 @@ def test_P12_who_is_no_member_of_a_birth_stores_nothing_and_is_told_how_it_ended
     world.step("p3", ip.Received, sender="p2", message=StoreOutcome(outcome))
     world.step("p4", ip.Received, sender="p2", message=StoreOutcome(outcome))
     world.step("p3", ip.Received, sender="p4", message=StoreOutcome(outcome))
-    standings = [one for one in sent if isinstance(one, Standing)]
-    assert len(standings) == len(sent) == 3
-    assert all(one.record is not None and one.record.phase == "active" for one in standings)
-    world.step("p3", ip.Received, sender="p2", message=StandingAsk(incarnation))
+    statuses = [one for one in sent if isinstance(one, ReplicaStatus)]
+    assert len(statuses) == len(sent) == 3
+    assert all(one.record is not None and one.record.phase == "active" for one in statuses)
+    world.step("p3", ip.Received, sender="p2", message=ReplicaStatusRequest(incarnation))
     assert world.incarnations() == {incarnation}
 
 
@@ -182,7 +185,7 @@ def test_P12_R40_an_ordinary_birth_pays_nothing_for_it() -> None:
     assert {name for name, _size in world.sent} & {
         "StoreOutcome",
         "OutcomeStored",
-        "PromiseAsk",
+        "PromiseRequest",
     } == set()
 
 
@@ -193,7 +196,7 @@ def test_P61_a_node_that_listens_stores_no_outcome() -> None:
     world.crash("p3")
     world.partition("p3")
     world.boot("p3")
-    assert world.listening() == {"p3"}
+    assert world.syncing() == {"p3"}
     asked = StoreOutcome(Outcome(incarnation, 5, finished=False))
     world.step("p3", ip.Received, sender="p1", message=asked)
     assert here(world, "p3", incarnation).outcome is None
@@ -202,39 +205,39 @@ def test_P61_a_node_that_listens_stores_no_outcome() -> None:
 def test_F26_a_birth_that_was_dropped_is_stored_by_nobody_any_more() -> None:
     world = formed()
     incarnation = being_born(world)
-    birth = here(world, "p3", incarnation).record.birth
+    creation = here(world, "p3", incarnation).record.creation
     world.step("p3", ip.Received, sender="p1", message=Dropped(incarnation))
     assert incarnation not in world.state("p3").records
-    world.step("p3", ip.Received, sender="p1", message=StoreBirth(birth, Attempt(9, "p1")))
-    held = world.state("p3").names.get(birth.internal)
+    world.step("p3", ip.Received, sender="p1", message=StoreCreation(creation, Attempt(9, "p1")))
+    held = world.state("p3").names.get(creation.internal)
     assert held is None or held.stored != Attempt(9, "p1")
 
 
 def test_P61_a_node_that_listens_stores_no_birth() -> None:
     world = formed()
     incarnation = being_born(world)
-    birth = here(world, "p2", incarnation).record.birth
+    creation = here(world, "p2", incarnation).record.creation
     world.crash("p3")
     world.machines["p3"].rows.clear()
     world.partition("p3")
     world.boot("p3")
-    beat = suspicion.heartbeat(Turn(world.state("p1"), TABLE, world.now))
+    beat = liveness.heartbeat(Turn(world.state("p1"), TABLE, world.now))
     world.step("p3", ip.Received, sender="p1", message=beat)
-    world.step("p3", ip.Received, sender="p1", message=StoreBirth(birth, Attempt(9, "p1")))
+    world.step("p3", ip.Received, sender="p1", message=StoreCreation(creation, Attempt(9, "p1")))
     assert not world.state("p3").names
 
 
 def test_P11_only_who_does_not_store_a_birth_names_a_higher_attempt() -> None:
     world = formed()
-    told: list[BirthAnswer] = []
-    world.lose = lambda _s, _to, m: isinstance(m, BirthAnswer) and not told.append(m)  # type: ignore[func-returns-value]
+    told: list[CreationStored] = []
+    world.lose = lambda _s, _to, m: isinstance(m, CreationStored) and not told.append(m)  # type: ignore[func-returns-value]
     world.ask("p1")
     world.run(SECOND)
-    birth = world.state("p1").creations["myapp_users"].birth
-    assert birth is not None
+    creation = world.state("p1").creations["myapp_users"].creation
+    assert creation is not None
     asked = CreateRequest(Attempt(5, "p2"), "myapp", "users", 3)
     world.step("p3", ip.Received, sender="p2", message=asked)
-    world.step("p3", ip.Received, sender="p1", message=StoreBirth(birth, birth.attempt))
+    world.step("p3", ip.Received, sender="p1", message=StoreCreation(creation, creation.attempt))
     assert [(one.stored, one.higher) for one in told] == [(True, 0), (True, 0), (False, 5)]
 
 
@@ -244,11 +247,11 @@ def test_P61_a_node_that_listens_promises_no_epoch() -> None:
     world.crash("p3")
     world.partition("p3")
     world.boot("p3")
-    assert world.listening() == {"p3"}
-    hosted = here(world, "p3", incarnation)
-    before, asked = hosted.promise, PromiseAsk(incarnation, 9, "sleep", hosted.record.stamp)
+    assert world.syncing() == {"p3"}
+    replica = here(world, "p3", incarnation)
+    before, asked = replica.promise, PromiseRequest(incarnation, 9, "sleep", replica.record.stamp)
     world.step("p3", ip.Received, sender="p1", message=asked)
-    assert hosted.promise == before
+    assert replica.promise == before
 
 
 def test_P61_a_node_that_listens_does_not_say_that_it_has_nothing_of_a_database() -> None:
@@ -258,12 +261,12 @@ def test_P61_a_node_that_listens_does_not_say_that_it_has_nothing_of_a_database(
     world.crash("p4")
     world.partition("p4")
     world.boot("p4")
-    assert world.listening() == {"p4"}
+    assert world.syncing() == {"p4"}
     turn = Turn(world.state("p4"), TABLE, world.now)
-    standing.tell(turn, "p1", incarnation)
+    replica_status.send(turn, "p1", incarnation)
     assert not turn.sends
-    turn.state.listening = False
-    standing.tell(turn, "p1", incarnation)
+    turn.state.syncing = False
+    replica_status.send(turn, "p1", incarnation)
     assert turn.sends
 
 
@@ -272,16 +275,16 @@ def test_P12_nobody_decides_the_fate_of_a_birth_that_is_over(finished: str) -> N
     """Its members promise the epoch when one of them has heard that the birth is finished."""
     world = formed(COUNT)
     incarnation = being_born(world)
-    hosted = here(world, "p2", incarnation)
+    replica = here(world, "p2", incarnation)
     turn, asked = Turn(world.state("p2"), TABLE, world.now), PromiseRound(9, "create")
     others = here(world, "p3", incarnation)
     if finished == "here":
-        hosted.state = "waking"
+        replica.state = "waking"
     else:
         others.record = acknowledged(others.record)
-    asked.granted, asked.standings = {"p3"}, {"p3": standing.of(others)}
-    takeover.take_over(turn, hosted, asked)
-    assert hosted.deciding is None
+    asked.granted, asked.statuses = {"p3"}, {"p3": replica_status.of(others)}
+    takeover.take_over(turn, replica, asked)
+    assert replica.deciding is None
     assert not turn.sends
 
 
@@ -291,11 +294,11 @@ def test_P12_of_several_outcomes_the_one_of_the_latest_epoch_is_carried_on() -> 
     incarnation = being_born(world)
     asked = PromiseRound(9, "create")
     for peer, epoch in (("p1", 5), ("p2", 3)):
-        hosted = here(world, peer, incarnation)
-        hosted.outcome = Outcome(incarnation, epoch, finished=epoch == 5)
+        replica = here(world, peer, incarnation)
+        replica.outcome = Outcome(incarnation, epoch, finished=epoch == 5)
         asked.granted.add(peer)
-        asked.standings[peer] = standing.of(hosted)
-    assert fate.stored_before(asked) == Outcome(incarnation, 5, finished=True)
+        asked.statuses[peer] = replica_status.of(replica)
+    assert decision.stored_before(asked) == Outcome(incarnation, 5, finished=True)
 
 
 def test_F156_a_member_that_has_no_copy_yet_is_not_waited_for() -> None:

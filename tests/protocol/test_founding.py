@@ -7,14 +7,14 @@ import pytest
 from attrs import evolve
 
 from protocol import inputs as ip
-from protocol.cluster import directory_sync, membership, suspicion
-from protocol.cluster.membership import majority
+from protocol.cluster import directory_sync, known_nodes, liveness
+from protocol.cluster.known_nodes import majority
 from protocol.effects import Answer
-from protocol.lifecycle import boot
 from protocol.limits import SECOND
 from protocol.node import _MESSAGES, Config, Node
+from protocol.replica import boot
 from protocol.turn import Turn
-from protocol.wire.messages import CreateRequest, Heartbeat, SyncAsk, SyncDone, SyncNames
+from protocol.wire.messages import CreateRequest, Heartbeat, SyncDone, SyncNames, SyncRequest
 from protocol.wire.records import Attempt
 from tests.protocol.several import Several
 
@@ -22,7 +22,7 @@ from tests.protocol.several import Several
 def formed(count: int = 3, rf: int = 1) -> Several:
     world = Several(count, rf)
     world.run(2 * SECOND)
-    assert world.listening() == set()
+    assert world.syncing() == set()
     return world
 
 
@@ -51,7 +51,7 @@ def test_P61_two_fresh_nodes_that_know_nobody_create_nothing() -> None:
     anything."""
     world = Several(3, 1, up=("p2", "p3"))
     world.run(20 * SECOND)
-    assert world.listening() == {"p2", "p3"}
+    assert world.syncing() == {"p2", "p3"}
     assert not creates(world, "p2")
     assert world.groups == {}
 
@@ -59,7 +59,7 @@ def test_P61_two_fresh_nodes_that_know_nobody_create_nothing() -> None:
 def test_P61_the_founder_and_two_joiners_start_at_the_same_time() -> None:
     world = Several(3, 3)
     world.run(SECOND)
-    assert world.listening() == set()
+    assert world.syncing() == set()
     assert {world.state(peer).known for peer in world.machines} == {("p1", "p2", "p3")}
     assert creates(world, "p3")
 
@@ -71,7 +71,7 @@ def test_P61_a_joiner_counts_for_its_teachers_before_it_says_anything() -> None:
     seen: list[tuple[str, ...]] = []
 
     def watch(sender: str, _to: str, message: object) -> bool:
-        if isinstance(message, Heartbeat) and sender != "p1" and not message.listening:
+        if isinstance(message, Heartbeat) and sender != "p1" and not message.syncing:
             seen.append(world.state("p1").known)
         return False
 
@@ -87,13 +87,13 @@ def test_P61_a_joiner_that_has_never_heard_the_founder_waits_for_it() -> None:
     world = Several(3, 1)
     world.cut = {("p1", "p3"), ("p3", "p1"), ("p2", "p3")}
     world.run(10 * SECOND)
-    assert world.listening() == {"p3"}
+    assert world.syncing() == {"p3"}
     world.cut = {("p1", "p3"), ("p3", "p1")}
     world.run(5 * SECOND)
-    assert world.listening() == {"p3"}, "p2 alone is no majority of the two that have joined"
+    assert world.syncing() == {"p3"}, "p2 alone is no majority of the two that have joined"
     world.cut.clear()
     world.run(7 * SECOND)
-    assert world.listening() == set()
+    assert world.syncing() == set()
 
 
 def test_P61_what_a_joiner_was_configured_with_does_not_spread() -> None:
@@ -103,7 +103,7 @@ def test_P61_what_a_joiner_was_configured_with_does_not_spread() -> None:
     for peer in ("p1", "p2"):
         world.boot(peer)
     world.run(5 * SECOND)
-    assert world.listening() == set()
+    assert world.syncing() == set()
     assert "typo" not in world.state("p1").known
     assert "typo" in world.state("p2").known, "its own majorities count it, since it was told to"
 
@@ -113,10 +113,10 @@ def test_P61_a_joiner_that_restarts_before_it_has_joined_is_still_fresh() -> Non
     world.run(3 * SECOND)
     restart(world, "p2", "p3")
     world.run(20 * SECOND)
-    assert world.listening() == {"p2", "p3"}
+    assert world.syncing() == {"p2", "p3"}
     world.boot("p1")
     world.run(7 * SECOND)
-    assert world.listening() == set()
+    assert world.syncing() == set()
 
 
 def test_P11_P61_a_coordinator_that_missed_joiners_counts_them_before_it_counts_answers() -> None:
@@ -145,19 +145,19 @@ def test_P11_P61_a_coordinator_that_missed_joiners_counts_them_before_it_counts_
 
 def test_P61_a_founder_alone_needs_nobody_also_after_a_restart() -> None:
     world = Several(1, 1)
-    assert world.listening() == set()
+    assert world.syncing() == set()
     assert creates(world, "p1", "one")
     restart(world, "p1")
-    assert world.listening() == set()
+    assert world.syncing() == set()
     assert creates(world, "p1", "two")
 
 
 def test_P61_the_founder_restarts_beside_two_that_have_joined() -> None:
     world = formed()
     restart(world, "p1")
-    assert world.listening() == {"p1"}
+    assert world.syncing() == {"p1"}
     world.run(7 * SECOND)
-    assert world.listening() == set()
+    assert world.syncing() == set()
 
 
 @pytest.mark.parametrize("count", [2, 3, 4, 5])
@@ -165,9 +165,9 @@ def test_F33_all_restart_at_once_and_serve_again(count: int) -> None:
     """All listen, all remember what they had: they count each other."""
     world = formed(count)
     restart(world, *world.machines)
-    assert world.listening() == set(world.machines)
+    assert world.syncing() == set(world.machines)
     world.run(7 * SECOND)
-    assert world.listening() == set()
+    assert world.syncing() == set()
     assert creates(world, "p1")
 
 
@@ -179,7 +179,7 @@ def test_F33_a_majority_that_comes_back_is_enough_and_a_minority_is_not() -> Non
     world.boot("p2")
     world.boot("p4")
     world.run(20 * SECOND)
-    assert world.listening() == {"p2", "p4"}
+    assert world.syncing() == {"p2", "p4"}
     reasons = [
         decision.because
         for _at, peer, decision in world.log
@@ -194,7 +194,7 @@ def test_F33_a_majority_that_comes_back_is_enough_and_a_minority_is_not() -> Non
     assert not creates(world, "p2")
     world.boot("p5")
     world.run(7 * SECOND)
-    assert world.listening() == set()
+    assert world.syncing() == set()
     assert creates(world, "p2")
 
 
@@ -209,7 +209,7 @@ def test_F33_who_listens_serves_and_starts_what_is_intact() -> None:
     world.run(SECOND)
     world.boot(host)
     world.run(3 * SECOND)
-    assert world.listening() == {host}
+    assert world.syncing() == {host}
     assert world.states() == {host: "hibernating"}
     request = world.ask(host)
     world.run(2 * SECOND)
@@ -225,10 +225,10 @@ def test_P61_one_of_two_is_wiped_and_needs_the_other() -> None:
     world.crash("p1")
     restart(world, "p2", wiped=("p2",))
     world.run(20 * SECOND)
-    assert world.listening() == {"p2"}
+    assert world.syncing() == {"p2"}
     world.boot("p1")
     world.run(7 * SECOND)
-    assert world.listening() == set()
+    assert world.syncing() == set()
     assert creates(world, "p1")
 
 
@@ -236,9 +236,9 @@ def test_F34_a_wiped_founder_founds_nothing_and_joins_its_own_cluster() -> None:
     world = formed()
     assert creates(world, "p2", "before")
     restart(world, "p1", wiped=("p1",))
-    assert world.listening() == {"p1"}
+    assert world.syncing() == {"p1"}
     world.run(7 * SECOND)
-    assert world.listening() == set()
+    assert world.syncing() == set()
     assert len(world.roots()) == 1
     request = world.ask("p1", "before")
     world.run(9 * SECOND)
@@ -252,13 +252,13 @@ def test_P61_a_wiped_node_counts_only_the_others_and_needs_both_of_two() -> None
     world.crash("p2")
     restart(world, "p3", wiped=("p3",))
     world.run(20 * SECOND)
-    assert world.listening() == {"p3"}, "p1 and p3 are two of three, but p3 remembers nothing"
+    assert world.syncing() == {"p3"}, "p1 and p3 are two of three, but p3 remembers nothing"
     restart(world, "p3")
     world.run(20 * SECOND)
-    assert world.listening() == {"p3"}, "nor does it after a restart"
+    assert world.syncing() == {"p3"}, "nor does it after a restart"
     world.boot("p2")
     world.run(7 * SECOND)
-    assert world.listening() == set()
+    assert world.syncing() == set()
 
 
 def test_P61_P10_a_denial_that_was_forgotten_with_the_store_is_remembered_by_others() -> None:
@@ -270,7 +270,7 @@ def test_P61_P10_a_denial_that_was_forgotten_with_the_store_is_remembered_by_oth
         world.step(peer, ip.Received, sender="p1", message=fifth)
     restart(world, "p3", wiped=("p3",))
     world.run(7 * SECOND)
-    assert world.listening() == set()
+    assert world.syncing() == set()
     assert world.state("p3").names["myapp_users"].attempt == fifth.attempt
 
 
@@ -281,7 +281,7 @@ def test_P61_who_listens_creates_nothing_and_is_not_waited_for() -> None:
     world.lose = lambda _s, to, m: to == "p1" and isinstance(m, SyncDone)
     restart(world, "p1")
     world.run(3 * SECOND)
-    assert world.listening() == {"p1"}
+    assert world.syncing() == {"p1"}
     request = world.ask("p2")
     world.run(SECOND)
     assert world.problem(request) in (None, "not-a-member"), world.story()
@@ -294,7 +294,7 @@ def test_P10_P61_who_still_listens_is_asked_again_within_the_same_request() -> N
     world.lose = lambda _s, to, m: to == "p3" and isinstance(m, SyncDone)
     restart(world, "p3")
     world.run(2 * SECOND)
-    assert world.listening() == {"p3"}
+    assert world.syncing() == {"p3"}
     request = world.ask("p1")
     world.run(SECOND)
     assert request not in world.answers
@@ -349,7 +349,7 @@ def test_P61_proof_a_wiped_store_that_counts_itself_is_caught(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     def generous(turn: Turn) -> bool:
-        others = membership.joined(turn)
+        others = known_nodes.joined(turn)
         return bool(others) and len(turn.state.synced & others) >= majority(len(others) + 1) - 1
 
     monkeypatch.setattr(directory_sync, "enough", generous)
@@ -361,8 +361,8 @@ def test_P11_proof_a_coordinator_that_is_not_told_of_joiners_is_caught(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """By the answer itself, and by the heartbeat before it: either is enough here."""
-    monkeypatch.setattr(suspicion, "enlighten", lambda *_: None)
-    monkeypatch.setattr(membership, "count_too", lambda *_: ())
+    monkeypatch.setattr(liveness, "enlighten", lambda *_: None)
+    monkeypatch.setattr(known_nodes, "count_too", lambda *_: ())
     with pytest.raises(AssertionError):
         test_P11_P61_a_coordinator_that_missed_joiners_counts_them_before_it_counts_answers()
 
@@ -404,12 +404,12 @@ def test_P61_a_node_that_joins_is_asked_by_nobody() -> None:
     asked: list[str] = []
 
     def watch(_sender: str, to: str, message: object) -> bool:
-        if to == "p3" and isinstance(message, SyncAsk):
+        if to == "p3" and isinstance(message, SyncRequest):
             asked.append(to)
         return isinstance(message, SyncDone)
 
     world.lose = watch
     world.boot("p3")
     world.run(8 * SECOND)
-    assert world.listening() == {"p3"}
+    assert world.syncing() == {"p3"}
     assert not asked

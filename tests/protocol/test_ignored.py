@@ -12,34 +12,35 @@ from attrs import evolve
 
 from protocol import effects as fx
 from protocol import inputs as ip
-from protocol import limits, recording
-from protocol.cluster import suspicion
+from protocol import limits
+from protocol.cluster import liveness
 from protocol.limits import SECOND
-from protocol.state import State
+from protocol.report import recording
+from protocol.state.node import NodeState
 from protocol.turn import Turn
 from protocol.wire.messages import (
-    CreateAnswer,
     CreateRequest,
+    CreateResponse,
     Heartbeat,
-    IdleNews,
+    IdleUpdate,
+    JoinRequest,
     MembersStored,
     OutcomeStored,
-    PromiseAnswer,
-    PromiseAsk,
-    RebuildAsk,
+    PromiseRequest,
+    PromiseResponse,
     Report,
-    SealAnswer,
-    SealAsk,
+    SealRequest,
+    SealResponse,
     SleepAbort,
     SleepProposal,
     SleepReport,
     SleepVote,
-    SyncAsk,
     SyncDone,
     SyncKeys,
     SyncNames,
     SyncPage,
     SyncRecords,
+    SyncRequest,
     SyncWant,
 )
 from protocol.wire.records import Stamp
@@ -48,17 +49,25 @@ from tests.protocol.several import Several
 from tests.protocol.solo import Solo
 
 OF_MEMBERS = (
-    *(PromiseAnswer, SleepProposal, SleepVote, SealAsk, SealAnswer, SleepAbort, SleepReport),
-    *(Report, MembersStored, OutcomeStored, RebuildAsk),
+    *(
+        PromiseResponse,
+        SleepProposal,
+        SleepVote,
+        SealRequest,
+        SealResponse,
+        SleepAbort,
+        SleepReport,
+    ),
+    *(Report, MembersStored, OutcomeStored, JoinRequest),
 )
 """What only members say, to each other or to the coordinator of their birth."""
 OUTSIDE = "p5"
 
 
-def kept(state: State) -> bytes:
+def kept(state: NodeState) -> bytes:
     """All that the engine is, but for what it only tells."""
-    for hosted in state.hosted.values():
-        hosted.decisions.clear()
+    for replica in state.replicas.values():
+        replica.decisions.clear()
     node = recording.Node.resumed(state, 0)
     return recording.checkpoint(node)
 
@@ -96,11 +105,11 @@ def test_P8_who_is_no_member_counts_for_nothing_in_a_databases_life() -> None:
     assert set(world.states().values()) == {"active"}, world.story()
     wanted = {
         "Report",
-        "PromiseAnswer",
+        "PromiseResponse",
         "SleepProposal",
         "SleepVote",
-        "SealAsk",
-        "SealAnswer",
+        "SealRequest",
+        "SealResponse",
         "SleepReport",
     }
     assert seen >= wanted | {"MembersStored"}
@@ -123,7 +132,7 @@ def test_P8_P54_nobody_but_a_member_is_taken_in_anew() -> None:
     seen = interfere(world)
     lose(world, "p3")
     until(world, "copy complete")
-    assert "RebuildAsk" in seen
+    assert "JoinRequest" in seen
 
 
 # --- outcomes -------------------------------------------------------------------------------------
@@ -143,7 +152,7 @@ def test_F22_F45_outcomes_of_runs_that_are_over_change_nothing(run: int) -> None
     of = {"incarnation": incarnation, "run": run}
     before = kept(solo.node.state)
     for outcome in (
-        lambda: solo.step(ip.InstanceReady, **of, applied=9, voters=(), leader=True, counter=3),
+        lambda: solo.step(ip.ProcessReady, **of, applied=9, voters=(), leader=True, counter=3),
         lambda: solo.step(
             ip.Probed, **of, token=1, ok=True, counter=7, applied=9, leader=True, voters=()
         ),
@@ -173,10 +182,10 @@ def test_F22_what_is_said_of_an_unknown_database_changes_nothing() -> None:
     solo = Solo().awake()
     of = {"incarnation": "aa-9-00", "run": 1}
     before = kept(solo.node.state)
-    solo.step(ip.InstanceReady, **of, applied=9, voters=(), leader=True, counter=3)
-    solo.step(ip.InstanceExited, **of, code=0, cause="stopped", detail="", wal_empty=True)
+    solo.step(ip.ProcessReady, **of, applied=9, voters=(), leader=True, counter=3)
+    solo.step(ip.ProcessExited, **of, code=0, cause="stopped", detail="", wal_empty=True)
     solo.step(ip.Probed, **of, token=1, ok=True, counter=7, applied=9, leader=True, voters=())
-    solo.step(ip.DoorAck, incarnation="aa-9-00", worker=1, generation=1, in_flight=0)
+    solo.step(ip.GateAck, incarnation="aa-9-00", worker=1, generation=1, in_flight=0)
     solo.step(ip.SealedAck, incarnation="aa-9-00", worker=1, generation=1, in_flight=0)
     solo.step(ip.Used, incarnation="aa-9-00", worker=1, count=1, in_flight=0)
     assert kept(solo.node.state) == before
@@ -186,7 +195,10 @@ def test_what_is_said_about_a_database_that_nobody_knows_is_answered_by_nobody()
     world = formed(3)
     before = len(world.sent)
     world.step(
-        "p1", ip.Received, sender="p2", message=PromiseAsk("ff-1-f00d", 3, "wake", Stamp(0, 0, 0))
+        "p1",
+        ip.Received,
+        sender="p2",
+        message=PromiseRequest("ff-1-f00d", 3, "wake", Stamp(0, 0, 0)),
     )
     world.run(SECOND // 100)
     assert {kind for kind, _size in world.sent[before:]} <= {"Heartbeat"}
@@ -197,7 +209,7 @@ def test_P64_who_is_not_admitted_is_told_of_once() -> None:
     world = formed(3)
     with patch.object(limits, "KNOWN_NODES", 3):
         beat = evolve(
-            suspicion.heartbeat(Turn(world.state("p2"), None, world.now)), store="dd", life=0
+            liveness.heartbeat(Turn(world.state("p2"), None, world.now)), store="dd", life=0
         )
         for _ in range(3):
             world.step("p1", ip.Received, sender="p9", message=beat)
@@ -206,7 +218,16 @@ def test_P64_who_is_not_admitted_is_told_of_once() -> None:
 
 # --- messages that come again, or to somebody else ------------------------------------------------
 
-ABOUT_NODES = (Heartbeat, SyncAsk, SyncPage, SyncNames, SyncDone, SyncWant, SyncRecords, SyncKeys)
+ABOUT_NODES = (
+    Heartbeat,
+    SyncRequest,
+    SyncPage,
+    SyncNames,
+    SyncDone,
+    SyncWant,
+    SyncRecords,
+    SyncKeys,
+)
 
 
 def overhear(world: Several) -> list[tuple[str, str, Any]]:
@@ -232,7 +253,7 @@ def test_F44_P4_a_whole_life_that_is_told_again_changes_nothing(again: str) -> N
     world.run(12 * SECOND)
     world.ask("p1")
     world.run(3 * SECOND)
-    late = [one for one in heard if not isinstance(one[2], IdleNews | CreateRequest)]
+    late = [one for one in heard if not isinstance(one[2], IdleUpdate | CreateRequest)]
     if again == "asleep":
         world.run(10 * SECOND)
     elif again == "being voted for":
@@ -260,7 +281,7 @@ def test_P8_a_node_without_a_copy_takes_no_part_whatever_it_is_told(knows: bool)
     until(world, "copy complete")
     world.lose = lambda sender, _to, _message: sender == OUTSIDE
     for sender, to, message in heard:
-        if to != OUTSIDE and not isinstance(message, CreateAnswer | CreateRequest):
+        if to != OUTSIDE and not isinstance(message, CreateResponse | CreateRequest):
             world.step(OUTSIDE, ip.Received, sender=sender, message=message)
-            assert not world.state(OUTSIDE).hosted
+            assert not world.state(OUTSIDE).replicas
             assert not world.state(OUTSIDE).creations

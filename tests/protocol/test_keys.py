@@ -18,9 +18,9 @@ from protocol import limits
 from protocol.cluster import digest
 from protocol.config import Config
 from protocol.limits import SECOND
-from protocol.state import State
+from protocol.state.node import NodeState
 from protocol.wire import codec
-from protocol.wire.messages import KeyNews, SyncKeys
+from protocol.wire.messages import KeyUpdate, SyncKeys
 from protocol.wire.records import ApiKey, join_keys
 from tests.protocol.several import Several
 from tests.protocol.solo import Solo
@@ -42,7 +42,7 @@ def key(n: int = 0, **others: Any) -> ApiKey:
 def formed(count: int = 3, **settings: Any) -> Several:
     world = Several(count, 1, **settings)
     world.run(2 * SECOND)
-    assert world.listening() == set()
+    assert world.syncing() == set()
     return world
 
 
@@ -64,7 +64,7 @@ def test_F87_a_revocation_whose_news_was_lost_is_known_after_the_next_heartbeat(
     world = formed()
     world.command("p1", ip.CreateKey, **fields())
     world.run(2 * SECOND)
-    world.lose = lambda _from, _to, message: isinstance(message, KeyNews)
+    world.lose = lambda _from, _to, message: isinstance(message, KeyUpdate)
     world.command("p2", ip.RevokeKey, id=ID)
     world.run(SECOND + SECOND // 10)  # Several's heartbeats come every second
     assert world.keys == {peer: {ID: False} for peer in ("p1", "p2", "p3")}
@@ -241,10 +241,10 @@ class Rings(Three):
     def play(self, step: tuple[Any, ...]) -> None:
         match step:
             case ("create", peer, n):
-                self.turn(peer, lambda turn: turn.broadcast(KeyNews(key(n))))
+                self.turn(peer, lambda turn: turn.broadcast(KeyUpdate(key(n))))
             case ("revoke", peer, n) if key(n).digest in self.states[peer].keys:
                 known = self.states[peer].keys[key(n).digest]
-                self.turn(peer, lambda turn: turn.broadcast(KeyNews(evolve(known, revoked=True))))
+                self.turn(peer, lambda turn: turn.broadcast(KeyUpdate(evolve(known, revoked=True))))
             case ("ask", peer, other) if peer != other:
                 self.ask(peer, other)
             case ("deliver", n, again) if self.flying:
@@ -285,7 +285,7 @@ def test_F20_F87_P23_all_end_with_the_union_of_keys_and_of_revocations(
         assert {one: one_key.revoked for one, one_key in state.keys.items()} == {
             one: one in revoked for one in known
         }
-        fresh = State(Config("fresh"))
+        fresh = NodeState(Config("fresh"))
         for one in state.keys.values():
             digest.replace_key(fresh, one)
         assert digest.key_leaves(fresh) == digest.key_leaves(state), (

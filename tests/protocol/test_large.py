@@ -9,7 +9,7 @@ from attrs import evolve
 from protocol import effects as fx
 from protocol import inputs as ip
 from protocol.limits import IDLE_STEP, IDLE_STEPS, SECOND
-from protocol.wire.messages import CurrentAnswer, CurrentAsk
+from protocol.wire.messages import CurrentRequest, CurrentResponse
 from tests.protocol.solo import CONFIG, Solo
 
 GIGABYTE = 10**9
@@ -69,11 +69,11 @@ def test_F392_a_member_whose_first_run_has_ended_does_not_say_that_nothing_was_w
     solo = Solo(evolve(CONFIG, known=("p1", "p2"))).asleep()
     (record,) = solo.node.state.records.values()
     assert record.seal is not None
-    question = CurrentAsk(record.incarnation, 1, record.seal.epoch, record.stamp)
+    question = CurrentRequest(record.incarnation, 1, record.seal.epoch, record.stamp)
 
     def unwritten() -> bool:
         (send,) = solo.step(ip.Received, sender="p2", message=question).sends
-        assert isinstance(send.message, CurrentAnswer)
+        assert isinstance(send.message, CurrentResponse)
         return send.message.asleep
 
     solo.hold |= {fx.ReservePorts, fx.Start}

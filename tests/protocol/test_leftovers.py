@@ -7,8 +7,9 @@ from unittest.mock import patch
 import pytest
 
 from protocol import inputs as ip
-from protocol import limits, views
+from protocol import limits
 from protocol.limits import SECOND
+from protocol.report import views
 from protocol.wire import codec
 from protocol.wire.rows import Known
 from tests.protocol.lives import asleep, created, drop, record
@@ -40,7 +41,7 @@ def test_F80_R51_data_of_a_dropped_database_goes_to_the_trash_at_the_second_look
     world.crash("p3")
     assert drop(world, "p1") == ""
     forgetful(world, "p3")
-    assert not world.listening()
+    assert not world.syncing()
     look(world, "p3", incarnation)
     assert ("p3", incarnation) not in world.trash, "the first look moves nothing"
     look(world, "p3", incarnation)

@@ -9,10 +9,10 @@ from attrs import evolve
 from protocol import effects as fx
 from protocol import inputs as ip
 from protocol import limits
-from protocol.chart import TABLE
-from protocol.cluster import suspicion
+from protocol.charts.lifecycle import TABLE
+from protocol.cluster import liveness
 from protocol.limits import (
-    COORDINATOR_PATIENCE,
+    COORDINATOR_TIMEOUT,
     CREATION_ATTEMPTS,
     CREATION_DEADLINE,
     DRAIN_WINDOW,
@@ -24,9 +24,9 @@ from protocol.limits import (
 from protocol.node import Config
 from protocol.turn import Turn
 from protocol.wire.messages import (
-    BirthAnswer,
-    CreateAnswer,
     CreateRequest,
+    CreateResponse,
+    CreationStored,
     Dropped,
     SleepCommit,
     WakeIntent,
@@ -96,11 +96,11 @@ def test_F2_an_offer_that_no_confirm_reaches_ends_by_its_lease() -> None:
 def test_F8_a_coordinator_that_is_silent_is_followed_by_the_next() -> None:
     solo = Solo(BEHIND_ANOTHER)
     request = solo.ask()  # p0 is expected to coordinate, and says nothing
-    solo.wait(COORDINATOR_PATIENCE + SECOND)
-    answer = CreateAnswer(Attempt(2, "p1"), "myapp", "users", 1, "denied")
+    solo.wait(COORDINATOR_TIMEOUT + SECOND)
+    answer = CreateResponse(Attempt(2, "p1"), "myapp", "users", 1, "denied")
     solo.step(ip.Received, sender="p0", message=answer)
-    stored = BirthAnswer(
-        solo.node.state.creations["myapp_users"].birth.incarnation, Attempt(2, "p1"), True
+    stored = CreationStored(
+        solo.node.state.creations["myapp_users"].creation.incarnation, Attempt(2, "p1"), True
     )
     solo.step(ip.Received, sender="p0", message=stored)
     assert solo.answers[request].problem is None
@@ -209,16 +209,16 @@ def test_F40_requests_that_no_door_saw_keep_it_awake() -> None:
 
 
 def test_P30_F56_no_vote_before_every_worker_acknowledged_this_generation() -> None:
-    solo = Solo(workers=(1, 2), hold={fx.Door})
+    solo = Solo(workers=(1, 2), hold={fx.Gate})
     solo.ask()
     solo.held.clear()
     solo.wait(3 * SECOND)
-    closed = solo.release(fx.Door)
+    closed = solo.release(fx.Gate)
     assert not closed.open
     solo.ack(closed, worker=1)
     assert solo.db.open is False
     assert solo.db.state == "idle", "not voted"
-    stale = fx.Door(
+    stale = fx.Gate(
         None, "myapp", "users", closed.incarnation, closed.generation - 1, False, closed.http
     )
     solo.ack(stale, worker=2)
@@ -230,16 +230,16 @@ def test_P30_F56_no_vote_before_every_worker_acknowledged_this_generation() -> N
 
 
 def test_F41_a_query_during_the_drain_vetoes_and_is_served_at_once() -> None:
-    solo = Solo(hold={fx.Door})
+    solo = Solo(hold={fx.Gate})
     solo.ask()
     solo.held.clear()
     solo.wait(3 * SECOND)
-    closed = solo.release(fx.Door)
+    closed = solo.release(fx.Gate)
     request = solo.ask()
     assert solo.answers[request].problem is None
-    reopened = solo.release(fx.Door)
+    reopened = solo.release(fx.Gate)
     assert (reopened.open, reopened.generation) == (True, closed.generation + 1)
-    promise = solo.node.state.hosted[solo.db.incarnation].promise
+    promise = solo.node.state.replicas[solo.db.incarnation].promise
     assert (promise.epoch, promise.holder) == (2, ""), (
         "P3: the vetoed epoch is spent, nobody may write in it"
     )
@@ -247,23 +247,23 @@ def test_F41_a_query_during_the_drain_vetoes_and_is_served_at_once() -> None:
 
 
 def test_F41_a_drain_that_does_not_end_reopens_the_door() -> None:
-    solo = Solo(hold={fx.Door})
+    solo = Solo(hold={fx.Gate})
     solo.ask()
     solo.held.clear()
     solo.wait(3 * SECOND)
-    solo.ack(solo.release(fx.Door), in_flight=1)
+    solo.ack(solo.release(fx.Gate), in_flight=1)
     solo.wait(DRAIN_WINDOW + 1)
     assert solo.db.open
     assert solo.db.state == "active"
 
 
 def test_P31_a_request_counted_while_the_door_was_closing_is_a_veto() -> None:
-    solo = Solo(hold={fx.Door})
+    solo = Solo(hold={fx.Gate})
     solo.ask()
     solo.held.clear()
     solo.wait(3 * SECOND)
     solo.counter[solo.db.incarnation] = 1
-    solo.ack(solo.release(fx.Door))
+    solo.ack(solo.release(fx.Gate))
     assert solo.db.open
     assert solo.db.state == "active"
 
@@ -271,12 +271,12 @@ def test_P31_a_request_counted_while_the_door_was_closing_is_a_veto() -> None:
 def test_P32_F52_a_commit_of_a_vetoed_epoch_stops_nobody() -> None:
     solo = Solo(
         Config("p1", known=("p1", "p2"), replication_factor=1, hibernation_timeout=2 * SECOND),
-        hold={fx.Door},
+        hold={fx.Gate},
     )
     solo.ask()
     solo.held.clear()
     solo.wait(3 * SECOND)
-    solo.release(fx.Door)
+    solo.release(fx.Gate)
     solo.ask()
     solo.step(ip.Received, sender="p2", message=SleepCommit(solo.db.incarnation, 2, 5))
     assert solo.db.open
@@ -288,11 +288,11 @@ def test_F41_P32_a_query_before_sigterm_cancels_the_stop() -> None:
     solo = Solo(hold={fx.Snapshot}).awake()
     solo.wait(3 * SECOND)
     assert solo.db.process == "snapshotting"
-    (hosted,) = solo.node.state.hosted.values()
-    slept = hosted.stopping
+    (replica,) = solo.node.state.replicas.values()
+    slept = replica.stopping
     request = solo.ask()
     assert solo.answers[request].problem is None, "the same run serves on"
-    assert hosted.promise.epoch == slept + 1, "P41: the epoch after that sleep is spent"
+    assert replica.promise.epoch == slept + 1, "P41: the epoch after that sleep is spent"
     assert solo.db.run == 1
     assert solo.db.state == "active"
     assert not solo.actions(fx.Terminate)
@@ -579,11 +579,11 @@ def test_P32_a_vote_dies_with_its_process() -> None:
 
 
 def test_P7_deadlines_expire_before_the_input_is_looked_at() -> None:
-    solo = Solo(hold={fx.Door})
+    solo = Solo(hold={fx.Gate})
     solo.ask()
     solo.held.clear()
     solo.wait(3 * SECOND)
-    closed = solo.release(fx.Door)
+    closed = solo.release(fx.Gate)
     solo.now += (
         DRAIN_WINDOW + SECOND
     )  # no tick: the paused node's next input is the acknowledgement itself
@@ -672,34 +672,34 @@ def test_F114_a_start_that_hangs_is_ended_after_one_two_and_four_deadlines() -> 
 def test_F8_P10_a_birth_that_takes_long_is_not_asked_for_again() -> None:
     solo = Solo(hold={fx.Start})
     solo.ask()
-    solo.wait(2 * COORDINATOR_PATIENCE)
+    solo.wait(2 * COORDINATOR_TIMEOUT)
     assert "creation asked again" not in solo.events()
     assert solo.node.state.names["myapp_users"].attempt == Attempt(1, "p1")
 
 
 def test_P30_F56_a_worker_that_joins_before_the_vote_is_waited_for() -> None:
-    solo = Solo(hold={fx.Door})
+    solo = Solo(hold={fx.Gate})
     solo.ask()
     solo.held.clear()
     solo.wait(3 * SECOND)
     solo.hold.add(fx.Probe)
-    solo.ack(solo.release(fx.Door))
+    solo.ack(solo.release(fx.Gate))
     solo.step(ip.WorkerJoined, worker=2)
     solo.carry_out(solo.release(fx.Probe))
-    (hosted,) = solo.node.state.hosted.values()
-    assert (hosted.closing, hosted.vote) == (2, 0)
+    (replica,) = solo.node.state.replicas.values()
+    assert (replica.closing, replica.vote) == (2, 0)
 
 
 def test_P32_a_commit_that_comes_before_the_vote_stops_nobody() -> None:
     solo = Solo(
         Config("p1", known=("p1", "p2"), replication_factor=1, hibernation_timeout=2 * SECOND),
-        hold={fx.Door},
+        hold={fx.Gate},
     )
     solo.ask()
     solo.held.clear()
     solo.wait(3 * SECOND)
-    (hosted,) = solo.node.state.hosted.values()
-    assert hosted.closing == 2
+    (replica,) = solo.node.state.replicas.values()
+    assert replica.closing == 2
     solo.step(ip.Received, sender="p2", message=SleepCommit(solo.db.incarnation, 2, 5))
     assert "commit ignored" in solo.events()
     assert solo.db.process == "ready"
@@ -731,7 +731,7 @@ def test_P30_what_a_worker_says_after_it_has_left_keeps_nothing_awake() -> None:
     solo = Solo().awake()
     solo.step(ip.WorkerLeft, worker=1)
     solo.used(count=0, in_flight=1)
-    solo.ack(solo.actions(fx.Door)[-1], in_flight=1)
+    solo.ack(solo.actions(fx.Gate)[-1], in_flight=1)
     solo.wait(10 * SECOND)
     assert solo.db.state == "hibernating"
 
@@ -742,11 +742,11 @@ def test_F51_who_is_wanted_by_many_while_it_stops_is_wanted_once() -> None:
         hold={fx.Terminate},
     ).awake()
     solo.wait(3 * SECOND)
-    (hosted,) = solo.node.state.hosted.values()
+    (replica,) = solo.node.state.replicas.values()
     for _ in range(2):
-        intent = WakeIntent(hosted.incarnation, hosted.sleep_epoch)
+        intent = WakeIntent(replica.incarnation, replica.sleep_epoch)
         solo.step(ip.Received, sender="p2", message=intent)
-    assert hosted.wanted
+    assert replica.wanted
     assert solo.events().count("wakeup request received") == 1
 
 
@@ -781,7 +781,7 @@ def test_R2_settings_that_make_no_sense_are_refused() -> None:
 
 def test_R45_a_full_node_says_that_it_has_no_room() -> None:
     solo = Solo(Config("p1", replication_factor=1, max_databases=1)).awake()
-    assert suspicion.heartbeat(Turn(solo.node.state, TABLE, solo.now)).room == 0
+    assert liveness.heartbeat(Turn(solo.node.state, TABLE, solo.now)).room == 0
 
 
 @pytest.mark.parametrize("waits", ["for its birth", "for its wake"])

@@ -6,8 +6,8 @@ from __future__ import annotations
 from unittest.mock import patch
 
 from protocol.invariants import violations
-from protocol.lifecycle import repairs
 from protocol.limits import SECOND
+from protocol.membership import schedule
 from tests.protocol.several import Several
 from tests.protocol.solo import Solo
 
@@ -15,10 +15,10 @@ from tests.protocol.solo import Solo
 def test_F49_R63_what_is_awake_is_known_without_counting_and_counted_in_every_invariant() -> None:
     world = Solo().awake()
     state = world.node.state
-    assert (state.load(), state.awake) == (1, set(state.hosted))
+    assert (state.load(), state.awake) == (1, set(state.replicas))
     world = Solo().asleep()
     state = world.node.state
-    (incarnation,) = state.hosted
+    (incarnation,) = state.replicas
     assert (state.load(), state.awake) == (0, set())
     state.awake.add(incarnation)
     assert any("counted as awake" in each and "F49" in each for each in violations(state))
@@ -45,10 +45,10 @@ def looks(databases: int) -> int:
         world.ask("p1", f"d{number}")
         world.run(2 * SECOND)
     world.run(15 * SECOND)
-    assert len(world.state("p1").hosted) == databases
+    assert len(world.state("p1").replica) == databases
     assert set(world.states().values()) == {"hibernating"}
-    curable = repairs._curable
-    with patch.object(repairs, "_curable", side_effect=curable) as look:
+    curable = schedule._curable
+    with patch.object(schedule, "_curable", side_effect=curable) as look:
         world.run(10 * SECOND)
     return look.call_count
 

@@ -2,22 +2,22 @@
 
 from __future__ import annotations
 
-from protocol.inputs import Ask, Received
+from protocol.inputs import DatabaseRequest, Received
 from protocol.limits import INQUIRIES, SECOND
-from protocol.wire.messages import NameAsk, NameUnknown, StoreBirth
-from protocol.wire.records import Attempt, Birth
+from protocol.wire.messages import LookupMiss, LookupRequest, StoreCreation
+from protocol.wire.records import Attempt, Creation
 from tests.protocol.several import Several, only
 
 REQUEST = 9_000
 
 
 def look_up(world: Several) -> None:
-    world.step("p2", Ask, request=REQUEST, app="myapp", name="users", creates=False)
+    world.step("p2", DatabaseRequest, request=REQUEST, app="myapp", name="users", creates=False)
 
 
 def test_R23_a_read_that_waited_while_its_node_listened_creates_nothing() -> None:
     world = Several(3)
-    assert world.state("p2").listening
+    assert world.state("p2").syncing
     look_up(world)
     world.run(20 * SECOND)
     assert world.problem(REQUEST) == "no-such-database"
@@ -62,9 +62,9 @@ def test_F203_a_node_that_has_missed_a_birth_finds_the_database() -> None:
 
 def test_F203_a_stored_birth_counts_until_all_have_answered() -> None:
     world = formed()
-    birth = Birth(f"{'0' * 16}-1-{'0' * 8}", "myapp", "users", 1, "p1", (), Attempt(1, "p1"))
-    world.step("p3", Received, sender="p1", message=StoreBirth(birth, birth.attempt))
-    world.lose = only(NameAsk, "p1")
+    creation = Creation(f"{'0' * 16}-1-{'0' * 8}", "myapp", "users", 1, "p1", (), Attempt(1, "p1"))
+    world.step("p3", Received, sender="p1", message=StoreCreation(creation, creation.attempt))
+    world.lose = only(LookupRequest, "p1")
     look_up(world)
     world.run(2 * SECOND)
     assert REQUEST not in world.answers
@@ -83,11 +83,13 @@ def test_F203_a_majority_is_enough() -> None:
 
 def test_F203_lookups_without_answers_are_bounded_in_number_and_time() -> None:
     world = formed()
-    world.lose = only(NameUnknown)
+    world.lose = only(LookupMiss)
     for number in range(INQUIRIES + 1):
-        world.step("p2", Ask, request=number, app="other", name=f"d{number}", creates=False)
+        world.step(
+            "p2", DatabaseRequest, request=number, app="other", name=f"d{number}", creates=False
+        )
     look_up(world)
-    world.step("p2", Received, sender="p1", message=NameUnknown(f"earlier/{REQUEST}", True))
+    world.step("p2", Received, sender="p1", message=LookupMiss(f"earlier/{REQUEST}", True))
     assert {request: world.problem(request) for request in world.answers} == {INQUIRIES: "busy"}
     world.run(11 * SECOND)
     assert world.problem(REQUEST) == "members-unheard"

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from protocol import effects as fx
 from protocol import inputs as ip
-from protocol import views
 from protocol.limits import SECOND
+from protocol.report import views
 from protocol.wire.messages import Heartbeat, StoreMembers
 from tests.protocol.lives import agreed, all_asleep, nothing, record, until
 from tests.protocol.replaced import PATIENCE, created, voters
@@ -13,7 +13,7 @@ from tests.protocol.several import Several, only
 
 
 def drain(world: Several, on: str, peer: str, *, begin: bool = True) -> fx.Answer:
-    return world.command(on, ip.Drain, peer=peer, begin=begin)
+    return world.command(on, ip.Decommission, peer=peer, begin=begin)
 
 
 def test_R68_another_node_takes_the_place_of_one_that_drains() -> None:
@@ -111,7 +111,7 @@ def test_R68_nothing_new_comes_to_a_node_that_drains_and_what_is_born_lacks_a_co
     request = world.ask("p1")
     world.run(3 * SECOND)
     assert world.problem(request) is None
-    assert not world.state("p2").hosted
+    assert not world.state("p2").replica
     assert [one.peer for one in record(world).joined] == ["p1", "p3"]
     drain(world, "p1", "p2", begin=False)
     until(world, "copy complete")
@@ -125,12 +125,12 @@ def test_R68_it_drains_on_after_a_restart_until_an_operator_wants_it_to_stay() -
     world.crash("p3")
     world.boot("p3")
     world.run(3 * SECOND)
-    assert world.state("p3").draining
-    assert world.state("p1").peers["p3"].draining
+    assert world.state("p3").decommissioning
+    assert world.state("p1").peers["p3"].decommissioning
     drain(world, "p1", "p3", begin=False)
     world.run(2 * SECOND)
-    assert not world.state("p3").draining
-    assert not world.state("p1").peers["p3"].draining
+    assert not world.state("p3").decommissioning
+    assert not world.state("p1").peers["p3"].decommissioning
 
 
 def test_R61_R68_a_node_that_is_not_heard_cannot_be_drained() -> None:

@@ -13,9 +13,10 @@ from attrs import evolve
 from hypothesis import given
 from hypothesis import strategies as st
 
-from protocol import limits, views
-from protocol.catalog import Catalog, SortedSet
+from protocol import limits
 from protocol.limits import MILLISECOND, SECOND
+from protocol.report import views
+from protocol.state.catalog import Catalog, SortedSet
 from protocol.wire import codec, rows
 from protocol.wire import messages as ms
 from protocol.wire.records import Attempt, Record
@@ -71,7 +72,7 @@ def test_F159_heartbeats_status_and_metrics_cost_the_same_with_many_databases(
         node, state = bench.node, bench.state
         everyone = tuple(f"p{n}" for n in f"1{others}")
         for _ in range(5):
-            bench.waits(state.config.health_interval - 1).hears(heard, heard=everyone)
+            bench.waits(state.config.health_interval - 1).is_live(heard, heard=everyone)
 
         def work() -> None:
             now = bench.now + state.config.health_interval
@@ -127,7 +128,7 @@ def test_F159_the_catalog_follows_its_records(changes: list[tuple[int, str, str]
             catalog.put(records[number])
         elif number in records:
             catalog.remove(records.pop(number), last_of_name=number ^ 1 not in records)
-    names = sorted({f"myapp/{one.birth.name}" for one in records.values()})
+    names = sorted({f"myapp/{one.creation.name}" for one in records.values()})
     assert (list(catalog.names), catalog.per_app["myapp"]) == (names, len(names))
     assert catalog.per_node == Counter(peer for one in records.values() for peer in one.peers)
     grouped = [(group.example, one) for group in catalog.groups() for one in group.records.values()]
@@ -159,7 +160,7 @@ def world(monkeypatch: pytest.MonkeyPatch) -> Several:
     for peer in ("p1", "p2", "p3"):
         world.crash(peer)
         for one in map(numbered, range(MANY)):
-            promise = rows.NamePromise(one.birth.internal, Attempt(2, "p2"))
+            promise = rows.NamePromise(one.creation.internal, Attempt(2, "p2"))
             world.machines[peer].rows[f"record/{one.incarnation}"] = codec.encode(one)
             world.machines[peer].rows[f"name/{promise.internal}"] = codec.encode(promise)
         world.boot(peer)
@@ -183,7 +184,7 @@ def joined(world: Several, lose: Callable[[str, Any], bool], within: int) -> Cou
     world.lose = watch
     world.boot("p4")
     end = world.now + within
-    while world.state("p4").listening:
+    while world.state("p4").syncing:
         assert world.now < end
         world.run(MILLISECOND if within < 10 * SECOND else 100 * MILLISECOND)
     new, old = world.state("p4"), world.state("p1")
@@ -239,8 +240,8 @@ def test_P61_a_directory_counts_after_its_last_round_and_only_whole_stores_move_
     None
 ):
     bench, rest = Bench(JOINING, others="2"), ms.SyncCursor(7, "myapp_d")
-    assert bench.merges("2", whole=False, life=2, rest=rest).state.listening
-    assert bench.hears("2").first(ms.SyncAsk).cursor == ms.SyncCursor()
-    assert bench.merges("2", rest=rest).first(ms.SyncAsk).cursor == rest
-    assert bench.state.listening
-    assert not bench.merges("2").state.listening
+    assert bench.merges("2", whole=False, life=2, rest=rest).state.syncing
+    assert bench.is_live("2").first(ms.SyncRequest).cursor == ms.SyncCursor()
+    assert bench.merges("2", rest=rest).first(ms.SyncRequest).cursor == rest
+    assert bench.state.syncing
+    assert not bench.merges("2").state.syncing

@@ -7,22 +7,22 @@ from attrs import evolve
 
 from protocol import effects as fx
 from protocol import inputs as ip
-from protocol.chart import TABLE
+from protocol.charts.lifecycle import TABLE
 from protocol.cluster import promises
 from protocol.limits import COMPARE_WINDOW, MILLISECOND, SECOND
 from protocol.node import Config
 from protocol.turn import Turn
 from protocol.wire.messages import (
-    BirthAnswer,
-    IdleNews,
-    PromiseAnswer,
-    PromiseAsk,
-    RecordNews,
+    CreationStored,
+    IdleUpdate,
+    PromiseRequest,
+    PromiseResponse,
+    RecordUpdate,
+    ReplicaStatus,
     SleepCommit,
     SleepProposal,
     SleepVote,
-    Standing,
-    StoreBirth,
+    StoreCreation,
     WakeIntent,
 )
 from protocol.wire.records import Attempt, Member, Record, Stamp, Version
@@ -43,8 +43,8 @@ def with_another_member(*more: str) -> Solo:
     record: Record = solo.node.state.records[solo.db.incarnation]
     others = [Member(peer, "127.0.0.1", 7009 + number) for number, peer in enumerate(("p2", *more))]
     members = (*record.members, *others)
-    changed = Record(record.birth, record.version, "active", members, STAMP)
-    solo.step(ip.Received, sender="p2", message=RecordNews(changed))
+    changed = Record(record.creation, record.version, "active", members, STAMP)
+    solo.step(ip.Received, sender="p2", message=RecordUpdate(changed))
     assert len(solo.db.members) == 2 + len(more)
     return solo
 
@@ -53,10 +53,10 @@ def answers(effects: fx.Effects, kind: type) -> list[object]:
     return [send.message for send in effects.sends if isinstance(send.message, kind)]
 
 
-def ask(solo: Solo, epoch: int, sender: str = "p2", stamp: Stamp = STAMP) -> PromiseAnswer:
-    message = PromiseAsk(solo.db.incarnation, epoch, "sleep", stamp)
-    (answer,) = answers(solo.step(ip.Received, sender=sender, message=message), PromiseAnswer)
-    assert isinstance(answer, PromiseAnswer)
+def ask(solo: Solo, epoch: int, sender: str = "p2", stamp: Stamp = STAMP) -> PromiseResponse:
+    message = PromiseRequest(solo.db.incarnation, epoch, "sleep", stamp)
+    (answer,) = answers(solo.step(ip.Received, sender=sender, message=message), PromiseResponse)
+    assert isinstance(answer, PromiseResponse)
     return answer
 
 
@@ -67,8 +67,8 @@ def test_P1_an_epoch_is_promised_to_the_first_that_asks() -> None:
     assert not ask(solo, 5, sender="p3").granted, "it is promised to p2"
     refused = ask(solo, 4)
     assert not refused.granted
-    standing = refused.standing
-    assert (standing.promised, standing.state, standing.record is not None) == (
+    status = refused.status
+    assert (status.promised, status.state, status.record is not None) == (
         5,
         "active",
         True,
@@ -80,8 +80,8 @@ def test_P1_who_knows_newer_members_refuses() -> None:
     refused = ask(solo, 5, stamp=Stamp(0, 0, 9))
     assert not refused.granted
     assert solo.db.promised == 1, "a promise under old members binds nobody"
-    assert refused.standing.record is not None
-    assert refused.standing.record.stamp == STAMP, "P4: the asker learns of them"
+    assert refused.status.record is not None
+    assert refused.status.record.stamp == STAMP, "P4: the asker learns of them"
     assert ask(solo, 5).granted
 
 
@@ -93,18 +93,20 @@ def test_P1_a_promise_survives_its_process() -> None:
     assert solo.db.promised >= 5
     assert (
         not ask(solo, 5).granted
-        or solo.node.state.hosted[solo.db.incarnation].promise.holder == "p2"
+        or solo.node.state.replicas[solo.db.incarnation].promise.holder == "p2"
     )
 
 
 def test_P2_a_coordinator_asks_for_one_more_than_it_was_told() -> None:
     solo = with_another_member()
-    standing = Standing(solo.db.incarnation, 9, "idle")
-    solo.step(ip.Received, sender="p2", message=standing)
+    status = ReplicaStatus(solo.db.incarnation, 9, "idle")
+    solo.step(ip.Received, sender="p2", message=status)
     solo.wait(3 * SECOND)
-    effects = solo.step(ip.Received, sender="p2", message=IdleNews(solo.db.incarnation, 1, True))
+    effects = solo.step(ip.Received, sender="p2", message=IdleUpdate(solo.db.incarnation, 1, True))
     asked = [
-        message.epoch for message in answers(effects, PromiseAsk) if isinstance(message, PromiseAsk)
+        message.epoch
+        for message in answers(effects, PromiseRequest)
+        if isinstance(message, PromiseRequest)
     ]
     assert asked == [10]
 
@@ -112,28 +114,28 @@ def test_P2_a_coordinator_asks_for_one_more_than_it_was_told() -> None:
 def test_P2_one_that_refuses_takes_no_epoch_from_a_majority() -> None:
     solo = with_another_member("p3")
     solo.wait(2500 * MILLISECOND)
-    hosted = solo.node.state.hosted[solo.db.incarnation]
+    replica = solo.node.state.replicas[solo.db.incarnation]
     for peer in ("p2", "p3"):
-        solo.step(ip.Received, sender=peer, message=IdleNews(hosted.incarnation, 1, idle=True))
-    assert hosted.round is not None
-    epoch = hosted.round.epoch
+        solo.step(ip.Received, sender=peer, message=IdleUpdate(replica.incarnation, 1, idle=True))
+    assert replica.round is not None
+    epoch = replica.round.epoch
     for peer, granted in (("p2", False), ("p3", True)):
-        standing = Standing(hosted.incarnation, 1, "idle")
+        status = ReplicaStatus(replica.incarnation, 1, "idle")
         solo.step(
             ip.Received,
             sender=peer,
-            message=PromiseAnswer(hosted.incarnation, epoch, granted, standing),
+            message=PromiseResponse(replica.incarnation, epoch, granted, status),
         )
-    assert hosted.sleep is not None
-    assert hosted.sleep.epoch == epoch
+    assert replica.sleep is not None
+    assert replica.sleep.epoch == epoch
 
 
 def test_P8_a_node_that_is_no_member_is_promised_nothing() -> None:
     solo = Solo(TWO).awake()
-    message = PromiseAsk(solo.db.incarnation, 5, "sleep", STAMP)
+    message = PromiseRequest(solo.db.incarnation, 5, "sleep", STAMP)
     effects = solo.step(ip.Received, sender="p2", message=message)
     assert not effects.writes
-    assert [type(send.message) for send in effects.sends] == [Standing], (
+    assert [type(send.message) for send in effects.sends] == [ReplicaStatus], (
         "P4: it is told who the members are"
     )
     assert solo.db.promised == 1
@@ -142,7 +144,7 @@ def test_P8_a_node_that_is_no_member_is_promised_nothing() -> None:
 def test_F81_a_node_that_is_not_known_is_not_heard() -> None:
     solo = with_another_member()
     effects = solo.step(
-        ip.Received, sender="p9", message=PromiseAsk(solo.db.incarnation, 5, "sleep", STAMP)
+        ip.Received, sender="p9", message=PromiseRequest(solo.db.incarnation, 5, "sleep", STAMP)
     )
     assert effects == fx.NOTHING
 
@@ -150,11 +152,11 @@ def test_F81_a_node_that_is_not_known_is_not_heard() -> None:
 def test_P5_an_epoch_that_was_lost_while_it_was_asked_for_is_not_used() -> None:
     solo = with_another_member()
     solo.wait(3 * SECOND)
-    solo.step(ip.Received, sender="p2", message=IdleNews(solo.db.incarnation, 1, True))
+    solo.step(ip.Received, sender="p2", message=IdleUpdate(solo.db.incarnation, 1, True))
     wanted = solo.db.promised
     assert ask(solo, wanted + 3).granted, "p2 asks higher, before it answers"
-    granted = PromiseAnswer(
-        solo.db.incarnation, wanted, True, Standing(solo.db.incarnation, wanted, "idle")
+    granted = PromiseResponse(
+        solo.db.incarnation, wanted, True, ReplicaStatus(solo.db.incarnation, wanted, "idle")
     )
     effects = solo.step(ip.Received, sender="p2", message=granted)
     assert answers(effects, SleepProposal) == []
@@ -165,13 +167,13 @@ def test_P5_an_epoch_below_that_of_the_record_is_not_used() -> None:
     promises for the old epoch late."""
     solo = with_another_member()
     solo.wait(3 * SECOND)
-    solo.step(ip.Received, sender="p2", message=IdleNews(solo.db.incarnation, 1, True))
+    solo.step(ip.Received, sender="p2", message=IdleUpdate(solo.db.incarnation, 1, True))
     wanted = solo.db.promised
     record: Record = solo.node.state.records[solo.db.incarnation]
     written = record.at(Version(0, wanted + 1, 0, "bb"), "active")
-    solo.step(ip.Received, sender="p2", message=RecordNews(written))
-    granted = PromiseAnswer(
-        solo.db.incarnation, wanted, True, Standing(solo.db.incarnation, wanted, "idle")
+    solo.step(ip.Received, sender="p2", message=RecordUpdate(written))
+    granted = PromiseResponse(
+        solo.db.incarnation, wanted, True, ReplicaStatus(solo.db.incarnation, wanted, "idle")
     )
     effects = solo.step(ip.Received, sender="p2", message=granted)
     assert answers(effects, SleepProposal) == []
@@ -180,7 +182,7 @@ def test_P5_an_epoch_below_that_of_the_record_is_not_used() -> None:
 
 def test_P32_a_commit_without_this_processs_vote_stops_nobody() -> None:
     solo = with_another_member()
-    solo.hold.add(fx.Door)
+    solo.hold.add(fx.Gate)
     solo.wait(3 * SECOND)
     assert solo.db.state == "idle"
     assert ask(solo, 9).granted
@@ -195,17 +197,17 @@ def test_P32_P5_a_coordinator_that_has_promised_above_commits_nothing() -> None:
     could record that sleep."""
     solo = with_another_member()
     solo.wait(3 * SECOND)
-    solo.step(ip.Received, sender="p2", message=IdleNews(solo.db.incarnation, 1, True))
+    solo.step(ip.Received, sender="p2", message=IdleUpdate(solo.db.incarnation, 1, True))
     epoch = solo.db.promised
-    granted = PromiseAnswer(
-        solo.db.incarnation, epoch, True, Standing(solo.db.incarnation, epoch, "idle")
+    granted = PromiseResponse(
+        solo.db.incarnation, epoch, True, ReplicaStatus(solo.db.incarnation, epoch, "idle")
     )
     solo.step(ip.Received, sender="p2", message=granted)
     solo.step(ip.Received, sender="p2", message=SleepVote(solo.db.incarnation, epoch, True))
-    assert solo.node.state.hosted[solo.db.incarnation].sleep.index >= 0
+    assert solo.node.state.replicas[solo.db.incarnation].sleep.index >= 0
     assert ask(solo, epoch + 3).granted
     solo.wait(COMPARE_WINDOW)
-    assert solo.node.state.hosted[solo.db.incarnation].sleep is None
+    assert solo.node.state.replicas[solo.db.incarnation].sleep is None
     assert "commit ignored" not in solo.events()
 
 
@@ -214,13 +216,13 @@ def test_P32_a_vote_of_a_node_that_is_no_member_counts_for_nothing() -> None:
     solo.hear("p3")
     assert "p3" in solo.node.state.known
     solo.wait(3 * SECOND)
-    solo.step(ip.Received, sender="p2", message=IdleNews(solo.db.incarnation, 1, True))
+    solo.step(ip.Received, sender="p2", message=IdleUpdate(solo.db.incarnation, 1, True))
     epoch = solo.db.promised
-    granted = PromiseAnswer(
-        solo.db.incarnation, epoch, True, Standing(solo.db.incarnation, epoch, "idle")
+    granted = PromiseResponse(
+        solo.db.incarnation, epoch, True, ReplicaStatus(solo.db.incarnation, epoch, "idle")
     )
     solo.step(ip.Received, sender="p2", message=granted)
-    asked = solo.node.state.hosted[solo.db.incarnation].sleep
+    asked = solo.node.state.replicas[solo.db.incarnation].sleep
     assert asked is not None
     solo.step(
         ip.Received,
@@ -230,7 +232,7 @@ def test_P32_a_vote_of_a_node_that_is_no_member_counts_for_nothing() -> None:
     solo.step(
         ip.Received, sender="p3", message=SleepVote(solo.db.incarnation, epoch, True, leader=True)
     )
-    assert solo.node.state.hosted[solo.db.incarnation].sleep is asked
+    assert solo.node.state.replicas[solo.db.incarnation].sleep is asked
     assert asked.votes.keys() == {"p1"}
 
 
@@ -248,29 +250,29 @@ def test_P11_P10_a_node_that_knows_a_living_database_stores_no_other_birth_of_it
     solo = Solo(TWO).awake()
     (record,) = solo.node.state.records.values()
     held = solo.node.state.names["myapp_users"]
-    other = evolve(record.birth, incarnation="bb-1-cc", attempt=Attempt(9, "p2"))
-    effects = solo.step(ip.Received, sender="p2", message=StoreBirth(other, other.attempt))
-    assert answers(effects, RecordNews) == [RecordNews(record)]
-    assert answers(effects, BirthAnswer) == []
+    other = evolve(record.creation, incarnation="bb-1-cc", attempt=Attempt(9, "p2"))
+    effects = solo.step(ip.Received, sender="p2", message=StoreCreation(other, other.attempt))
+    assert answers(effects, RecordUpdate) == [RecordUpdate(record)]
+    assert answers(effects, CreationStored) == []
     assert solo.node.state.names["myapp_users"] == held
 
 
 def slept_without_it(solo: Solo) -> None:
     record: Record = solo.node.state.records[solo.db.incarnation]
     changed = record.at(Version(0, 7, 0, "bb"), "hibernating")
-    solo.step(ip.Received, sender="p2", message=RecordNews(changed))
+    solo.step(ip.Received, sender="p2", message=RecordUpdate(changed))
 
 
 def test_P33_P30_a_member_that_learns_of_a_sleep_drains_before_it_stops() -> None:
     solo = with_another_member()
-    solo.hold.add(fx.Door)
+    solo.hold.add(fx.Gate)
     slept_without_it(solo)
-    door = solo.release(fx.Door)
-    assert not door.open
+    gate = solo.release(fx.Gate)
+    assert not gate.open
     assert not solo.actions(fx.Terminate)
-    solo.ack(door, in_flight=1)
+    solo.ack(gate, in_flight=1)
     assert not solo.actions(fx.Terminate)
-    solo.ack(door)
+    solo.ack(gate)
     assert solo.actions(fx.Terminate)
     assert solo.db.state == "hibernating"
 
@@ -280,20 +282,20 @@ def test_P30_P33_a_worker_that_joins_while_a_door_closes_is_told_so(vote: bool) 
     """Its word is waited for. Were it told nothing, the drain would last until its deadline, and
     the others be kept awake, or woken, for nobody."""
     solo = with_another_member()
-    solo.hold.add(fx.Door)
+    solo.hold.add(fx.Gate)
     if vote:
         solo.wait(2500 * MILLISECOND)
         ask(solo, 7)
         solo.step(ip.Received, sender="p2", message=SleepProposal(solo.db.incarnation, 7))
     else:
         slept_without_it(solo)
-    solo.ack(solo.release(fx.Door), in_flight=1)
+    solo.ack(solo.release(fx.Gate), in_flight=1)
     joined = solo.step(ip.WorkerJoined, worker=2)
-    (door,) = [action for action in joined.actions if isinstance(action, fx.Door)]
-    assert (door.worker, door.open) == (2, False)
-    solo.ack(door, worker=2)
-    solo.ack(door, worker=1)
-    assert solo.node.state.hosted[solo.db.incarnation].vote == (7 if vote else 0)
+    (gate,) = [action for action in joined.actions if isinstance(action, fx.Gate)]
+    assert (gate.worker, gate.open) == (2, False)
+    solo.ack(gate, worker=2)
+    solo.ack(gate, worker=1)
+    assert solo.node.state.replicas[solo.db.incarnation].vote == (7 if vote else 0)
     assert solo.db.state == ("idle" if vote else "hibernating")
 
 
@@ -302,7 +304,7 @@ def test_P33_what_comes_late_of_a_sleep_that_is_recorded_keeps_nobody_awake() ->
     solo.hear("p2")
     solo.wait(3 * SECOND)
     assert solo.db.state == "idle"
-    solo.hold.add(fx.Door)
+    solo.hold.add(fx.Gate)
     slept_without_it(solo)
     assert ask(solo, 7).granted
     effects = solo.step(ip.Received, sender="p2", message=SleepProposal(solo.db.incarnation, 7))
@@ -317,7 +319,7 @@ def test_P33_what_comes_late_of_a_sleep_that_is_recorded_keeps_nobody_awake() ->
 
 def test_P33_P41_a_member_that_is_used_does_not_follow_a_sleep_and_calls_the_others() -> None:
     solo = with_another_member()
-    solo.hold.add(fx.Door)
+    solo.hold.add(fx.Gate)
     slept_without_it(solo)
     request = solo.ask()
     assert solo.answers[request].problem is None
@@ -333,8 +335,8 @@ def test_P42_P62_a_member_that_has_forgotten_its_move_tells_its_group_again() ->
     members = tuple(
         evolve(one, raft=one.raft + 1) if one.peer == "p1" else one for one in record.members
     )
-    changed = Record(record.birth, Version(0, 7, 0, "bb"), "active", members, Stamp(0, 1, 2))
-    solo.step(ip.Received, sender="p2", message=RecordNews(changed))
+    changed = Record(record.creation, Version(0, 7, 0, "bb"), "active", members, Stamp(0, 1, 2))
+    solo.step(ip.Received, sender="p2", message=RecordUpdate(changed))
     solo.exited(solo.db.incarnation, solo.db.run, "crashed")
     solo.wait(SECOND)
     (moved,) = [
@@ -357,9 +359,9 @@ def test_P40_an_intent_for_another_sleep_is_void() -> None:
 
 def test_P3_an_epoch_is_spent_once() -> None:
     solo = Solo(TWO).awake()
-    (hosted,) = solo.node.state.hosted.values()
+    (replica,) = solo.node.state.replicas.values()
     turn = Turn(solo.node.state, TABLE, solo.now)
-    assert promises.promise(turn, hosted, 7, "p2")
+    assert promises.promise(turn, replica, 7, "p2")
     for _ in range(2):
-        promises.spend(turn, hosted, 7)
+        promises.fence(turn, replica, 7)
     assert len(turn.writes) == 2, "a promise, and its end"

@@ -11,29 +11,29 @@ from hypothesis import strategies as st
 
 from protocol import effects as fx
 from protocol import inputs as ip
-from protocol import views
-from protocol.chart import TABLE
+from protocol.charts.lifecycle import TABLE
 from protocol.cluster import directory
 from protocol.config import Config
 from protocol.ids import Dot, incarnation_id
 from protocol.limits import SECOND
-from protocol.state import State
+from protocol.report import views
+from protocol.state.node import NodeState
 from protocol.turn import Turn
 from protocol.wire import codec
-from protocol.wire.messages import Dropped, RecordNews
+from protocol.wire.messages import Dropped, RecordUpdate
 from protocol.wire.records import (
     Attempt,
-    Birth,
+    Creation,
     Member,
     Record,
     Seal,
     Stamp,
     Version,
-    by_birth,
+    by_creation,
     join,
     quarantined,
 )
-from protocol.wire.rows import Instance
+from protocol.wire.rows import ReplicaPorts
 from tests.protocol.lives import agreed, asleep, created, formed
 from tests.protocol.several import Group, Machine, Several
 
@@ -43,7 +43,7 @@ ELSEWHERE = (Member("p4", "hp4", 7999),)
 
 def other(attempt: Attempt, members: tuple[Member, ...] = ELSEWHERE, name: str = "users") -> Record:
     """Another database of the name, from a life of the cluster that this one knows nothing of."""
-    birth = Birth(
+    creation = Creation(
         incarnation_id(Dot("ff", 1), "f00d"),
         "myapp",
         name,
@@ -52,11 +52,11 @@ def other(attempt: Attempt, members: tuple[Member, ...] = ELSEWHERE, name: str =
         members,
         attempt,
     )
-    return Record(birth, Version(0, 3, 0, "ff"), "active", members, Stamp(0, 0, 0))
+    return Record(creation, Version(0, 3, 0, "ff"), "active", members, Stamp(0, 0, 0))
 
 
 def tell(world: Several, record: Record, *peers: str) -> None:
-    hear(world, RecordNews(record), *peers)
+    hear(world, RecordUpdate(record), *peers)
 
 
 def hear(world: Several, message: object, *peers: str) -> None:
@@ -172,36 +172,36 @@ def test_P15_a_node_that_has_both_opens_the_door_of_the_chosen_one_again() -> No
     (first,) = world.incarnations()
     state = world.state("p1")
     older = other(EARLY, (Member("p1", "hp1", 7999),))
-    doors: list[fx.Door | fx.Forget] = []
+    gates: list[fx.Gate | fx.Forget] = []
     carry_out = world.carry_out
 
     def watch(machine: Machine, action: object) -> None:
-        if isinstance(action, fx.Door | fx.Forget):
-            doors.append(action)
+        if isinstance(action, fx.Gate | fx.Forget):
+            gates.append(action)
         carry_out(machine, action)
 
     world.carry_out = watch
     world.groups[older.incarnation] = Group()
-    hosted = state.hosted[first]
+    replica = state.replicas[first]
     copy = evolve(
-        hosted,
+        replica,
         record=older,
         ticket=99,
-        promise=evolve(hosted.promise, incarnation=older.incarnation),
+        promise=evolve(replica.promise, incarnation=older.incarnation),
     )
-    state.host(copy)
+    state.add_replica(copy)
     state.by_ticket[99] = older.incarnation
     world.machines["p1"].rows |= {
         f"promise/{older.incarnation}": codec.encode(copy.promise),
         f"instance/{older.incarnation}": codec.encode(
-            Instance(older.incarnation, older.birth.internal, 0, 0)
+            ReplicaPorts(older.incarnation, older.creation.internal, 0, 0)
         ),
     }
     tell(world, older, "p1")
     world.run(SECOND)
-    assert state.hosted[older.incarnation].state == "quarantined"
-    last = doors[-1]
-    assert isinstance(last, fx.Door)
+    assert state.replicas[older.incarnation].state == "quarantined"
+    last = gates[-1]
+    assert isinstance(last, fx.Gate)
     assert (last.incarnation, last.open) == (first, True)
 
 
@@ -220,9 +220,9 @@ def test_P15_a_birth_that_is_not_acknowledged_is_no_second_database() -> None:
 def births(draws: list[tuple[int, int, int]]) -> list[Record]:
     found: dict[str, Record] = {}
     for n, (attempt, coordinator, store) in enumerate(draws):
-        birth = other(Attempt(attempt, f"p{coordinator}")).birth
-        birth = evolve(birth, incarnation=incarnation_id(Dot(f"s{store}", n % 2 + 1), f"{n}"))
-        found[birth.incarnation] = evolve(other(LATE), birth=birth)
+        creation = other(Attempt(attempt, f"p{coordinator}")).creation
+        creation = evolve(creation, incarnation=incarnation_id(Dot(f"s{store}", n % 2 + 1), f"{n}"))
+        found[creation.incarnation] = evolve(other(LATE), creation=creation)
     return list(found.values())
 
 
@@ -237,10 +237,10 @@ def test_P15_every_order_of_learning_chooses_the_same_one(
     draws: list[tuple[int, int, int]], nodes: list[int], chance: random.Random
 ) -> None:
     records = births(draws)
-    chosen = max(records, key=by_birth)
-    states: list[State] = []
+    chosen = max(records, key=by_creation)
+    states: list[NodeState] = []
     for _node in nodes:
-        state = State(Config("p1"), store="aa")
+        state = NodeState(Config("p1"), store="aa")
         order = [*records, *chance.sample(records, chance.randrange(len(records)))]
         chance.shuffle(order)
         for record in order:
@@ -303,7 +303,7 @@ def test_F20_P15_joining_is_a_join_with_quarantines_too(
 
 
 def test_P15_only_a_later_generation_ends_a_quarantine() -> None:
-    state = State(Config("p1"), store="aa")
+    state = NodeState(Config("p1"), store="aa")
     one = other(EARLY)
     for record in (quarantined(one), evolve(one, version=Version(0, 50, 0, "ff"))):
         directory.merge(Turn(state, TABLE, 1), record)

@@ -12,12 +12,12 @@ from attrs import evolve
 from protocol import effects as fx
 from protocol import inputs as ip
 from protocol import limits
-from protocol.chart import TABLE
-from protocol.leaving import Leaving, Stage
-from protocol.lifecycle import intake, rebuild
+from protocol.charts.lifecycle import TABLE
 from protocol.limits import SECOND
+from protocol.membership import intake, join
+from protocol.state.leaving import Leaving, Stage
 from protocol.turn import Turn
-from protocol.wire.messages import JoinOrder, RebuildAsk, RecordNews, SealAsk, StoreMembers
+from protocol.wire.messages import JoinOrder, JoinRequest, RecordUpdate, SealRequest, StoreMembers
 from protocol.wire.records import Stamp
 from tests.protocol.lives import created, die, formed, lose, record, until
 from tests.protocol.several import Group, Several, only
@@ -96,7 +96,7 @@ def test_F70_a_copy_serves_once_it_has_what_the_leader_had() -> None:
         until(world, "copy begun")
     world.run(SECOND)
     assert world.states()["p3"] == "waking"
-    assert not any(hosted.open for hosted in world.state("p3").hosted.values())
+    assert not any(replica.open for replica in world.state("p3").replicas.values())
     (group,) = world.groups.values()
     group.applied += 100
     world.run(SECOND)
@@ -121,7 +121,7 @@ def test_F70_P53_who_was_taken_in_twice_at_one_time_follows_the_record() -> None
     anew = tuple(evolve(one, join=9) if one.peer == "p3" else one for one in old.members)
     world.wiped.add("p3")  # what is there has the marker of another node id
     for peer in world.machines:
-        news = RecordNews(evolve(old, members=anew, stamp=Stamp(0, 0, old.stamp.sequence + 1)))
+        news = RecordUpdate(evolve(old, members=anew, stamp=Stamp(0, 0, old.stamp.sequence + 1)))
         world.step(peer, ip.Received, sender="p1" if peer != "p1" else "p2", message=news)
     assert world.events("joined in vain") == ["p3"]
     until(world, "copy complete")
@@ -145,8 +145,8 @@ def test_F70_P31_who_was_rebuilt_and_coordinates_is_not_taken_for_absent() -> No
     """A late word that p1 has nothing comes to p3, after p1 has everything again: p3 would tell p2
     that it is idle, and p1 would wait for p3."""
     world = created()
-    for hosted in world.state("p3").hosted.values():
-        hosted.absent.add("p1")
+    for replica in world.state("p3").replicas.values():
+        replica.absent.add("p1")
     until(world, "sleep sealed")
 
 
@@ -197,10 +197,10 @@ def test_F70_P12_a_member_that_lost_its_disk_in_a_birth_finishes_it_and_is_rebui
 def test_F70_voters_that_left_after_their_round_are_no_reason_to_take_anybody_in() -> None:
     """The round took too long and was given up; then rqlited answered."""
     world = created()
-    (hosted,) = world.state("p1").hosted.values()
-    late = {"epoch": hosted.promise.epoch, "ok": True, "applied": 9, "detail": ""}
-    world.step("p1", ip.VotersRemoved, incarnation=hosted.incarnation, run=hosted.run, **late)
-    assert hosted.rebuilding is None
+    (replica,) = world.state("p1").replicas.values()
+    late = {"epoch": replica.promise.epoch, "ok": True, "applied": 9, "detail": ""}
+    world.step("p1", ip.VotersRemoved, incarnation=replica.incarnation, run=replica.run, **late)
+    assert replica.rebuilding is None
     assert not world.events("copy begun")
 
 
@@ -211,15 +211,15 @@ def test_F70_a_node_that_lost_many_copies_makes_two_at_a_time() -> None:
     for name in ("one", "two", "three", "four"):
         world.ask("p1", name)
         world.run(2 * SECOND)
-    hosted = world.state("p3").hosted
-    assert len(hosted) == 4
+    replica = world.state("p3").replica
+    assert len(replica) == 4
     world.crash("p3")
     world.wiped.add("p3")
     world.boot("p3")
     most = 0
     for _ in range(60_000):
-        hosted = world.state("p3").hosted
-        copying = [one for one in hosted.values() if one.lost and one.process in COPYING]
+        replica = world.state("p3").replica
+        copying = [one for one in replica.values() if one.lost and one.process in COPYING]
         most = max(most, len(copying))
         if len(world.events("copy complete")) == 4:
             break
@@ -233,22 +233,22 @@ def test_F70_P30_nobody_is_taken_in_while_a_sleep_is_being_prepared(stage: Stage
     """The member asks again. To look at the voters now would replace the look at the counters
     without which there is no vote."""
     world = created()
-    (hosted,) = world.state("p1").hosted.values()
-    hosted.leaving = Leaving(stage, 7)
-    own = hosted.record.member("p3")
+    (replica,) = world.state("p1").replicas.values()
+    replica.leaving = Leaving(stage, 7)
+    own = replica.record.member("p3")
     assert own is not None
     turn = Turn(world.state("p1"), TABLE, world.now)
-    intake.on_ask(turn, "p3", RebuildAsk(hosted.incarnation, "once", own))
-    assert (hosted.rebuilding is not None) == (stage == "staying")
+    intake.on_ask(turn, "p3", JoinRequest(replica.incarnation, "once", own))
+    assert (replica.rebuilding is not None) == (stage == "staying")
 
 
 def test_P7_a_member_that_has_joined_in_vain_keeps_no_deadline_of_its_vote() -> None:
     world = created()
-    world.lose = only(SealAsk)
-    (hosted,) = world.state("p3").hosted.values()
-    while not hosted.vote:
+    world.lose = only(SealRequest)
+    (replica,) = world.state("p3").replicas.values()
+    while not replica.vote:
         world.run(limits.MILLISECOND)
-    hosted.runs_as += 1
+    replica.runs_as += 1
     turn = Turn(world.state("p3"), TABLE, world.now)
-    rebuild.follow(turn, hosted)
-    assert not turn.state.timers.is_set("drain", hosted.incarnation)
+    join.follow(turn, replica)
+    assert not turn.state.timers.is_set("drain", replica.incarnation)

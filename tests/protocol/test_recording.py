@@ -10,11 +10,12 @@ import pytest
 from hypothesis import assume, given
 from hypothesis import strategies as st
 
-from protocol import inputs, recording
+from protocol import inputs
 from protocol.effects import NOTHING, Effects
 from protocol.limits import SECOND
 from protocol.node import Config, Node
-from protocol.recording import Header, RecordingError, Segment, Unbegun, Writer
+from protocol.report import recording
+from protocol.report.recording import Header, RecordingError, Segment, Unbegun, Writer
 from protocol.wire.structure import CodecError, decoder, encoder
 from tests.protocol.solo import Solo
 from tests.protocol.values import values

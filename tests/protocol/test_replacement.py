@@ -8,11 +8,19 @@ import pytest
 from attrs import evolve
 
 from protocol import inputs as ip
-from protocol import limits, views
-from protocol.lifecycle import process, vacancy
+from protocol import limits
 from protocol.limits import SECOND
+from protocol.membership import observe
+from protocol.replica import process
+from protocol.report import views
 from protocol.turn import Turn
-from protocol.wire.messages import DropAsk, JoinOrder, PromiseAsk, ReplacementOffer, StoreMembers
+from protocol.wire.messages import (
+    DropRequest,
+    JoinOrder,
+    PromiseRequest,
+    ReplacementOffer,
+    StoreMembers,
+)
 from protocol.wire.records import Version
 from tests.protocol.lives import agreed, all_asleep, lose, nothing, record, until
 from tests.protocol.replaced import PATIENCE, created, voters
@@ -153,7 +161,7 @@ def test_P53_who_comes_back_after_it_was_replaced_sets_its_copy_aside() -> None:
     world.run(10 * SECOND)
     incarnation = record(world).incarnation
     assert ("p3", incarnation) in world.trash
-    assert not world.state("p3").hosted
+    assert not world.state("p3").replica
     assert request in world.answers
     agreed(world)
 
@@ -264,7 +272,7 @@ def test_F5_a_node_that_became_a_member_since_it_offered_is_not_taken_twice() ->
     until(world, "replacement needed")
     world.run(SECOND)
     for peer in ("p1", "p2", "p3"):
-        world.deliver("p4", peer, PromiseAsk(known.incarnation, 2, "replace", known.stamp))
+        world.deliver("p4", peer, PromiseRequest(known.incarnation, 2, "replace", known.stamp))
         world.deliver("p4", peer, StoreMembers(change))
     world.run(2 * SECOND)
     world.lose = nothing
@@ -330,7 +338,7 @@ def test_R44_a_newcomer_goes_when_the_machine_is_back() -> None:
     assert record(world).peers == ("p1", "p2", "p3")
     world.boot("p4")
     world.run(5 * SECOND)
-    assert not world.state("p4").hosted
+    assert not world.state("p4").replica
     agreed(world)
 
 
@@ -355,11 +363,11 @@ def test_F187_two_members_that_want_the_same_epoch_do_not_wait_for_a_dead_third(
     world.run(5 * SECOND)
     for peer, other in (("p1", "p2"), ("p2", "p1")):
         world.step(
-            peer, ip.Received, sender=other, message=DropAsk(incarnation, world.now + SECOND)
+            peer, ip.Received, sender=other, message=DropRequest(incarnation, world.now + SECOND)
         )
     world.run(SECOND // 10)
     assert sorted(world.events("epoch lost")) == ["p1", "p2"], world.story()
-    world.step("p1", ip.Received, sender="p2", message=DropAsk(incarnation, world.now + SECOND))
+    world.step("p1", ip.Received, sender="p2", message=DropRequest(incarnation, world.now + SECOND))
     world.run(SECOND // 10)
     assert world.states() == {"p1": "withdrawn", "p2": "withdrawn"}
 
@@ -394,17 +402,17 @@ def test_F190_a_database_sleeps_soon_after_its_repair() -> None:
 def test_F338_the_time_without_a_vote_begins_anew_for_each_repair(leads: bool) -> None:
     """A follower does not count that time. A leader stops when it sees that all members vote."""
     world = created()
-    (hosted,) = world.state("p1").hosted.values()
-    voters, hosted.leader = hosted.voters, leads
-    hosted.voters = voters[:2]
-    vacancy.lost(Turn(world.state("p1"), None, world.now), hosted)
+    (replica,) = world.state("p1").replicas.values()
+    voters, replica.leader = replica.voters, leads
+    replica.voters = voters[:2]
+    observe.lost(Turn(world.state("p1"), None, world.now), replica)
     if leads:
-        process.probe(Turn(world.state("p1"), None, world.now), hosted, "vote")
-        who = {"incarnation": hosted.incarnation, "run": hosted.run, "token": hosted.probe[0]}
+        process.probe(Turn(world.state("p1"), None, world.now), replica, "vote")
+        who = {"incarnation": replica.incarnation, "run": replica.run, "token": replica.probe[0]}
         world.step("p1", ip.Probed, **who, ok=True, leader=True, voters=voters)
-    hosted.voters, hosted.leader = voters[:2], True
+    replica.voters, replica.leader = voters[:2], True
     later = Turn(world.state("p1"), None, world.now + 2 * limits.JOIN_LEASE)
-    assert vacancy.lost(later, hosted) == ()
+    assert observe.lost(later, replica) == ()
 
 
 def test_F341_a_second_member_that_gets_another_address_while_it_copies_gets_its_vote() -> None:

@@ -55,7 +55,7 @@ def test_R9_more_replicas_than_nodes_are_refused() -> None:
 def test_R68_a_database_with_few_replicas_moves_too(replicas: int) -> None:
     world = born(4, replicas)
     leaving = record(world).peers[0]
-    world.command(leaving, ip.Drain, peer=leaving, begin=True)
+    world.command(leaving, ip.Decommission, peer=leaving, begin=True)
     world.run(60 * SECOND)
     assert leaving not in record(world).peers
     has(world, replicas)
@@ -65,7 +65,7 @@ def test_R9_F153_nobody_leaves_before_the_others_have_their_copies() -> None:
     """Otherwise the only copy could go while the new one is not complete."""
     world = born(2, 1)
     (only,) = record(world).peers
-    world.command(only, ip.Drain, peer=only, begin=True)
+    world.command(only, ip.Decommission, peer=only, begin=True)
     until(world, "replaced here")
     assert world.events("copy complete")
 
@@ -73,13 +73,13 @@ def test_R9_F153_nobody_leaves_before_the_others_have_their_copies() -> None:
 def test_F171_a_node_that_has_room_again_gets_a_copy_at_once() -> None:
     """Only one other node was there for two more replicas. Then it leaves, and could join again."""
     world = born(2, 2)
-    world.command("p2", ip.Drain, peer="p2", begin=True)
+    world.command("p2", ip.Decommission, peer="p2", begin=True)
     world.run(5 * SECOND)
     assert world.events("no replacement")
     want(world, 1)
     world.run(5 * SECOND)
     assert record(world).peers == ("p1",)
-    world.command("p2", ip.Drain, peer="p2", begin=False)
+    world.command("p2", ip.Decommission, peer="p2", begin=False)
     want(world, 2)
     world.run(5 * SECOND)
     has(world, 2)

@@ -8,22 +8,22 @@ from attrs import evolve
 
 from protocol import inputs as ip
 from protocol import limits
-from protocol.chart import TABLE
-from protocol.cluster import directory_sync, membership, suspicion
+from protocol.charts.lifecycle import TABLE
+from protocol.cluster import directory_sync, known_nodes, liveness
 from protocol.config import Config
 from protocol.limits import SECOND
-from protocol.state import State
+from protocol.state.node import NodeState
 from protocol.turn import Turn
 from protocol.wire import codec
-from protocol.wire.messages import Heartbeat, RecordNews
-from protocol.wire.records import Attempt, Birth, Member, Record, Stamp, Version
+from protocol.wire.messages import Heartbeat, RecordUpdate
+from protocol.wire.records import Attempt, Creation, Member, Record, Stamp, Version
 from tests.protocol.several import Several, only
 
 
 def formed(count: int = 3, rf: int = 1) -> Several:
     world = Several(count, rf)
     world.run(2 * SECOND)
-    assert world.listening() == set()
+    assert world.syncing() == set()
     return world
 
 
@@ -66,7 +66,7 @@ def test_P64_it_survives_restarts_and_is_final() -> None:
         world.crash(peer)
         world.boot(peer)
     world.run(7 * SECOND)
-    assert world.listening() == set()
+    assert world.syncing() == set()
     world.boot("p3")
     world.run(3 * SECOND)
     assert "an operator retired this node" in world.halted["p3"]
@@ -141,10 +141,10 @@ def test_F33_most_nodes_are_gone_for_good_and_an_operator_says_so_to_one_that_li
         world.crash(peer)
     world.boot("p2")
     world.run(10 * SECOND)
-    assert world.listening() == {"p2"}
+    assert world.syncing() == {"p2"}
     for gone in ("p1", "p3", "p4", "p5"):
         assert world.retire("p2", gone).problem is None
-    assert world.listening() == set()
+    assert world.syncing() == set()
     request = world.ask("p2")
     world.run(5 * SECOND)
     assert world.problem(request) is None
@@ -153,9 +153,9 @@ def test_F33_most_nodes_are_gone_for_good_and_an_operator_says_so_to_one_that_li
 def test_P64_proof_retirements_that_do_not_spread_are_caught(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    take_in = membership.take_in
+    take_in = known_nodes.take_in
     monkeypatch.setattr(
-        membership,
+        known_nodes,
         "take_in",
         lambda turn, sender, beat: take_in(turn, sender, evolve(beat, retired=())),
     )
@@ -171,20 +171,20 @@ def test_P64_proof_retirements_that_do_not_spread_are_caught(
 
 
 def beat_of(world: Several, peer: str) -> bytes:
-    return codec.encode(suspicion.heartbeat(Turn(world.state(peer), TABLE, world.now)))
+    return codec.encode(liveness.heartbeat(Turn(world.state(peer), TABLE, world.now)))
 
 
 def record(n: int, store: str = "aa") -> Record:
     member = Member("p1", "127.0.0.1", 7001)
-    birth = Birth(f"{store}-{n}-bb", "myapp", f"db{n}", 1, "p1", (member,), Attempt(1, "p1"))
-    return Record(birth, Version(0, 1, 0, "aa"), "hibernating", (member,), Stamp(0, 0, 0))
+    creation = Creation(f"{store}-{n}-bb", "myapp", f"db{n}", 1, "p1", (member,), Attempt(1, "p1"))
+    return Record(creation, Version(0, 1, 0, "aa"), "hibernating", (member,), Stamp(0, 0, 0))
 
 
 def test_R7_a_heartbeat_is_as_long_with_a_thousand_databases() -> None:
     world = formed()
     before = len(beat_of(world, "p2"))
     for n in range(1, 1001):
-        world.step("p2", ip.Received, sender="p1", message=RecordNews(record(n)))
+        world.step("p2", ip.Received, sender="p1", message=RecordUpdate(record(n)))
     assert len(world.state("p2").records) == 1000
     assert len(beat_of(world, "p2")) == before
 
@@ -193,23 +193,23 @@ def test_P64_a_heartbeat_of_the_largest_cluster_fits_into_a_message() -> None:
     def name(n: int) -> str:
         return f"12D3KooW{n:044d}"
 
-    state = State(Config(name(0)))
+    state = NodeState(Config(name(0)))
     turn = Turn(state, TABLE, 0)
     everybody = tuple(name(n) for n in range(limits.KNOWN_NODES + 100))
     gone = tuple(f"12D3KooX{n:044d}" for n in range(limits.RETIRED))
-    membership.count(turn)
-    membership.take_in(
+    known_nodes.count(turn)
+    known_nodes.take_in(
         turn, name(1), Heartbeat("", "bb", 0, everybody, (), 9, b"", False, retired=gone)
     )
     for peer in state.known:
-        suspicion.on_heartbeat(
+        liveness.on_heartbeat(
             turn, peer, Heartbeat("", "bb", 0, (), (), 9, b"", False, whole=False)
         )
     assert len(state.known) == limits.KNOWN_NODES
     assert len(state.retired) == limits.RETIRED
-    assert len(codec.encode(suspicion.heartbeat(turn))) < limits.MESSAGE_BYTES
+    assert len(codec.encode(liveness.heartbeat(turn))) < limits.MESSAGE_BYTES
     state.away = dict.fromkeys(state.known, 1 << 50)
-    later = suspicion.heartbeat(Turn(state, TABLE, 1 << 40))
+    later = liveness.heartbeat(Turn(state, TABLE, 1 << 40))
     assert len(later.awaited) == limits.KNOWN_NODES - 1
     assert len(codec.encode(later)) < limits.MESSAGE_BYTES
 
@@ -232,7 +232,7 @@ def test_F75_nothing_waits_for_the_lowest_peer_that_hears_nobody() -> None:
 
 
 def test_F75_proof_a_deaf_candidate_is_caught(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(suspicion, "eligible", suspicion.hears)
+    monkeypatch.setattr(liveness, "eligible", liveness.is_live)
     with pytest.raises((AssertionError, KeyError)):
         test_F75_nothing_waits_for_the_lowest_peer_that_hears_nobody()
 

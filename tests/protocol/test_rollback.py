@@ -18,10 +18,10 @@ from protocol.wire.messages import (
     Echo,
     Heartbeat,
     MembersStored,
-    PromiseAnswer,
-    PromiseAsk,
+    PromiseRequest,
+    PromiseResponse,
     Recall,
-    RecordNews,
+    RecordUpdate,
     StoreMembers,
     Twin,
 )
@@ -89,16 +89,16 @@ def test_F32_P62_an_epoch_that_was_promised_before_the_rollback_is_not_promised_
             peer,
             ip.Received,
             sender="p1" if peer == "p3" else "p3",
-            message=PromiseAsk(incarnation, epoch, "sleep", Stamp(0, 0, 0)),
+            message=PromiseRequest(incarnation, epoch, "sleep", Stamp(0, 0, 0)),
         )
     world.run(2 * SECOND)
     world.cut = {("p1", "p3"), ("p3", "p1")}
     restored(world, "p3", copy)
     world.run(3 * SECOND)
-    answers: list[PromiseAnswer] = []
+    answers: list[PromiseResponse] = []
 
     def listen(sender: str, _to: str, message: Any) -> bool:
-        if sender == "p3" and isinstance(message, PromiseAnswer) and message.epoch == epoch:
+        if sender == "p3" and isinstance(message, PromiseResponse) and message.epoch == epoch:
             answers.append(message)
         return False
 
@@ -107,9 +107,9 @@ def test_F32_P62_an_epoch_that_was_promised_before_the_rollback_is_not_promised_
         "p3",
         ip.Received,
         sender="p2",
-        message=PromiseAsk(incarnation, epoch, "sleep", Stamp(0, 0, 0)),
+        message=PromiseRequest(incarnation, epoch, "sleep", Stamp(0, 0, 0)),
     )
-    assert world.listening() == set()
+    assert world.syncing() == set()
     assert not any(answer.granted for answer in answers), "p1 has not told yet"
     world.cut.clear()
     world.run(12 * SECOND)
@@ -117,7 +117,7 @@ def test_F32_P62_an_epoch_that_was_promised_before_the_rollback_is_not_promised_
         "p3",
         ip.Received,
         sender="p2",
-        message=PromiseAsk(incarnation, epoch, "sleep", Stamp(0, 0, 0)),
+        message=PromiseRequest(incarnation, epoch, "sleep", Stamp(0, 0, 0)),
     )
     assert {answer.granted for answer in answers} == {False}
 
@@ -128,15 +128,15 @@ def test_P62_P6_nothing_rests_on_a_promise_that_was_put_back() -> None:
     the others have told."""
     world = created(count=5)
     copy = dict(world.machines["p3"].rows)
-    held = world.state("p3").hosted[next(iter(world.incarnations()))]
+    held = world.state("p3").replicas[next(iter(world.incarnations()))]
     assert held.promise.holder == "p1"
     slept_and_woken(world)
     world.cut = {("p1", "p3"), ("p3", "p1")}
     restored(world, "p3", copy)
     world.run(3 * SECOND)
-    assert world.listening() == set()
-    hosted = world.state("p3").hosted[held.incarnation]
-    assert hosted.promise.holder == ""
+    assert world.syncing() == set()
+    replica = world.state("p3").replicas[held.incarnation]
+    assert replica.promise.holder == ""
     answers: list[MembersStored] = []
 
     def listen(sender: str, _to: str, message: Any) -> bool:
@@ -145,7 +145,7 @@ def test_P62_P6_nothing_rests_on_a_promise_that_was_put_back() -> None:
         return False
 
     world.lose = listen
-    record = hosted.record
+    record = replica.record
     newer = evolve(
         record, stamp=record.stamp._replace(epoch=9), version=record.version._replace(epoch=99)
     )
@@ -178,7 +178,7 @@ def test_P62_two_members_that_both_forgot_do_not_tell_each_other() -> None:
     for peer, copy in copies.items():
         restored(world, peer, copy)
     world.run(20 * SECOND)
-    assert world.listening() == set()
+    assert world.syncing() == set()
     assert world.state(second).forgotten
     assert world.state(third).forgotten
     assert world.events("promises again") == []
@@ -195,10 +195,10 @@ def test_P62_two_of_three_lost_their_memory_and_wait_for_an_operator() -> None:
     for peer in ("p2", "p3"):
         world.boot(peer)
     world.run(20 * SECOND)
-    assert world.listening() == {"p2", "p3"}
+    assert world.syncing() == {"p2", "p3"}
     assert world.retire("p1", "p3").problem is None
     world.run(12 * SECOND)
-    assert world.listening() == set()
+    assert world.syncing() == set()
     assert set(world.halted) == {"p3"}
 
 
@@ -229,7 +229,7 @@ def test_P62_P5_an_only_member_that_was_put_back_writes_above_all_that_it_may_ha
     (host,) = world.states()
     copy = dict(world.machines[host].rows)
     world.run(12 * SECOND)
-    world.lose = lambda _from, _to, message: isinstance(message, RecordNews)
+    world.lose = lambda _from, _to, message: isinstance(message, RecordUpdate)
     request = world.ask(host)
     world.run(SECOND)
     assert world.problem(request) is None
@@ -298,7 +298,7 @@ def test_F32_a_store_that_was_copied_to_another_peer_is_not_taken_for_its_own() 
     world.boot("p3")
     world.run(8 * SECOND)
     assert identity(world, "p3").store != identity(world, "p2").store
-    assert world.listening() == set()
+    assert world.syncing() == set()
 
 
 def test_P62_an_old_heartbeat_that_comes_late_rolls_nobody_back() -> None:
@@ -469,5 +469,5 @@ def test_P62_F111_a_creation_ends_with_the_store_that_promised_it() -> None:
     assert state.creations
     world.step("p1", ip.Received, sender="p2", message=Echo("elsewhere", state.life + 1, "", 0))
     assert not state.creations
-    assert (state.births, state.trail) == (0, ())
+    assert (state.created, state.trail) == (0, ())
     world.run(20 * SECOND)

@@ -9,7 +9,7 @@ from protocol import effects as fx
 from protocol import inputs as ip
 from protocol import limits
 from protocol.limits import MILLISECOND, SECOND
-from protocol.wire.messages import Heartbeat, RebuildAsk, Standing, WakeIntent
+from protocol.wire.messages import Heartbeat, JoinRequest, ReplicaStatus, WakeIntent
 from tests.protocol.lives import being_born, formed, lose
 from tests.protocol.several import Several, only
 
@@ -211,7 +211,7 @@ def test_F14_P4_an_intent_out_of_an_old_directory_is_answered_with_the_record() 
     world.cut.clear()
     sent: list[object] = []
     world.lose = lambda sender, to, message: (
-        isinstance(message, Standing) and to == OUTSIDE and bool(sent.append(message))
+        isinstance(message, ReplicaStatus) and to == OUTSIDE and bool(sent.append(message))
     )
     request = world.ask(OUTSIDE)
     world.run(10 * MILLISECOND)
@@ -269,7 +269,7 @@ def test_F54_P54_a_member_without_its_data_sends_its_clients_to_the_others(phase
     world = asleep()
     lost, *others = sorted(members(world))
     world.wiped.add(lost)
-    world.lose = only(RebuildAsk)
+    world.lose = only(JoinRequest)
     if phase == "active":
         world.ask(others[0])
         world.run(2 * SECOND)
@@ -289,7 +289,7 @@ def test_F54_P54_who_waits_for_a_birth_at_a_member_that_loses_its_data_is_sent_t
     being_born(world)
     world.partition("p3")
     lose(world, "p3")
-    world.lose = only(RebuildAsk)
+    world.lose = only(JoinRequest)
     world.run(SECOND // 2)
     request = world.ask("p3")
     world.run(SECOND)

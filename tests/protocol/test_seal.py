@@ -3,8 +3,8 @@ leads nor is read (P38)."""
 
 from __future__ import annotations
 
-from protocol import views
 from protocol.limits import SECOND
+from protocol.report import views
 from tests.protocol.lives import created, until
 
 

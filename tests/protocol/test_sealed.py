@@ -9,7 +9,7 @@ from attrs import evolve
 from protocol import effects as fx
 from protocol import inputs as ip
 from protocol.limits import SECOND
-from protocol.wire.messages import RebuildAsk, RecordNews
+from protocol.wire.messages import JoinRequest, RecordUpdate
 from protocol.wire.records import Seal, quarantined
 from tests.protocol.lives import asleep, created
 from tests.protocol.several import only
@@ -19,7 +19,7 @@ NOTHING = fx.SealedCopy(1, "myapp", "users")
 
 
 def voted_at(solo: Solo) -> int:
-    return solo.node.state.hosted[solo.db.incarnation].voted_at
+    return solo.node.state.replicas[solo.db.incarnation].voted_at
 
 
 def starts(solo: Solo) -> int:
@@ -74,9 +74,9 @@ def test_F53_a_stop_that_was_not_clean_leaves_nothing_to_read() -> None:
 
 def test_F53_a_copy_that_is_not_the_one_of_the_seal_is_not_read() -> None:
     solo = Solo().asleep()
-    hosted = solo.node.state.hosted[solo.db.incarnation]
-    assert hosted.record.seal == Seal(hosted.readers.epoch, solo.applied)
-    hosted.readers.index += 1
+    replica = solo.node.state.replicas[solo.db.incarnation]
+    assert replica.record.seal == Seal(replica.readers.epoch, solo.applied)
+    replica.readers.index += 1
     assert solo.read() == NOTHING
 
 
@@ -251,7 +251,7 @@ def test_P15_nobody_is_sent_to_a_database_that_is_quarantined() -> None:
         outside,
         ip.Received,
         sender="p1",
-        message=RecordNews(quarantined(node.state.records[incarnation])),
+        message=RecordUpdate(quarantined(node.state.records[incarnation])),
     )
     assert world.read(outside).hops == ()
 
@@ -260,7 +260,7 @@ def test_P54_a_member_without_its_data_names_the_others_and_not_itself() -> None
     world = asleep()
     lost, *others = sorted(world.states())
     world.wiped.add(lost)
-    world.lose = only(RebuildAsk)
+    world.lose = only(JoinRequest)
     world.ask(lost)
     world.run(20 * SECOND)
     assert set(world.states().values()) == {"hibernating"}
@@ -270,8 +270,8 @@ def test_P54_a_member_without_its_data_names_the_others_and_not_itself() -> None
     assert (record.seal, world.read(lost).hops) == (None, ()), (
         "it takes part in no sleep: there is no seal"
     )
-    (hosted,) = node.state.hosted.values()
-    node.state.records[record.incarnation] = hosted.record = evolve(record, seal=Seal(1, 1))
+    (replica,) = node.state.replicas.values()
+    node.state.records[record.incarnation] = replica.record = evolve(record, seal=Seal(1, 1))
     assert sorted(hop.peer for hop in world.read(lost).hops) == others
 
 

@@ -11,17 +11,17 @@ from protocol import effects as fx
 from protocol import inputs as ip
 from protocol.limits import MILLISECOND, SECOND
 from protocol.wire.messages import (
-    CreateAnswer,
     CreateConfirm,
     CreateRequest,
+    CreateResponse,
     Dropped,
     Heartbeat,
-    PromiseAsk,
-    RecordNews,
+    PromiseRequest,
+    RecordUpdate,
     Report,
     SleepCommit,
     SleepVote,
-    SyncAsk,
+    SyncRequest,
     WakeIntent,
 )
 from protocol.wire.records import Attempt
@@ -79,7 +79,7 @@ def test_F7_a_lost_confirm_is_repeated() -> None:
             lost[0] += 1
             return True
         return (
-            isinstance(message, SyncAsk) and lost[0] < 2
+            isinstance(message, SyncRequest) and lost[0] < 2
         )  # a difference of directories would tell p3 before the repeated confirm
 
     world.lose = lose
@@ -95,17 +95,17 @@ def test_F28_F7_a_chosen_member_that_an_answer_tells_of_its_birth_takes_part() -
     the coordinator, and p1 tells it that the name lives."""
     world = formed(rf=2)
     world.lose = lambda _sender, to, message: (
-        to == "p2" and not isinstance(message, CreateRequest | CreateAnswer)
+        to == "p2" and not isinstance(message, CreateRequest | CreateResponse)
     )
     world.ask("p1")
     world.run(500 * MILLISECOND)
-    (birth,) = (record.birth for record in world.state("p1").records.values())
-    assert [member.peer for member in birth.members] == ["p1", "p2"]
+    (creation,) = (record.creation for record in world.state("p1").records.values())
+    assert [member.peer for member in creation.members] == ["p1", "p2"]
     assert not world.state("p2").records
     for peer in ("p1", "p2"):
         world.deliver("p3", peer, CreateRequest(Attempt(2, "p2"), "myapp", "users", 2))
     world.run(5 * MILLISECOND)
-    assert birth.incarnation in world.state("p2").hosted, world.story()
+    assert creation.incarnation in world.state("p2").replica, world.story()
 
 
 def test_F7_a_lost_report_is_asked_for_again() -> None:
@@ -328,7 +328,7 @@ def test_F48_P33_a_member_that_missed_the_wake_follows() -> None:
 
 def test_F42_P33_a_member_that_missed_the_commit_follows() -> None:
     world = created()
-    world.lose = lambda _s, to, m: to == "p3" and isinstance(m, (SleepCommit, RecordNews))
+    world.lose = lambda _s, to, m: to == "p3" and isinstance(m, (SleepCommit, RecordUpdate))
     world.run(30 * SECOND)
     world.lose = lambda *_: False
     world.run(10 * SECOND)
@@ -387,8 +387,8 @@ def test_P61_a_wiped_node_listens_until_it_has_merged_a_majority() -> None:
 
 
 def test_R7_heartbeats_do_not_grow_with_databases() -> None:
-    from protocol.chart import TABLE
-    from protocol.cluster import suspicion
+    from protocol.charts.lifecycle import TABLE
+    from protocol.cluster import liveness
     from protocol.turn import Turn
     from protocol.wire import codec
 
@@ -397,7 +397,7 @@ def test_R7_heartbeats_do_not_grow_with_databases() -> None:
     assert node is not None
 
     def size() -> int:
-        beat = suspicion.heartbeat(Turn(node.state, TABLE, world.now))
+        beat = liveness.heartbeat(Turn(node.state, TABLE, world.now))
         assert isinstance(beat, Heartbeat)
         return len(codec.encode(beat))
 
@@ -499,7 +499,7 @@ def test_F14_P10_who_asks_for_a_name_that_exists_is_told_at_once() -> None:
     world.ask("p1")
     world.run(2 * SECOND)
     assert not world.state("p4").records
-    world.lose = lambda _sender, _to, message: isinstance(message, SyncAsk)
+    world.lose = lambda _sender, _to, message: isinstance(message, SyncRequest)
     late = world.ask("p4")
     world.run(20 * MILLISECOND)
     assert world.hops(late), world.story()
@@ -514,7 +514,7 @@ def test_P12_F8_only_the_first_of_the_members_looks_after_a_birth() -> None:
     asked = set[str]()
 
     def watch(sender: str, _to: str, message: object) -> bool:
-        if isinstance(message, PromiseAsk):
+        if isinstance(message, PromiseRequest):
             asked.add(sender)
         return False
 

@@ -9,27 +9,29 @@ from typing import Any
 import pytest
 
 from protocol import inputs as ip
-from protocol.chart import TABLE
-from protocol.cluster import coordination, promises
-from protocol.effects import Door, Probe
-from protocol.leaving import Leaving, Stage
-from protocol.lifecycle import doors, process, wake
-from protocol.lifecycle.orders import Subject
+from protocol.charts.lifecycle import TABLE
+from protocol.cluster import epochs, promises
+from protocol.effects import Gate, Probe
+from protocol.hibernate import wake
 from protocol.limits import MILLISECOND, SECOND
-from protocol.rounds import PromiseRound
+from protocol.replica import process
+from protocol.replica.transitions import Subject
+from protocol.serve import gates
+from protocol.state.leaving import Leaving, Stage
+from protocol.state.rounds import PromiseRound
 from protocol.turn import Turn
 from protocol.wire.messages import (
+    JoinRequest,
     MembersStored,
-    PromiseAnswer,
-    PromiseAsk,
-    RebuildAsk,
-    RecordNews,
-    SealAsk,
+    PromiseRequest,
+    PromiseResponse,
+    RecordUpdate,
+    ReplicaStatus,
+    SealRequest,
     SleepAbort,
     SleepCommit,
     SleepProposal,
     SleepReport,
-    Standing,
     WakeIntent,
 )
 from protocol.wire.rows import EpochPromise
@@ -53,7 +55,9 @@ def deaf(sender: str, to: str, message: Any) -> bool:
     """p2's report is lost, and everything that would tell it that the sleep is over."""
     if sender == "p2":
         return isinstance(message, SleepReport)
-    return to == "p2" and isinstance(message, (WakeIntent, RecordNews, SleepProposal, PromiseAsk))
+    return to == "p2" and isinstance(
+        message, (WakeIntent, RecordUpdate, SleepProposal, PromiseRequest)
+    )
 
 
 def test_P33_who_obeyed_a_commit_that_the_others_gave_up_starts_with_them() -> None:
@@ -97,8 +101,8 @@ def test_F157_who_was_idle_before_a_wake_does_not_count_as_idle_after_it() -> No
     world.ask("p1")
     world.run(SECOND)
     assert set(world.states().values()) == {"active"}
-    (hosted,) = world.state("p1").hosted.values()
-    assert hosted.idle == set()
+    (replica,) = world.state("p1").replicas.values()
+    assert replica.idle == set()
 
 
 def record_phase(world: Several) -> str:
@@ -170,23 +174,23 @@ def test_P4_whatever_is_stale_is_answered_with_how_things_stand(stale: str) -> N
         "proposal": SleepProposal(inc, epoch),
         "abort": SleepAbort(inc, epoch, "late"),
         "intent": WakeIntent(inc, epoch - 1),
-        "record": RecordNews(before),
-        "promise": PromiseAsk(inc, epoch, "sleep", before.stamp),
+        "record": RecordUpdate(before),
+        "promise": PromiseRequest(inc, epoch, "sleep", before.stamp),
         "report": SleepReport(inc, epoch, True, 3),
-        "seal": SealAsk(inc, epoch, -1),
+        "seal": SealRequest(inc, epoch, -1),
     }[stale]
-    standings: list[Any] = []
+    statuses: list[Any] = []
 
     def watch(sender: str, to: str, m: Any) -> bool:
         if (sender, to) == ("p2", "p3"):
-            standings.append(m if isinstance(m, Standing) else getattr(m, "standing", None))
+            statuses.append(m if isinstance(m, ReplicaStatus) else getattr(m, "standing", None))
         return False
 
     world.lose = watch
     states = world.states()
     world.deliver("p3", "p2", message)
     world.run(20_000)
-    (answer,) = [one for one in standings if one is not None]
+    (answer,) = [one for one in statuses if one is not None]
     assert answer.promised > epoch
     assert answer.state == "active"
     assert answer.record == record(world)
@@ -204,7 +208,7 @@ def test_F54_P54_a_wiped_member_is_not_waited_for(wiped: str) -> None:
     world.crash(wiped)
     world.machines[wiped].rows.clear()
     world.wiped.add(wiped)
-    world.lose = only(RebuildAsk)
+    world.lose = only(JoinRequest)
     world.boot(wiped)
     world.run(3 * SECOND)
     other = next(peer for peer in world.machines if peer != wiped)
@@ -225,8 +229,8 @@ def test_F110_a_member_with_another_majors_data_is_not_waited_for_until_it_is_pu
     assert sorted(world.hops(request)) == ["p1", "p2"]
     node = world.machines["p3"].node
     assert node is not None
-    (hosted,) = node.state.hosted.values()
-    assert hosted.error.startswith("data_foreign")
+    (replica,) = node.state.replicas.values()
+    assert replica.error.startswith("data_foreign")
     world.run(25 * SECOND)
     assert world.phases() == {"hibernating"}
     world.foreign.clear()
@@ -443,13 +447,13 @@ def test_P33_a_member_that_does_not_follow_spends_the_epoch_after_that_sleep() -
     world.partition("p3")
     until(world, "hibernated")
     world.cut = set()
-    (hosted,) = world.state("p3").hosted.values()
-    while not hosted.following:
+    (replica,) = world.state("p3").replicas.values()
+    while not replica.following:
         world.run(SECOND // 1000)
-    slept = hosted.following
+    slept = replica.following
     request = world.ask("p3")
     until(world, "does not follow")
-    assert hosted.promise == EpochPromise(hosted.incarnation, slept + 1, "")
+    assert replica.promise == EpochPromise(replica.incarnation, slept + 1, "")
     world.run(SECOND)
     assert world.problem(request) is None
     assert set(world.states().values()) == {"active"}
@@ -459,27 +463,27 @@ def test_P33_a_member_that_does_not_follow_spends_the_epoch_after_that_sleep() -
 def test_P41_who_does_not_serve_any_more_writes_no_awake_record(spent: bool) -> None:
     """Its rqlited died, or its epoch was spent, before the members had promised it."""
     world = created()
-    (hosted,) = world.state("p1").hosted.values()
+    (replica,) = world.state("p1").replicas.values()
     turn = Turn(world.state("p1"), TABLE, world.now)
-    epoch = hosted.promise.epoch + 1
-    assert promises.promise(turn, hosted, epoch, "p1")
+    epoch = replica.promise.epoch + 1
+    assert promises.promise(turn, replica, epoch, "p1")
     if spent:
-        promises.spend(turn, hosted, epoch)
+        promises.fence(turn, replica, epoch)
     else:
-        turn.state.turn_to(hosted, state="waking")
-    wake.write_active(turn, hosted, PromiseRound(epoch, "wake"))
+        turn.state.turn_to(replica, state="waking")
+    wake.write_active(turn, replica, PromiseRound(epoch, "wake"))
     assert not turn.broadcasts
 
 
 def test_P41_who_serves_writes_that_the_database_is_awake() -> None:
     world = created()
-    (hosted,) = world.state("p1").hosted.values()
+    (replica,) = world.state("p1").replicas.values()
     turn = Turn(world.state("p1"), TABLE, world.now)
-    epoch = hosted.promise.epoch + 1
-    assert promises.promise(turn, hosted, epoch, "p1")
-    wake.write_active(turn, hosted, PromiseRound(epoch, "wake"))
+    epoch = replica.promise.epoch + 1
+    assert promises.promise(turn, replica, epoch, "p1")
+    wake.write_active(turn, replica, PromiseRound(epoch, "wake"))
     (news,) = turn.broadcasts
-    assert isinstance(news, RecordNews)
+    assert isinstance(news, RecordUpdate)
     assert (news.record.phase, news.record.version.epoch) == ("active", epoch)
 
 
@@ -490,44 +494,44 @@ def test_P32_who_cancels_its_stop_gives_the_others_time_to_end(rf: int) -> None:
     world = created(rf, rf)
     until(world, "falling asleep")
     world.cut = {("p1", peer) for peer in world.machines}
-    (hosted,) = world.state("p1").hosted.values()
-    assert hosted.process == "snapshotting"
+    (replica,) = world.state("p1").replicas.values()
+    assert replica.process == "snapshotting"
     world.ask("p1")
-    assert (hosted.state, hosted.process) == ("waking", "ready")
-    assert world.state("p1").timers.is_set("reprobe", hosted.incarnation) == (rf > 1)
+    assert (replica.state, replica.process) == ("waking", "ready")
+    assert world.state("p1").timers.is_set("reprobe", replica.incarnation) == (rf > 1)
 
 
 def test_P30_a_look_at_the_counters_from_before_the_proposal_ends_no_drain() -> None:
     """p2's worker has a query in flight when the door closes. The sleep waits for its end; only a
     client that comes after the proposal forbids the sleep."""
     world = created()
-    world.lose = only(PromiseAnswer)
+    world.lose = only(PromiseResponse)
     until(world, "database idle", 3)
     state = world.state("p2")
-    (hosted,) = state.hosted.values()
-    process.probe(Turn(state, TABLE, world.now), hosted, "idle")
-    of, epoch = {"incarnation": hosted.incarnation}, hosted.promise.epoch + 1
+    (replica,) = state.replicas.values()
+    process.probe(Turn(state, TABLE, world.now), replica, "idle")
+    of, epoch = {"incarnation": replica.incarnation}, replica.promise.epoch + 1
     for message in (
-        PromiseAsk(hosted.incarnation, epoch, "sleep", hosted.record.stamp),
-        SleepProposal(hosted.incarnation, epoch),
+        PromiseRequest(replica.incarnation, epoch, "sleep", replica.record.stamp),
+        SleepProposal(replica.incarnation, epoch),
     ):
         world.step("p2", ip.Received, sender="p1", message=message)
-    world.step("p2", ip.DoorAck, **of, worker=1, generation=hosted.generation, in_flight=1)
-    look = {"run": hosted.run, "token": hosted.probe[0], "ok": True, "counter": hosted.counter}
+    world.step("p2", ip.GateAck, **of, worker=1, generation=replica.generation, in_flight=1)
+    look = {"run": replica.run, "token": replica.probe[0], "ok": True, "counter": replica.counter}
     world.step("p2", ip.Probed, **of, **look)
-    assert hosted.closing == epoch, world.story()
+    assert replica.closing == epoch, world.story()
 
 
 @pytest.mark.parametrize("stage", ["closing", "voted", "following"])
 def test_P30_F56_a_worker_that_joins_while_a_door_is_closed_is_asked_as_well(stage: Stage) -> None:
     """Otherwise its acknowledgement would never come."""
     world = created()
-    (hosted,) = world.state("p1").hosted.values()
-    hosted.open, hosted.leaving = False, Leaving(stage, 7)
+    (replica,) = world.state("p1").replicas.values()
+    replica.open, replica.leaving = False, Leaving(stage, 7)
     turn = Turn(world.state("p1"), TABLE, world.now)
-    doors.on_worker_joined(turn, 2)
-    (door,) = [one for one in turn.actions if isinstance(one, Door)]
-    assert (door.worker, door.open) == (2, False)
+    gates.on_worker_joined(turn, 2)
+    (gate,) = [one for one in turn.actions if isinstance(one, Gate)]
+    assert (gate.worker, gate.open) == (2, False)
 
 
 def test_P41_who_follows_a_wake_spends_the_epoch_after_its_sleep_and_no_other() -> None:
@@ -538,13 +542,13 @@ def test_P41_who_follows_a_wake_spends_the_epoch_after_its_sleep_and_no_other() 
     world.boot("p3")
     world.run(3 * SECOND)
     world.lose = lambda _sender, to, message: (
-        to == "p3" and isinstance(message, (WakeIntent, PromiseAsk))
+        to == "p3" and isinstance(message, (WakeIntent, PromiseRequest))
     )
     world.ask("p1")
     until(world, "started after the others")
-    (hosted,) = world.state("p3").hosted.values()
-    assert hosted.record.phase == "active"
-    assert hosted.promise.epoch < hosted.record.version.epoch
+    (replica,) = world.state("p3").replicas.values()
+    assert replica.record.phase == "active"
+    assert replica.promise.epoch < replica.record.version.epoch
 
 
 def test_P33_who_was_about_to_follow_a_sleep_serves_on_when_the_others_have_woken() -> None:
@@ -552,31 +556,31 @@ def test_P33_who_was_about_to_follow_a_sleep_serves_on_when_the_others_have_woke
     world = created()
     world.partition("p3")
     until(world, "hibernated")
-    (hosted,) = world.state("p3").hosted.values()
+    (replica,) = world.state("p3").replicas.values()
     slept = next(iter(world.state("p1").records.values()))
-    world.step("p3", ip.Received, sender="p1", message=RecordNews(slept))
-    assert hosted.following
+    world.step("p3", ip.Received, sender="p1", message=RecordUpdate(slept))
+    assert replica.following
     woken = slept.at(slept.version._replace(epoch=slept.version.epoch + 2), "active")
-    world.step("p3", ip.Received, sender="p1", message=RecordNews(woken))
-    assert hosted.open, world.story()
+    world.step("p3", ip.Received, sender="p1", message=RecordUpdate(woken))
+    assert replica.open, world.story()
 
 
 def test_P32_who_is_called_back_reads_again_at_once_if_nobody_else_may_be_ending() -> None:
     world = created()
-    (hosted,) = world.state("p1").hosted.values()
+    (replica,) = world.state("p1").replicas.values()
     for state, at_once in (("creating", True), ("hibernating", False)):
         turn = Turn(world.state("p1"), TABLE, world.now)
-        hosted.state = state
-        Subject(turn, hosted).read_again()
+        replica.state = state
+        Subject(turn, replica).read_again()
         assert any(isinstance(one, Probe) for one in turn.actions) == at_once
 
 
 def test_P2_a_coordinator_asks_for_one_epoch_at_a_time() -> None:
     world = created()
-    (hosted,) = world.state("p1").hosted.values()
+    (replica,) = world.state("p1").replicas.values()
     turn = Turn(world.state("p1"), TABLE, world.now)
-    coordination.seek_epoch(turn, hosted, "wake")
-    asked = hosted.round
-    coordination.seek_epoch(turn, hosted, "sleep")
-    assert hosted.round is asked
+    epochs.seek_epoch(turn, replica, "wake")
+    asked = replica.round
+    epochs.seek_epoch(turn, replica, "sleep")
+    assert replica.round is asked
     assert [send.to for send in turn.sends] == ["p2", "p3"]

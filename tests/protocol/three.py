@@ -8,11 +8,11 @@ from typing import Any
 
 from attrs import define, field
 
-from protocol.chart import TABLE
+from protocol.charts.lifecycle import TABLE
 from protocol.cluster import directory_sync
 from protocol.config import Config
 from protocol.node import _MESSAGES
-from protocol.state import State
+from protocol.state.node import NodeState
 from protocol.turn import Turn
 from protocol.wire import codec
 from protocol.wire.rows import Known
@@ -23,7 +23,7 @@ STORES = {"p1": "aa", "p2": "bb", "p3": "cc"}
 
 @define
 class Three:
-    states: dict[str, State] = field(init=False)
+    states: dict[str, NodeState] = field(init=False)
     flying: list[tuple[str, str, Any]] = field(factory=list)
     """(sender, receiver, message)."""
     now: int = 0
@@ -31,7 +31,7 @@ class Three:
     def __attrs_post_init__(self) -> None:
         self.states = {}
         for peer in PEERS:
-            state = State(Config(peer), store=STORES[peer], whole=True, known=PEERS)
+            state = NodeState(Config(peer), store=STORES[peer], whole=True, known=PEERS)
             state.nodes = {other: Known(other, joined=True) for other in PEERS if other != peer}
             self.states[peer] = state
 

@@ -12,9 +12,9 @@ import pytest
 import trio
 
 from runtime.rqlited.http import RqliteError
+from runtime.rqlited.monitors import logs as rqlited_logs
+from runtime.rqlited.monitors.logs import LogWatch
 from runtime.rqlited.snapshot_files import snapshot_index
-from runtime.rqlited.watches import logs as rqlited_logs
-from runtime.rqlited.watches.logs import LogWatch
 from tests.rqlited.reports import REPORT, ROWS
 from tests.rqlited.rqlited_world import Run, world
 

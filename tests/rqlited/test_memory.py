@@ -13,7 +13,7 @@ import pytest
 
 from runtime.machine.reserve import Reserve
 from runtime.rqlited.http import RqliteError
-from runtime.rqlited.watches.bounds import BoundsWatch
+from runtime.rqlited.monitors.bounds import BoundsWatch
 from tests.rqlited.rqlited_world import World, world
 
 pytestmark = [

@@ -9,7 +9,7 @@ import pytest
 import trio
 
 from runtime.machine import priority
-from runtime.rqlited.watches import greed
+from runtime.rqlited.monitors import cpu_share
 from tests.rqlited.rqlited_world import Run, world
 
 pytestmark = pytest.mark.real
@@ -49,9 +49,11 @@ async def test_F278_who_computes_steps_behind_another_application_and_comes_back
             await client.query(f"{count} SELECT max(x) FROM c", 60)
         await watch.look()
 
-    monkeypatch.setattr(greed, "GREEDY", greed.MODEST)  # a busy machine gives it no more
+    monkeypatch.setattr(cpu_share, "GREEDY", cpu_share.MODEST)  # a busy machine gives it no more
     async with world(tmp_path) as w:
-        watch = greed.GreedWatch(w.supervisor, lambda incarnation: incarnation, lambda: False)
+        watch = cpu_share.CpuShareMonitor(
+            w.supervisor, lambda incarnation: incarnation, lambda: False
+        )
         busy = await w.start("found")
         await watch.look()
         await compute()
@@ -71,10 +73,10 @@ async def test_F278_who_computes_steps_behind_another_application_and_comes_back
 async def test_F284_all_step_behind_a_node_that_is_choked(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(greed, "GREEDY", 0)  # one stands for fifty
+    monkeypatch.setattr(cpu_share, "GREEDY", 0)  # one stands for fifty
     async with world(tmp_path) as w:
         run = await w.start("found")
-        watch = greed.GreedWatch(w.supervisor, lambda _incarnation: "only", lambda: True)
+        watch = cpu_share.CpuShareMonitor(w.supervisor, lambda _incarnation: "only", lambda: True)
         with trio.fail_after(60):
             while not behind(run, priority.CROWDED):
                 await trio.sleep(0.2)

@@ -13,8 +13,8 @@ import pytest
 
 from runtime.machine.quota import KEYED, NOTHING, TRIGGERED, Full, Quota
 from runtime.rqlited import log_file, raft_log
+from runtime.rqlited.monitors.sizes import LEAST, SizeWatch
 from runtime.rqlited.size import size
-from runtime.rqlited.watches.sizes import LEAST, SizeWatch
 from tests.rqlited.rqlited_world import INCARNATION, NAME, Run, World, world
 
 pytestmark = pytest.mark.real
@@ -27,7 +27,7 @@ MIB = 1 << 20
 
 def hosted(*incarnations: str, app: str = "app") -> dict[str, Any]:
     """What the engine says of databases that have a copy here."""
-    record = SimpleNamespace(birth=SimpleNamespace(app=app))
+    record = SimpleNamespace(creation=SimpleNamespace(app=app))
     return {key: SimpleNamespace(internal=NAME, record=record) for key in incarnations}
 
 

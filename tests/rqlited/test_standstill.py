@@ -11,8 +11,8 @@ import trio
 
 from runtime.machine import processes
 from runtime.rqlited.http import RqliteError
-from runtime.rqlited.watches import standstill
-from runtime.rqlited.watches.standstill import StandstillWatch
+from runtime.rqlited.monitors import stall
+from runtime.rqlited.monitors.stall import StallMonitor
 from tests.rqlited.rqlited_world import INCARNATION, Run, world
 
 pytestmark = pytest.mark.real
@@ -23,7 +23,7 @@ ENDLESS = "WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c) SELEC
 @pytest.fixture(autouse=True)
 def soon(monkeypatch: pytest.MonkeyPatch) -> None:
     for name, value in (("LOOK_S", 0.1), ("NAMED_S", 0.3), ("PATIENCE_S", 1.0), ("ANSWER_S", 1.0)):
-        monkeypatch.setattr(standstill, name, value)
+        monkeypatch.setattr(stall, name, value)
 
 
 async def reads(run: Run) -> None:
@@ -39,7 +39,7 @@ async def test_F161_an_rqlited_that_stands_still_ends_and_a_busy_one_goes_on(
     async with world(tmp_path) as w, trio.open_nursery() as nursery:
         still: Run = await w.start("found")
         busy: Run = await w.start("found", name="app_other", incarnation="s1-2-abcd")
-        watch = StandstillWatch(w.supervisor)
+        watch = StallMonitor(w.supervisor)
         nursery.start_soon(watch.run)
         for _ in range(4):
             nursery.start_soon(reads, busy)
@@ -70,7 +70,7 @@ async def test_F161_one_that_answers_strong_reads_is_only_named(
     monkeypatch.setattr(processes, "waits", lambda _pid: frozenset([wait]))
     async with world(tmp_path) as w, trio.open_nursery() as nursery:
         run = await w.start("found")
-        watch = StandstillWatch(w.supervisor)
+        watch = StallMonitor(w.supervisor)
         nursery.start_soon(watch.run)
         with trio.fail_after(30):
             while not watch.found() or watch.found()[INCARNATION].seconds < 3:  # noqa: ASYNC110

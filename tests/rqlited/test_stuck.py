@@ -13,8 +13,8 @@ from structlog.testing import capture_logs
 
 from runtime.machine.directories import Directories
 from runtime.rqlited import credentials
-from runtime.rqlited.watches import stuck as rqlited_stuck
-from runtime.rqlited.watches.stuck import StuckWatch
+from runtime.rqlited.monitors import stuck as rqlited_stuck
+from runtime.rqlited.monitors.stuck import StuckWatch
 from tests.cli.command import answer, torpor
 from tests.node.node_world import APP, event
 from tests.node.node_world import world as node_world

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from runtime.machine.directories import Directories
+from runtime.rqlited.monitors.sizes import LEAST
 from runtime.rqlited.trash import FILES, TrashLimit
-from runtime.rqlited.watches.sizes import LEAST
 
 MIB = 1 << 20
 

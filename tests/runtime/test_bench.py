@@ -44,10 +44,10 @@ async def test_R40_R42_R43_R63_lifecycle_counts_the_messages_of_real_nodes(tmp_p
     assert figures["create_broadcasts"]["broadcast"] == {
         "CreateRequest": 1,
         "CreateConfirm": 1,
-        "RecordNews": 1,
+        "RecordUpdate": 1,
     }
-    assert figures["hibernation_broadcasts"]["broadcast"] == {"RecordNews": 1}
-    assert figures["wake_broadcasts"]["broadcast"] == {"WakeIntent": 1, "RecordNews": 1}
+    assert figures["hibernation_broadcasts"]["broadcast"] == {"RecordUpdate": 1}
+    assert figures["wake_broadcasts"]["broadcast"] == {"WakeIntent": 1, "RecordUpdate": 1}
     assert (figures["asleep_broadcasts"]["value"], figures["asleep_broadcasts"]["direct"]) == (
         0,
         {},

@@ -10,8 +10,8 @@ from contextlib import nullcontext
 import pytest
 
 from sim.__main__ import main
-from sim.families import durability
-from sim.safeguards.table import SAFEGUARDS, Safeguard, Twin
+from sim.ablations.table import ABLATIONS, Ablation, Twin
+from sim.generators import durability
 from sim.scenario import loader
 from sim.scenario.play import play
 from sim.search import ablate, catch
@@ -19,21 +19,21 @@ from sim.search.workers import Verdict
 
 pytestmark = pytest.mark.slow
 
-HARMLESS = Safeguard("P1", "nothing is different", nullcontext)
+HARMLESS = Ablation("P1", "nothing is different", nullcontext)
 
 
-@pytest.mark.parametrize("safeguard", SAFEGUARDS, ids=str)
-def test_a_safeguard_switched_off_is_noticed_without_any_seeds(safeguard: Safeguard) -> None:
-    caught = catch.caught(0, safeguard, seeds=0)
-    assert caught.why, f"no scenario and no story notices that {safeguard}"
+@pytest.mark.parametrize("safeguard", ABLATIONS, ids=str)
+def test_a_safeguard_switched_off_is_noticed_without_any_seeds(ablation: Ablation) -> None:
+    caught = catch.caught(0, ablation, seeds=0)
+    assert caught.why, f"no scenario and no story notices that {ablation}"
 
 
 def test_scenarios_notice_most_of_them() -> None:
-    assert sum(bool(safeguard.scenarios) for safeguard in SAFEGUARDS) >= 40
+    assert sum(bool(ablation.scenarios) for ablation in ABLATIONS) >= 40
     known = {
         path.stem for folder in (loader.SCENARIOS, loader.CORPUS) for path in folder.glob("*.yaml")
     }
-    assert {name for safeguard in SAFEGUARDS for name in safeguard.scenarios} <= known
+    assert {name for ablation in ABLATIONS for name in ablation.scenarios} <= known
 
 
 def test_the_command_says_who_noticed(capsys: pytest.CaptureFixture[str]) -> None:
@@ -53,7 +53,7 @@ def test_a_law_that_is_kept_twice_needs_both_switched_off(
 def test_what_nobody_notices_is_told_and_fails(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(ablate, "SAFEGUARDS", (HARMLESS, SAFEGUARDS[0]))
+    monkeypatch.setattr(ablate, "ABLATIONS", (HARMLESS, ABLATIONS[0]))
     assert main(["ablate", "--seeds", "1", "--jobs", "2"]) == 1
     output = capsys.readouterr().out
     assert "P1 nothing is different\n    NOT CAUGHT" in output
@@ -66,27 +66,25 @@ def test_what_nobody_notices_is_told_and_fails(
 
 
 def test_the_explorer_and_seeds_notice_what_no_scenario_is_named_for() -> None:
-    off = next(safeguard for safeguard in SAFEGUARDS if safeguard.off == "the context is forgotten")
-    explored = catch.caught(0, Safeguard(off.law, off.off, off.switch), seeds=0)
+    off = next(ablation for ablation in ABLATIONS if ablation.off == "the context is forgotten")
+    explored = catch.caught(0, Ablation(off.invariant, off.off, off.switch), seeds=0)
     assert (explored.how, explored.name) == ("story", "stale_node")
     assert explored.count > 10
     early = next(
-        safeguard
-        for safeguard in SAFEGUARDS
-        if safeguard.off == "an unacknowledged birth is resumed"
+        ablation for ablation in ABLATIONS if ablation.off == "an unacknowledged birth is resumed"
     )
-    seeded = catch.caught(0, Safeguard("P12", early.off, early.switch), seeds=40)
+    seeded = catch.caught(0, Ablation("P12", early.off, early.switch), seeds=40)
     assert (seeded.how, seeded.name) == ("seeds", str(seeded.count))
 
 
 def test_a_scenario_that_fails_anyhow_and_a_switch_that_fails_prove_nothing() -> None:
-    missing = Safeguard("P1", "it does not exist", nullcontext, ("no_such_story",))
+    missing = Ablation("P1", "it does not exist", nullcontext, ("no_such_story",))
     with pytest.raises(loader.ScenarioError):
         catch.caught(0, missing, seeds=0)
-    twin = Twin("the other", SAFEGUARDS[0].switch)
+    twin = Twin("the other", ABLATIONS[0].switch)
     with pytest.raises(catch.Unsound, match="does not hold with “the other” alone"):
         catch.caught(
-            0, Safeguard("P1", "one of two", nullcontext, SAFEGUARDS[0].scenarios, twin), seeds=0
+            0, Ablation("P1", "one of two", nullcontext, ABLATIONS[0].scenarios, twin), seeds=0
         )
     (lost,) = ablate.ablate((missing,), seeds=0, jobs=1)
     assert type(lost) is Verdict
@@ -100,7 +98,7 @@ def test_nothing_chosen_makes_no_sense(capsys: pytest.CaptureFixture[str]) -> No
 
 @pytest.mark.parametrize("off", ["a snapshot that failed is", "a copy that differs is sealed"])
 def test_F100_F103_generated_scenarios_find_how_writes_were_lost(off: str) -> None:
-    (safeguard,) = (one for one in SAFEGUARDS if one.off.startswith(off))
-    with safeguard.switch():
+    (ablation,) = (one for one in ABLATIONS if one.off.startswith(off))
+    with ablation.switch():
         seed = next(seed for seed in range(500) if not play(durability.scenario(seed)).held)
     assert play(durability.scenario(seed)).held

@@ -7,13 +7,13 @@ from typing import Any
 
 import pytest
 
-from protocol import recording
 from protocol.effects import Effects
 from protocol.invariants import violations
 from protocol.node import Node
-from protocol.state import State
-from sim.families.generate import scenario as alone
-from sim.families.generate import together
+from protocol.report import recording
+from protocol.state.node import NodeState
+from sim.generators.generate import scenario as alone
+from sim.generators.generate import together
 from sim.scenario import loader
 from sim.scenario.play import Outcome, play
 from sim.scenario.scenario import Scenario
@@ -44,7 +44,9 @@ class Twins:
             data = recording.checkpoint(node)
             twin, age = recording.restored(data), 0
             if self.forgets:
-                setattr(twin.state, self.forgets, getattr(State(twin.state.config), self.forgets))
+                setattr(
+                    twin.state, self.forgets, getattr(NodeState(twin.state.config), self.forgets)
+                )
             else:
                 assert recording.checkpoint(twin) == data
                 assert twin.state == node.state
@@ -59,7 +61,7 @@ class Twins:
 
 FORGOTTEN = (
     *(
-        "births",
+        "created",
         "workers",
         "records",
         "by_name",

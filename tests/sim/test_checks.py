@@ -10,8 +10,11 @@ from attrs import evolve
 
 from protocol import deadlines, effects, inputs
 from protocol.cluster import keys, promises
-from protocol.lifecycle import doors, dropping, process, sleep, wake
+from protocol.drop import dropping
+from protocol.hibernate import voting, wake
 from protocol.limits import MILLISECOND, SECOND
+from protocol.replica import process
+from protocol.serve import gates
 from protocol.wire import codec, messages
 from protocol.wire.rows import EpochPromise
 from sim.checks.invariants import Checks
@@ -57,9 +60,9 @@ def test_the_runs_below_hold_while_every_safeguard_is_in() -> None:
 
 
 def test_P30_a_stop_with_queries_in_flight_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(doors, "drained", lambda _turn, hosted: not hosted.open)
+    monkeypatch.setattr(gates, "drained", lambda _turn, replica: not replica.open)
     # Two more guards stand behind the door: the worker's report, and rqlite's own counters.
-    monkeypatch.setattr(sleep, "used", lambda *_: None)
+    monkeypatch.setattr(voting, "used", lambda *_: None)
     monkeypatch.setitem(CARRY_OUT, effects.Probe, _blind_probe)
     assert "P30" in broken(BUSY)
 
@@ -77,7 +80,7 @@ def test_R8_what_is_left_of_a_dropped_database_is_noticed(monkeypatch: pytest.Mo
     assert "still has data of" in broken(scenario)
     monkeypatch.undo()
     monkeypatch.setattr(dropping, "_stopped", lambda *_: True)
-    monkeypatch.setattr(dropping, "on_withdrawn", lambda *_: None)
+    monkeypatch.setattr(dropping, "on_prepared", lambda *_: None)
     monkeypatch.setattr(dropping, "_ask_others", lambda *_: None)
     assert "R8" in broken(scenario)
 
@@ -107,12 +110,12 @@ def test_P23_F87_what_becomes_of_keys_is_noticed(monkeypatch: pytest.MonkeyPatch
 
 
 def test_F41_a_worker_that_ignores_closed_doors_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
-    def on_door(self: Worker, door: Any) -> None:
-        real(self, door)
-        self._gates[door.incarnation].open = True
+    def on_gate(self: Worker, gate: Any) -> None:
+        real(self, gate)
+        self._gates[gate.incarnation].open = True
 
-    real = Worker.on_door
-    monkeypatch.setattr(Worker, "on_door", on_door)
+    real = Worker.on_gate
+    monkeypatch.setattr(Worker, "on_gate", on_gate)
     many = Scenario(
         "queries all the time, rarely enough to fall asleep between",
         lasts=20 * SECOND,
@@ -147,11 +150,11 @@ def test_F61_an_orphan_that_nobody_stopped_is_noticed(monkeypatch: pytest.Monkey
 
 
 def test_P3_a_promise_that_goes_back_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
-    def spend(turn: Any, hosted: Any, epoch: int) -> None:
-        hosted.promise = EpochPromise(hosted.incarnation, max(0, epoch - 2), "")
-        turn.write(f"promise/{hosted.incarnation}", hosted.promise)
+    def fence(turn: Any, replica: Any, epoch: int) -> None:
+        replica.promise = EpochPromise(replica.incarnation, max(0, epoch - 2), "")
+        turn.write(f"promise/{replica.incarnation}", replica.promise)
 
-    monkeypatch.setattr(promises, "spend", spend)
+    monkeypatch.setattr(promises, "spend", fence)
     assert "P" in broken(story("sleep_and_wake"))[:1]
 
 
@@ -159,7 +162,7 @@ def test_P41_a_start_before_the_observed_exit_is_noticed(monkeypatch: pytest.Mon
     def gone(self: Executor, rqlited: Rqlited, code: Any, cause: Any, detail: str) -> None:
         # The engine hears of an exit that the supervisor has not reaped.
         start = rqlited.start
-        self._feed(inputs.InstanceExited, start.incarnation, start.run, code, cause, detail, True)
+        self._feed(inputs.ProcessExited, start.incarnation, start.run, code, cause, detail, True)
 
     monkeypatch.setattr(Executor, "_gone", gone)
     assert "P41" in broken(story("sleep_and_wake")) or "F61" in broken(story("sleep_and_wake"))
@@ -210,8 +213,8 @@ def test_F352_a_member_that_calls_nobody_is_noticed(monkeypatch: pytest.MonkeyPa
 def test_P12_a_group_that_is_founded_once_more_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     real = process.launch
 
-    def launch(turn: Any, hosted: Any, _mode: str, join: Any = (), peers: Any = None) -> None:
-        real(turn, hosted, "found", join, peers)
+    def launch(turn: Any, replica: Any, _mode: str, join: Any = (), peers: Any = None) -> None:
+        real(turn, replica, "found", join, peers)
 
     monkeypatch.setattr(process, "launch", launch)
     assert "P12" in broken(story("rqlited_and_node_die"))
@@ -221,7 +224,11 @@ def test_F20_a_directory_that_stays_behind_is_noticed(monkeypatch: pytest.Monkey
     real = Network._carry
 
     def carry(self: Network, link: Any, data: bytes, ordered: bool) -> None:
-        heard = (messages.Heartbeat, messages.SyncAsk, messages.SyncDone)  # so that all three join
+        heard = (
+            messages.Heartbeat,
+            messages.SyncRequest,
+            messages.SyncDone,
+        )  # so that all three join
         if link[1] != "n3" or type(codec.decode(data)) in heard:
             real(self, link, data, ordered)
 
@@ -240,7 +247,7 @@ def test_an_engine_that_raises_is_a_finding_with_its_place(monkeypatch: pytest.M
     def swing(*_: object) -> None:
         raise ZeroDivisionError("a bug")
 
-    monkeypatch.setattr(doors, "swing", swing)
+    monkeypatch.setattr(gates, "swing", swing)
     assert "ZeroDivisionError: a bug [test_checks.py:" in broken(story("first_access"))
 
 

@@ -18,12 +18,12 @@ from sim.explore.world import Bounds
 
 pytestmark = pytest.mark.slow
 
-BY_LAW = [(law, story) for story in STORIES for law in story.laws]
+BY_LAW = [(invariant, story) for story in STORIES for invariant in story.laws]
 
 
 def test_nine_laws_can_be_switched_off() -> None:
     laws = {"P10", "P11", "P20", "P31", "P32", "P34", "P35", "P51", "P61"}
-    assert {law for law, _ in BY_LAW} == laws
+    assert {invariant for invariant, _ in BY_LAW} == laws
 
 
 @pytest.mark.parametrize("story", STORIES, ids=lambda story: story.name)
@@ -32,12 +32,14 @@ def test_no_law_is_broken_within_small_bounds(story: Story) -> None:
     assert not broken, "\n".join(lines)
 
 
-@pytest.mark.parametrize(("law", "story"), BY_LAW, ids=[law for law, _ in BY_LAW])
-def test_a_law_switched_off_is_found_and_its_shortest_story_told(law: str, story: Story) -> None:
-    broken, lines = command.explore(story, (law,))
+@pytest.mark.parametrize(("law", "story"), BY_LAW, ids=[invariant for invariant, _ in BY_LAW])
+def test_a_law_switched_off_is_found_and_its_shortest_story_told(
+    invariant: str, story: Story
+) -> None:
+    broken, lines = command.explore(story, (invariant,))
     assert broken, "\n".join(lines)
     found = {"P11": "F14", "P61": "F14"}.get(
-        law, law
+        invariant, invariant
     )  # the law that says why, and the failure that comes of it
     assert lines[-1].startswith(f"     broken: {found}: "), lines[-1]
     assert any(line.startswith("  1. ") for line in lines)

@@ -9,7 +9,7 @@ import pytest
 from attrs import evolve
 
 from protocol.limits import SECOND
-from sim.families import cluster, generate
+from sim.generators import cluster, generate
 from sim.scenario import loader, writer
 from sim.scenario.play import play
 from sim.scenario.scenario import Expect, Fault, Scenario, Traffic

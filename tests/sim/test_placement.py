@@ -6,11 +6,11 @@ from collections import Counter
 
 from attrs import evolve
 
-from protocol import views
-from protocol.inputs import DiskChanged, Drain, SetPreference
+from protocol.cluster.placement import BYTES_PER_REPLICA
+from protocol.inputs import Decommission, DiskChanged, SetPreference
 from protocol.limits import SECOND
-from protocol.placement import BYTES_PER_REPLICA
-from protocol.state import State
+from protocol.report import views
+from protocol.state.node import NodeState
 from sim.checks.invariants import Checks
 from sim.scenario.play import settings
 from sim.scenario.scenario import Machines
@@ -32,7 +32,7 @@ class Cluster:
         self.run(25)
 
     @property
-    def state(self) -> State:
+    def state(self) -> NodeState:
         return self.running[0].node.engine.state
 
     def run(self, seconds: float) -> None:
@@ -128,7 +128,7 @@ def test_zones_come_before_balance_at_creations_replacements_drains_and_resizes(
     cluster.run(120)
     assert (cluster.zones(), cluster.replicas()["n7"]) == ({"abc"}, 0)
 
-    cluster.running[0].node.feed(Drain, -1, "n6", True)
+    cluster.running[0].node.feed(Decommission, -1, "n6", True)
     cluster.run(120)
     assert (cluster.zones(), cluster.replicas()["n5"]) == ({"abc"}, 12)
     assert not cluster.warnings()

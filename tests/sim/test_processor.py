@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from protocol.limits import MILLISECOND
 from sim import timings
-from sim.processor import Processor
+from sim.cpu import Processor
 from sim.schedule import Schedule
 
 

@@ -17,7 +17,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from protocol.limits import MILLISECOND, SECOND
-from sim.families.generate import DATABASES, LASTS, MOMENTS, STRIKES
+from sim.generators.generate import DATABASES, LASTS, MOMENTS, STRIKES
 from sim.scenario import loader, writer
 from sim.scenario.play import play
 from sim.scenario.scenario import Fault, Machines, Moment, Scenario, Traffic

@@ -7,8 +7,9 @@ from typing import Any
 
 import pytest
 
-from protocol.cluster import coordination
-from protocol.lifecycle import creation, fate, process
+from protocol.cluster import epochs
+from protocol.create import coordinator, decision
+from protocol.replica import process
 from sim.scenario import loader
 from sim.scenario.play import play
 from sim.search import fuzz
@@ -32,16 +33,21 @@ def always(*_: object) -> bool:
 @pytest.mark.parametrize(
     ("module", "counts", "wrongly", "story", "law"),
     [
-        (coordination, "enough", always, "create", "P2"),
-        (creation, "majority", one, "create", "P11"),
-        (fate, "enough", always, "create_coordinator_dies", "P12"),
+        (epochs, "enough", always, "create", "P2"),
+        (coordinator, "majority", one, "create", "P11"),
+        (decision, "enough", always, "create_coordinator_dies", "P12"),
         (process, "enough", always, "taken_port", "P6"),
     ],
     ids=["epochs", "births", "outcomes", "addresses"],
 )
 def test_a_majority_of_one_is_noticed(
-    monkeypatch: pytest.MonkeyPatch, module: Any, counts: str, wrongly: Any, story: str, law: str
+    monkeypatch: pytest.MonkeyPatch,
+    module: Any,
+    counts: str,
+    wrongly: Any,
+    story: str,
+    invariant: str,
 ) -> None:
     assert not noticed(story)
     monkeypatch.setattr(module, counts, wrongly)
-    assert noticed(story).startswith(f"{law}: "), noticed(story)
+    assert noticed(story).startswith(f"{invariant}: "), noticed(story)

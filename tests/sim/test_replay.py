@@ -12,12 +12,13 @@ from typing import Any
 
 import pytest
 
-from protocol import recording
 from protocol.effects import Effects
-from protocol.lifecycle import doors, sleep
+from protocol.hibernate import voting
 from protocol.node import Node
-from protocol.recording import Header, Writer
-from protocol.state import Hosted
+from protocol.report import recording
+from protocol.report.recording import Header, Writer
+from protocol.serve import gates
+from protocol.state.node import Replica
 from sim.__main__ import main
 from sim.scenario import loader
 from sim.scenario.play import play
@@ -171,7 +172,7 @@ def test_replay_does_not_depend_on_the_order_of_hashes(recorded: Recorded) -> No
         assert done.returncode == 0, done.stdout + done.stderr
 
 
-def stays_busy(_hosted: Hosted) -> bool:
+def stays_busy(_hosted: Replica) -> bool:
     return True  # so it never falls asleep
 
 
@@ -179,7 +180,7 @@ def test_an_engine_that_decides_otherwise_is_found_and_shown(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     recorded = a_life(tmp_path / "recorder", 1000)
-    monkeypatch.setattr(doors, "busy", stays_busy)
+    monkeypatch.setattr(gates, "busy", stays_busy)
     code, said = replayed(capsys, recorded.directory)
     assert code == 1
     assert "then they part" in said
@@ -223,7 +224,7 @@ def test_a_failure_of_the_engine_is_replayed(
         patch.setattr(Node, "step", stepped_by(it))
         solo = Solo().awake()
         with pytest.MonkeyPatch.context() as bug:
-            bug.setattr(sleep, "propose", fails)
+            bug.setattr(voting, "propose", fails)
             bug.setattr("protocol.node._WON", {"sleep": fails})
             with pytest.raises(KeyError):
                 solo.asleep()

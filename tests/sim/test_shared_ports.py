@@ -10,7 +10,7 @@ from attrs import evolve
 
 from protocol import limits
 from protocol.limits import SECOND
-from sim.families import cluster, generate, members
+from sim.generators import cluster, generate, members
 from sim.rqlite.host import Host
 from sim.scenario.play import play
 from sim.scenario.scenario import NOBODY, Expect, Fault, Machines, Scenario, Traffic

@@ -39,7 +39,7 @@ def test_the_reference_run_goes_through_every_kind_of_effect_of_a_life() -> None
         "ReleasePorts",
         "Probe",
         "Snapshot",
-        "Door",
+        "Gate",
         "Forget",
         "Answer",
     }

@@ -9,12 +9,12 @@ import pytest
 from attrs import evolve
 from playwright.sync_api import expect, sync_playwright
 
-from protocol import recording
 from protocol.effects import Effects, Send
 from protocol.inputs import Received, Tick
 from protocol.limits import MILLISECOND, SECOND
 from protocol.node import Node
-from protocol.wire.messages import StandingAsk
+from protocol.report import recording
+from protocol.wire.messages import ReplicaStatusRequest
 from sim.__main__ import main
 from sim.timeline import command, page
 from sim.timeline.story import Row, Story
@@ -57,7 +57,7 @@ def test_R65_every_decision_is_shown_once_and_every_message_where_it_went(tmp_pa
     (needed,) = events(shown, "ReplacementNeeded")
     assert needed.database == "myapp/users"
     assert needed.to == {"p2": MILLISECOND, "p4": MILLISECOND, "p3": "unknown", "p5": "unknown"}
-    assert {row.node for row in events(shown, "CreateAnswer")} == {"p2", "p3", "p4", "p5"}
+    assert {row.node for row in events(shown, "CreateResponse")} == {"p2", "p3", "p4", "p5"}
     assert shown.notes == ["No recording of p5, third was given, so only messages are shown there."]
 
 
@@ -70,7 +70,7 @@ def test_R65_nothing_arrives_before_it_was_sent_although_a_clock_is_behind(tmp_p
 
 
 def test_R65_of_equal_messages_the_lost_and_the_late_one_are_told_apart() -> None:
-    story, ask = Story(), StandingAsk("a-1-b")
+    story, ask = Story(), ReplicaStatusRequest("a-1-b")
     for second in (1, 2, 3, 9):
         story.step(second * SECOND, "a", Tick(0), Effects(sends=(Send("b", ask),)))
     for at in (2 * SECOND + 5, 5 * SECOND):

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from protocol.wire import codec
-from protocol.wire.messages import IdleNews, SleepProposal
+from protocol.wire.messages import IdleUpdate, SleepProposal
 from sim.world import wire
 
 
@@ -20,8 +20,8 @@ def test_the_same_bytes_and_the_same_messages_as_the_codec() -> None:
 
 def test_a_message_that_is_gone_never_lends_its_bytes_to_another() -> None:
     for epoch in range(wire.KEPT):
-        assert wire.encode(IdleNews("s-1-x", epoch, True)) == codec.encode(
-            IdleNews("s-1-x", epoch, True)
+        assert wire.encode(IdleUpdate("s-1-x", epoch, True)) == codec.encode(
+            IdleUpdate("s-1-x", epoch, True)
         )
 
 

@@ -7,13 +7,13 @@ from __future__ import annotations
 
 from attrs import frozen
 
+from runtime.gateway.sandbox import file_statements
+from runtime.gateway.sandbox.database import Database, connected
+from runtime.gateway.sandbox.file_process import definitions
+from runtime.gateway.sandbox.file_statements import Kinds, with_rows
 from runtime.gateway.sql import batch
 from runtime.gateway.sql.lexer import quoted
 from runtime.gateway.sql.messages import STATE
-from runtime.gateway.untrusted import file_statements
-from runtime.gateway.untrusted.database import Database, connected
-from runtime.gateway.untrusted.file_process import definitions
-from runtime.gateway.untrusted.file_statements import Kinds, with_rows
 
 
 @frozen

@@ -22,11 +22,11 @@ from attrs import frozen
 
 from runtime.cli.target import Failed
 from runtime.gateway.problems import Refusal
+from runtime.gateway.sandbox.database import Database, connected
+from runtime.gateway.sandbox.file_header import HEADER, MAGIC
+from runtime.gateway.sandbox.file_process import check_whole, definitions
+from runtime.gateway.sandbox.file_statements import statements
 from runtime.gateway.sql.lexer import quoted
-from runtime.gateway.untrusted.database import Database, connected
-from runtime.gateway.untrusted.file_header import HEADER, MAGIC
-from runtime.gateway.untrusted.file_process import check_whole, definitions
-from runtime.gateway.untrusted.file_statements import statements
 from runtime.rqlited.binary import RqlitedMissing, find_binary
 from runtime.rqlited.salvage import RAFT_LOG, NotSalvaged, replay, stopped
 

@@ -70,7 +70,7 @@ from runtime.gateway.calls import (
 from runtime.gateway.log import Log
 from runtime.gateway.problems import RETRY_AFTER, Refusal
 from runtime.gateway.routing import peers
-from runtime.gateway.routing.doors import Doors
+from runtime.gateway.routing.gates import Gates
 from runtime.gateway.routing.hops import HELLO
 from runtime.gateway.worker_config import WorkerConfig
 
@@ -91,7 +91,7 @@ class Gateway:
     def __init__(
         self,
         config: WorkerConfig,
-        doors: Doors,
+        doors: Gates,
         sql: Endpoints,
         sessions: SessionEndpoints,
         callers: Callers,
@@ -102,7 +102,7 @@ class Gateway:
         self._callers = callers
         self._allowances = allowances
         self._shares = sql.shares
-        self._doors = doors
+        self._gates = doors
         self._log = log
         self._tally = tally
         self._clock = asyncio.get_running_loop().time
@@ -271,7 +271,7 @@ class Gateway:
         return b"{}"
 
     async def _healthz(self, _call: Call) -> bytes:
-        if not self._doors.serving:
+        if not self._gates.serving:
             raise Refusal("stopping", "this gateway has lost its node")
         return b'{"status":"ok"}'
 
@@ -280,7 +280,7 @@ class Gateway:
         return b'{"status":"ready"}'
 
     async def _ready(self) -> None:
-        if self._doors.stopping or not self._doors.serving:
+        if self._gates.stopping or not self._gates.serving:
             raise Refusal("stopping", "this gateway is stopping, or has lost its node")
         if not await self._callers.complete():
             waits = "the directories of a majority of its cluster"

@@ -22,13 +22,14 @@ from runtime.gateway.calls import Call
 from runtime.gateway.names import checked
 from runtime.gateway.problems import Refusal
 from runtime.gateway.routing import peers
-from runtime.gateway.routing.doors import Passage
+from runtime.gateway.routing.gates import Permit
 from runtime.gateway.routing.queues import Queues
 from runtime.gateway.routing.router import Local, Router
 from runtime.gateway.routing.sandboxes import EMPTY, Crashed, Sandboxes, Source, seconds_until
 from runtime.gateway.routing.sealed import Copies
 from runtime.gateway.routing.storage import Storage
 from runtime.gateway.routing.writer import Rejected
+from runtime.gateway.sandbox.files import FileChecks
 from runtime.gateway.sql import lexer
 from runtime.gateway.sql.batch import unmarked
 from runtime.gateway.sql.messages import (
@@ -41,7 +42,6 @@ from runtime.gateway.sql.messages import (
     Run,
     Statement,
 )
-from runtime.gateway.untrusted.files import FileChecks
 from runtime.gateway.worker_config import WorkerConfig
 
 _TABLES: Final = f"""
@@ -99,7 +99,7 @@ class Endpoints:
         if answer := await self._read_sealed(call, name, request, render, reading):
             return answer
 
-        async def work(call: Call, local: Local, passage: Passage) -> bytes:
+        async def work(call: Call, local: Local, passage: Permit) -> bytes:
             replica = local.replica
             batches = await replica.confirm(call, passage, reading.consistency)
             reply = await replica.caught_up(
@@ -116,7 +116,7 @@ class Endpoints:
         request.key = call.idempotency_key
         digest = statements.digest_of(call, request) if request.key else ""
 
-        async def work(call: Call, local: Local, passage: Passage) -> bytes:
+        async def work(call: Call, local: Local, passage: Permit) -> bytes:
             outcome = await local.writer.submit(call, passage, request, digest)
             return render(outcome, _REPEATED * outcome.repeated)
 
@@ -269,7 +269,7 @@ class Endpoints:
         def render(enabled: object) -> bytes:
             return orjson.dumps({"foreign_keys": bool(enabled)})
 
-        async def work(call: Call, local: Local, passage: Passage) -> bytes:
+        async def work(call: Call, local: Local, passage: Permit) -> bytes:
             sql = f"UPDATE {STATE} SET foreign_keys = ?"  # noqa: S608
             try:
                 await local.writer.execute(call, passage, [[sql, int(bool(body.foreign_keys))]])
@@ -305,7 +305,7 @@ class Endpoints:
         """Succeeds once the database answers, also if it was there before."""
         name = checked(call, bodies.decode(call.body, bodies.Named).database)
 
-        async def work(call: Call, local: Local, passage: Passage) -> bytes:
+        async def work(call: Call, local: Local, passage: Permit) -> bytes:
             await local.replica.position(passage, "weak", call.deadline)
             return _SUCCESS
 
@@ -321,7 +321,7 @@ class Endpoints:
         """For the gateway of another member, whose writer takes over."""
         question = bodies.decode(call.body, peers.Question)
 
-        async def work(call: Call, local: Local, passage: Passage) -> bytes:
+        async def work(call: Call, local: Local, passage: Permit) -> bytes:
             return await peers.answer(local.replica, passage, question, call.deadline - 0.1)
 
         return await self.router.run(call, checked(call, question.database), "any replica", work)

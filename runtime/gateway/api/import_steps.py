@@ -31,17 +31,17 @@ from runtime.gateway.callers.shares import Places
 from runtime.gateway.calls import Call
 from runtime.gateway.names import checked
 from runtime.gateway.problems import Refusal, Retry
-from runtime.gateway.routing.doors import Passage
+from runtime.gateway.routing.gates import Permit
 from runtime.gateway.routing.router import Local, Router
 from runtime.gateway.routing.storage import Storage, recovers
 from runtime.gateway.routing.writer import Rejected
+from runtime.gateway.sandbox.file_staging import STAGED, Plan, staged
+from runtime.gateway.sandbox.file_statements import ONLY_IF_EMPTY
+from runtime.gateway.sandbox.files import FileChecks
 from runtime.gateway.sql import batch
 from runtime.gateway.sql.batch import FAILED, FAILS, Sql
 from runtime.gateway.sql.lexer import quoted
 from runtime.gateway.sql.messages import KEYS, STAGING, Definition
-from runtime.gateway.untrusted.file_staging import STAGED, Plan, staged
-from runtime.gateway.untrusted.file_statements import ONLY_IF_EMPTY
-from runtime.gateway.untrusted.files import FileChecks
 from runtime.gateway.worker_config import WorkerConfig
 from runtime.machine.quota import ANYTHING, NOTHING
 
@@ -129,7 +129,7 @@ class ImportSteps:
         elif step.do != "abandon":
             plan = await self.checks.plan_of(call, step.outline, step.id, self._most)
 
-        async def work(call: Call, local: Local, passage: Passage) -> bytes:
+        async def work(call: Call, local: Local, passage: Permit) -> bytes:
             async def write(parts: Iterable[_Part], growth: int, key: str) -> None:
                 self.storage.admit(call, name)  # once more: much time may have passed
                 await self._write(call, local, passage, [*parts], growth, key)
@@ -163,7 +163,7 @@ class ImportSteps:
         return await self.router.run(call, name, "writer", work)
 
     async def _write(
-        self, call: Call, local: Local, passage: Passage, parts: list[_Part], growth: int, key: str
+        self, call: Call, local: Local, passage: Permit, parts: list[_Part], growth: int, key: str
     ) -> None:
         self.storage.check(call.app, passage.incarnation, growth)
         digest = hashlib.sha256(call.body).hexdigest()
@@ -188,7 +188,7 @@ class ImportSteps:
                 raise refused(re.sub(staged(_ID.pattern, ""), "", error)) from None
 
 
-async def _select(call: Call, local: Local, passage: Passage, *sql: str) -> list[list[Any]]:
+async def _select(call: Call, local: Local, passage: Permit, *sql: str) -> list[list[Any]]:
     """The rows of a read of ours, with its arguments, from the leader. Raises :class:`Retry`."""
     await local.replica.confirm(call, passage, "strong")
     body = msgspec.json.encode([sql])

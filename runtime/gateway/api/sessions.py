@@ -22,7 +22,7 @@ from runtime.gateway.api.table import DATABASE, ROWS, SQL
 from runtime.gateway.calls import Call
 from runtime.gateway.names import checked
 from runtime.gateway.problems import Refusal
-from runtime.gateway.routing.doors import Passage
+from runtime.gateway.routing.gates import Permit
 from runtime.gateway.routing.router import Local
 from runtime.gateway.routing.sessions import GONE, Session, Sessions, Step, Token
 from runtime.gateway.sql import lexer
@@ -93,7 +93,7 @@ class SessionEndpoints:
     ) -> bytes:
         """Answer the first step, in a new session. If it raises, there is none."""
 
-        async def work(call: Call, local: Local, passage: Passage) -> bytes:
+        async def work(call: Call, local: Local, passage: Permit) -> bytes:
             session = await self.sessions.begin(call, name, local, passage)
             try:
                 async with session.steps:

@@ -29,17 +29,17 @@ from runtime.gateway.calls import MEMBERS, Call
 from runtime.gateway.frames import Hop
 from runtime.gateway.names import checked
 from runtime.gateway.problems import Refusal, Retry
-from runtime.gateway.routing.doors import Doors, Passage
 from runtime.gateway.routing.forwarding import Forwarding, refusal_of
+from runtime.gateway.routing.gates import Gates, Permit
 from runtime.gateway.routing.hops import Hops
 from runtime.gateway.routing.queues import Queues
 from runtime.gateway.routing.router import Local, Router
 from runtime.gateway.routing.sealed import Copies
 from runtime.gateway.routing.storage import Storage
 from runtime.gateway.routing.writer import Rejected
+from runtime.gateway.sandbox import files
+from runtime.gateway.sandbox.files import FileChecks
 from runtime.gateway.sql import batch
-from runtime.gateway.untrusted import files
-from runtime.gateway.untrusted.files import FileChecks
 from runtime.gateway.upstream.connection import Broken, Incoming, NotSent, Response
 from runtime.gateway.worker_config import WorkerConfig
 from runtime.machine.quota import ANYTHING
@@ -65,7 +65,7 @@ class Exports:
     def __init__(
         self,
         config: WorkerConfig,
-        doors: Doors,
+        doors: Gates,
         queues: Queues,
         router: Router,
         storage: Storage,
@@ -73,7 +73,7 @@ class Exports:
         copies: Copies,
     ) -> None:
         self._copies = copies
-        self._doors = doors
+        self._gates = doors
         self._queues = queues
         self._router, self._storage = router, storage
         self.reading: list[str] = []
@@ -94,7 +94,7 @@ class Exports:
                     return
                 for tried in range(_TRIES):
                     way = await self._router.way(call, name, tried)
-                    if isinstance(way, Passage):
+                    if isinstance(way, Permit):
                         if await self._by(way, call, _Once(sink)):
                             return
                         if call.caller.forwarded:
@@ -107,10 +107,10 @@ class Exports:
             raise Refusal("query-timeout", call.too_late) from None
         raise Refusal("unavailable", "no replica could be read")
 
-    async def _by(self, way: Passage | Hop, call: Call, sink: _Once) -> bool:
+    async def _by(self, way: Permit | Hop, call: Call, sink: _Once) -> bool:
         """Try one way. False means that nothing was sent, and that it may be tried again."""
         try:
-            if isinstance(way, Passage):
+            if isinstance(way, Permit):
                 await self._local(way, call, sink)
             else:
                 await self._elsewhere(way, call, sink)
@@ -124,7 +124,7 @@ class Exports:
             return False
         return True
 
-    async def _local(self, passage: Passage, call: Call, sink: _Once) -> None:
+    async def _local(self, passage: Permit, call: Call, sink: _Once) -> None:
         try:
             replica = self._router.local(passage).replica
             await replica.confirm(call, passage)
@@ -135,7 +135,7 @@ class Exports:
                 self.reading.remove(replica.door.file)
             await _send(file, sink)
         finally:
-            self._doors.leave(passage)
+            self._gates.leave(passage)
 
     async def _elsewhere(self, hop: Hop, call: Call, sink: _Once) -> None:
         headers = call.hop_headers(call.deadline - asyncio.get_running_loop().time())
@@ -205,7 +205,7 @@ class Imports:
         # Before its database is created, so that a bad file leaves nothing behind.
         body = await self.checks.body_of(call, _TEXT * self.file_bytes)
 
-        async def work(call: Call, local: Local, passage: Passage) -> bytes:
+        async def work(call: Call, local: Local, passage: Permit) -> bytes:
             self.storage.check(call.app, passage.incarnation, ANYTHING)
             try:
                 await local.writer.execute(call, passage, [[batch.CHECKS_ON], body[1:-1]])

@@ -20,8 +20,8 @@ from __future__ import annotations
 import asyncio
 from typing import Final
 
-from runtime.gateway.frames import Door
-from runtime.gateway.routing.doors import Doors
+from runtime.gateway.frames import Gate
+from runtime.gateway.routing.gates import Gates
 from runtime.gateway.routing.queues import Queues
 from runtime.gateway.upstream.client import Upstream
 from runtime.gateway.upstream.connection import Broken, NotSent
@@ -41,8 +41,8 @@ SIGN: Final = "/readyz?noleader"
 class Liveness:
     """The signs of life of all rqlited processes that one worker sends queries to."""
 
-    def __init__(self, doors: Doors, queues: Queues, upstream: Upstream) -> None:
-        self._doors = doors
+    def __init__(self, doors: Gates, queues: Queues, upstream: Upstream) -> None:
+        self._gates = doors
         self._queues = queues
         self._upstream = upstream
         self._signs = Upstream(2)
@@ -53,19 +53,19 @@ class Liveness:
     def look(self) -> None:
         """Look for queries that wait for their answers. Call this some times a second."""
         for url in self._upstream.unanswered(SLOW_S) - self._watches.keys():
-            if (door := self._doors.at(url)) is not None:
+            if (door := self._gates.at(url)) is not None:
                 self._watches[url] = asyncio.create_task(self._watch(door))
 
     def renewed(self, url: str) -> None:
         """The node has started this rqlited again, or has ended it for good."""
-        self._doors.still.discard(url)
+        self._gates.still.discard(url)
 
-    async def _watch(self, door: Door) -> None:
+    async def _watch(self, door: Gate) -> None:
         """Ask one rqlited for signs of life, until it has answered its queries."""
-        url, still = door.url, self._doors.still
+        url, still = door.url, self._gates.still
         try:
             while url in still or url in self._upstream.unanswered(SLOW_S):
-                lives, now = await self._lives(door), self._doors.at(url)
+                lives, now = await self._lives(door), self._gates.at(url)
                 # Behind a closed door it is just being started again, and does not serve yet.
                 if lives and url in still and now is not None and now.open:
                     still.discard(url)
@@ -74,7 +74,7 @@ class Liveness:
             self._signs.retire(url)
             del self._watches[url]
 
-    async def _lives(self, door: Door) -> bool:
+    async def _lives(self, door: Gate) -> bool:
         """Wait for a sign of life. Meanwhile the others answer, if they can. False: the process has
         ended."""
         sign = asyncio.ensure_future(self._sign(door.url))
@@ -88,10 +88,10 @@ class Liveness:
             if sign.done():
                 break
             if others:
-                self._doors.still.add(door.url)
+                self._gates.still.add(door.url)
                 self._upstream.abandon(door.url)
             else:
-                self._doors.still.discard(door.url)
+                self._gates.still.discard(door.url)
             await asyncio.wait((sign,), timeout=AGAIN_S)
         return sign.result()
 

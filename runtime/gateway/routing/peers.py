@@ -16,11 +16,11 @@ import orjson
 from attrs import Factory, frozen
 
 from runtime.gateway.calls import Call, Caller
-from runtime.gateway.frames import Diverged, Door, Hop
+from runtime.gateway.frames import Diverged, Gate, Hop
 from runtime.gateway.log import Log
 from runtime.gateway.problems import Refusal, Retry
-from runtime.gateway.routing.doors import Passage
 from runtime.gateway.routing.forwarding import Forwarding, NotEntered
+from runtime.gateway.routing.gates import Permit
 from runtime.gateway.routing.queues import Queues
 from runtime.gateway.routing.replica import Replica
 
@@ -38,7 +38,7 @@ class Question(msgspec.Struct, frozen=True):
     writer: int
 
 
-async def answer(replica: Replica, passage: Passage, question: Question, deadline: float) -> bytes:
+async def answer(replica: Replica, passage: Permit, question: Question, deadline: float) -> bytes:
     """The epoch that this takeover has begun here, and the batches before it, as a JSON array.
     Raises :class:`Retry`."""
     while asyncio.get_running_loop().time() < deadline:
@@ -62,7 +62,7 @@ class Peers:
         set[asyncio.Task[tuple[int, int] | None]]
     )
 
-    async def compare(self, door: Door, request_id: str, writer: int, own: tuple[int, int]) -> None:
+    async def compare(self, door: Gate, request_id: str, writer: int, own: tuple[int, int]) -> None:
         """``own``: the epoch of a takeover on this replica, and the batches before it. Raises
         :class:`Retry` if another member has more; the node then restarts this rqlited, which
         applies its log again."""
@@ -89,7 +89,7 @@ class Peers:
                 raise Retry(Refusal("unavailable", "the leader's replica has missed a write"))
         self.log.say("no other member confirms the takeover", database=f"{door.app}/{door.name}")
 
-    async def _others(self, door: Door, deadline: float) -> tuple[Hop, ...]:
+    async def _others(self, door: Gate, deadline: float) -> tuple[Hop, ...]:
         try:
             return await self.queues.others(door.app, door.name, deadline)
         except Refusal:

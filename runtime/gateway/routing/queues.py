@@ -21,7 +21,7 @@ from attrs import define, field
 
 from runtime.gateway.frames import (
     Answer,
-    Ask,
+    DatabaseRequest,
     DropDatabase,
     Hop,
     ListNames,
@@ -31,7 +31,7 @@ from runtime.gateway.frames import (
     request_of,
 )
 from runtime.gateway.problems import Refusal
-from runtime.gateway.routing.doors import Doors, Passage
+from runtime.gateway.routing.gates import Gates, Permit
 from runtime.gateway.routing.hops import Routes
 from runtime.gateway.worker_config import WorkerConfig
 
@@ -63,12 +63,12 @@ class Queues:
     def __init__(
         self,
         config: WorkerConfig,
-        doors: Doors,
+        doors: Gates,
         routes: Routes,
-        send: Callable[[Ask | ListNames | DropDatabase], None],
+        send: Callable[[DatabaseRequest | ListNames | DropDatabase], None],
     ) -> None:
         self._config = config
-        self._doors = doors
+        self._gates = doors
         self._routes = routes
         self._send = send
         self._asked = 0
@@ -87,7 +87,7 @@ class Queues:
         forwarded: bool,
         creates: bool,
         refused: int = 0,
-    ) -> Passage | tuple[Hop, ...]:
+    ) -> Permit | tuple[Hop, ...]:
         """Wait until ``deadline`` (loop time) for a passage, or for the gateways that serve the
         database.
 
@@ -110,9 +110,9 @@ class Queues:
             # although it is not. Pause, so that the worker does not ask in a tight loop.
             pause = min(2 * pause, _LONGEST_PAUSE_S) or _FIRST_PAUSE_S
 
-    def _known_way(self, app: str, name: str, forwarded: bool) -> Passage | tuple[Hop, ...] | None:
-        passage = self._doors.enter(app, name)
-        if passage is not None or forwarded or not self._doors.serving:
+    def _known_way(self, app: str, name: str, forwarded: bool) -> Permit | tuple[Hop, ...] | None:
+        passage = self._gates.enter(app, name)
+        if passage is not None or forwarded or not self._gates.serving:
             return passage
         return self._routes.get(app, name)
 
@@ -125,7 +125,7 @@ class Queues:
     async def _one_turn(self, key: _Key, until: float, deadline: float) -> float:
         """Wait until the door opens or the node answers. Progress of the start moves ``until``, at
         most to ``deadline``; returns where it is then. Raises the node's cause."""
-        if not self._doors.serving:
+        if not self._gates.serving:
             raise Refusal("stopping", "this gateway has lost its node")
         config = self._config
         queue = self._queues.get(key)
@@ -141,8 +141,12 @@ class Queues:
             queue.asked = self._next()
             self._questions[queue.asked] = key
             app, name, forwarded, creates = key
-            elsewhere = self._doors.stands_still(app, name)
-            self._send(Ask(config.worker, queue.asked, app, name, forwarded, elsewhere, creates))
+            elsewhere = self._gates.stands_still(app, name)
+            self._send(
+                DatabaseRequest(
+                    config.worker, queue.asked, app, name, forwarded, elsewhere, creates
+                )
+            )
         waiter = asyncio.get_running_loop().create_future()
         queue.waiters.add(waiter)
         self._waiting += 1
@@ -187,7 +191,7 @@ class Queues:
     async def others(self, app: str, name: str, deadline: float) -> tuple[Hop, ...]:
         """Ask the node for the gateways of other members that serve this database. Raises
         :class:`Refusal`."""
-        question = Ask(self._config.worker, self._next(), app, name, False, True)
+        question = DatabaseRequest(self._config.worker, self._next(), app, name, False, True)
         return await self._answer(question, deadline) or ()
 
     async def elsewhere(self, app: str, name: str, deadline: float) -> bool:
@@ -197,8 +201,10 @@ class Queues:
         except Refusal:
             return False
 
-    async def _answer(self, question: Ask | ListNames | DropDatabase, deadline: float) -> Any:
-        if not self._doors.serving:
+    async def _answer(
+        self, question: DatabaseRequest | ListNames | DropDatabase, deadline: float
+    ) -> Any:
+        if not self._gates.serving:
             raise Refusal("stopping", "this gateway has lost its node")
         if len(self._direct) >= self._config.waiting:
             raise Refusal("busy", "too many requests wait for the node")

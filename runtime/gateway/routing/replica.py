@@ -22,9 +22,9 @@ from typing import Any, Final
 import orjson
 
 from runtime.gateway.calls import Call
-from runtime.gateway.frames import Door
+from runtime.gateway.frames import Gate
 from runtime.gateway.problems import Refusal, Retry
-from runtime.gateway.routing.doors import Doors, Passage
+from runtime.gateway.routing.gates import Gates, Permit
 from runtime.gateway.routing.sandboxes import Source
 from runtime.gateway.sql import batch
 from runtime.gateway.sql.answers import results_of
@@ -53,8 +53,8 @@ def not_leading() -> Retry:
 class Replica:
     """``door``: the newest that the node has sent."""
 
-    def __init__(self, door: Door, doors: Doors, upstream: Upstream) -> None:
-        self.door, self._doors, self._upstream = door, doors, upstream
+    def __init__(self, door: Gate, doors: Gates, upstream: Upstream) -> None:
+        self.door, self._gates, self._upstream = door, doors, upstream
         self.source = Source.running(door.file, door.run)
         self.trusted = False
         """It has led, with its log applied, and nothing has suggested a change since."""
@@ -68,12 +68,12 @@ class Replica:
         self._doubts += 1
 
     async def post(
-        self, passage: Passage, target: str, body: bytes, deadline: float, attempt: Attempt
+        self, passage: Permit, target: str, body: bytes, deadline: float, attempt: Attempt
     ) -> Response:
         """One request to rqlited. It keeps the database awake until rqlited is done with it, even
         if nobody waits any more (P30). Raises what :meth:`Upstream.post` raises."""
-        own = self._doors.again(passage)
-        leave = functools.partial(self._doors.leave, own)
+        own = self._gates.again(passage)
+        leave = functools.partial(self._gates.leave, own)
         try:
             response = await self._upstream.post(
                 own.url, target, body, _ANSWER_BYTES, attempt, until=deadline, done=leave
@@ -88,7 +88,7 @@ class Replica:
         return response
 
     async def request(
-        self, passage: Passage, target: str, body: bytes, deadline: float
+        self, passage: Permit, target: str, body: bytes, deadline: float
     ) -> tuple[list[dict[str, Any]], bool]:
         """A request that may be repeated. Returns its results, and whether this replica has given
         them, rather than its leader. Raises :class:`Retry`."""
@@ -101,11 +101,11 @@ class Replica:
             self.doubt()
             raise not_leading() if "stale read" in refusal.detail else Retry(refusal) from None
 
-    async def check_role(self, passage: Passage, deadline: float) -> None:
+    async def check_role(self, passage: Permit, deadline: float) -> None:
         """Raises :class:`Retry` unless rqlited believes that it leads."""
         await self.request(passage, _LEADER_ONLY, _NOTHING, deadline)
 
-    async def barrier(self, passage: Passage, deadline: float) -> bool:
+    async def barrier(self, passage: Permit, deadline: float) -> bool:
         """Have a majority confirm the leader. Returns whether that is this replica, which then has
         everything that was committed before. Raises :class:`Retry`."""
         doubts, began = self._doubts, time.monotonic()
@@ -114,7 +114,7 @@ class Replica:
             self.trusted, self._leads_until = True, max(self._leads_until, began + LEASE_S)
         return leads
 
-    async def position(self, passage: Passage, level: str, deadline: float) -> list[int]:
+    async def position(self, passage: Permit, level: str, deadline: float) -> list[int]:
         """The row of :data:`batch.POSITION`, at a consistency level. Raises :class:`Retry`."""
         target = f"/db/query?level={level}&noparse"
         (result, *_), _ = await self.request(passage, target, _POSITION, deadline)
@@ -124,7 +124,7 @@ class Replica:
             raise Retry(Refusal("unavailable", f"rqlited: {result.get('error')}"))
         return result["values"][0]
 
-    async def confirm(self, call: Call, passage: Passage, consistency: str = "weak") -> int:
+    async def confirm(self, call: Call, passage: Permit, consistency: str = "weak") -> int:
         """Make sure that a read of the files from now on has this consistency. Returns how many
         batches they must show for that. Raises :class:`Retry`."""
         arrived = time.monotonic()
@@ -140,7 +140,7 @@ class Replica:
             return 0
         while arrived >= self._leads_until:
             if self._check is None:  # all reads that wait share one check
-                self._check = asyncio.create_task(self._checked(self._doors.again(passage)))
+                self._check = asyncio.create_task(self._checked(self._gates.again(passage)))
             check = self._check
             await asyncio.wait((check,), timeout=call.deadline - asyncio.get_running_loop().time())
             if not check.done():
@@ -149,7 +149,7 @@ class Replica:
                 raise Retry(retry.refusal)
         return 0
 
-    async def _checked(self, passage: Passage) -> Retry | None:
+    async def _checked(self, passage: Permit) -> Retry | None:
         began, deadline = time.monotonic(), asyncio.get_running_loop().time() + _CHECK_S
         try:
             await self.check_role(passage, deadline)
@@ -161,11 +161,11 @@ class Replica:
             return retry
         finally:
             self._check = None
-            self._doors.leave(passage)
+            self._gates.leave(passage)
         return None
 
     async def caught_up(
-        self, passage: Passage, deadline: float, run: Callable[[], Awaitable[Reply]]
+        self, passage: Permit, deadline: float, run: Callable[[], Awaitable[Reply]]
     ) -> Reply:
         """The first reply of ``run`` in which the replica is not behind. Raises :class:`Retry`."""
         reply = await run()

@@ -24,10 +24,10 @@ import msgspec
 from attrs import frozen
 
 from runtime.gateway.calls import Call
-from runtime.gateway.frames import Door, Hop, LeaderSuspected
+from runtime.gateway.frames import Gate, Hop, LeaderSuspected
 from runtime.gateway.problems import NODE, Refusal, Retry
-from runtime.gateway.routing.doors import Passage
 from runtime.gateway.routing.forwarding import Forwarding, NotEntered
+from runtime.gateway.routing.gates import Permit
 from runtime.gateway.routing.hops import ROUTES, Routes
 from runtime.gateway.routing.queues import Queues
 from runtime.gateway.routing.replica import Replica
@@ -64,7 +64,7 @@ class Local:
     """The name under which the worker with its writer listens."""
 
 
-Work = Callable[[Call, Local, Passage], Awaitable[bytes]]
+Work = Callable[[Call, Local, Permit], Awaitable[bytes]]
 """Answers a call on this node. Raises :class:`Retry` and :class:`Refusal`."""
 
 
@@ -95,7 +95,7 @@ class Router:
         self._config, self._services, self._queues = config, services, queues
         self._upstream, self._routes = upstream, routes
         self._forwarding, self._siblings = forwarding, siblings
-        self._doors, self._storage = services.doors, services.storage
+        self._gates, self._storage = services.doors, services.storage
         self._locals: dict[str, Local] = {}
         """By incarnation."""
         self._servers: dict[tuple[str, str], _Server] = {}
@@ -110,7 +110,7 @@ class Router:
 
     # News from the node.
 
-    def opened(self, door: Door) -> None:
+    def opened(self, door: Gate) -> None:
         """A door has opened, perhaps to an rqlited that has restarted."""
         if (local := self._locals.get(door.incarnation)) and local.replica.door != door:
             replica = local.replica
@@ -148,13 +148,13 @@ class Router:
 
     # Calls.
 
-    def local(self, passage: Passage) -> Local:
+    def local(self, passage: Permit) -> Local:
         """The database behind this passage."""
         if (local := self._locals.get(passage.incarnation)) is None:
-            door = self._doors.of(passage)
+            door = self._gates.of(passage)
             if door is None:
                 raise Retry(Refusal("unavailable", "the database is not awake here any more"))
-            replica = Replica(door, self._doors, self._upstream)
+            replica = Replica(door, self._gates, self._upstream)
             # The password is in it, so no other user of the machine can take the name first.
             secret = f"{door.url.rpartition('@')[0]} {door.file} {self._config.peer}"
             claim = hashlib.sha256(secret.encode()).hexdigest()[:32]
@@ -172,13 +172,13 @@ class Router:
             way = await self.way(call, name, tries)
             stand_in = tries > 0 and self._clock() > began + STAND_IN_AFTER_S
             slow = None
-            if isinstance(way, Passage):
+            if isinstance(way, Permit):
                 slow = self._loop.call_later(SUSPECT_AFTER_S, self._suspect, way.incarnation)
             try:
                 return await self._round(call, name, way, place, work, stand_in)
             except Retry as retry:
                 refusal = retry.refusal
-                if isinstance(way, Passage):
+                if isinstance(way, Permit):
                     self._suspect(way.incarnation)
             except Refusal as error:
                 if error.type in FINAL and call.repeatable:
@@ -187,8 +187,8 @@ class Router:
             finally:
                 if slow is not None:
                     slow.cancel()
-                if isinstance(way, Passage):
-                    self._doors.leave(way)
+                if isinstance(way, Permit):
+                    self._gates.leave(way)
             if self._clock() >= call.deadline:
                 raise Refusal("query-timeout", call.too_late)
             if call.caller.forwarded:
@@ -197,7 +197,7 @@ class Router:
             until = min(until, self._clock() + self._config.wait_timeout_s)
             self._routes.drop(call.app, name)
             # While no member answers at all, this node is asked for the way only once more (F14).
-            hopeless = tries and not isinstance(way, Passage) and refusal.type != "not-leading"
+            hopeless = tries and not isinstance(way, Permit) and refusal.type != "not-leading"
             if hopeless or self._clock() >= until:
                 if refusal.type == "not-leading":
                     raise Refusal("unavailable", f"no member leads the database: {refusal.detail}")
@@ -214,13 +214,13 @@ class Router:
         self,
         call: Call,
         name: str,
-        way: Passage | tuple[Hop, ...],
+        way: Permit | tuple[Hop, ...],
         place: Place,
         work: Work,
         stand_in: bool,
     ) -> bytes:
         """Try each member once. Raises :class:`Retry`."""
-        passage, hops = (way, ()) if isinstance(way, Passage) else (None, way)
+        passage, hops = (way, ()) if isinstance(way, Permit) else (None, way)
         key = (call.app, name)
         if passage is not None and (call.caller.forwarded or place == "any replica"):
             return await self._here(call, passage, place, work)
@@ -277,7 +277,7 @@ class Router:
                 return await ask(candidates[min(candidates)], self._clock() + STAND_IN_S)
         raise Retry(next((one for one in failures if one.type == "not-leading"), failures[-1]))
 
-    async def _here(self, call: Call, passage: Passage, place: Place, work: Work) -> bytes:
+    async def _here(self, call: Call, passage: Permit, place: Place, work: Work) -> bytes:
         local = self.local(passage)
         try:
             if place == "writer" and self._leaving:
@@ -330,14 +330,14 @@ class Router:
             await asyncio.sleep(_POLL_S)
         raise Retry(Refusal("unavailable", "that node cannot be reached"))
 
-    async def way(self, call: Call, name: str, tries: int) -> Passage | tuple[Hop, ...]:
+    async def way(self, call: Call, name: str, tries: int) -> Permit | tuple[Hop, ...]:
         """Where the call can go: a passage to the local replica, or the gateways of the nodes that
         serve the database. ``tries``: how many have led nowhere. Raises :class:`Refusal`."""
         if not self._room(call.app):
             raise Refusal("busy", f"{self._in_flight} queries are in flight")
         storage = self._storage
         if not (tries or storage.closed or recovers(call)):
-            if (passage := self._doors.enter(call.app, name)) is not None:
+            if (passage := self._gates.enter(call.app, name)) is not None:
                 return passage
         by_write = self._config.writes_create
         wanted = call.writes and by_write if call.creates is None else call.creates
@@ -366,17 +366,17 @@ class Router:
         try:
             storage.admit(call, name)  # it may have waited since before the recovery
         except Refusal:
-            if isinstance(way, Passage):
-                self._doors.leave(way)
+            if isinstance(way, Permit):
+                self._gates.leave(way)
             raise
         return way
 
     @property
     def _in_flight(self) -> int:
-        return self._doors.in_flight + self._forwarding.in_flight
+        return self._gates.in_flight + self._forwarding.in_flight
 
     def _room(self, app: str) -> bool:
         """Queries whose clients have left may stay for ever. They must not keep out an application
         that has only a few of them (F289)."""
         most = self._config.in_flight
-        return self._in_flight < most or self._doors.in_flight_of(app) < most // 4
+        return self._in_flight < most or self._gates.in_flight_of(app) < most // 4

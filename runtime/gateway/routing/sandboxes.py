@@ -20,9 +20,9 @@ from attrs import define
 
 from runtime.gateway.calls import Call
 from runtime.gateway.problems import Refusal, Retry
+from runtime.gateway.sandbox.child import Ended
+from runtime.gateway.sandbox.processes import Confined, Processes
 from runtime.gateway.sql.messages import Limits, Reply, Run, encode
-from runtime.gateway.untrusted.child import Ended
-from runtime.gateway.untrusted.processes import Confined, Processes
 
 REQUESTS: Final = 32
 """How many sandboxes of a worker run requests without a session."""

@@ -36,12 +36,12 @@ from attrs import define, field
 from runtime.gateway.calls import Call
 from runtime.gateway.frames import ReadSealed, SealedAck, SealedCopy, Visited
 from runtime.gateway.problems import Refusal, Retry
-from runtime.gateway.routing.doors import Doors
+from runtime.gateway.routing.gates import Gates
 from runtime.gateway.routing.hops import Routes
 from runtime.gateway.routing.sandboxes import Source
+from runtime.gateway.sandbox import files
 from runtime.gateway.sql.messages import Reply
 from runtime.gateway.stamp import is_sealed
-from runtime.gateway.untrusted import files
 from runtime.gateway.worker_config import WorkerConfig
 from runtime.machine import clock as since_boot
 
@@ -89,7 +89,7 @@ class Copies:
     """All sealed copies that one worker may read."""
 
     config: WorkerConfig
-    doors: Doors
+    doors: Gates
     routes: Routes
     """Receives the nodes that may have a copy, when this node has none."""
     send: Callable[[ReadSealed | Visited | SealedAck], None]

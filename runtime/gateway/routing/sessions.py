@@ -26,7 +26,7 @@ from attrs import define, evolve, field, frozen
 
 from runtime.gateway.calls import Call
 from runtime.gateway.problems import Refusal, Retry
-from runtime.gateway.routing.doors import Passage
+from runtime.gateway.routing.gates import Permit
 from runtime.gateway.routing.router import Local, Router
 from runtime.gateway.routing.sandboxes import Crashed, Sandbox, Source, seconds_until
 from runtime.gateway.routing.siblings import Siblings
@@ -92,7 +92,7 @@ class Session:
     app: str
     local: Local
     source: Source
-    passage: Passage
+    passage: Permit
     sandbox: Sandbox | None
     """None: it has ended."""
     stand_in: bool
@@ -139,7 +139,7 @@ class Sessions:
         self._ended = OrderedDict[Token, Session]()
         self._clock = asyncio.get_running_loop().time
 
-    async def begin(self, call: Call, name: str, local: Local, passage: Passage) -> Session:
+    async def begin(self, call: Call, name: str, local: Local, passage: Permit) -> Session:
         """A new session on this node. Raises :class:`Refusal`."""
         sandbox = await self._services.sandboxes.for_session(call.app, name)
         id_ = f"{int(time.time()):x}-{secrets.token_hex(12)}"
@@ -357,7 +357,7 @@ class Sessions:
         if time.time() - token.began > self._config.idempotency_ttl_s / 2:
             raise Refusal(GONE, "it is too long ago: nobody knows any more", call.writes)
 
-        async def work(call: Call, local: Local, passage: Passage) -> bytes:
+        async def work(call: Call, local: Local, passage: Permit) -> bytes:
             if (session := self._find(call, token)) is not None and not session.steps.locked():
                 self.end(session, "somebody has asked for its outcome")
             request = Request([], key=key, rejected=Failure(GONE, because))

@@ -19,7 +19,7 @@ import msgspec
 
 from runtime.gateway.calls import Call
 from runtime.gateway.problems import Refusal, Retry
-from runtime.gateway.untrusted.framing import LENGTH, framed
+from runtime.gateway.sandbox.framing import LENGTH, framed
 
 _CREDENTIALS: Final = struct.Struct("3i")
 _GREETING: Final = b"+"

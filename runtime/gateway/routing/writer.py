@@ -28,7 +28,7 @@ from msgspec import Raw
 
 from runtime.gateway.calls import Call
 from runtime.gateway.problems import Refusal, Retry
-from runtime.gateway.routing.doors import Doors, Passage
+from runtime.gateway.routing.gates import Gates, Permit
 from runtime.gateway.routing.peers import Peers
 from runtime.gateway.routing.replica import Replica
 from runtime.gateway.routing.sandboxes import Crashed, Sandboxes, seconds_until
@@ -99,7 +99,7 @@ class Fenced(Retry):
 class Services:
     """What all writers of a worker share."""
 
-    doors: Doors
+    doors: Gates
     sandboxes: Sandboxes
     storage: Storage
     peers: Peers
@@ -171,7 +171,7 @@ class Writer:
         self._lock.release()
 
     async def run(
-        self, call: Call, passage: Passage, run: Callable[[Position], Awaitable[Reply]]
+        self, call: Call, passage: Permit, run: Callable[[Position], Awaitable[Reply]]
     ) -> Reply:
         """With the lock: have a sandbox run something at this writer's position. Raises
         :class:`Retry`, and what ``run`` raises."""
@@ -188,7 +188,7 @@ class Writer:
 
     # Requests without a session.
 
-    async def submit(self, call: Call, passage: Passage, request: Request, digest: str) -> Outcome:
+    async def submit(self, call: Call, passage: Permit, request: Request, digest: str) -> Outcome:
         """Run a request, and commit it. ``digest`` tells whether the request that has stored its
         key was the same. Raises :class:`Retry` and :class:`Refusal`."""
         write = _Write(call, request, digest, asyncio.get_running_loop().create_future())
@@ -203,7 +203,7 @@ class Writer:
                 self._queue.remove(write)
             raise Refusal("query-timeout", call.too_late, write.sent) from None
 
-    async def _drain(self, passage: Passage) -> None:
+    async def _drain(self, passage: Permit) -> None:
         try:
             while self._queue:
                 async with self._lock:
@@ -227,7 +227,7 @@ class Writer:
                 keys.update(filter(None, [write.request.key]))
         return group
 
-    async def _run_group(self, group: list[_Write], passage: Passage) -> None:
+    async def _run_group(self, group: list[_Write], passage: Permit) -> None:
         """Each write gets its answer, or goes back to the head of the queue."""
         try:
             reply = await self.run(group[0].call, passage, lambda at: self._in_sandbox(group, at))
@@ -276,7 +276,7 @@ class Writer:
             raise Crashed(late=False)
         return reply
 
-    async def _commit_group(self, group: list[_Write], passage: Passage, reply: Reply) -> None:
+    async def _commit_group(self, group: list[_Write], passage: Permit, reply: Reply) -> None:
         ran = list(zip(group, reply.outcomes, strict=False))
         keys: list[Sql] = []
         origins: list[object] = []
@@ -315,7 +315,7 @@ class Writer:
     async def commit(
         self,
         call: Call,
-        passage: Passage,
+        passage: Permit,
         changes: list[Raw],
         more: list[Sql],
         origins: Sequence[object],
@@ -328,9 +328,7 @@ class Writer:
         except Rejected as rejected:
             raise rejected.refusal() from None
 
-    async def execute(
-        self, call: Call, passage: Passage, statements: Sequence[Sql | bytes]
-    ) -> None:
+    async def execute(self, call: Call, passage: Permit, statements: Sequence[Sql | bytes]) -> None:
         """Have rqlited itself run statements of ours, as one batch under the write lock. One that
         is bytes is JSON for any number of them. Raises :class:`Rejected`, :class:`Retry` and
         :class:`Refusal`."""
@@ -345,7 +343,7 @@ class Writer:
 
     async def _send(
         self,
-        passage: Passage,
+        passage: Permit,
         statements: Sequence[Sql | orjson.Fragment],
         origins: Sequence[object],
         deadline: float,
@@ -364,7 +362,7 @@ class Writer:
                 raise Refusal("may-have-committed", detail, True) from None
 
     async def _apply(
-        self, passage: Passage, statements: object, deadline: float, mode: str = "&transaction"
+        self, passage: Permit, statements: object, deadline: float, mode: str = "&transaction"
     ) -> None:
         position, self._position = self._position, None
         if position is None:
@@ -397,7 +395,7 @@ class Writer:
         if error:
             raise Rejected(len(results) - 2, error)
 
-    async def _settle(self, passage: Passage, position: Position, deadline: float) -> bool | None:
+    async def _settle(self, passage: Permit, position: Position, deadline: float) -> bool | None:
         """Whether the batch after this position has happened. If not, it never will. None: nobody
         can tell, because rqlited is gone or finds no leader, or several writers have come since."""
         clock = asyncio.get_running_loop().time
@@ -418,7 +416,7 @@ class Writer:
 
     # Takeover.
 
-    async def _ready(self, call: Call, passage: Passage) -> Position:
+    async def _ready(self, call: Call, passage: Permit) -> Position:
         replica = self._replica
         if not call.stand_in and (self._position is None or not replica.trusted):
             # A follower must not take over from the leader's writer.
@@ -429,7 +427,7 @@ class Writer:
             self._position = await self._take_over(call, passage)
         return self._position
 
-    async def _take_over(self, call: Call, passage: Passage) -> Position:
+    async def _take_over(self, call: Call, passage: Permit) -> Position:
         replica, writer = self._replica, secrets.randbits(62) + 1
         (epoch, batches, _, _), own = await self._state(
             passage, batch.takeover(writer), call.deadline
@@ -443,7 +441,7 @@ class Writer:
         return Position(epoch, batches)
 
     async def _state(
-        self, passage: Passage, statements: list[Sql], deadline: float
+        self, passage: Permit, statements: list[Sql], deadline: float
     ) -> tuple[list[int], bool]:
         """The row that these statements end with, and whether it is this replica's."""
         target = f"/db/request?{_OPTIONS}&transaction"

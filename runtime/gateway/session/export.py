@@ -12,10 +12,10 @@ import sys
 from pathlib import Path
 from typing import Final
 
+from runtime.gateway.sandbox import limits
+from runtime.gateway.sandbox.database import connected
+from runtime.gateway.sandbox.framing import READY, send
 from runtime.gateway.session.snapshot import Snapshot
-from runtime.gateway.untrusted import limits
-from runtime.gateway.untrusted.database import connected
-from runtime.gateway.untrusted.framing import READY, send
 from runtime.machine import landlock
 
 _MEMORY: Final = 1 << 30

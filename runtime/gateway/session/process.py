@@ -15,13 +15,13 @@ from typing import Final
 import apsw
 import msgspec
 
+from runtime.gateway.sandbox import forking
+from runtime.gateway.sandbox.framing import receive, send
+from runtime.gateway.sandbox.limits import confine
 from runtime.gateway.session.connection import Connection, load_vector_search
 from runtime.gateway.session.runner import Runner
 from runtime.gateway.session.snapshot import FilesReplaced
 from runtime.gateway.sql.messages import Limits, Reply, Run, encode
-from runtime.gateway.untrusted import forking
-from runtime.gateway.untrusted.framing import receive, send
-from runtime.gateway.untrusted.limits import confine
 
 CONNECTIONS: Final = 32
 IDLE_S: Final = 30.0

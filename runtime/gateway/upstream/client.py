@@ -30,8 +30,8 @@ from runtime.gateway.calls import JSON
 from runtime.gateway.upstream.connection import (
     Attempt,
     Connection,
-    Forsaken,
     Incoming,
+    LeaderChanged,
     NotSent,
     Response,
     Still,
@@ -118,8 +118,8 @@ class Upstream:
         ``user:password@`` before the host if it asks for them), and return the answer. ``headers``:
         more headers, each with its line end. With a fragment, ``url`` gets connections of its own.
 
-        Raises :class:`NotSent`, :class:`Broken` (also :class:`Forsaken` and :class:`Still`) and
-        :class:`TooLarge`, and TimeoutError at the loop time ``until``, or a moment later. When
+        Raises :class:`NotSent`, :class:`Broken` (also :class:`LeaderChanged` and :class:`Still`)
+        and :class:`TooLarge`, and TimeoutError at the loop time ``until``, or a moment later. When
         ``body`` is a function that raises an exception, this raises it too, and nothing was sent.
 
         When this call is cancelled or too late, it closes the connection. With ``done`` it leaves
@@ -207,7 +207,7 @@ class Upstream:
 
     def forsake(self, url: str) -> None:
         """The database at ``url`` has another leader. Requests that are on their way now may have
-        gone to the one before. Those that it does not answer soon raise :class:`Forsaken`."""
+        gone to the one before. Those that it does not answer soon raise :class:`LeaderChanged`."""
         waiting = [(one, one.answer) for one in self._sent if one.url == url]
         if waiting:
             self._loop.call_later(FORSAKEN_S, _forsake, waiting)
@@ -293,4 +293,4 @@ class Upstream:
 def _forsake(waiting: list[tuple[Connection, asyncio.Future[Response] | None]]) -> None:
     for connection, answer in waiting:
         if connection.answer is answer:  # it has no later request
-            connection.forsake(Forsaken)
+            connection.forsake(LeaderChanged)

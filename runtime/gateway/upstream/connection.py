@@ -46,7 +46,7 @@ class Unanswered(Broken):
         self.answer = answer
 
 
-class Forsaken(Unanswered):
+class LeaderChanged(Unanswered):
     """The leader that had the request was replaced, and has not answered since."""
 
     why = "the database has a new leader, and the one before does not answer"

@@ -7,17 +7,17 @@ from typing import Any
 from attrs import evolve
 
 from protocol import inputs as ip
-from protocol.leaving import Leaving
 from protocol.limits import SECOND
-from protocol.rounds import PromiseRound, RebuildRound, ReplacementRound, SleepRound
-from protocol.wire.messages import Withdraw
+from protocol.state.leaving import Leaving
+from protocol.state.rounds import PromiseRound, RebuildRound, ReplacementRound, SleepRound
+from protocol.wire.messages import PrepareDrop
 from protocol.wire.records import Member, Preference
 from tests.protocol.rules.moments import Change, Trial, ago, but, database, node, peer, plus, said
 
 HOUR = 3600 * SECOND
 
-LISTENS = node(listening=True)
-DRAINS = node(draining=True)
+LISTENS = node(syncing=True)
+DRAINS = node(decommissioning=True)
 UNKNOWN = said(incarnation="0000000000000000-1-00000000")
 OTHER_EPOCHS = (said(epoch=plus(-1)), said(epoch=plus(1)))
 OUTBID = database(promise=but(epoch=plus(5), holder="p3"))
@@ -37,11 +37,11 @@ FULL = node(config=but(max_databases=0))
 
 
 def silent(name: str) -> Change:
-    return peer(name, last_heard=ago(HOUR))
+    return peer(name, last_seen=ago(HOUR))
 
 
 def heard(name: str) -> Change:
-    return peer(name, last_heard=ago(0))
+    return peer(name, last_seen=ago(0))
 
 
 def recorded(**fields: Any) -> Change:
@@ -51,8 +51,8 @@ def recorded(**fields: Any) -> Change:
         (old,) = trial.state.records.values()
         new = trial.state.records[old.incarnation] = but(**fields)(trial, old)
         trial.state.catalog.put(new)
-        if trial.state.hosted:
-            trial.state.renew(trial.hosted, new)
+        if trial.state.replicas:
+            trial.state.renew(trial.replica, new)
 
     return change
 
@@ -86,7 +86,7 @@ def instead(kind: type, **fields: Any) -> Change:
     """Another input about the same database comes."""
 
     def change(trial: Trial) -> None:
-        trial.given = kind(now=trial.now, incarnation=trial.hosted.incarnation, **fields)
+        trial.given = kind(now=trial.now, incarnation=trial.replica.incarnation, **fields)
 
     return change
 
@@ -95,7 +95,7 @@ def withdrawal(sender: str, epoch: int) -> Change:
     """The order to withdraw the database comes, and its sender has just confirmed it."""
 
     def change(trial: Trial) -> None:
-        comes(sender, Withdraw(trial.hosted.incarnation, epoch, trial.now + 1))(trial)
+        comes(sender, PrepareDrop(trial.replica.incarnation, epoch, trial.now + 1))(trial)
 
     return change
 
@@ -112,7 +112,7 @@ def comes(sender: str, message: Any) -> Change:
 def exits(cause: str = "crashed") -> Change:
     """Its rqlited ends, in place of what was to come."""
     ended = {"code": 1, "cause": cause, "wal_empty": False}
-    return lambda trial: instead(ip.InstanceExited, run=trial.hosted.run, **ended)(trial)
+    return lambda trial: instead(ip.ProcessExited, run=trial.replica.run, **ended)(trial)
 
 
 def passes(timer: str) -> Change:

@@ -15,10 +15,10 @@ from typing import Any
 from attrs import evolve
 
 from protocol import inputs as ip
-from protocol import recording
 from protocol.effects import NOTHING, Effects
 from protocol.node import Node
-from protocol.state import Hosted
+from protocol.report import recording
+from protocol.state.node import Replica
 from tests.protocol.rules.stories import Story, Taped
 
 
@@ -50,8 +50,8 @@ class Trial:
         return self.given.now
 
     @property
-    def hosted(self) -> Hosted:
-        return next(iter(self.state.hosted.values()))
+    def replica(self) -> Replica:
+        return next(iter(self.state.replicas.values()))
 
     def take(self, *changes: Change) -> Trial:
         for change in changes:
@@ -170,7 +170,7 @@ def node(**fields: Any) -> Change:
 
 
 def database(**fields: Any) -> Change:
-    return _set(lambda trial: trial.hosted, fields)
+    return _set(lambda trial: trial.replica, fields)
 
 
 def peer(name: str, **fields: Any) -> Change:

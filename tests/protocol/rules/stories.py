@@ -9,7 +9,7 @@ from typing import Any
 
 from protocol import inputs as ip
 from protocol.limits import SECOND
-from protocol.wire.messages import Echo, Withdrawn
+from protocol.wire.messages import DropPrepared, Echo
 from tests.protocol.lives import drop, lose, order, port_of, record
 from tests.protocol.replaced import PATIENCE
 from tests.protocol.several import Several, only
@@ -29,7 +29,7 @@ class Taped(Several):
             self.boot(peer)
         self.run(2 * SECOND)
         for peer in ("p4", "p5") if more else ():
-            self.command(peer, ip.Drain, peer=peer, begin=True)
+            self.command(peer, ip.Decommission, peer=peer, begin=True)
         for name in ("users", *(f"more{number}" for number in range(more))):
             self.ask("p1", name)
         self.run(2 * SECOND + SECOND // 7)
@@ -122,7 +122,7 @@ def replaced_asleep() -> Taped:
 
 
 def _three_lose_a_member(world: Taped) -> Taped:
-    world.command("p4", ip.Drain, peer="p4", begin=False)
+    world.command("p4", ip.Decommission, peer="p4", begin=False)
     world.crash("p3")
     world.retire("p1", "p3")
     return world.after(3)
@@ -145,13 +145,13 @@ def grown() -> Taped:
     """From one member to two."""
     world = Taped(replicas=1)
     for peer in ("p4", "p5", "p3"):
-        world.command(peer, ip.Drain, peer=peer, begin=True)
+        world.command(peer, ip.Decommission, peer=peer, begin=True)
     return world.resized(2)
 
 
 def leader_drained() -> Taped:
     world = Taped()
-    world.command("p1", ip.Drain, peer="p1", begin=True)
+    world.command("p1", ip.Decommission, peer="p1", begin=True)
     return world.after(8)
 
 
@@ -163,6 +163,6 @@ def dropped() -> Taped:
 
 def drop_unanswered() -> Taped:
     world = Taped()
-    world.lose = only(Withdrawn)
+    world.lose = only(DropPrepared)
     order(world, "p4")
     return world.after(11)

@@ -33,11 +33,11 @@ def in_worker() -> None:
             async def deliver(own):
                 await asyncio.sleep(1)
                 await post(self, own, target, body, deadline, Attempt())
-                self._doors.leave(own)
+                self._gates.leave(own)
                 print('{"event": "delayed batch delivered"}', file=sys.stderr, flush=True)
 
             attempt.begin()
-            late.add(asyncio.create_task(deliver(self._doors.again(passage))))
+            late.add(asyncio.create_task(deliver(self._gates.again(passage))))
         raise Broken("the test has cut the connection")
 
     async def maybe_settle(self, *arguments):

@@ -8,7 +8,7 @@ from typing import Any
 from attrs import evolve
 
 from protocol.wire import messages as ms
-from protocol.wire.records import Attempt, Birth, Member, Record, acknowledged, newborn
+from protocol.wire.records import Attempt, Creation, Member, Record, acknowledged, initial_record
 from protocol.wire.rows import NamePromise
 from tests.protocol.rules import stories
 from tests.protocol.rules.circumstances import comes
@@ -21,22 +21,24 @@ RIVAL = Attempt(1, "p4")
 """Above the first attempt, though it has the same number."""
 
 
-def birth_on(*peers: str, attempt: Attempt = EARLIER, store: str = "aaaa") -> Birth:
+def birth_on(*peers: str, attempt: Attempt = EARLIER, store: str = "aaaa") -> Creation:
     """Another birth of the same name."""
     members = tuple(Member(one, f"h{one}", 7001) for one in peers)
-    return Birth(f"{store}-1-00", "myapp", "users", len(peers), peers[0], members, attempt)
+    return Creation(f"{store}-1-00", "myapp", "users", len(peers), peers[0], members, attempt)
 
 
 OTHER, FORSAKEN = birth_on("p3", "p4", "p5"), birth_on("p9", store="ffff")
-EXISTING = acknowledged(newborn(OTHER))
+EXISTING = acknowledged(initial_record(OTHER))
 
 
 def moment(member: str, deed: str = "", on: type = object) -> Moment:
     return at(stories.born, member, deed, on)
 
 
-def promised(attempt: Attempt, birth: Birth | None = None, stored: Attempt | None = None) -> Change:
-    return node(names={NAME: NamePromise(NAME, attempt, birth, stored)})
+def promised(
+    attempt: Attempt, creation: Creation | None = None, stored: Attempt | None = None
+) -> Change:
+    return node(names={NAME: NamePromise(NAME, attempt, creation, stored)})
 
 
 def creation(**fields: Any) -> Change:
@@ -54,10 +56,10 @@ def has_heard(message: Any) -> Change:
 
 
 def knows(record: Record) -> Change:
-    return has_heard(ms.RecordNews(record))
+    return has_heard(ms.RecordUpdate(record))
 
 
-STILLBORN = both(node(retired={"p9"}), knows(newborn(FORSAKEN)))
+STILLBORN = both(node(retired={"p9"}), knows(initial_record(FORSAKEN)))
 OTHER_DROPPED = has_heard(ms.Dropped(OTHER.incarnation))
 
 
@@ -68,5 +70,5 @@ def requests(sender: str, attempt: Attempt = FIRST, replicas: int = 3) -> Change
 def denies(sender: str, **fields: Any) -> Change:
     """This node answers the first attempt with an offer, unless the fields say otherwise."""
     offer = Member(sender, f"h{sender}", 7001)
-    usual = ms.CreateAnswer(FIRST, "myapp", "users", 3, "denied", offer, room=100)
+    usual = ms.CreateResponse(FIRST, "myapp", "users", 3, "denied", offer, room=100)
     return comes(sender, evolve(usual, **fields))

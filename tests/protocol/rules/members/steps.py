@@ -10,7 +10,7 @@ from attrs import evolve
 
 from protocol import effects as fx
 from protocol import inputs as ip
-from protocol.state import Hosted
+from protocol.state.node import Replica
 from protocol.wire import codec
 from protocol.wire import messages as ms
 from protocol.wire.records import Member, Version, voters
@@ -44,26 +44,26 @@ def happens(kind: type, **fields: Any) -> Change:
 
 
 def client(request: int, name: str = "users", app: str = "myapp", creates: bool = True) -> Change:
-    return happens(ip.Ask, request=request, app=app, name=name, creates=creates)
+    return happens(ip.DatabaseRequest, request=request, app=app, name=name, creates=creates)
 
 
 def news(**fields: Any) -> Change:
     """p5 sends a later record of the database, with these fields."""
 
     def change(trial: Trial) -> None:
-        old = trial.hosted.record
+        old = trial.replica.record
         later = {"version": Version(0, 50, 0, "ff"), "stamp": old.stamp._replace(epoch=50)}
-        comes("p5", ms.RecordNews(but(**later, **fields)(trial, old)))(trial)
+        comes("p5", ms.RecordUpdate(but(**later, **fields)(trial, old)))(trial)
 
     return change
 
 
-def promises(sender: str, state: str = "active", granted: bool = True, **standing: Any) -> Change:
+def promises(sender: str, state: str = "active", granted: bool = True, **status: Any) -> Change:
     """This member answers the question for an epoch."""
 
     def change(trial: Trial) -> None:
-        about = trial.hosted.incarnation, trial.hosted.round.epoch
-        answer = ms.PromiseAnswer(*about, granted, ms.Standing(*about, state, **standing))
+        about = trial.replica.incarnation, trial.replica.round.epoch
+        answer = ms.PromiseResponse(*about, granted, ms.ReplicaStatus(*about, state, **status))
         comes(sender, answer)(trial)
 
     return change
@@ -73,9 +73,9 @@ def sampled(**fields: Any) -> Change:
     """Its rqlited answers the last probe."""
 
     def change(trial: Trial) -> None:
-        hosted = trial.hosted
-        usual = {"ok": True, "leader": hosted.leader, "voters": hosted.voters}
-        instead(ip.Probed, run=hosted.run, token=hosted.probe[0], **usual | fields)(trial)
+        replica = trial.replica
+        usual = {"ok": True, "leader": replica.leader, "voters": replica.voters}
+        instead(ip.Probed, run=replica.run, token=replica.probe[0], **usual | fields)(trial)
 
     return change
 
@@ -86,7 +86,7 @@ def reserved(trial: Trial) -> None:
     happens(ip.PortsReserved, ticket=ask.ticket, http=5001, raft=7001, asked=ask.asked)(trial)
 
 
-def newcomer(name: str) -> Change:
+def candidate(name: str) -> Change:
     return recorded(members=lambda _, old: (*old, Member(name, f"h{name}", 0)))
 
 
@@ -96,7 +96,7 @@ def voter(name: str) -> Change:
     def change(trial: Trial) -> None:
         new = Member(name, f"h{name}", 7001)
         recorded(members=lambda _, old: (*old, new))(trial)
-        trial.hosted.voters += (new.node_id(trial.hosted.incarnation),)
+        trial.replica.voters += (new.node_id(trial.replica.incarnation),)
 
     return change
 
@@ -118,16 +118,19 @@ def rows(trial: Trial) -> dict[str, Any]:
     }
 
 
-def twin(trial: Trial, *members: str, **fields: Any) -> Hosted:
+def twin(trial: Trial, *members: str, **fields: Any) -> Replica:
     """Let the node host one more database like its first, perhaps with other members."""
-    state, old = trial.state, trial.hosted.record
-    number = len(state.hosted)
-    birth = evolve(old.birth, incarnation=f"{'f' * 16}-{number}-00", name=f"twin{number}")
+    state, old = trial.state, trial.replica.record
+    number = len(state.replicas)
+    creation = evolve(old.creation, incarnation=f"{'f' * 16}-{number}-00", name=f"twin{number}")
     listed = tuple(Member(one, f"h{one}", 7001) for one in members) or old.members
-    record = state.records[birth.incarnation] = evolve(old, birth=birth, members=listed)
+    record = state.records[creation.incarnation] = evolve(old, creation=creation, members=listed)
     state.catalog.put(record)
-    hosted = evolve(
-        deepcopy(trial.hosted), record=record, voters=voters(birth.incarnation, listed), **fields
+    replica = evolve(
+        deepcopy(trial.replica),
+        record=record,
+        voters=voters(creation.incarnation, listed),
+        **fields,
     )
-    state.host(hosted)
-    return hosted
+    state.add_replica(replica)
+    return replica

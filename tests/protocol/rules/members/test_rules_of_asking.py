@@ -8,7 +8,7 @@ from attrs import evolve
 from protocol import effects as fx
 from protocol import limits
 from protocol.wire import messages as ms
-from protocol.wire.records import Attempt, newborn
+from protocol.wire.records import Attempt, initial_record
 from tests.protocol.rules.circumstances import LISTENS, comes, passes, silent
 from tests.protocol.rules.members.births import (
     EARLIER,
@@ -48,13 +48,13 @@ def looked_up(*changes: Change) -> Trial:
 
 
 def next_attempt(trial: Trial, *changes: Change) -> Attempt:
-    assert trial.due("attempt") == limits.COORDINATOR_PATIENCE
+    assert trial.due("attempt") == limits.COORDINATOR_TIMEOUT
     return (
         trial.take(*changes, node(creations={}), expires("attempt")).first(ms.CreateRequest).attempt
     )
 
 
-@pytest.mark.parametrize("why", [AS_IT_IS, LISTENS, knows(newborn(OTHER))])
+@pytest.mark.parametrize("why", [AS_IT_IS, LISTENS, knows(initial_record(OTHER))])
 def test_R40_all_clients_of_a_birth_are_answered_at_the_deadline(why: Change) -> None:
     trial = asked(why)
     assert trial.due("request") == limits.REQUEST_DEADLINE
@@ -75,7 +75,7 @@ def test_F129_the_oldest_name_goes_next_when_a_creation_ends_or_takes_long() -> 
     def slow(trial: Trial) -> None:
         trial.state.pending[NAME].begun -= limits.START_SHARE
 
-    assert queued().take(expires("next")).due("next") == limits.ROOM_LOOK
+    assert queued().take(expires("next")).due("next") == limits.ROOM_POLL
     for why in (expires("request"), both(slow, expires("next"))):
         assert [one.name for one in queued().take(why).effects.broadcasts] == ["b"]
     never_begun = node(pending=each(begun=-1))
@@ -83,17 +83,17 @@ def test_F129_the_oldest_name_goes_next_when_a_creation_ends_or_takes_long() -> 
 
 
 def test_F3_a_node_that_has_made_an_offer_joins_that_attempt() -> None:
-    trial = moment("p2", "CreateAnswer").when().take(client(7))
+    trial = moment("p2", "CreateResponse").when().take(client(7))
     assert (trial.told(ms.CreateRequest), trial.first(ms.CreateRequest).attempt) == (["p1"], FIRST)
-    assert trial.due("attempt") == limits.COORDINATOR_PATIENCE
+    assert trial.due("attempt") == limits.COORDINATOR_TIMEOUT
     assert trial.take(client(8, "other")).effects.broadcasts
 
 
 def test_F8_a_known_birth_is_waited_for_until_it_is_dropped() -> None:
-    confirmed = knows(newborn(evolve(OTHER, attempt=LATER)))
-    meanwhile = asked(LISTENS).take(confirmed, node(listening=False), passes("next"))
+    confirmed = knows(initial_record(evolve(OTHER, attempt=LATER)))
+    meanwhile = asked(LISTENS).take(confirmed, node(syncing=False), passes("next"))
     for trial in (asked(confirmed), meanwhile):
-        assert (trial.deeds, trial.due("attempt")) == (set(), limits.COORDINATOR_PATIENCE)
+        assert (trial.deeds, trial.due("attempt")) == (set(), limits.COORDINATOR_TIMEOUT)
         assert not trial.take(expires("attempt")).deeds
         assert next_attempt(trial, OTHER_DROPPED) == (6, "p2")
 
@@ -103,7 +103,7 @@ def test_F106_nobody_waits_for_a_stillborn_database() -> None:
 
 
 def test_F8_the_candidates_are_asked_in_a_circle() -> None:
-    trial = asked(peer("p3", listening=True), silent("p4"))
+    trial = asked(peer("p3", syncing=True), silent("p4"))
     assert [next_attempt(trial).coordinator for _ in range(3)] == ["p2", "p5", "p1"]
 
 
@@ -135,25 +135,25 @@ def test_F2_a_failure_ends_no_later_attempt(
 
 def test_F203_a_node_is_sure_of_an_unknown_name_only_if_it_holds_no_birth_of_it() -> None:
     def told(*changes: Change) -> Trial:
-        return moment("p2", "ReservePorts").when(*changes, comes("p1", ms.NameAsk("t", NAME)))
+        return moment("p2", "ReservePorts").when(*changes, comes("p1", ms.LookupRequest("t", NAME)))
 
     stored = promised(FIRST, OTHER, FIRST)
     for why in (promised(FIRST), both(OTHER_DROPPED, stored), STILLBORN):
-        assert told(why).first(ms.NameUnknown).sure
-    assert not told(stored).first(ms.NameUnknown).sure
+        assert told(why).first(ms.LookupMiss).sure
+    assert not told(stored).first(ms.LookupMiss).sure
     assert not told(LISTENS).deeds
-    for record in (EXISTING, newborn(OTHER)):
-        assert told(knows(record)).deeds == {"RecordNews"}
-    two = told(knows(EXISTING), knows(newborn(FORSAKEN)))
-    assert two.told(ms.RecordNews) == ["p1", "p1"]
+    for record in (EXISTING, initial_record(OTHER)):
+        assert told(knows(record)).deeds == {"RecordUpdate"}
+    two = told(knows(EXISTING), knows(initial_record(FORSAKEN)))
+    assert two.told(ms.RecordUpdate) == ["p1", "p1"]
 
 
 def test_F203_a_name_is_unknown_when_most_nodes_are_sure_or_all_have_answered() -> None:
     def after(why: Change, **sure: bool) -> Trial:
         trial = looked_up()
-        token = trial.first(ms.NameAsk).token
+        token = trial.first(ms.LookupRequest).token
         for sender, one in sure.items():
-            why(trial.take(comes(sender, ms.NameUnknown(token, one))))
+            why(trial.take(comes(sender, ms.LookupMiss(token, one))))
         return trial
 
     most = after(AS_IT_IS, p1=True, p3=True)
@@ -162,17 +162,17 @@ def test_F203_a_name_is_unknown_when_most_nodes_are_sure_or_all_have_answered() 
     assert answers(after(AS_IT_IS, p1=False, p3=False, p4=False, p5=False))
     assert not answers(after(node(known=("p2", "p3", "p4", "p5")), p1=True, p3=True))
     few = after(silent("p5"), p1=True, p3=False, p4=False)
-    assert few.take(expires("inquiry")).told(ms.NameAsk) == ["p3", "p4", "p5"]
+    assert few.take(expires("inquiry")).told(ms.LookupRequest) == ["p3", "p4", "p5"]
 
 
 def test_F203_an_answer_fits_only_the_question_of_one_process_for_one_client() -> None:
     trials = looked_up(), looked_up(node(process="next")), looked_up().take(given(request=8))
-    assert len({one.first(ms.NameAsk).token for one in trials}) == 3
+    assert len({one.first(ms.LookupRequest).token for one in trials}) == 3
 
 
 def test_R23_a_lookup_needs_a_majority_in_reach_and_waits_while_its_node_listens() -> None:
     two = both(silent("p4"), silent("p5"))
-    assert looked_up(two).deeds == {"NameAsk"}
+    assert looked_up(two).deeds == {"LookupRequest"}
     assert answers(looked_up(two, silent("p3"))) == {7: "members-unheard"}
     assert looked_up(two, silent("p3")).due("inquiry") is None
     waits = looked_up(two, silent("p3"), LISTENS)
@@ -187,12 +187,14 @@ def test_F203_the_lookups_of_one_application_do_not_hinder_another() -> None:
         assert not answers(trial)
         trial.take(given(request=plus(1)))
     assert (trial.deeds, trial.first(fx.Answer).problem) == ({"Answer"}, "busy")
-    assert trial.take(given(app="another")).deeds == {"NameAsk"}
+    assert trial.take(given(app="another")).deeds == {"LookupRequest"}
 
 
 def test_F203_a_record_serves_all_that_look_for_its_name_and_nobody_else() -> None:
     trial = looked_up().take(given(request=8)).take(given(request=9, name="other"))
     STILLBORN(trial)
     assert not trial.deeds
-    trial.take(comes("p3", ms.RecordNews(evolve(EXISTING, birth=evolve(OTHER, attempt=LATER)))))
+    trial.take(
+        comes("p3", ms.RecordUpdate(evolve(EXISTING, creation=evolve(OTHER, attempt=LATER))))
+    )
     assert [one.request for one in actions(trial, fx.Route)] == [7, 8]

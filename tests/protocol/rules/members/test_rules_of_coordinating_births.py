@@ -10,10 +10,10 @@ from attrs import evolve
 from protocol import effects as fx
 from protocol import inputs as ip
 from protocol import limits
-from protocol.rounds import Creation
+from protocol.state.rounds import CreationRound
 from protocol.wire import messages as ms
 from protocol.wire.node_messages import Counted
-from protocol.wire.records import Attempt, Member, newborn, quarantined, voters
+from protocol.wire.records import Attempt, Member, initial_record, quarantined, voters
 from tests.protocol.rules.circumstances import UNKNOWN, comes, recorded, silent
 from tests.protocol.rules.members.births import (
     EARLIER,
@@ -61,9 +61,9 @@ def founding(*changes: Change) -> Trial:
 
 def reports(sender: str, state: str = "ready", **fields: Any) -> Change:
     def change(trial: Trial) -> None:
-        birth = trial.state.creations[NAME].birth
-        seen = voters(birth.incarnation, birth.members) if state == "ready" else ()
-        comes(sender, but(**fields)(trial, ms.Report(birth.incarnation, 1, state, seen)))(trial)
+        creation = trial.state.creations[NAME].creation
+        seen = voters(creation.incarnation, creation.members) if state == "ready" else ()
+        comes(sender, but(**fields)(trial, ms.Report(creation.incarnation, 1, state, seen)))(trial)
 
     return change
 
@@ -92,19 +92,19 @@ def test_F105_a_coordinator_uses_no_attempt_that_it_may_have_used_before() -> No
 
 
 def test_P10_all_requesters_learn_the_newest_record_of_a_name_that_exists() -> None:
-    old = denies("p2", stance="known", record=newborn(OTHER))
-    assert rows(gathered(old, why=REQUESTERS))["record"] == newborn(OTHER)
+    old = denies("p2", stance="known", record=initial_record(OTHER))
+    assert rows(gathered(old, why=REQUESTERS))["record"] == initial_record(OTHER)
     for trial in (
         gathered(old, why=both(REQUESTERS, knows(EXISTING))),
         waiting().take(knows(EXISTING), expires("retry")),
         founding(REQUESTERS, knows(EXISTING)),
     ):
-        assert trial.told(ms.RecordNews) == ["p4", "p5"]
-        assert (trial.first(ms.RecordNews).record, trial.due("creation")) == (EXISTING, None)
+        assert trial.told(ms.RecordUpdate) == ["p4", "p5"]
+        assert (trial.first(ms.RecordUpdate).record, trial.due("creation")) == (EXISTING, None)
         assert not trial.effects.broadcasts
     moment("p1", "CreateConfirm").even_if(STILLBORN)
-    moment("p1", "CreateConfirm").even_if(knows(founding().hosted.record))
-    assert "StoreBirth" not in moment("p1", "StoreBirth").when(old, given(sender="p5")).deeds
+    moment("p1", "CreateConfirm").even_if(knows(founding().replica.record))
+    assert "StoreCreation" not in moment("p1", "StoreCreation").when(old, given(sender="p5")).deeds
 
 
 def test_F9_who_knows_a_dropped_database_is_told_so_and_waited_for() -> None:
@@ -145,13 +145,13 @@ def test_R40_offers_are_awaited_only_as_long_as_more_are_needed() -> None:
 
 def test_P11_a_birth_needs_denials_of_most_known_nodes_however_few_are_heard() -> None:
     away = both(silent("p4"), silent("p5"), creation(replication_factor=1))
-    assert len(gathered(denies("p2"), denies("p3"), why=away).told(ms.StoreBirth)) == 4
+    assert len(gathered(denies("p2"), denies("p3"), why=away).told(ms.StoreCreation)) == 4
     for void in (UNSURE, {"life": 0}, {"attempt": Attempt(1, "p0")}):
-        assert "StoreBirth" not in gathered(denies("p2"), denies("p3", **void), why=away).deeds
+        assert "StoreCreation" not in gathered(denies("p2"), denies("p3", **void), why=away).deeds
 
 
 def test_P11_a_birth_is_stored_by_most_known_nodes_however_few_are_heard() -> None:
-    second = moment("p1", on=ms.BirthAnswer)
+    second = moment("p1", on=ms.CreationStored)
     for why in (both(silent("p4"), silent("p5")), node(known=("p1", "p2", "p3", "p4"))):
         assert not second.when(why).deeds
 
@@ -160,10 +160,10 @@ def test_R44_absent_nodes_fill_up_a_birth_of_which_a_majority_is_there() -> None
     def closed(why: Change) -> Trial:
         return gathered(denies("p2"), denies("p3", offer=None), CLOSES, why=why)
 
-    drain = both(peer("p2", draining=True), peer("p3", draining=True))
+    drain = both(peer("p2", decommissioning=True), peer("p3", decommissioning=True))
     for why, absent in ((AS_IT_IS, "p4"), (drain, "p3")):
-        birth = closed(why).first(ms.StoreBirth).birth
-        assert (birth.founder, birth.members[2:]) == ("p1", (Member(absent, "", 0),))
+        stored = closed(why).first(ms.StoreCreation).creation
+        assert (stored.founder, stored.members[2:]) == ("p1", (Member(absent, "", 0),))
     assert closed(creation(replication_factor=4)).due("retry") is None
     assert answers(closed(creation(replication_factor=4))) == {1: "insufficient-nodes"}
 
@@ -186,26 +186,26 @@ def test_R61_a_failure_names_the_shortage_that_ends_soonest() -> None:
 def test_P11_the_birth_that_was_stored_last_is_carried_on_under_this_attempt() -> None:
     younger = birth_on("p5", attempt=Attempt(0, "p2"), store="bbbb")
     steps = (
-        denies("p2", birth=younger, stored=younger.attempt),
-        denies("p3", birth=OTHER, stored=Attempt(0, "p3")),
-        denies("p4", birth=younger, stored=younger.attempt),
+        denies("p2", creation=younger, stored=younger.attempt),
+        denies("p3", creation=OTHER, stored=Attempt(0, "p3")),
+        denies("p4", creation=younger, stored=younger.attempt),
         CLOSES,
     )
-    assert gathered(*steps, why=OTHER_DROPPED).first(ms.StoreBirth).birth == younger
+    assert gathered(*steps, why=OTHER_DROPPED).first(ms.StoreCreation).creation == younger
     trial = gathered(*steps)
-    assert trial.first(ms.StoreBirth) == ms.StoreBirth(OTHER, FIRST)
-    stored = ms.BirthAnswer(OTHER.incarnation, FIRST, True, known=(Counted("p9", "", 0, True),))
-    assert trial.take(comes("p2", stored)).first(ms.StoreBirth).attempt == FIRST
+    assert trial.first(ms.StoreCreation) == ms.StoreCreation(OTHER, FIRST)
+    stored = ms.CreationStored(OTHER.incarnation, FIRST, True, known=(Counted("p9", "", 0, True),))
+    assert trial.take(comes("p2", stored)).first(ms.StoreCreation).attempt == FIRST
     trial.take(given(sender="p3")).take(given(sender="p4"))
     assert trial.first(ms.CreateConfirm).attempt == FIRST
     assert trial.take(expires("confirm")).first(ms.CreateConfirm).attempt == FIRST
 
 
 def test_P14_a_birth_has_a_durable_number_and_differs_from_that_of_a_cloned_store() -> None:
-    mints = moment("p1", "StoreBirth")
+    mints = moment("p1", "StoreCreation")
     assert rows(mints.when(node(births=7), promised(RIVAL)))["identity"].births == 8
     clone = mints.when(node(entropy=bytes(32)))
-    assert clone.first(ms.StoreBirth) != mints.when().first(ms.StoreBirth)
+    assert clone.first(ms.StoreCreation) != mints.when().first(ms.StoreCreation)
 
 
 def test_P10_unsure_nodes_are_asked_again_for_the_same_requesters_in_the_same_time() -> None:
@@ -231,7 +231,7 @@ def test_F7_a_confirm_is_repeated_to_who_has_not_reported_until_the_birth_is_ove
 
 def test_P13_only_reports_of_exactly_the_chosen_voters_count() -> None:
     done = founding().take(reports("p2")).take(reports("p3"))
-    assert (done.first(ms.RecordNews).record.phase, done.due("creation")) == ("active", None)
+    assert (done.first(ms.RecordUpdate).record.phase, done.due("creation")) == ("active", None)
     for void in (
         reports("p2", "failed"),
         reports("p2", voters=lambda _, old: old[1:]),
@@ -246,13 +246,13 @@ def test_P13_only_reports_of_exactly_the_chosen_voters_count() -> None:
 
 def test_P13_absent_members_count_for_the_majority_that_has_to_report() -> None:
     five = but(members=lambda _, old: (*old, Member("p4", "", 0), Member("p5", "", 0)))
-    assert not founding(creation(birth=five)).take(reports("p2")).take(reports("p3")).deeds
+    assert not founding(creation(creation=five)).take(reports("p2")).take(reports("p3")).deeds
 
 
 @pytest.mark.parametrize("cause", ["port_taken", "abandoned", "crashed", "binary_missing"])
 def test_F9_a_birth_is_tried_again_only_if_that_can_help(cause: str) -> None:
     trial = founding().take(reports("p2", "failed", cause=cause))
-    trial.take(comes("p2", ms.Dropped(trial.hosted.incarnation)))
+    trial.take(comes("p2", ms.Dropped(trial.replica.incarnation)))
     assert ("CreateRequest" in trial.deeds) == (cause in ("port_taken", "abandoned"))
     assert any(cause in one.because for one in trial.effects.decisions)
 
@@ -265,23 +265,23 @@ def test_P12_at_its_deadline_a_coordinator_looks_after_its_incomplete_replica(
         expires("creation"), database(complete=complete)
     )
     assert trial.first(fx.Answer).problem == "create-timeout"
-    assert ("PromiseAsk" in trial.deeds) != complete
+    assert ("PromiseRequest" in trial.deeds) != complete
     assert "Dropped" not in trial.deeds
 
 
 def test_F106_forsaken_births_end_only_when_every_known_node_has_denied_the_name() -> None:
     second = birth_on("p9", store="eeee")
-    most = denies("p2", birth=second, stored=EARLIER), denies("p3"), denies("p4")
+    most = denies("p2", creation=second, stored=EARLIER), denies("p3"), denies("p4")
     ended = gathered(*most, denies("p5"), why=STILLBORN)
     assert set(ended.effects.broadcasts) == {
         ms.Dropped(it.incarnation) for it in (second, FORSAKEN)
     }
-    assert ended.first(ms.StoreBirth).birth.attempt == FIRST
+    assert ended.first(ms.StoreCreation).creation.attempt == FIRST
     assert gathered(*most, denies("p5", **UNSURE), why=STILLBORN).deeds == {"creation waits"}
     away = both(node(retired={"p9"}), silent("p5"))
     assert "creation failed" in gathered(*most, why=away).deeds
     dropped = has_heard(ms.Dropped(second.incarnation))
-    assert "StoreBirth" in gathered(*most, why=both(dropped, away)).deeds
+    assert "StoreCreation" in gathered(*most, why=both(dropped, away)).deeds
 
 
 def test_F5_an_answer_to_a_higher_attempt_begins_it_unless_the_name_exists() -> None:
@@ -291,10 +291,10 @@ def test_F5_an_answer_to_a_higher_attempt_begins_it_unless_the_name_exists() -> 
 
 
 def test_P15_a_creation_that_waited_tells_of_the_owner_of_the_name_if_there_is_one() -> None:
-    closed = quarantined(newborn(birth_on("p5", store="0000")))
+    closed = quarantined(initial_record(birth_on("p5", store="0000")))
     for why, told in ((AS_IT_IS, closed), (knows(EXISTING), EXISTING)):
         trial = waiting().take(knows(closed), why, expires("retry"))
-        assert trial.first(ms.RecordNews).record == told
+        assert trial.first(ms.RecordUpdate).record == told
 
 
 def test_R40_a_creation_that_still_gathers_offers_fails_at_its_deadline() -> None:
@@ -302,8 +302,8 @@ def test_R40_a_creation_that_still_gathers_offers_fails_at_its_deadline() -> Non
 
 
 def test_P11_an_answer_finds_its_birth_among_several_creations() -> None:
-    other = Creation(
-        "myapp", "other", "myapp_other", FIRST, 3, 0, birth=evolve(OTHER, name="other")
+    other = CreationRound(
+        "myapp", "other", "myapp_other", FIRST, 3, 0, creation=evolve(OTHER, name="other")
     )
     moment("p1", "CreateConfirm").even_if(
         node(creations=lambda _, old: {other.internal: other} | old)

@@ -47,13 +47,13 @@ def test_P62_a_member_that_adopts_a_database_durably_distrusts_its_promises() ->
     adopts = at(stories.replaced, "p4", "new member")
     two = said(record=but(members=lambda _, old: (old[0], evolve(old[3], raft=7044))))
     for trial, port in ((adopts.when(), 0), (adopts.when(two, DRAINS), 7044)):
-        row, record = rows(trial), trial.hosted.record
+        row, record = rows(trial), trial.replica.record
         assert (row["promise"].epoch, row["promise"].holder) == (record.version.epoch, "")
         assert row["forgotten"]
         assert row["instance"].raft == trial.first(fx.ReservePorts).raft == port
-        assert trial.hosted.needs_copy == (not port)
+        assert trial.replica.needs_copy == (not port)
         assert trial.due("wake") == trial.state.config.wake_deadline
-        assert trial.due("quorum") == limits.QUORUM_PATIENCE
+        assert trial.due("quorum") == limits.QUORUM_POLL
 
 
 def test_P54_nothing_is_adopted_that_nobody_could_copy() -> None:
@@ -65,24 +65,26 @@ def test_P54_nothing_is_adopted_that_nobody_could_copy() -> None:
         said(record=but(phase="quarantined")),
     ):
         state = adopts.when(why).state
-        assert (state.hosted, state.uncopied) == ({}, {})
+        assert (state.replicas, state.uncopied) == ({}, {})
 
 
 def test_F185_a_newcomer_beside_an_only_member_wants_its_copy_awake_or_asleep() -> None:
     adopts = at(stories.grown, "p2", "new member")
-    assert adopts.when().take(reserved).told(ms.RebuildAsk) == ["p1"]
+    assert adopts.when().take(reserved).told(ms.JoinRequest) == ["p1"]
     assert adopts.when(said(record=but(phase="hibernating"))).state.uncopied
 
 
 def test_P61_what_came_while_a_node_listened_is_adopted_afterwards_and_once() -> None:
     trial = at(stories.replaced, "p4", "new member").when(LISTENS)
-    assert not trial.take(knows(evolve(EXISTING, birth=evolve(OTHER, name="other")))).state.hosted
-    assert len(trial.take(node(listening=False), passes("listened")).state.hosted) == 2
+    assert not trial.take(
+        knows(evolve(EXISTING, creation=evolve(OTHER, name="other")))
+    ).state.replicas
+    assert len(trial.take(node(syncing=False), passes("listened")).state.replicas) == 2
     assert "new member" not in trial.take(passes("listened")).deeds
 
 
 def test_P51_a_node_asks_for_and_makes_only_so_many_copies_at_once() -> None:
-    asks, joins = (at(stories.rebuilt, "p3", deed) for deed in ("RebuildAsk", "copy begun"))
+    asks, joins = (at(stories.rebuilt, "p3", deed) for deed in ("JoinRequest", "copy begun"))
     for step in (asks, joins):
         step.unless(others_lack("starting", "ready"))
         step.even_if(others_lack("starting", "none", "stopping", asked=0))
@@ -92,8 +94,8 @@ def test_P51_a_node_asks_for_and_makes_only_so_many_copies_at_once() -> None:
     assert asks.when(crowded).take(expires("rebuild")).due("rebuild") == limits.REBUILD_REPEAT
     assert copying(others_lack("ready", "ready")).due("rebuild")
     trial = asks.when(others_lack("ready"))
-    assert trial.hosted.repair.asked_at == {"p3": trial.now}
-    assert "RebuildAsk" in trial.take(expires("rebuild")).deeds
+    assert trial.replica.repair.asked_at == {"p3": trial.now}
+    assert "JoinRequest" in trial.take(expires("rebuild")).deeds
 
 
 def test_P53_an_order_for_other_ports_or_an_earlier_process_is_void() -> None:
@@ -103,7 +105,7 @@ def test_P53_an_order_for_other_ports_or_an_earlier_process_is_void() -> None:
 
 
 def test_P54_a_request_names_the_reserved_port_and_a_copy_that_can_go_on() -> None:
-    asks = at(stories.rebuilt, "p3", "RebuildAsk")
+    asks = at(stories.rebuilt, "p3", "JoinRequest")
     new = member("p3", raft=0)
     for why, join in (
         (AS_IT_IS, 4),
@@ -111,23 +113,23 @@ def test_P54_a_request_names_the_reserved_port_and_a_copy_that_can_go_on() -> No
         (both(new, database(copied=True)), 4),
     ):
         trial = asks.when(why, database(joining=4), given(raft=7044))
-        assert trial.first(ms.RebuildAsk).offer == Member("p3", "hp3", 7044, join)
+        assert trial.first(ms.JoinRequest).offer == Member("p3", "hp3", 7044, join)
 
 
 def test_P54_a_copy_goes_on_only_under_the_stamp_that_it_was_begun_with() -> None:
     anew = copying(database(joining=1), said(index=77))
-    stamp = anew.hosted.record.member("p3").join
+    stamp = anew.replica.record.member("p3").join
     assert (anew.first(fx.Start).mode, rows(anew)["joining"].join) == ("join", stamp)
-    assert (anew.hosted.awaited, anew.hosted.woken_at) == (77, anew.now)
+    assert (anew.replica.awaited, anew.replica.woken_at) == (77, anew.now)
     assert "instance" in rows(anew)
     start = copying(database(joining=stamp)).first(fx.Start)
     assert (start.mode, start.join) == ("restart", ("hp1:7001", "hp2:7001"))
 
 
 def test_P62_only_a_new_stamp_with_a_vote_makes_lost_promises_harmless() -> None:
-    forgot = node(forgotten=lambda trial, _: {trial.hosted.incarnation: {}})
+    forgot = node(forgotten=lambda trial, _: {trial.replica.incarnation: {}})
     assert rows(copying(forgot))["forgotten"] is None
-    goes_on = copying(forgot, database(joining=copying().hosted.joining))
+    goes_on = copying(forgot, database(joining=copying().replica.joining))
     assert goes_on.due("recall") == 0
     for trial in (goes_on, at(stories.grown, "p2", "copy begun").when(forgot)):
         assert trial.state.forgotten
@@ -135,9 +137,9 @@ def test_P62_only_a_new_stamp_with_a_vote_makes_lost_promises_harmless() -> None
 
 def test_P54_a_complete_copy_is_one_like_any_other() -> None:
     trial = at(stories.rebuilt, "p3", "copy complete").when()
-    assert (rows(trial)["joining"], trial.hosted.joining, trial.hosted.lost) == (None, 0, "")
-    assert trial.first(ms.Standing).state != "absent"
-    at(stories.woken, "p2", "Door", ip.InstanceReady).even_if(database(awaited=999))
+    assert (rows(trial)["joining"], trial.replica.joining, trial.replica.lost) == (None, 0, "")
+    assert trial.first(ms.ReplicaStatus).state != "absent"
+    at(stories.woken, "p2", "Gate", ip.ProcessReady).even_if(database(awaited=999))
 
 
 def test_P54_an_incomplete_copy_is_looked_at_again_while_it_wakes() -> None:
@@ -147,7 +149,9 @@ def test_P54_an_incomplete_copy_is_looked_at_again_while_it_wakes() -> None:
             sampled(applied=50), database(state=state, moved_from=1)
         )
         assert (
-            ("copy complete" in trial.deeds) == (not trial.hosted.moved_from) == (state == "waking")
+            ("copy complete" in trial.deeds)
+            == (not trial.replica.moved_from)
+            == (state == "waking")
         )
 
 
@@ -167,16 +171,16 @@ def test_P54_an_incomplete_copy_is_kept_unless_it_is_of_no_use(
     end: Change, lost: str, kept: bool
 ) -> None:
     trial = copying().take(end)
-    assert (trial.hosted.lost, "joining" not in rows(trial)) == (lost, kept)
+    assert (trial.replica.lost, "joining" not in rows(trial)) == (lost, kept)
 
 
 def test_P38_a_spoiled_copy_is_set_aside_once_and_counted() -> None:
     spoiled = database(spoiled=True, replayed=True, copies_set_aside=1)
-    trial = at(stories.woken, "p2", on=ip.InstanceReady).when(spoiled, exits())
-    hosted = trial.hosted
+    trial = at(stories.woken, "p2", on=ip.ProcessReady).when(spoiled, exits())
+    replica = trial.replica
     assert "Trash" in trial.deeds
-    assert (hosted.lost, hosted.spoiled, hosted.replayed) == ("missing", False, False)
-    assert (hosted.copies_set_aside, hosted.set_aside_at) == (2, trial.now)
+    assert (replica.lost, replica.spoiled, replica.replayed) == ("missing", False, False)
+    assert (replica.copies_set_aside, replica.set_aside_at) == (2, trial.now)
 
 
 def test_P53_a_process_ends_when_the_record_names_another_node_id() -> None:
@@ -187,7 +191,7 @@ def test_P53_a_process_ends_when_the_record_names_another_node_id() -> None:
     assert not starting.take().deeds
     serving = at(stories.rebuilt, "p3", "copy complete").when().take(renamed, CLOSING)
     assert "Terminate" in serving.deeds
-    assert (serving.first(fx.Door).open, serving.hosted.closing) == (False, 0)
+    assert (serving.first(fx.Gate).open, serving.replica.closing) == (False, 0)
     assert copying(node(config=but(starts=0))).take(renamed).due("backoff")
 
 
@@ -195,6 +199,6 @@ def test_P53_a_replaced_member_sends_its_clients_on_and_ends_its_work_once() -> 
     replaced = news(members=lambda _, old: old[1:])
     trial = at(stories.rebuilt, "p1", "JoinOrder").when(replaced, database(waiters=[7]))
     assert trial.deeds >= {"Route", "Terminate"}
-    assert (answers(trial), trial.hosted.waiters, trial.hosted.rebuilding) == ({}, [], None)
+    assert (answers(trial), trial.replica.waiters, trial.replica.rebuilding) == ({}, [], None)
     assert trial.take(database(waiters=[8])).deeds == {"Route"}
     assert "Trash" in trial.take(exits("stopped")).deeds

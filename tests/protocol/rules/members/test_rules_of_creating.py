@@ -42,7 +42,7 @@ def test_P10_F8_each_attempt_is_higher_and_names_the_next_coordinator() -> None:
     trial = asks.when(promised(LATER))
     assert trial.first(ms.CreateRequest).attempt == (6, "p1")
     assert not trial.take(passes("attempt")).deeds
-    assert trial.due("attempt") == limits.COORDINATOR_PATIENCE
+    assert trial.due("attempt") == limits.COORDINATOR_TIMEOUT
     assert trial.take(passes("attempt"), node(creations={})).first(ms.CreateRequest).attempt == (
         7,
         "p2",
@@ -67,55 +67,55 @@ def test_F2_a_node_reserves_ports_once_for_each_attempt() -> None:
     reserves.even_if(promised(EARLIER), promised(Attempt(1, "p1")))
     assert reserves.when().take().deeds == {"create request received"}
     request = comes("p1", reserves.when().given.message)
-    assert "CreateAnswer" in moment("p2", "CreateAnswer").when().take(request).deeds
+    assert "CreateResponse" in moment("p2", "CreateResponse").when().take(request).deeds
     assert reserves.when().take(said(attempt=LATER)).deeds >= {"ReleasePorts", "ReservePorts"}
     assert "ReleasePorts" not in reserves.when().take(said(attempt=LATER, name="other")).deeds
 
 
 def test_P15_who_asks_for_a_name_with_two_databases_learns_the_one_that_owns_it() -> None:
-    trial = moment("p4", on=ms.RecordNews).when()
+    trial = moment("p4", on=ms.RecordUpdate).when()
     newer = but(incarnation="ffffffffffffffff-1-00000000", attempt=LATER)
-    trial.take(said(record=but(birth=newer)))
+    trial.take(said(record=but(creation=newer)))
     trial.take(comes("p2", ms.CreateRequest(Attempt(9, "p2"), "myapp", "users", 3)))
-    assert trial.first(ms.CreateAnswer).record.birth.attempt == LATER
+    assert trial.first(ms.CreateResponse).record.creation.attempt == LATER
 
 
 def test_P11_a_birth_is_made_from_the_denials_of_this_attempt() -> None:
-    stores = moment("p1", "StoreBirth")
+    stores = moment("p1", "StoreCreation")
     stores.unless(
         said(attempt=EARLIER),
         said(stance="superseded"),
         creation(phase="waiting"),
         said(known=(Counted("p9", "", 0, True),)),
     )
-    assert stores.when().told(ms.StoreBirth) == ["p2", "p3", "p4", "p5"]
+    assert stores.when().told(ms.StoreCreation) == ["p2", "p3", "p4", "p5"]
 
 
 def test_R61_a_creation_that_fails_says_why_to_all_that_took_part() -> None:
-    few = moment("p1", on=ms.CreateAnswer).when().take(passes("offers"))
+    few = moment("p1", on=ms.CreateResponse).when().take(passes("offers"))
     assert "only 2 of 5 known nodes" in few.first(fx.Answer).detail
     assert few.told(ms.CreateFailed) == ["p2"]
     four = node(
         known=("p1", "p2", "p3", "p4"),
         nodes=lambda _, old: {name: old[name] for name in old if name != "p5"},
     )
-    half = moment("p1", on=ms.CreateAnswer).when().take(passes("offers"), four)
+    half = moment("p1", on=ms.CreateResponse).when().take(passes("offers"), four)
     assert "a majority of 3 is needed" in half.first(fx.Answer).detail
     full = said(offer=None, shortage="max-databases", refusal="full")
     for replicas, problem in ((5, "max-databases"), (6, "insufficient-nodes")):
-        failed = moment("p1", "StoreBirth").when(full, creation(replication_factor=replicas))
+        failed = moment("p1", "StoreCreation").when(full, creation(replication_factor=replicas))
         assert failed.first(fx.Answer).problem == problem
 
 
 def test_P11_a_birth_is_confirmed_when_a_majority_has_stored_it() -> None:
-    answers = moment("p2", "BirthAnswer")
+    answers = moment("p2", "CreationStored")
     answers.unless(LISTENS)
     for why, expected in (
         (both(), (True, 0)),
         (node(names={}), (True, 0)),
         (promised(LATER), (False, 5)),
     ):
-        answer = answers.when(why).first(ms.BirthAnswer)
+        answer = answers.when(why).first(ms.CreationStored)
         assert (answer.stored, answer.higher) == expected
     confirms = moment("p1", "CreateConfirm")
     confirms.unless(
@@ -134,7 +134,7 @@ def test_F2_a_chosen_member_starts_on_the_ports_of_its_offer() -> None:
     starts.unless(said(record=but(phase="active")))
     for lapsed in (node(leases={}), node(leases=each(raft=1)), node(leases=each(attempt=LATER))):
         assert starts.when(lapsed).first(ms.Report).cause == "port_taken"
-    assert starts.when().hosted.asked_for
+    assert starts.when().replica.requested
     assert not starts.when().take().deeds
     moment("p4", "ReleasePorts").unless(node(leases=each(attempt=LATER)))
 
@@ -148,7 +148,7 @@ def test_P13_a_birth_is_finished_when_most_members_have_seen_all_voters() -> Non
 
 def test_F9_a_birth_is_tried_three_times() -> None:
     confirms = moment("p1", "CreateConfirm")
-    dropped = comes("p2", ms.Dropped(confirms.when().hosted.incarnation))
+    dropped = comes("p2", ms.Dropped(confirms.when().replica.incarnation))
     again = confirms.when().take(dropped, creation(tries=2))
     assert again.first(ms.CreateRequest).attempt == (2, "p1")
     assert [one.tries for one in again.state.creations.values()] == [3]
@@ -165,26 +165,26 @@ def test_F8_a_member_looks_after_a_birth_if_it_is_the_first_or_has_failed() -> N
         (database(process="none"), True),
         (database(process="none", complete=True), False),
     ):
-        assert ("PromiseAsk" in starts.when().take(passes("takeover"), why).deeds) == looks
+        assert ("PromiseRequest" in starts.when().take(passes("takeover"), why).deeds) == looks
     assert not moment("p1", "Start").when().take(passes("takeover")).deeds
 
 
 def test_P12_a_birth_of_retired_members_is_given_up_only_when_all_nodes_have_answered() -> None:
-    stores = moment("p1", "StoreBirth")
+    stores = moment("p1", "StoreCreation")
     old = evolve(
-        stores.when().first(ms.StoreBirth).birth,
+        stores.when().first(ms.StoreCreation).creation,
         incarnation="aaaa-1-00",
         members=(Member("p9", "", 1),),
     )
-    known = both(node(retired={"p9"}), creation(answers=each(birth=old, stored=EARLIER)))
-    assert stores.when(known).deeds >= {"birth abandoned", "Dropped", "StoreBirth"}
+    known = both(node(retired={"p9"}), creation(answers=each(creation=old, stored=EARLIER)))
+    assert stores.when(known).deeds >= {"birth abandoned", "Dropped", "StoreCreation"}
     early = stores.when(known, passes("offers"))
     assert "Dropped" not in early.deeds
     assert "p5 may know" in early.first(fx.Answer).detail
 
 
 def test_F5_an_answer_begins_a_creation_only_if_it_has_overtaken_its_request() -> None:
-    answered = moment("p1", on=ms.CreateAnswer)
+    answered = moment("p1", on=ms.CreateResponse)
     unpromised, over = node(names={}), node(creations={})
     assert "create request received" in answered.when(unpromised, over).deeds
     for other in (unpromised, over, both(unpromised, over, LISTENS)):
@@ -193,8 +193,8 @@ def test_F5_an_answer_begins_a_creation_only_if_it_has_overtaken_its_request() -
 
 def test_P11_nodes_that_an_answer_names_are_asked_too() -> None:
     named = said(known=tuple(Counted(one, "", 0, True) for one in ("p8", "p9")))
-    assert moment("p1", on=ms.CreateAnswer).when(named).told(ms.CreateRequest) == ["p8", "p9"]
-    assert moment("p1", on=ms.BirthAnswer).when(named).told(ms.StoreBirth) == ["p8", "p9"]
+    assert moment("p1", on=ms.CreateResponse).when(named).told(ms.CreateRequest) == ["p8", "p9"]
+    assert moment("p1", on=ms.CreationStored).when(named).told(ms.StoreCreation) == ["p8", "p9"]
 
 
 def test_P8_only_reports_of_members_finish_a_birth() -> None:
@@ -209,9 +209,9 @@ def test_P12_who_never_was_a_voter_drops_a_birth_unless_it_has_lost_a_store(
     life: int, finished: bool
 ) -> None:
     trial = moment("p2", "Start").when().take(passes("takeover"), database(process="none"))
-    ask = trial.first(ms.PromiseAsk)
-    serves = ms.Standing(ask.incarnation, ask.epoch, "creating", ready=True, complete=True)
+    ask = trial.first(ms.PromiseRequest)
+    serves = ms.ReplicaStatus(ask.incarnation, ask.epoch, "creating", ready=True, complete=True)
     trial.take(
-        comes("p3", ms.PromiseAnswer(ask.incarnation, ask.epoch, True, serves)), node(life=life)
+        comes("p3", ms.PromiseResponse(ask.incarnation, ask.epoch, True, serves)), node(life=life)
     )
     assert trial.first(ms.StoreOutcome).outcome.finished == finished

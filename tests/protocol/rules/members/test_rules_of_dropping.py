@@ -36,59 +36,62 @@ NOT_TO_BE_DROPPED = (LISTENS, UNKNOWN, database(discard=True), recorded(phase="c
 
 
 def test_F322_a_birth_is_dropped_when_most_of_its_members_are_retired() -> None:
-    asks = Moment(stories.dropped, "p4", "DropAsk")
+    asks = Moment(stories.dropped, "p4", "DropRequest")
     unborn = recorded(phase="creating")
     assert asks.when(unborn, node(retired={"p2"})).first(fx.Answer).problem == "busy"
     assert asks.when(unborn, node(retired={"p2", "p3"})).first(ms.Dropped)
 
 
 def test_R8_one_member_after_the_other_is_asked() -> None:
-    asks = Moment(stories.dropped, "p4", "DropAsk")
+    asks = Moment(stories.dropped, "p4", "DropRequest")
     assert asks.when(recorded(phase="creating")).first(fx.Answer).problem == "busy"
-    assert asks.when(silent("p1")).told(ms.DropAsk) == ["p2"]
+    assert asks.when(silent("p1")).told(ms.DropRequest) == ["p2"]
     asks.even_if(both(silent("p1"), silent("p2"), silent("p3")))
     trial = asks.when()
     for expected in ("p1", "p2", "p3", "p1"):
         for _ in range(limits.DROP_TRIES):
-            assert trial.told(ms.DropAsk) == [expected]
+            assert trial.told(ms.DropRequest) == [expected]
             trial.take(passes("drop"))
     assert trial.take(passes("drop"), node(records={})).first(fx.Answer).problem is None
 
 
 def test_R8_a_member_seeks_an_epoch_and_then_asks_those_that_have_not_answered() -> None:
-    seeks = Moment(stories.dropped, "p1", "PromiseAsk")
+    seeks = Moment(stories.dropped, "p1", "PromiseRequest")
     seeks.unless(*NOT_TO_BE_DROPPED)
-    assert seeks.when(node(hosted={})).told(ms.Standing) == ["p4"]
-    assert Moment(stories.dropped, "p1", "Withdraw", ms.PromiseAnswer).when().told(ms.Withdraw) == [
+    assert seeks.when(node(replica={})).told(ms.ReplicaStatus) == ["p4"]
+    assert Moment(stories.dropped, "p1", "PrepareDrop", ms.PromiseResponse).when().told(
+        ms.PrepareDrop
+    ) == [
         "p2",
         "p3",
     ]
-    again = Moment(stories.drop_unanswered, "p1", "Withdraw", ms.DropAsk)
-    assert again.when(database(drop=but(withdrawn={"p2"}))).told(ms.Withdraw) == ["p3"]
+    again = Moment(stories.drop_unanswered, "p1", "PrepareDrop", ms.DropRequest)
+    assert again.when(database(drop=but(withdrawn={"p2"}))).told(ms.PrepareDrop) == ["p3"]
 
 
 def test_F165_a_member_withdraws_only_for_the_newest_epoch() -> None:
-    stops = Moment(stories.dropped, "p2", "Terminate", ms.Withdraw)
+    stops = Moment(stories.dropped, "p2", "Terminate", ms.PrepareDrop)
     over = recorded(version=lambda trial, old: old._replace(epoch=trial.given.message.epoch))
     stops.unless(*NOT_TO_BE_DROPPED, OUTBID, over, both(given(sender="p4"), said(epoch=99)))
-    assert stops.when(OUTBID).told(ms.Standing) == ["p1"]
+    assert stops.when(OUTBID).told(ms.ReplicaStatus) == ["p1"]
     done = stops.when(SEEKS_EPOCH, REPLACES, database(failures=3))
-    assert (done.hosted.round, done.hosted.replacement, done.hosted.failures) == (None, None, 0)
+    assert (done.replica.round, done.replica.replacement, done.replica.failures) == (None, None, 0)
     assert (
-        fx.Terminate(done.hosted.incarnation, done.hosted.run, limits.HURRY) in done.effects.actions
+        fx.Terminate(done.replica.incarnation, done.replica.run, limits.HURRY)
+        in done.effects.actions
     )
-    assert done.due("withdrawn") == 2 * limits.PROMISE_WINDOW + limits.ACTIVATE_PATIENCE
-    assert "Withdrawn" not in done.deeds
+    assert done.due("withdrawn") == 2 * limits.PROMISE_WINDOW + limits.RANK_DELAY
+    assert "DropPrepared" not in done.deeds
 
 
 def test_F164_a_member_reports_when_its_process_has_ended() -> None:
-    reports = Moment(stories.dropped, "p2", "Withdrawn", ip.InstanceExited)
+    reports = Moment(stories.dropped, "p2", "DropPrepared", ip.ProcessExited)
     reports.unless(OUTBID, database(promise=but(holder="")))
     assert "ReleasePorts" in reports.when().deeds
 
 
 def test_F164_a_drop_is_known_when_all_have_stopped_or_most_have_for_long() -> None:
-    known = Moment(stories.dropped, "p1", "Dropped", ms.Withdrawn)
+    known = Moment(stories.dropped, "p1", "Dropped", ms.DropPrepared)
     most, few = (database(drop=but(withdrawn=some)) for some in ({"p1"}, set()))
     known.unless(*OTHER_EPOCHS, UNKNOWN, database(drop=None), most)
     assert known.when(most).due("withdrawn") == limits.LEASE
@@ -96,41 +99,41 @@ def test_F164_a_drop_is_known_when_all_have_stopped_or_most_have_for_long() -> N
     assert known.when(few, given(now=plus(1))).due("withdrawn") != limits.LEASE
     assert "Dropped" in known.when(most).take(passes("withdrawn")).deeds
     unknown = known.when(few).take(passes("withdrawn"))
-    assert (unknown.deeds, unknown.hosted.drop) == ({"PromiseAsk"}, None)
+    assert (unknown.deeds, unknown.replica.drop) == ({"PromiseRequest"}, None)
 
 
 def test_F165_clients_are_refused_when_a_second_look_at_a_drop_is_needed() -> None:
-    stopped = Moment(stories.dropped, "p2", "Withdrawn")
+    stopped = Moment(stories.dropped, "p2", "DropPrepared")
     for other in (LISTENS, database(discard=True)):
         assert not stopped.when().take(passes("withdrawn"), other).deeds
     trial = stopped.when(database(waiters=[7]))
-    assert trial.take(passes("withdrawn")).deeds == {"PromiseAsk"}
+    assert trial.take(passes("withdrawn")).deeds == {"PromiseRequest"}
     assert trial.take(passes("withdrawn")).first(fx.Answer).problem == "members-unheard"
 
 
 def test_F165_a_record_of_a_later_epoch_ends_a_drop() -> None:
-    stopped = Moment(stories.dropped, "p2", "Withdrawn")
+    stopped = Moment(stories.dropped, "p2", "DropPrepared")
     later = recorded(version=lambda _, old: old._replace(epoch=99))
-    same = recorded(version=lambda trial, old: old._replace(epoch=trial.hosted.withdrawn))
+    same = recorded(version=lambda trial, old: old._replace(epoch=trial.replica.withdrawn))
     asleep = both(later, recorded(phase="hibernating"))
-    assert stopped.when(same).hosted.state == "withdrawn"
-    assert stopped.when(later).hosted.state == "waking"
-    spared = stopped.when(asleep, database(failures=2)).hosted
+    assert stopped.when(same).replica.state == "withdrawn"
+    assert stopped.when(later).replica.state == "waking"
+    spared = stopped.when(asleep, database(failures=2)).replica
     assert (spared.state, spared.failures) == ("hibernating", 0)
     assert "WakeIntent" in stopped.when(asleep, database(waiters=[7])).deeds
 
 
 def test_F264_a_drop_begins_only_while_its_operator_waits() -> None:
-    confirms = Moment(stories.dropped, "p4", "DropAsk", ms.DropCheck)
+    confirms = Moment(stories.dropped, "p4", "DropRequest", ms.DropCheck)
     confirms.unless(node(dropping={}), node(dropping=each(deadline=ago(1 - limits.DROP_FRESH))))
-    begins = Moment(stories.dropped, "p1", "PromiseAsk", ms.DropAsk)
+    begins = Moment(stories.dropped, "p1", "PromiseRequest", ms.DropRequest)
     begins.unless(said(until=ago(0)), said(until=ago(-1 - limits.DROP_FRESH)))
     assert begins.when(said(until=ago(-5))).due("promise") == 5
 
 
 def test_R8_joined_members_are_asked_until_the_deadline_and_then_all_operators_are_told() -> None:
-    asks = Moment(stories.dropped, "p4", "DropAsk")
-    assert asks.when(member("p1", raft=0)).told(ms.DropAsk) == ["p2"]
+    asks = Moment(stories.dropped, "p4", "DropRequest")
+    assert asks.when(member("p1", raft=0)).told(ms.DropRequest) == ["p2"]
     trial = asks.when()
     assert trial.due("drop") == limits.DROP_REPEAT
     trial.take(given(request=plus(1), now=plus(limits.DROP_DEADLINE - 1)))
@@ -141,10 +144,10 @@ def test_R8_joined_members_are_asked_until_the_deadline_and_then_all_operators_a
 
 
 def test_F335_a_member_withdraws_only_while_the_drop_is_under_way() -> None:
-    stops = Moment(stories.dropped, "p2", "Terminate", ms.Withdraw)
+    stops = Moment(stories.dropped, "p2", "Terminate", ms.PrepareDrop)
     for late in (said(until=ago(0)), said(until=ago(-1 - limits.DROP_FRESH))):
         trial = stops.when(late)
-        assert trial.deeds == {"WithdrawCheck"}
-        assert trial.first(ms.WithdrawCheck).until == trial.now + limits.DROP_FRESH
-    confirms = Moment(stories.dropped, "p1", "Withdraw", ms.WithdrawCheck)
+        assert trial.deeds == {"PrepareDropCheck"}
+        assert trial.first(ms.PrepareDropCheck).until == trial.now + limits.DROP_FRESH
+    confirms = Moment(stories.dropped, "p1", "PrepareDrop", ms.PrepareDropCheck)
     confirms.unless(*OTHER_EPOCHS, UNKNOWN, database(drop=None))

@@ -10,9 +10,9 @@ from attrs import evolve
 
 from protocol import effects as fx
 from protocol import inputs as ip
-from protocol.lifecycle import forsaken
+from protocol.create import orphaned
 from protocol.wire import messages as ms
-from protocol.wire.records import acknowledged, newborn
+from protocol.wire.records import acknowledged, initial_record
 from protocol.wire.rows import Outcome
 from tests.protocol.rules import stories
 from tests.protocol.rules.circumstances import (
@@ -33,8 +33,8 @@ from tests.protocol.rules.members.steps import (
     actions,
     answers,
     at,
+    candidate,
     expires,
-    newcomer,
     news,
     promises,
     rows,
@@ -56,9 +56,9 @@ def ready() -> Trial:
     return moment("p3", "Report").when().take(expires("takeover"), silent("p1"), silent("p2"))
 
 
-def fate(trial: Trial, *changes: Change, **standing: Any) -> bool | None:
+def fate(trial: Trial, *changes: Change, **status: Any) -> bool | None:
     """Whether the birth is finished, once p1 has promised the epoch. None: nothing is decided."""
-    trial.take(*changes, promises("p1", "creating", **standing))
+    trial.take(*changes, promises("p1", "creating", **status))
     return trial.first(ms.StoreOutcome).outcome.finished if "StoreOutcome" in trial.deeds else None
 
 
@@ -101,7 +101,7 @@ def test_P12_who_can_decide_nothing_starts_again_and_does_not_put_that_off() -> 
 @pytest.mark.parametrize("phase", ["active", "hibernating"])
 def test_P12_one_promise_that_tells_of_a_success_prevents_a_drop(phase: str) -> None:
     trial = failed()
-    assert fate(trial, record=evolve(acknowledged(trial.hosted.record), phase=phase)) is None
+    assert fate(trial, record=evolve(acknowledged(trial.replica.record), phase=phase)) is None
 
 
 @pytest.mark.parametrize("finished", [False, True])
@@ -114,7 +114,7 @@ def test_P12_the_latest_stored_outcome_holds_whatever_it_is_and_whoever_has_it(
     assert fate(ready(), outcome=new) is finished
 
 
-@pytest.mark.parametrize(("member", "deed"), [(failed, "Dropped"), (ready, "RecordNews")])
+@pytest.mark.parametrize(("member", "deed"), [(failed, "Dropped"), (ready, "RecordUpdate")])
 def test_P12_an_outcome_is_told_once_most_members_have_stored_it_in_this_epoch(
     member: Callable[[], Trial], deed: str
 ) -> None:
@@ -127,10 +127,10 @@ def test_P12_an_outcome_is_told_once_most_members_have_stored_it_in_this_epoch(
             comes("p1", ms.OutcomeStored(outcome.incarnation, outcome.epoch)), *changes
         )
 
-    assert stored().deeds & {"Dropped", "RecordNews"} == {deed}
+    assert stored().deeds & {"Dropped", "RecordUpdate"} == {deed}
     assert not stored().take().deeds
     stranger = given(sender="p4")
-    for void in (*OTHER_EPOCHS, UNKNOWN, OUTBID, stranger, both(stranger, newcomer("p4"))):
+    for void in (*OTHER_EPOCHS, UNKNOWN, OUTBID, stranger, both(stranger, candidate("p4"))):
         assert not stored(void).deeds
     for other in (plus(-1), plus(1)):
         assert not stored(database(deciding=but(outcome=but(epoch=other)))).deeds
@@ -153,43 +153,46 @@ def test_F106_a_birth_is_stillborn_only_if_this_member_rules_out_a_success(
     members: int, retired: int, here: Change, expected: bool
 ) -> None:
     trial = moment("p2", "Start").when()
-    size = recorded(birth=but(members=lambda _, old: old[:members]))
+    size = recorded(creation=but(members=lambda _, old: old[:members]))
     both(size, here, node(retired={*("p1", "p3")[:retired]}))(trial)
-    assert forsaken.stillborn(trial.state, trial.hosted.record) == expected
+    assert orphaned.aborted(trial.state, trial.replica.record) == expected
 
 
 def test_P12_a_member_keeps_the_outcome_of_a_member_until_the_birth_is_over() -> None:
     def asked(*changes: Change) -> Trial:
         trial = moment("p2", "Start").when()
         return trial.take(
-            comes("p3", ms.StoreOutcome(Outcome(trial.hosted.incarnation, 3, True))), *changes
+            comes("p3", ms.StoreOutcome(Outcome(trial.replica.incarnation, 3, True))), *changes
         )
 
     for why in (OUTBID, given(sender="p4"), recorded(phase="hibernating")):
-        assert (asked(why).deeds, rows(asked(why))) == ({"Standing"}, {})
+        assert (asked(why).deeds, rows(asked(why))) == ({"ReplicaStatus"}, {})
     assert not asked(LISTENS).deeds
     trial = asked()
     assert trial.told(ms.OutcomeStored) == ["p3"]
-    assert trial.take(given(sender="p1")).first(ms.Standing).outcome.epoch == 3
-    assert (rows(trial.take(news(phase="active")))["outcome"], trial.hosted.outcome) == (None, None)
+    assert trial.take(given(sender="p1")).first(ms.ReplicaStatus).outcome.epoch == 3
+    assert (rows(trial.take(news(phase="active")))["outcome"], trial.replica.outcome) == (
+        None,
+        None,
+    )
 
 
 def test_P13_a_drop_that_is_being_stored_ends_with_the_news_of_a_success() -> None:
     trial = failed()
     fate(trial)
-    stored = comes("p1", ms.OutcomeStored(trial.hosted.incarnation, trial.hosted.promise.epoch))
+    stored = comes("p1", ms.OutcomeStored(trial.replica.incarnation, trial.replica.promise.epoch))
     assert "Dropped" not in trial.take(news(phase="active")).take(stored).deeds
 
 
-OUTBORN = comes("p5", ms.RecordNews(evolve(EXISTING, birth=evolve(OTHER, attempt=LATER))))
+OUTBORN = comes("p5", ms.RecordUpdate(evolve(EXISTING, creation=evolve(OTHER, attempt=LATER))))
 
 
 def test_P15_a_quarantine_ends_all_work_on_the_replica_once() -> None:
     trial = at(stories.rebuilt, "p1", "JoinOrder").when(OUTBORN, CLOSING, database(waiters=[7]))
     assert trial.deeds >= {"Terminate", "Forget", "Route"}
-    assert (trial.hosted.rebuilding, trial.hosted.closing, trial.due("idle")) == (None, 0, None)
-    assert OTHER.incarnation in trial.hosted.error
-    assert (answers(trial), trial.hosted.waiters) == ({}, [])
+    assert (trial.replica.rebuilding, trial.replica.closing, trial.due("idle")) == (None, 0, None)
+    assert OTHER.incarnation in trial.replica.error
+    assert (answers(trial), trial.replica.waiters) == ({}, [])
     assert not trial.take(news()).deeds
 
 
@@ -199,13 +202,13 @@ def test_P15_nobody_reads_the_sealed_copy_of_a_quarantined_database() -> None:
 
 
 def test_P15_a_quarantine_opens_no_door_of_a_database_that_is_not_ready() -> None:
-    chosen = newborn(birth_on("p1", "p4", "p5", attempt=LATER))
+    chosen = initial_record(birth_on("p1", "p4", "p5", attempt=LATER))
     trial = at(stories.rebuilt, "p1", "JoinOrder").when(knows(chosen), news(phase="quarantined"))
     assert "quarantined" in trial.deeds
-    assert not any(door.open for door in actions(trial, fx.Door))
+    assert not any(gate.open for gate in actions(trial, fx.Gate))
 
 
 def test_P15_a_quarantined_replica_is_not_started_for_doubt_of_its_sleep() -> None:
-    trial = at(stories.falls_asleep, "p2", on=ip.InstanceExited).when()
+    trial = at(stories.falls_asleep, "p2", on=ip.ProcessExited).when()
     assert trial.due("doubt")
     assert trial.take(OUTBORN).due("doubt") is None

@@ -8,7 +8,7 @@ from protocol import effects as fx
 from protocol import inputs as ip
 from protocol import limits
 from protocol.wire import messages as ms
-from protocol.wire.records import Attempt, Member, acknowledged, newborn, quarantined
+from protocol.wire.records import Attempt, Member, acknowledged, initial_record, quarantined
 from protocol.wire.rows import NamePromise
 from tests.protocol.rules import stories
 from tests.protocol.rules.circumstances import FULL, LISTENS, OUTBID, comes, exits
@@ -42,7 +42,7 @@ def offered(*changes: Change) -> Trial:
 
 
 def confirmed(attempt: Attempt) -> Change:
-    return lambda trial: comes("p5", ms.CreateConfirm(trial.hosted.record, attempt))(trial)
+    return lambda trial: comes("p5", ms.CreateConfirm(trial.replica.record, attempt))(trial)
 
 
 def test_P10_the_coordinator_gets_the_answer_whoever_has_asked() -> None:
@@ -54,21 +54,21 @@ def test_P10_the_coordinator_gets_the_answer_whoever_has_asked() -> None:
         (promised(RIVAL), "superseded"),
     ):
         trial = reserving(why, given(sender="p3"))
-        answer = trial.first(ms.CreateAnswer)
-        assert (trial.told(ms.CreateAnswer), answer.stance) == (["p1"], stance)
+        answer = trial.first(ms.CreateResponse)
+        assert (trial.told(ms.CreateResponse), answer.stance) == (["p1"], stance)
         assert ("name" in rows(trial)) == (stance == "denied")
         assert bool(answer.record) == (stance == "known")
-    assert offered(given(sender="p3")).told(ms.CreateAnswer) == ["p1"]
-    assert reserving(promised(LATER)).first(ms.CreateAnswer).higher == LATER.n
-    assert reserving(FULL).first(ms.CreateAnswer).shortage == "max-databases"
+    assert offered(given(sender="p3")).told(ms.CreateResponse) == ["p1"]
+    assert reserving(promised(LATER)).first(ms.CreateResponse).higher == LATER.n
+    assert reserving(FULL).first(ms.CreateResponse).shortage == "max-databases"
 
 
 def test_P62_P11_an_answer_names_the_life_of_its_store_and_the_nodes_that_it_counts() -> None:
-    stored = moment("p2", "BirthAnswer").when(node(life=3)).first(ms.BirthAnswer)
-    for answer in (offered(node(life=3)).first(ms.CreateAnswer), stored):
+    stored = moment("p2", "CreationStored").when(node(life=3)).first(ms.CreationStored)
+    for answer in (offered(node(life=3)).first(ms.CreateResponse), stored):
         assert answer.life == 3
         assert {one.peer for one in answer.known} >= {"p1", "p3", "p4", "p5"}
-    assert not reserving(LISTENS, node(whole=False)).first(ms.CreateAnswer).known
+    assert not reserving(LISTENS, node(whole=False)).first(ms.CreateResponse).known
 
 
 def test_P11_a_stored_birth_outlives_higher_promises_and_is_in_every_denial() -> None:
@@ -77,16 +77,18 @@ def test_P11_a_stored_birth_outlives_higher_promises_and_is_in_every_denial() ->
     assert rows(reserving(held))["name"] == NamePromise(NAME, RIVAL, OTHER, stored)
     repeated = offered().take(promised(FIRST, OTHER, stored), requests("p1"))
     for trial in (offered(held), offered(held, STILLBORN), reserving(held, FULL), repeated):
-        answer = trial.first(ms.CreateAnswer)
-        assert (answer.birth, answer.stored) == (OTHER, stored)
-    assert offered(STILLBORN).first(ms.CreateAnswer).birth == FORSAKEN
+        answer = trial.first(ms.CreateResponse)
+        assert (answer.creation, answer.stored) == (OTHER, stored)
+    assert offered(STILLBORN).first(ms.CreateResponse).creation == FORSAKEN
 
 
 def test_F6_an_offer_says_how_much_room_is_left_beside_other_offers() -> None:
     another = has_heard(ms.CreateRequest(FIRST, "myapp", "other", 3))
     assert offered(another).state.load() == 2
-    assert offered(another).first(ms.CreateAnswer).room == 99
-    assert offered().take(requests("p1")).first(ms.CreateAnswer).offer == Member("p2", "hp2", 7001)
+    assert offered(another).first(ms.CreateResponse).room == 99
+    assert offered().take(requests("p1")).first(ms.CreateResponse).offer == Member(
+        "p2", "hp2", 7001
+    )
 
 
 def test_F2_a_lease_ends_by_its_deadline_by_a_rival_or_for_lack_of_ports() -> None:
@@ -94,23 +96,23 @@ def test_F2_a_lease_ends_by_its_deadline_by_a_rival_or_for_lack_of_ports() -> No
     assert "ReleasePorts" in offered().take(requests("p4", RIVAL)).deeds
     ticket = reserving().first(fx.ReservePorts).ticket
     refused = reserving().take(happens(ip.PortsRefused, ticket=ticket, detail="none"))
-    assert refused.first(ms.CreateAnswer).shortage == "no-ports"
+    assert refused.first(ms.CreateResponse).shortage == "no-ports"
     for trial in (offered().take(expires("lease")), refused):
         assert (trial.first(fx.ReleasePorts), trial.state.load()) == (fx.ReleasePorts(ticket), 0)
 
 
 def test_P11_one_attempt_stores_one_birth_durably() -> None:
     def asked(why: Change) -> Trial:
-        return reserving(why, comes("p1", ms.StoreBirth(OTHER, FIRST)))
+        return reserving(why, comes("p1", ms.StoreCreation(OTHER, FIRST)))
 
     for why in (promised(EARLIER), promised(FIRST, FORSAKEN, EARLIER), STILLBORN):
         assert rows(asked(why))["name"] == NamePromise(NAME, FIRST, OTHER, FIRST)
-    again = asked(promised(FIRST, OTHER, FIRST)).first(ms.BirthAnswer)
+    again = asked(promised(FIRST, OTHER, FIRST)).first(ms.CreationStored)
     assert (again.stored, again.attempt) == (True, FIRST)
     for why in (promised(RIVAL), promised(FIRST, FORSAKEN, FIRST), OTHER_DROPPED):
         trial = asked(why)
-        assert (trial.first(ms.BirthAnswer).stored, rows(trial)) == (False, {})
-    assert asked(knows(newborn(FORSAKEN))).deeds == {"RecordNews"}
+        assert (trial.first(ms.CreationStored).stored, rows(trial)) == (False, {})
+    assert asked(knows(initial_record(FORSAKEN))).deeds == {"RecordUpdate"}
 
 
 def test_P12_only_the_founder_founds_whoever_has_confirmed_the_birth() -> None:
@@ -122,12 +124,12 @@ def test_P12_only_the_founder_founds_whoever_has_confirmed_the_birth() -> None:
     assert (row["instance"].http, row["instance"].raft) == (start.http, start.raft) == (5001, 7001)
     assert (trial.due("takeover"), trial.due("lease")) == (limits.TAKEOVER, None)
     assert trial.state.load() == 1
-    assert trial.hosted.ticket == reserving().first(fx.ReservePorts).ticket
+    assert trial.replica.ticket == reserving().first(fx.ReservePorts).ticket
 
 
 def test_P54_a_confirm_starts_nothing_of_a_birth_that_is_over_or_on_an_absent_member() -> None:
     starts = moment("p2", "Start")
-    record = starts.when().hosted.record
+    record = starts.when().replica.record
     absent = (record.members[0], Member("p2", "", 0), record.members[2])
     for why in (
         knows(evolve(acknowledged(record), phase="hibernating")),
@@ -150,15 +152,15 @@ def test_P11_a_failure_is_reported_to_the_highest_coordinator_and_fits_a_message
     for trial in (starts.when(said(attempt=RIVAL)), starts.when().take(confirmed(RIVAL))):
         trial.take(confirmed(FIRST)).take(exits(), given(detail="x" * limits.MESSAGE_BYTES))
         assert trial.told(ms.Report) == ["p4"]
-        assert "crashed" in trial.hosted.error
+        assert "crashed" in trial.replica.error
         assert len(trial.first(ms.Report).detail) == limits.DETAIL
 
 
 def test_F8_members_that_have_failed_look_after_the_birth_in_their_order() -> None:
-    assert "PromiseAsk" in moment("p1", "Start").when().take(exits()).deeds
+    assert "PromiseRequest" in moment("p1", "Start").when().take(exits()).deeds
     third = moment("p3", "Start").when().take(exits())
-    assert (third.deeds, third.due("takeover")) == ({"Report"}, 2 * limits.ACTIVATE_PATIENCE)
-    pause = limits.COORDINATOR_PATIENCE + 2 * limits.ACTIVATE_PATIENCE
+    assert (third.deeds, third.due("takeover")) == ({"Report"}, 2 * limits.RANK_DELAY)
+    pause = limits.COORDINATOR_TIMEOUT + 2 * limits.RANK_DELAY
     assert third.take(expires("takeover"), database(late_answers=1)).due("takeover") == 2 * pause
     assert moment("p3", "Report").when().take(exits()).due("backoff")
 
@@ -175,9 +177,12 @@ def test_F49_a_full_node_offers_the_room_of_a_database_that_can_sleep() -> None:
         idle = at(stories.falls_asleep, "p2", "database idle").when()
         return idle.take(node(config=but(max_databases=1)), knows(elsewhere), comes("p1", message))
 
-    elsewhere = evolve(EXISTING, birth=evolve(OTHER, name="elsewhere"))
+    elsewhere = evolve(EXISTING, creation=evolve(OTHER, name="elsewhere"))
     assert asked(ms.ReplacementNeeded(OTHER.incarnation)).first(ms.ReplacementOffer).room == 1
     assert (
-        asked(ms.CreateRequest(FIRST, "myapp", "new", 3)).take(reserved).first(ms.CreateAnswer).room
+        asked(ms.CreateRequest(FIRST, "myapp", "new", 3))
+        .take(reserved)
+        .first(ms.CreateResponse)
+        .room
         == 1
     )

@@ -51,19 +51,19 @@ def test_P54_a_node_adopts_a_database_that_names_it_and_is_awake() -> None:
     later = adopts.when(asleep)
     assert [one.until - later.now for one in later.state.uncopied.values()] == [PATIENCE]
     assert not adopts.when().state.uncopied
-    assert adopts.when().hosted.lost == "missing"
+    assert adopts.when().replica.lost == "missing"
 
 
 def test_P54_a_member_asks_less_and_less_often() -> None:
-    trial = Moment(stories.rebuilt, "p3", "RebuildAsk").when(database(asks=7))
+    trial = Moment(stories.rebuilt, "p3", "JoinRequest").when(database(asks=7))
     for pause in (0.5, 1, 2, 4, 8, 10, 10):
-        assert trial.told(ms.RebuildAsk) == ["p1", "p2"]
+        assert trial.told(ms.JoinRequest) == ["p1", "p2"]
         assert trial.due("rebuild") == pause * SECOND
         trial.take(passes("rebuild"))
 
 
 def test_P38_a_member_pauses_after_its_second_copy_was_set_aside() -> None:
-    asks = Moment(stories.rebuilt, "p3", "RebuildAsk")
+    asks = Moment(stories.rebuilt, "p3", "JoinRequest")
     asks.unless(
         database(copies_set_aside=2, set_aside_at=ago(limits.SET_ASIDE_PAUSE - 1)),
         given(asked=plus(1)),
@@ -76,20 +76,20 @@ def test_P38_a_member_pauses_after_its_second_copy_was_set_aside() -> None:
 
 
 def test_F119_a_damaged_copy_is_tried_again_after_three_requests() -> None:
-    trial = Moment(stories.rebuilt, "p3", "RebuildAsk").when(database(lost="damaged"))
+    trial = Moment(stories.rebuilt, "p3", "JoinRequest").when(database(lost="damaged"))
     assert ["Start" in trial.take(passes("rebuild")).deeds for _ in range(3)] == [
         False,
         False,
         True,
     ]
-    assert not trial.hosted.lost
-    assert "RebuildAsk" not in trial.deeds
+    assert not trial.replica.lost
+    assert "JoinRequest" not in trial.deeds
 
 
 def test_F119_a_copy_is_of_no_use_once_five_starts_have_crashed() -> None:
-    starts = Moment(stories.woken, "p2", on=ip.InstanceReady)
+    starts = Moment(stories.woken, "p2", on=ip.ProcessReady)
     fifth = both(exits(), database(failures=limits.DAMAGED - 1))
-    after = starts.when(fifth).hosted
+    after = starts.when(fifth).replica
     assert (after.lost, after.failures) == ("damaged", 1)
     for other in (
         database(failures=plus(-1)),
@@ -97,18 +97,18 @@ def test_F119_a_copy_is_of_no_use_once_five_starts_have_crashed() -> None:
         database(process="ready"),
         without("p3"),
     ):
-        assert not starts.when(fifth, other).hosted.lost
+        assert not starts.when(fifth, other).replica.lost
 
 
 def test_P54_others_serve_for_a_member_whose_disk_is_full() -> None:
-    starts = Moment(stories.woken, "p2", on=ip.InstanceReady)
-    assert starts.when(exits("disk"), without("p3")).hosted.lost == "no room"
-    assert not starts.when(exits("disk"), without("p3"), without("p1")).hosted.lost
-    assert not starts.when(exits("disk"), recorded(phase="creating")).hosted.lost
+    starts = Moment(stories.woken, "p2", on=ip.ProcessReady)
+    assert starts.when(exits("disk"), without("p3")).replica.lost == "no room"
+    assert not starts.when(exits("disk"), without("p3"), without("p1")).replica.lost
+    assert not starts.when(exits("disk"), recorded(phase="creating")).replica.lost
 
 
 def test_P52_only_a_steady_member_that_does_nothing_else_takes_one_in() -> None:
-    looks = Moment(stories.rebuilt, "p1", "Probe", ms.RebuildAsk)
+    looks = Moment(stories.rebuilt, "p1", "Probe", ms.JoinRequest)
     looks.unless(
         *UNSTEADY,
         LISTENS,
@@ -124,22 +124,22 @@ def test_P52_only_a_steady_member_that_does_nothing_else_takes_one_in() -> None:
 
 
 def test_R44_who_has_tried_for_too_long_is_taken_in_only_if_nobody_else_has_room() -> None:
-    looks = Moment(stories.rebuilt, "p1", "Probe", ms.RebuildAsk)
+    looks = Moment(stories.rebuilt, "p1", "Probe", ms.JoinRequest)
     no_room = database(repair=but(offers=but(until=ago(-SECOND))))
     looks.unless(voteless("p3", HOUR))
     looks.even_if(both(voteless("p3", HOUR), no_room))
 
 
 def test_P51_only_the_leader_seeks_an_epoch_for_it() -> None:
-    seeks = Moment(stories.rebuilt, "p1", "PromiseAsk", ip.Probed)
+    seeks = Moment(stories.rebuilt, "p1", "PromiseRequest", ip.Probed)
     seeks.unless(
         *UNSTEADY,
         database(rebuilding=None),
         given(token=plus(1)),
-        database(rebuilding=but(record=lambda trial, _: trial.hosted.record)),
+        database(rebuilding=but(record=lambda trial, _: trial.replica.record)),
     )
     for hindrance in (given(ok=False), given(leader=False), SEEKS_EPOCH, CLOSING):
-        assert seeks.when(hindrance).hosted.rebuilding is None
+        assert seeks.when(hindrance).replica.rebuilding is None
 
 
 def test_P51_the_former_voter_is_removed_with_those_that_no_record_names() -> None:
@@ -151,11 +151,11 @@ def test_P51_the_former_voter_is_removed_with_those_that_no_record_names() -> No
         database(rebuilding=None),
         without("p3"),
         silent("p2"),
-        said(standing=but(ready=False)),
+        said(status=but(ready=False)),
         said(granted=False),
     )
     for hindrance in (CLOSING, silent("p2")):
-        assert removes.when(hindrance).hosted.rebuilding is None
+        assert removes.when(hindrance).replica.rebuilding is None
     order = removes.when(database(voters=lambda _, old: (*old, "p9.late"))).first(fx.RemoveVoters)
     assert [one[:2] for one in order.node_ids] == ["p3", "p9"]
 
@@ -167,7 +167,7 @@ def test_P53_the_new_list_is_stored_once_and_only_after_the_removal() -> None:
     for failure in (given(ok=False), OUTBID):
         failed = stores.when(failure)
         assert failed.deeds == {"member not taken in"}
-        assert failed.hosted.rebuilding is None
+        assert failed.replica.rebuilding is None
 
 
 def test_P6_the_order_to_join_needs_a_majority_of_the_others() -> None:
@@ -183,7 +183,7 @@ def test_P6_the_order_to_join_needs_a_majority_of_the_others() -> None:
         database(rebuilding=but(stored=set())),
     )
     done = orders.when()
-    assert done.deeds >= {"RecordNews", "member taken in anew"}
+    assert done.deeds >= {"RecordUpdate", "member taken in anew"}
     assert done.due("rebuild") == limits.JOIN_LEASE
     assert (
         done.first(ms.JoinOrder).index
@@ -195,25 +195,26 @@ def test_P6_the_order_to_join_needs_a_majority_of_the_others() -> None:
 def test_P52_while_an_order_holds_only_its_member_is_answered() -> None:
     orders = Moment(stories.rebuilt, "p1", "JoinOrder")
     again = given(
-        sender="p3", message=Moment(stories.rebuilt, "p3", "RebuildAsk").when().first(ms.RebuildAsk)
+        sender="p3",
+        message=Moment(stories.rebuilt, "p3", "JoinRequest").when().first(ms.JoinRequest),
     )
     assert orders.when().take(again).deeds == {"JoinOrder"}
     stamp = orders.when().first(ms.JoinOrder).record.member("p3").join
     for asking in ("", "~"):
         assert orders.when().take(again, said(asking=asking, stamp=stamp)).deeds == {"Probe"}
         earlier = said(asking=asking, stamp=stamp - 1)
-        assert orders.when().take(again, earlier).deeds == {"Standing"}, "F337"
+        assert orders.when().take(again, earlier).deeds == {"ReplicaStatus"}, "F337"
     other = both(given(sender="p2"), said(asking="other", offer=but(peer="p2")))
     assert not orders.when().take(again, other).deeds
 
 
 def test_P52_the_next_member_need_not_wait_once_this_one_has_its_copy() -> None:
     orders = Moment(stories.rebuilt, "p1", "JoinOrder")
-    standing = Moment(stories.rebuilt, "p3", "copy complete").when().first(ms.Standing)
-    news = given(sender="p3", message=standing)
-    assert orders.when().take(news).hosted.rebuilding is None
+    status = Moment(stories.rebuilt, "p3", "copy complete").when().first(ms.ReplicaStatus)
+    news = given(sender="p3", message=status)
+    assert orders.when().take(news).replica.rebuilding is None
     for other in (given(sender="p2"), said(promised=1), database(rebuilding=but(order=None))):
-        assert orders.when().take(news, other).hosted.rebuilding is not None
+        assert orders.when().take(news, other).replica.rebuilding is not None
 
 
 def test_P53_a_member_obeys_only_the_order_that_it_waits_for() -> None:
@@ -229,21 +230,21 @@ def test_P53_a_member_obeys_only_the_order_that_it_waits_for() -> None:
     done = joins.when(database(moved_from=7999, copied=True, promise=but(epoch=1)))
     assert done.first(fx.Start).mode == "join"
     assert (done.due("rebuild"), done.due("wake")) == (None, limits.COPY_WINDOW)
-    assert (done.hosted.moved_from, done.hosted.copied) == (0, False)
-    assert done.hosted.promise.epoch == done.hosted.record.version.epoch
+    assert (done.replica.moved_from, done.replica.copied) == (0, False)
+    assert done.replica.promise.epoch == done.replica.record.version.epoch
 
 
 def test_P54_a_copy_is_complete_with_the_last_entry_that_the_leader_had() -> None:
     complete = Moment(stories.rebuilt, "p3", "copy complete")
-    assert complete.when().told(ms.Standing) == ["p1", "p2"]
+    assert complete.when().told(ms.ReplicaStatus) == ["p1", "p2"]
     for ok, applied, serves in ((True, 50, True), (True, 49, False), (False, 50, False)):
         trial = complete.when(database(awaited=50)).take(passes("reprobe"))
         probe = trial.first(fx.Probe)
         trial.take(
             instead(ip.Probed, run=probe.run, token=probe.token, ok=ok, applied=applied, counter=7)
         )
-        assert trial.hosted.open == serves
-        assert (trial.hosted.counter == 7) == serves
+        assert trial.replica.open == serves
+        assert (trial.replica.counter == 7) == serves
 
 
 def test_F185_a_second_member_gets_its_vote_after_its_copy() -> None:
@@ -257,6 +258,6 @@ def test_F185_a_second_member_gets_its_vote_after_its_copy() -> None:
 
 def test_R44_a_newcomer_is_sent_away_if_the_member_is_back() -> None:
     back = Moment(stories.replaced, "p1", "RemoveVoters").when(heard("p3"))
-    assert back.first(ms.RecordNews).record.peers == ("p1", "p2", "p3")
+    assert back.first(ms.RecordUpdate).record.peers == ("p1", "p2", "p3")
     assert "RemoveVoters" not in back.deeds
-    assert back.hosted.rebuilding is None
+    assert back.replica.rebuilding is None

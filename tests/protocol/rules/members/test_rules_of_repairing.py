@@ -9,7 +9,7 @@ import pytest
 from protocol import effects as fx
 from protocol import inputs as ip
 from protocol import limits
-from protocol.rounds import ReplacementRound, Vain
+from protocol.state.rounds import Backoff, ReplacementRound
 from protocol.wire import messages as ms
 from protocol.wire.records import Member
 from tests.protocol.rules import stories
@@ -26,7 +26,15 @@ from tests.protocol.rules.circumstances import (
     wanted,
 )
 from tests.protocol.rules.members.births import FIRST, has_heard
-from tests.protocol.rules.members.steps import AS_IT_IS, LOOKS, actions, at, happens, newcomer, twin
+from tests.protocol.rules.members.steps import (
+    AS_IT_IS,
+    LOOKS,
+    actions,
+    at,
+    candidate,
+    happens,
+    twin,
+)
 from tests.protocol.rules.moments import Change, Trial, both, but, database, each, node, peer, said
 
 AWAKE = {"state": "active", "process": "ready", "leader": True}
@@ -49,9 +57,9 @@ def woken(trial: Trial) -> list[str]:
         (one,) = now
         names.append(one.database)
         assert trial.due("sleeper") == limits.REPAIR_PACE
-        for hosted in trial.state.hosted.values():
-            if hosted.process == "reserving":
-                hosted.process = "starting"  # it has had its share of the processor
+        for replica in trial.state.replicas.values():
+            if replica.process == "reserving":
+                replica.process = "starting"  # it has had its share of the processor
         trial.take(passes("sleeper"))
     return names
 
@@ -60,7 +68,7 @@ def test_R44_databases_with_the_fewest_members_left_go_first() -> None:
     assert woken(looked(2, another("p1"))) == ["myapp_twin1", "myapp_users"]
     for starts in (0, 1):
         trial = looked(starts, another(**AWAKE), another("p1", **AWAKE))
-        assert [one.incarnation for one in actions(trial, fx.Probe)] == [*trial.state.hosted][2:]
+        assert [one.incarnation for one in actions(trial, fx.Probe)] == [*trial.state.replicas][2:]
 
 
 def test_R44_sleeping_databases_get_only_the_starts_that_other_repairs_leave() -> None:
@@ -95,7 +103,7 @@ def test_F286_a_database_that_has_its_members_again_keeps_no_other_one_waiting()
 
 def test_P40_a_wake_for_a_repair_names_the_epoch_of_the_sleep() -> None:
     trial = looked(1, OUTBID)
-    assert trial.first(ms.WakeIntent).epoch == trial.hosted.record.version.epoch
+    assert trial.first(ms.WakeIntent).epoch == trial.replica.record.version.epoch
 
 
 def test_F68_news_of_a_sleep_does_not_put_off_the_wake_for_a_missing_copy() -> None:
@@ -103,15 +111,15 @@ def test_F68_news_of_a_sleep_does_not_put_off_the_wake_for_a_missing_copy() -> N
     trial = at(stories.replaced, "p4", "new member").when(asleep, node(config=but(replace_after=0)))
     assert not trial.take(LOOKS).deeds
     (record,) = trial.state.records.values()
-    trial.take(comes("p1", ms.RecordNews(record)), node(uncopied=each(until=0)))
-    dropped = node(uncopied=lambda _, old: {"0-1-00": Vain(), **old})
+    trial.take(comes("p1", ms.RecordUpdate(record)), node(uncopied=each(until=0)))
+    dropped = node(uncopied=lambda _, old: {"0-1-00": Backoff(), **old})
     assert trial.take(LOOKS, dropped).first(ms.WakeIntent).epoch == 50
 
 
 def test_F190_all_members_are_asked_to_sleep_once_no_stray_voter_is_left() -> None:
-    asks = at(stories.replaced_asleep, "p1", "SleepWish")
-    assert asks.when(database(state="idle")).told(ms.SleepWish) == ["p2", "p4"]
-    assert asks.when().first(ms.SleepWish).idle == limits.LEAST_AWAKE
+    asks = at(stories.replaced_asleep, "p1", "SleepRequest")
+    assert asks.when(database(state="idle")).told(ms.SleepRequest) == ["p2", "p4"]
+    assert asks.when().first(ms.SleepRequest).idle == limits.LEAST_AWAKE
     asks.even_if(node(repairs=lambda _, old: {"0-1-00", *old}))
     asks.unless(database(voters=lambda _, old: (*old, "p9.late")))
     assert asks.when(database(state="waking", process="none")).state.repairs
@@ -119,15 +127,15 @@ def test_F190_all_members_are_asked_to_sleep_once_no_stray_voter_is_left() -> No
 
 def test_P54_a_newcomer_is_named_once_with_its_host_and_a_stamp_of_its_own() -> None:
     names = at(stories.replaced, "p1", "newcomer named")
-    record = names.when().hosted.record
+    record = names.when().replica.record
     assert record.member("p4") == Member("p4", "hp4", 0, record.version.epoch)
-    names.unless(both(newcomer("p4"), wanted(5)))
+    names.unless(both(candidate("p4"), wanted(5)))
 
 
 def test_P53_a_member_that_is_taken_back_gets_a_new_copy_whatever_its_stamp() -> None:
-    seeks = at(stories.replaced, "p1", "PromiseAsk", ms.ReplacementOffer)
+    seeks = at(stories.replaced, "p1", "PromiseRequest", ms.ReplacementOffer)
     trial = seeks.when(said(room=0), heard("p3"), member("p3", join=4), voteless("p3", HOUR))
-    assert trial.hosted.rebuilding.offer.join == 0
+    assert trial.replica.rebuilding.offer.join == 0
 
 
 def test_R44_a_node_offers_only_the_room_that_is_left_and_none_beside_its_old_copy() -> None:
@@ -135,7 +143,7 @@ def test_R44_a_node_offers_only_the_room_that_is_left_and_none_beside_its_old_co
     busy = has_heard(ms.CreateRequest(FIRST, "myapp", "other", 3))
     assert offers.when(busy).first(ms.ReplacementOffer).room == 99
     trial = at(stories.shrunk, "p5", "replaced here").when()
-    assert not trial.take(comes("p1", ms.ReplacementNeeded(trial.hosted.incarnation))).deeds
+    assert not trial.take(comes("p1", ms.ReplacementNeeded(trial.replica.incarnation))).deeds
 
 
 def test_R44_the_databases_of_a_lost_machine_spread_over_nodes_with_equal_room() -> None:
@@ -143,20 +151,20 @@ def test_R44_the_databases_of_a_lost_machine_spread_over_nodes_with_equal_room()
         trial = looked(9, *[another("p1", **AWAKE)] * number)
         probe = actions(trial, fx.Probe)[-1]
         twin(trial, "p1", "p4")  # p2 has one replica too
-        hosted = trial.state.hosted[probe.incarnation]
+        replica = trial.state.replicas[probe.incarnation]
         about = {"incarnation": probe.incarnation, "run": probe.run, "token": probe.token}
         trial.take(
-            happens(ip.Probed, **about, ok=True, counter=9, leader=True, voters=hosted.voters)
+            happens(ip.Probed, **about, ok=True, counter=9, leader=True, voters=replica.voters)
         )
         for sender in ("p2", "p4"):
             trial.take(comes(sender, ms.ReplacementOffer(probe.incarnation, "h", 5)))
-        return hosted.record.peers[-1]
+        return replica.record.peers[-1]
 
     assert {chosen(number) for number in range(1, 7)} == {"p2", "p4"}
 
 
 def test_F68_a_wake_is_not_for_a_newcomer_that_cannot_join() -> None:
-    assert not woken(looked(1, newcomer("p4"), peer("p4", draining=True)))
+    assert not woken(looked(1, candidate("p4"), peer("p4", decommissioning=True)))
 
 
 def test_R9_a_sleeping_database_is_woken_to_let_a_lost_member_go() -> None:
@@ -169,6 +177,6 @@ def test_R9_a_sleeping_database_is_woken_for_more_replicas() -> None:
 
 @pytest.mark.parametrize(("lost", "away"), [("", silent("p2")), ("missing", AS_IT_IS)])
 def test_F68_a_newcomer_makes_no_quorum_for_a_wake(lost: str, away: Change) -> None:
-    both_short = both(newcomer("p4"), heard("p5"), away, another(lost=lost), another(lost=lost))
+    both_short = both(candidate("p4"), heard("p5"), away, another(lost=lost), another(lost=lost))
     assert "myapp_twin2" not in woken(looked(4, both_short))
     assert "myapp_twin2" in woken(looked(4, both_short, heard("p3")))

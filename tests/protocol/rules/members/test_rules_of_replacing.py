@@ -7,7 +7,7 @@ import pytest
 from protocol import inputs as ip
 from protocol import limits
 from protocol.limits import SECOND
-from protocol.rounds import Vain
+from protocol.state.rounds import Backoff
 from protocol.wire import messages as ms
 from tests.protocol.lives import until
 from tests.protocol.replaced import PATIENCE
@@ -96,8 +96,8 @@ def test_R44_a_member_without_a_vote_has_its_time(absent: set[str], patience: in
     needed.even_if(both(no_vote, voteless("p3", patience)))
     needed.unless(no_vote, both(no_vote, voteless("p3", patience - 1)))
     noticed = needed.when(no_vote)
-    assert noticed.hosted.repair.partial_since == noticed.now
-    assert not needed.when(there, voteless("p3", patience)).hosted.repair.partial_since
+    assert noticed.replica.repair.partial_since == noticed.now
+    assert not needed.when(there, voteless("p3", patience)).replica.repair.partial_since
 
 
 @pytest.mark.parametrize("purpose", ["idle", "rebuild", "replace"])
@@ -106,9 +106,9 @@ def test_F40_every_sample_notices_queries_that_no_door_saw(purpose: str) -> None
     taken = database(probe=lambda _, old: (old[0], purpose))
     sample.even_if(taken)
     used = sample.when(taken, given(counter=9))
-    assert used.hosted.last_used == used.now
+    assert used.replica.last_used == used.now
     for other in (CLOSING, database(state="waking")):
-        assert sample.when(taken, given(counter=9), other).hosted.counter == 0
+        assert sample.when(taken, given(counter=9), other).replica.counter == 0
 
 
 def test_R44_a_node_offers_the_room_that_it_has() -> None:
@@ -120,23 +120,24 @@ def test_R44_a_node_offers_the_room_that_it_has() -> None:
 
 
 def test_R44_the_leader_waits_for_all_that_could_offer() -> None:
-    seeks = Moment(stories.replaced, "p1", "PromiseAsk", ms.ReplacementOffer)
+    seeks = Moment(stories.replaced, "p1", "PromiseRequest", ms.ReplacementOffer)
     seeks.unless(UNKNOWN, heard("p5"), database(replacement=None), given(sender="p2"))
     seeks.even_if(
-        both(heard("p5"), peer("p5", draining=True)), both(heard("p5"), peer("p5", listening=True))
+        both(heard("p5"), peer("p5", decommissioning=True)),
+        both(heard("p5"), peer("p5", syncing=True)),
     )
     assert seeks.when().take().due("replace") == limits.REBUILD_WINDOW
-    assert seeks.when().take(passes("replace")).hosted.replacement is None
+    assert seeks.when().take(passes("replace")).replica.replacement is None
     back = seeks.when(heard("p3"))
-    assert (back.deeds, back.hosted.replacement) == (set(), None)
+    assert (back.deeds, back.replica.replacement) == (set(), None)
 
 
 def test_F68_F171_without_room_the_leader_pauses_until_another_node_is_there() -> None:
-    seeks = Moment(stories.replaced, "p1", "PromiseAsk", ms.ReplacementOffer)
+    seeks = Moment(stories.replaced, "p1", "PromiseRequest", ms.ReplacementOffer)
     for why, pause in ((said(room=0), limits.ROOMLESS), (passes("replace"), limits.REPAIR_REPEAT)):
         none = seeks.when(why)
         assert none.deeds == {"no replacement"}
-        assert none.hosted.repair.offers.until == none.now + pause
+        assert none.replica.repair.offers.until == none.now + pause
         assert not none.take(LOOKS).deeds
         assert none.take(LOOKS, heard("p5")).deeds == {"Probe"}
         other = database(repair=but(offers=but(heard=("p5",))))
@@ -144,46 +145,46 @@ def test_F68_F171_without_room_the_leader_pauses_until_another_node_is_there() -
 
 
 def test_P53_without_room_a_member_that_lost_its_vote_is_taken_back() -> None:
-    seeks = Moment(stories.replaced, "p1", "PromiseAsk", ms.ReplacementOffer)
+    seeks = Moment(stories.replaced, "p1", "PromiseRequest", ms.ReplacementOffer)
     back = both(said(room=0), heard("p3"), voteless("p3", HOUR))
-    work = seeks.when(back).hosted.rebuilding
+    work = seeks.when(back).replica.rebuilding
     assert work is not None
     assert (work.offer.peer, work.offer.join) == ("p3", 0)
     for other in (silent("p3"), database(absent={"p3"})):
-        assert seeks.when(back, other).hosted.rebuilding is None
+        assert seeks.when(back, other).replica.rebuilding is None
 
 
 def test_F354_a_member_that_comes_back_ends_the_pause_once() -> None:
-    seeks = Moment(stories.replaced, "p1", "PromiseAsk", ms.ReplacementOffer)
+    seeks = Moment(stories.replaced, "p1", "PromiseRequest", ms.ReplacementOffer)
     back = both(heard("p3"), voteless("p3", HOUR))
     assert seeks.when(said(room=0)).take(LOOKS, back).deeds == {"Probe"}
     assert not seeks.when(said(room=0), back).take(LOOKS, database(rebuilding=None)).deeds
 
 
 def test_R44_the_node_with_the_most_room_is_named() -> None:
-    names = Moment(stories.replaced, "p1", "RecordNews", ms.PromiseAnswer)
+    names = Moment(stories.replaced, "p1", "RecordUpdate", ms.PromiseResponse)
     names.unless(*UNSTEADY, OUTBID, heard("p3"), database(replacement=None))
     for room, chosen in ((99, "p4"), (101, "p5")):
         more = {"p5": ms.ReplacementOffer("", "hp5", room)}
         done = names.when(database(replacement=but(offers=lambda _, old, more=more: old | more)))
-        assert done.hosted.record.peers[3:] == (chosen,)
+        assert done.replica.record.peers[3:] == (chosen,)
         assert [dict(one.fields) for one in done.effects.decisions] == [{"peer": chosen}]
-        assert done.hosted.replacement is None
+        assert done.replica.replacement is None
 
 
 def test_R44_a_newcomer_has_its_time_to_ask() -> None:
     names = Moment(stories.replaced, "p1", "newcomer named")
     long_ago = database(repair=but(asked_at=lambda trial, _: {"p4": trial.now - HOUR}))
     assert not names.when(long_ago).take(LOOKS).due("repairs")
-    for failure in (long_ago, peer("p4", draining=True)):
-        assert names.when().take(LOOKS, failure).hosted.probe[1] == "replace"
-    assert names.when().take(LOOKS).hosted.probe[1] == "idle"
+    for failure in (long_ago, peer("p4", decommissioning=True)):
+        assert names.when().take(LOOKS, failure).replica.probe[1] == "replace"
+    assert names.when().take(LOOKS).replica.probe[1] == "idle"
 
 
 def test_P52_only_a_leader_at_rest_removes_a_stray_voter() -> None:
     sample = Moment(stories.falls_asleep, "p1", on=ip.Probed)
     stray = given(voters=lambda _, old: (*old, "p9.late"))
-    assert "PromiseAsk" in sample.when(stray).deeds
+    assert "PromiseRequest" in sample.when(stray).deeds
     for other in (*UNSTEADY, REPLACES, TAKES_IN, SEEKS_EPOCH, given(leader=False)):
         assert sample.when(stray, other).due("replace") is None
 
@@ -195,8 +196,8 @@ def test_F68_a_database_is_woken_for_a_repair_only_if_that_can_help() -> None:
         FULL,
         heard("p3"),
         both(heard("p5"), silent("p2")),
-        peer("p4", draining=True),
-        peer("p4", listening=True),
+        peer("p4", decommissioning=True),
+        peer("p4", syncing=True),
         silent("p4"),
         database(process="stopping"),
         database(absent={"p1"}),
@@ -206,11 +207,11 @@ def test_F68_a_database_is_woken_for_a_repair_only_if_that_can_help() -> None:
     wakes.even_if(
         node(config=but(starts=1)),
         wanted(2),
-        both(heard("p3"), member("p3", raft=0), peer("p4", draining=True)),
+        both(heard("p3"), member("p3", raft=0), peer("p4", decommissioning=True)),
     )
     assert wakes.when().state.repairs
     for room in (both(), FULL, node(config=but(starts=0))):
-        assert wakes.when(room).due("repairs") == limits.REPAIR_LOOK
+        assert wakes.when(room).due("repairs") == limits.REPAIR_POLL
     assert wakes.when(heard("p3")).due("repairs") is None
 
 
@@ -229,12 +230,12 @@ def test_F68_wakes_in_vain_come_less_and_less_often() -> None:
         (tried(-SECOND, HOUR, ("p1", "p5")), limits.REPAIR_REPEAT),
     ):
         done = wakes.when(before)
-        assert done.hosted.repair.wake.until == done.now + pause
+        assert done.replica.repair.wake.until == done.now + pause
 
 
 def test_P54_a_member_without_a_copy_has_its_database_woken_itself() -> None:
     wakes = Moment(stories.replaced_asleep, "p1", "woken for a repair")
-    lacks = both(heard("p3"), lambda trial: trial.state.lose(trial.hosted, "missing"))
+    lacks = both(heard("p3"), lambda trial: trial.state.lose(trial.replica, "missing"))
     wakes.even_if(lacks, both(lacks, database(copies_set_aside=1)))
     for other in (
         DRAINS,
@@ -249,13 +250,13 @@ def test_P54_a_member_without_a_copy_has_its_database_woken_itself() -> None:
 
 def test_R44_a_member_that_has_nothing_of_a_sleeping_database_has_it_woken() -> None:
     named = Moment(stories.replaced, "p4", "new member")
-    due = node(uncopied=lambda _, old: dict.fromkeys(old, Vain()))
+    due = node(uncopied=lambda _, old: dict.fromkeys(old, Backoff()))
 
     def look(*changes: Change) -> Trial:
         return named.when(said(record=but(phase="hibernating"))).take(LOOKS, *changes)
 
     assert "WakeIntent" in look(due).deeds
-    assert look(due).due("repairs") == limits.REPAIR_LOOK
+    assert look(due).due("repairs") == limits.REPAIR_POLL
     assert not look().deeds
     assert not look(due).take(LOOKS).deeds
     for other in (DRAINS, node(config=but(starts=0)), without("p2")):
@@ -265,7 +266,7 @@ def test_R44_a_member_that_has_nothing_of_a_sleeping_database_has_it_woken() -> 
 
 
 def test_F190_a_repaired_database_is_asked_to_sleep_for_a_while() -> None:
-    asks = Moment(stories.replaced_asleep, "p1", "SleepWish")
+    asks = Moment(stories.replaced_asleep, "p1", "SleepRequest")
     asks.unless(voteless("p4", 0), wanted(4), node(repairs=set()), database(state="waking"))
     assert "Probe" in asks.when(voteless("p4", 0), database(rebuilding=None)).deeds
     assert "Probe" not in asks.when(voteless("p4", 0), TAKES_IN).deeds
@@ -282,7 +283,7 @@ def test_F189_a_database_stays_awake_only_for_a_copy_that_can_be_made() -> None:
     for other in (
         wanted(3),
         silent("p4"),
-        peer("p4", draining=True),
+        peer("p4", decommissioning=True),
         database(woken_at=ago(HOUR)),
         database(wished=ago(-SECOND)),
     ):
@@ -290,14 +291,14 @@ def test_F189_a_database_stays_awake_only_for_a_copy_that_can_be_made() -> None:
 
 
 def test_R9_P42_who_leaves_and_who_gets_its_place() -> None:
-    seeks = Moment(stories.shrunk, "p1", "PromiseAsk")
+    seeks = Moment(stories.shrunk, "p1", "PromiseRequest")
     for why, left in (
         (both(), "p1 p2 p3 p4"),
-        (peer("p2", draining=True), "p1 p5 p3 p4"),
+        (peer("p2", decommissioning=True), "p1 p5 p3 p4"),
         (DRAINS, "p5 p2 p3 p4"),
-        (both(DRAINS, peer("p3", draining=True), wanted(3)), "p1 p2 p5 p4"),
+        (both(DRAINS, peer("p3", decommissioning=True), wanted(3)), "p1 p2 p5 p4"),
     ):
-        assert " ".join(seeks.when(why).hosted.round.left.peers) == left
+        assert " ".join(seeks.when(why).replica.round.left.peers) == left
     seeks.unless(
         wanted(5),
         database(absent={"p2"}),
@@ -308,27 +309,27 @@ def test_R9_P42_who_leaves_and_who_gets_its_place() -> None:
 
 
 def test_F292_the_member_that_leaves_is_not_waited_for() -> None:
-    Moment(stories.shrunk, "p1", "PromiseAsk").even_if(given(voters=lambda _, old: old[:4]))
+    Moment(stories.shrunk, "p1", "PromiseRequest").even_if(given(voters=lambda _, old: old[:4]))
 
 
 def test_R68_a_leader_that_has_to_leave_gives_up_the_lead_but_not_again_at_once() -> None:
-    yields = Moment(stories.leader_drained, "p1", "Terminate", ms.PromiseAnswer)
+    yields = Moment(stories.leader_drained, "p1", "Terminate", ms.PromiseResponse)
     yields.unless(*UNSTEADY)
-    assert yields.when(CLOSING).hosted.replacement is None
-    seeks = Moment(stories.shrunk, "p1", "PromiseAsk")
-    before = database(repair=seeks.when(DRAINS).hosted.repair)
+    assert yields.when(CLOSING).replica.replacement is None
+    seeks = Moment(stories.shrunk, "p1", "PromiseRequest")
+    before = database(repair=seeks.when(DRAINS).replica.repair)
     seeks.unless(both(before, DRAINS))
-    seeks.even_if(before, both(database(repair=seeks.when().hosted.repair), DRAINS))
+    seeks.even_if(before, both(database(repair=seeks.when().replica.repair), DRAINS))
 
 
 def test_P53_P6_a_member_has_left_when_its_voter_has_and_most_have_stored_that() -> None:
     gone = Moment(stories.shrunk, "p1", "RemoveVoters").when(without("p5"))
-    assert (gone.deeds, gone.hosted.replacement) == (set(), None)
+    assert (gone.deeds, gone.replica.replacement) == (set(), None)
     stores = Moment(stories.shrunk, "p1", "StoreMembers")
     for failure in (given(ok=False), OUTBID, without("p5"), database(replacement=None)):
         failed = stores.when(failure)
-        assert (failed.deeds, failed.hosted.replacement) == (set(), None)
-    left = Moment(stories.shrunk, "p1", "RecordNews", ms.MembersStored)
+        assert (failed.deeds, failed.replica.replacement) == (set(), None)
+    left = Moment(stories.shrunk, "p1", "RecordUpdate", ms.MembersStored)
     left.unless(
         *OTHER_EPOCHS,
         UNKNOWN,
@@ -337,14 +338,14 @@ def test_P53_P6_a_member_has_left_when_its_voter_has_and_most_have_stored_that()
         given(sender="p5"),
         database(replacement=but(record=None)),
     )
-    assert left.when().hosted.replacement is None
+    assert left.when().replica.replacement is None
 
 
 def test_R44_a_newcomer_knows_after_a_restart_that_it_has_no_copy() -> None:
     world = stories.Taped()
     world.crash("p3")
     until(world, "new member")
-    (newcomer,) = world.events("new member")
-    world.crash(newcomer)
-    world.boot(newcomer)
-    assert [one.lost for one in world.state(newcomer).hosted.values()] == ["missing"]
+    (candidate,) = world.events("new member")
+    world.crash(candidate)
+    world.boot(candidate)
+    assert [one.lost for one in world.state(candidate).replicas.values()] == ["missing"]

@@ -7,8 +7,8 @@ import pytest
 from protocol import effects as fx
 from protocol import inputs as ip
 from protocol import limits
-from protocol.chart import TABLE
-from protocol.lifecycle import surplus, vacancy
+from protocol.charts.lifecycle import TABLE
+from protocol.membership import observe, surplus
 from protocol.turn import Turn
 from protocol.wire import messages as ms
 from protocol.wire.records import Member
@@ -34,8 +34,8 @@ from tests.protocol.rules.members.steps import (
     LOOKS,
     actions,
     at,
+    candidate,
     expires,
-    newcomer,
     news,
     promises,
     sampled,
@@ -62,8 +62,8 @@ def gone(name: str) -> Change:
     return both(silent(name), deaf, node(retired=lambda _, old: old | {name}))
 
 
-def drains(name: str) -> Change:
-    return peer(name, draining=True)
+def is_decommissioning(name: str) -> Change:
+    return peer(name, decommissioning=True)
 
 
 def leading(*changes: Change) -> Trial:
@@ -80,8 +80,8 @@ def turn_of(trial: Trial) -> Turn:
 def asked_by(name: str, *changes: Change, raft: int = 7001, join: int = 0) -> Trial:
     """This member wants to be taken in, and p1 asks for the epoch 9."""
     trial = leading(*changes, database(reported_epoch=8))
-    offer, stamp = Member(name, f"h{name}", raft, join), trial.hosted.record.member(name).join
-    ask = ms.RebuildAsk(trial.hosted.incarnation, "a", offer, stamp)
+    offer, stamp = Member(name, f"h{name}", raft, join), trial.replica.record.member(name).join
+    ask = ms.JoinRequest(trial.replica.incarnation, "a", offer, stamp)
     return trial.take(comes(name, ask)).take(sampled())
 
 
@@ -91,7 +91,7 @@ def removed(trial: Trial) -> None:
 
 
 def stores(name: str) -> Change:
-    return lambda trial: comes(name, ms.MembersStored(trial.hosted.incarnation, 9, True))(trial)
+    return lambda trial: comes(name, ms.MembersStored(trial.replica.incarnation, 9, True))(trial)
 
 
 def serves(name: str) -> Change:
@@ -105,69 +105,75 @@ FIVE = both(voter("p4"), voter("p5"))
 @pytest.mark.parametrize(
     ("why", "expected"),
     [
-        (both(newcomer("p4"), gone("p2")), "p1 p4 p3"),
-        (both(newcomer("p4"), newcomer("p5"), gone("p2"), wanted(5)), "p1 p4 p3 p5"),
-        (both(newcomer("p4"), wanted(4)), "p1 p2 p3 p4"),
-        (both(newcomer("p4"), drains("p2")), "p1 p2 p3 p4"),
-        (both(newcomer("p4"), drains("p2"), silent("p3")), "p1 p2 p3"),
-        (both(newcomer("p4"), ALONE, DRAINS, wanted(1)), "p1 p4"),
+        (both(candidate("p4"), gone("p2")), "p1 p4 p3"),
+        (both(candidate("p4"), candidate("p5"), gone("p2"), wanted(5)), "p1 p4 p3 p5"),
+        (both(candidate("p4"), wanted(4)), "p1 p2 p3 p4"),
+        (both(candidate("p4"), is_decommissioning("p2")), "p1 p2 p3 p4"),
+        (both(candidate("p4"), is_decommissioning("p2"), silent("p3")), "p1 p2 p3"),
+        (both(candidate("p4"), ALONE, DRAINS, wanted(1)), "p1 p4"),
         (both(voter("p4"), gone("p2")), "p1 p3 p4"),
         (both(voter("p4"), voteless("p4", HOUR)), "p1 p2 p3 p4"),
-        (both(voter("p4"), gone("p2"), wanted(4), newcomer("p5")), "p1 p2 p3 p4 p5"),
+        (both(voter("p4"), gone("p2"), wanted(4), candidate("p5")), "p1 p2 p3 p4 p5"),
     ],
 )
 def test_R44_who_joins_gets_the_place_of_a_lost_member_or_a_free_one(
     why: Change, expected: str
 ) -> None:
     trial = leading(why)
-    members = vacancy.seated(turn_of(trial), trial.hosted, Member("p4", "hp4", 7044))
+    members = observe.seated(turn_of(trial), trial.replica, Member("p4", "hp4", 7044))
     assert " ".join(one.peer for one in members) == expected
 
 
 def test_P50_only_members_with_a_say_bear_witness_that_a_machine_is_gone() -> None:
     def lost(*changes: Change) -> tuple[str, ...]:
         trial = leading(gone("p3"), peer("p2", heard=frozenset({"p3"})), *changes)
-        return vacancy.lost(turn_of(trial), trial.hosted)
+        return observe.lost(turn_of(trial), trial.replica)
 
     assert lost(FIVE) == ("p3",)
     assert not lost(FIVE, silent("p5"))
-    assert not lost(newcomer("p4"), voteless("p4", HOUR))
+    assert not lost(candidate("p4"), voteless("p4", HOUR))
 
 
 def test_R44_a_database_is_settled_with_just_the_wanted_members_if_all_stay() -> None:
     def settled(*changes: Change) -> bool:
         trial = leading(*changes)
-        return vacancy.settled(turn_of(trial), trial.hosted.record)
+        return observe.settled(turn_of(trial), trial.replica.record)
 
     assert settled()
-    for why in (wanted(2), wanted(4), gone("p3"), drains("p3"), both(voter("p4"), gone("p3"))):
+    for why in (
+        wanted(2),
+        wanted(4),
+        gone("p3"),
+        is_decommissioning("p3"),
+        both(voter("p4"), gone("p3")),
+    ):
         assert not settled(why)
 
 
 def test_F189_a_copy_is_due_for_a_lost_member_also_once_a_newcomer_is_named() -> None:
     trial = leading(
-        gone("p3"), newcomer("p4"), silent("p5"), database(woken_at=ago(limits.COPY_HOLD - 1))
+        gone("p3"), candidate("p4"), silent("p5"), database(woken_at=ago(limits.COPY_HOLD - 1))
     )
-    assert vacancy.copy_due(turn_of(trial), trial.hosted)
-    trial.hosted.woken_at -= 1
-    assert not vacancy.copy_due(turn_of(trial), trial.hosted)
+    assert observe.copy_due(turn_of(trial), trial.replica)
+    trial.replica.woken_at -= 1
+    assert not observe.copy_due(turn_of(trial), trial.replica)
 
 
 @pytest.mark.parametrize(("replicas", "kept"), [(2, ()), (3, ()), (4, ("p4",))])
 def test_R44_silent_newcomers_stay_listed_only_for_free_places(
     replicas: int, kept: tuple[str, ...]
 ) -> None:
-    record = leading(newcomer("p4"), newcomer("p5"), wanted(replicas)).hosted.record
-    assert tuple(one.peer for one in vacancy.members_with(record, []))[3:] == kept
+    record = leading(candidate("p4"), candidate("p5"), wanted(replicas)).replica.record
+    assert tuple(one.peer for one in observe.members_with(record, []))[3:] == kept
 
 
 @pytest.mark.parametrize(
     ("why", "expected"),
     [
-        (newcomer("p4"), ""),
-        (both(newcomer("p4"), wanted(2), silent("p2")), ""),
-        (both(newcomer("p4"), wanted(2)), "p3"),
-        (both(FIVE, voteless("p2", HOUR), drains("p3")), "p2"),
+        (candidate("p4"), ""),
+        (both(candidate("p4"), wanted(2), silent("p2")), ""),
+        (both(candidate("p4"), wanted(2)), "p3"),
+        (both(FIVE, voteless("p2", HOUR), is_decommissioning("p3")), "p2"),
         (both(voter("p4"), silent("p2")), "p4"),
         (both(wanted(2), recorded(members=lambda _, old: old[::-1])), "p2"),
     ],
@@ -176,7 +182,7 @@ def test_R9_a_lost_member_leaves_first_the_leader_last_and_no_newcomer_counts(
     why: Change, expected: str
 ) -> None:
     trial = leading(why)
-    assert surplus.of(turn_of(trial), trial.hosted) == expected
+    assert surplus.of(turn_of(trial), trial.replica) == expected
 
 
 def test_P6_a_member_leaves_on_the_word_of_most_of_those_that_stay() -> None:
@@ -185,22 +191,22 @@ def test_P6_a_member_leaves_on_the_word_of_most_of_those_that_stay() -> None:
     trial.take(serves("p4")).take(serves("p2"))
     assert [one[:2] for one in trial.first(fx.RemoveVoters).node_ids] == ["p4"]
     assert trial.take(removed).told(ms.StoreMembers) == ["p2", "p3"]
-    assert trial.take(stores("p2")).deeds >= {"member left", "RecordNews"}
+    assert trial.take(stores("p2")).deeds >= {"member left", "RecordUpdate"}
 
 
 def test_R68_a_leader_closes_its_door_when_it_gives_up_the_lead() -> None:
-    trial = at(stories.leader_drained, "p1", "Terminate", ms.PromiseAnswer).when()
-    assert not trial.first(fx.Door).open
+    trial = at(stories.leader_drained, "p1", "Terminate", ms.PromiseResponse).when()
+    assert not trial.first(fx.Gate).open
     assert trial.deeds & {"Terminate", "RemoveVoters"} == {"Terminate"}
 
 
 def test_P52_taking_a_member_in_ends_with_its_time_or_with_the_process() -> None:
     trial = asked_by("p3", database(state="idle"))
     assert trial.due("rebuild") == limits.REBUILD_WINDOW
-    assert trial.hosted.repair.asked_at == {"p3": trial.now}
+    assert trial.replica.repair.asked_at == {"p3": trial.now}
     for end in (expires("rebuild"), exits()):
         trial = asked_by("p3").take(end)
-        assert (trial.hosted.rebuilding, trial.due("rebuild")) == (None, None)
+        assert (trial.replica.rebuilding, trial.due("rebuild")) == (None, None)
 
 
 @pytest.mark.parametrize(
@@ -212,16 +218,16 @@ def test_P54_only_a_begun_copy_at_its_listed_address_keeps_its_node_id(
 ) -> None:
     trial = asked_by("p3", member("p3", join=listed), voteless("p3", 0), raft=raft, join=join)
     assert len(trial.take(serves("p2")).first(fx.RemoveVoters).node_ids) == (stamp != listed)
-    assert trial.take(removed).hosted.record.member("p3") == Member("p3", "hp3", raft, stamp)
+    assert trial.take(removed).replica.record.member("p3") == Member("p3", "hp3", raft, stamp)
 
 
 def test_F153_one_more_member_joins_only_if_those_that_serve_are_most_of_the_longer_list() -> None:
     def promised(*changes: Change) -> Trial:
-        trial = asked_by("p4", newcomer("p4"), wanted(4)).take(serves("p2"))
+        trial = asked_by("p4", candidate("p4"), wanted(4)).take(serves("p2"))
         assert not trial.deeds
         return trial.take(serves("p3"), *changes)
 
-    assert not promised(silent("p2"), newcomer("p5")).deeds
+    assert not promised(silent("p2"), candidate("p5")).deeds
     trial = promised().take(removed)
     assert not trial.take(stores("p2")).deeds
     assert trial.take(stores("p4")).told(ms.JoinOrder) == ["p4"]
@@ -233,16 +239,16 @@ def test_P51_one_of_four_is_taken_in_while_two_of_the_others_serve() -> None:
 
 
 def test_P6_a_waiting_newcomer_gives_no_say_to_the_one_that_joins() -> None:
-    trial = asked_by("p3", newcomer("p4")).take(serves("p2")).take(removed)
+    trial = asked_by("p3", candidate("p4")).take(serves("p2")).take(removed)
     for void in ("p3", "p4"):
         assert not trial.take(stores(void)).deeds
 
 
 @pytest.mark.parametrize("why", [wanted(2), wanted(3), both(wanted(1), DRAINS)])
 def test_F185_a_second_member_has_time_for_its_copy_and_then_keeps_it(why: Change) -> None:
-    named = both(why, ALONE, newcomer("p4"), newcomer("p5"), member("p4", join=4))
+    named = both(why, ALONE, candidate("p4"), candidate("p5"), member("p4", join=4))
     trial = asked_by("p4", named)
-    assert trial.hosted.repair.asked_at["p4"] == trial.now + limits.COPY_WINDOW
+    assert trial.replica.repair.asked_at["p4"] == trial.now + limits.COPY_WINDOW
     assert [one[:2] for one in trial.first(fx.RemoveVoters).node_ids] == ["p4"]
     assert len(actions(trial, fx.RemoveVoters)) == 1
     assert not trial.take(removed).first(ms.JoinOrder).record.counts("p4")
@@ -261,32 +267,36 @@ def test_P52_all_stray_voters_are_removed_under_an_epoch_within_a_deadline() -> 
 
 
 def test_R44_a_newcomer_that_is_not_needed_any_more_is_struck_from_the_list() -> None:
-    trial = leading(newcomer("p4")).take(LOOKS).take(sampled())
-    assert trial.deeds == {"PromiseAsk"}, "it waits for no offers"
+    trial = leading(candidate("p4")).take(LOOKS).take(sampled())
+    assert trial.deeds == {"PromiseRequest"}, "it waits for no offers"
     trial.take(serves("p2"))
-    assert trial.first(ms.RecordNews).record.peers == ("p1", "p2", "p3")
+    assert trial.first(ms.RecordUpdate).record.peers == ("p1", "p2", "p3")
 
 
 def test_P51_nobody_leaves_while_a_copy_is_missing() -> None:
-    trial = leading(voter("p4"), drains("p2"), drains("p3")).take(LOOKS).take(sampled())
+    trial = (
+        leading(voter("p4"), is_decommissioning("p2"), is_decommissioning("p3"))
+        .take(LOOKS)
+        .take(sampled())
+    )
     assert "ReplacementNeeded" in trial.deeds
 
 
 def test_R44_a_newcomer_is_given_up_only_after_it_was_heard_and_did_not_ask() -> None:
     def replaced(since: int, *changes: Change) -> bool:
         asked = database(repair=but(asked_at=lambda trial, _: {"p4": trial.now - since}))
-        trial = leading(newcomer("p4"), wanted(4), asked, *changes).take(LOOKS).take(sampled())
+        trial = leading(candidate("p4"), wanted(4), asked, *changes).take(LOOKS).take(sampled())
         return "ReplacementNeeded" in trial.deeds
 
-    assert replaced(limits.ASK_PATIENCE)
+    assert replaced(limits.CANDIDATE_TIMEOUT)
     assert replaced(0, gone("p4"))
-    assert not replaced(limits.ASK_PATIENCE - 1)
+    assert not replaced(limits.CANDIDATE_TIMEOUT - 1)
     assert not replaced(HOUR, silent("p4"))
 
 
 def test_P50_a_member_asks_who_leads_when_the_members_have_to_change() -> None:
     follows = database(leader=False)
-    assert leading(gone("p3")).take(LOOKS).due("repairs") == limits.REPAIR_LOOK
+    assert leading(gone("p3")).take(LOOKS).due("repairs") == limits.REPAIR_POLL
     assert len(actions(leading(follows, gone("p3"), twin).take(LOOKS), fx.Probe)) == 2
     for why in (AS_IT_IS, both(gone("p3"), CLOSING), both(gone("p3"), TAKES_IN)):
         assert not leading(follows, why).take(LOOKS).deeds
@@ -309,12 +319,12 @@ def test_R44_a_repair_begins_as_soon_as_the_database_is_awake() -> None:
 
 
 def test_P51_only_the_removal_of_this_epoch_counts_and_gives_the_index_to_wait_for() -> None:
-    trial = asked_by("p4", newcomer("p4"), gone("p3")).take(serves("p2"))
+    trial = asked_by("p4", candidate("p4"), gone("p3")).take(serves("p2"))
     assert not trial.take(removed, given(epoch=8)).deeds
     assert trial.take(given(epoch=9, applied=77)).told(ms.StoreMembers) == ["p2", "p4"]
     assert trial.take(stores("p2")).first(ms.JoinOrder).index == 77
     assert "member replaced" in trial.deeds
-    has_copy = comes("p4", ms.Standing(trial.hosted.incarnation, 9, "active"))
+    has_copy = comes("p4", ms.ReplicaStatus(trial.replica.incarnation, 9, "active"))
     assert trial.take(has_copy).due("rebuild") is None
 
 

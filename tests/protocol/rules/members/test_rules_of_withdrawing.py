@@ -7,8 +7,8 @@ import pytest
 from protocol import effects as fx
 from protocol import inputs as ip
 from protocol import limits
-from protocol.notes import Leftover
-from protocol.rounds import DropRound
+from protocol.state.notes import Leftover
+from protocol.state.rounds import DropRound
 from protocol.wire import messages as ms
 from protocol.wire.records import Seal
 from tests.protocol.rules import stories
@@ -17,8 +17,8 @@ from tests.protocol.rules.members.births import NAME, OTHER, OTHER_DROPPED
 from tests.protocol.rules.members.steps import (
     answers,
     at,
+    candidate,
     expires,
-    newcomer,
     news,
     promises,
     rows,
@@ -28,11 +28,11 @@ from tests.protocol.rules.moments import Change, Trial, both, but, database, giv
 
 
 def withdrawn(*changes: Change) -> Trial:
-    return at(stories.dropped, "p2", "Withdrawn").when(*changes)
+    return at(stories.dropped, "p2", "DropPrepared").when(*changes)
 
 
 def test_R8_all_operators_that_wait_for_a_drop_are_told_of_it() -> None:
-    trial = at(stories.dropped, "p4", "DropAsk").when(given(request=7)).take(given(request=8))
+    trial = at(stories.dropped, "p4", "DropRequest").when(given(request=7)).take(given(request=8))
     trial.take(comes("p1", ms.Dropped(trial.given.incarnation)))
     assert (answers(trial), trial.due("drop")) == ({7: None, 8: None}, None)
 
@@ -40,31 +40,31 @@ def test_R8_all_operators_that_wait_for_a_drop_are_told_of_it() -> None:
 def test_F164_a_member_without_a_process_stores_each_withdrawal_and_reports_at_once() -> None:
     trial = withdrawn()
     trial.take(withdrawal("p3", 9))
-    assert rows(trial)["withdrawn"].epoch == trial.first(ms.Withdrawn).epoch == 9
-    assert trial.take().told(ms.Withdrawn) == ["p3"]
+    assert rows(trial)["withdrawn"].epoch == trial.first(ms.DropPrepared).epoch == 9
+    assert trial.take().told(ms.DropPrepared) == ["p3"]
 
 
 def test_F164_a_withdrawal_ends_a_sleep_that_was_prepared_and_its_deadlines() -> None:
     trial = at(stories.falls_asleep, "p2", on=ms.SleepProposal).when()
-    incarnation = trial.hosted.incarnation
+    incarnation = trial.replica.incarnation
     trial.take(withdrawal("p3", 9))
-    assert not trial.hosted.closing
+    assert not trial.replica.closing
     assert [kind for kind, key in trial.state.timers.names() if key == incarnation] == ["withdrawn"]
 
 
 def test_F164_a_drop_waits_for_a_silent_member_but_not_for_a_newcomer() -> None:
-    known = at(stories.dropped, "p1", "Dropped", ms.Withdrawn)
-    known.even_if(newcomer("p4"))
+    known = at(stories.dropped, "p1", "Dropped", ms.DropPrepared)
+    known.even_if(candidate("p4"))
     known.unless(both(voter("p4"), silent("p4")))
 
 
 def test_F165_a_drop_goes_on_if_most_members_have_withdrawn_the_database() -> None:
     trial = withdrawn().take(expires("withdrawn"))
     assert trial.due("withdrawn")
-    trial.take(promises("p3", "withdrawn", slept=trial.hosted.withdrawn))
-    ask = trial.first(ms.Withdraw)
+    trial.take(promises("p3", "withdrawn", slept=trial.replica.withdrawn))
+    ask = trial.first(ms.PrepareDrop)
     assert (
-        trial.take(comes("p3", ms.Withdrawn(ask.incarnation, ask.epoch))).due("withdrawn")
+        trial.take(comes("p3", ms.DropPrepared(ask.incarnation, ask.epoch))).due("withdrawn")
         == limits.LEASE
     )
 
@@ -82,17 +82,17 @@ def test_F165_a_spared_database_stays_as_it_was_unless_a_member_has_woken(
 ) -> None:
     trial = withdrawn(recorded(phase=phase, seal=Seal(1, 7))).take(expires("withdrawn"))
     trial.take(promises("p1", state)).take(promises("p3", "hibernating"))
-    record = trial.first(ms.RecordNews).record
+    record = trial.first(ms.RecordUpdate).record
     assert (record.phase, record.seal) == expected
-    assert "Withdraw" not in trial.deeds
+    assert "PrepareDrop" not in trial.deeds
 
 
 def test_F165_nothing_is_left_of_a_drop_that_came_to_nothing() -> None:
     trial = withdrawn().take(news(), database(drop=DropRound(2, set()), error="dropped?"))
     assert (rows(trial)["withdrawn"], trial.due("withdrawn")) == (None, None)
-    assert (trial.hosted.withdrawn, trial.hosted.drop, trial.hosted.error) == (0, None, "")
+    assert (trial.replica.withdrawn, trial.replica.drop, trial.replica.error) == (0, None, "")
     for why in (database(process="stopping"), database(discard=True)):
-        assert withdrawn().take(news(), why).hosted.withdrawn
+        assert withdrawn().take(news(), why).replica.withdrawn
 
 
 def test_F10_clients_that_wait_for_a_dropped_database_get_a_new_one() -> None:
@@ -102,7 +102,7 @@ def test_F10_clients_that_wait_for_a_dropped_database_get_a_new_one() -> None:
 
 
 def test_F164_a_withdrawn_replica_is_not_started_for_doubt_of_its_sleep() -> None:
-    trial = at(stories.falls_asleep, "p2", on=ip.InstanceExited).when()
+    trial = at(stories.falls_asleep, "p2", on=ip.ProcessExited).when()
     assert trial.due("doubt")
     trial.take(withdrawal("p3", 9))
     assert trial.due("doubt") is None
@@ -110,32 +110,32 @@ def test_F164_a_withdrawn_replica_is_not_started_for_doubt_of_its_sleep() -> Non
 
 def test_F80_a_drop_of_what_is_gone_throws_away_what_is_left_of_it() -> None:
     left = node(leftovers={OTHER.incarnation: Leftover(NAME, 0)})
-    trial = at(stories.dropped, "p4", "DropAsk").when(
+    trial = at(stories.dropped, "p4", "DropRequest").when(
         OTHER_DROPPED, left, given(incarnation=OTHER.incarnation, request=7)
     )
     assert (trial.first(fx.Trash), answers(trial)) == (fx.Trash(NAME, OTHER.incarnation), {7: None})
 
 
 def test_F67_the_word_of_an_operator_is_enough_only_if_most_members_are_retired() -> None:
-    asks = at(stories.dropped, "p4", "DropAsk")
+    asks = at(stories.dropped, "p4", "DropRequest")
     assert "Dropped" in asks.when(node(retired={"p1", "p2"})).deeds
     assert "Dropped" not in asks.when(node(retired={"p1"}), silent("p1"), silent("p2")).deeds
 
 
 def test_F165_a_record_ends_no_drop_where_there_was_none() -> None:
-    trial = at(stories.woken, "p2", on=ip.InstanceReady).when(exits())
-    assert trial.take(news(phase="active")).hosted.failures == 1
+    trial = at(stories.woken, "p2", on=ip.ProcessReady).when(exits())
+    assert trial.take(news(phase="active")).replica.failures == 1
 
 
 def test_F164_a_newcomer_is_no_part_of_the_majority_that_has_withdrawn() -> None:
     def with_newcomer() -> Trial:
-        known = at(stories.dropped, "p1", "Dropped", ms.Withdrawn)
+        known = at(stories.dropped, "p1", "Dropped", ms.DropPrepared)
         return known.when(
-            newcomer("p4"), database(drop=but(withdrawn={"p1"})), given(sender="p4", now=plus(1))
+            candidate("p4"), database(drop=but(withdrawn={"p1"})), given(sender="p4", now=plus(1))
         )
 
     assert with_newcomer().due("withdrawn") != limits.LEASE
     assert "Dropped" not in with_newcomer().take(expires("withdrawn")).deeds
     most = with_newcomer().take(given(sender="p2"))
     assert most.due("withdrawn") == limits.LEASE
-    assert most.take(expires("withdrawn")).deeds & {"Dropped", "PromiseAsk"} == {"Dropped"}
+    assert most.take(expires("withdrawn")).deeds & {"Dropped", "PromiseRequest"} == {"Dropped"}

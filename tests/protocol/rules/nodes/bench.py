@@ -7,14 +7,15 @@ from typing import Any, Self
 
 from attrs import evolve
 
-from protocol import durable, recording
 from protocol import inputs as ip
-from protocol.chart import TABLE
+from protocol.charts.lifecycle import TABLE
 from protocol.node import Config, Node
+from protocol.report import recording
+from protocol.state import durable
 from protocol.turn import Turn
 from protocol.wire import codec, rows
 from protocol.wire import messages as ms
-from protocol.wire.records import ApiKey, Attempt, Birth, Member, Record, Stamp, Version
+from protocol.wire.records import ApiKey, Attempt, Creation, Member, Record, Stamp, Version
 from tests.protocol.rules.circumstances import HOUR
 from tests.protocol.rules.moments import Change, Trial
 
@@ -23,7 +24,7 @@ EPOCH = 5
 """Of the record, and of the promise."""
 ALL = ("p1", "p2", "p3", "p4", "p5")
 CONFIG = Config("p1", "hp1")
-IDENTITY = rows.Identity("p1", "s1", 4, 1, "before", 7, (), whole=True, draining=False)
+IDENTITY = rows.Identity("p1", "s1", 4, 1, "before", 7, (), whole=True, decommissioning=False)
 JOINING = evolve(IDENTITY, whole=False)
 BOOTED = 2 * HOUR
 KEYS = {
@@ -33,7 +34,7 @@ KEYS = {
     rows.NamePromise: "name/{0.internal}",
     rows.Seen: "seen/{0.store}",
     rows.EpochPromise: "promise/{0.incarnation}",
-    rows.Withdrawal: "withdrawn/{0.incarnation}",
+    rows.PreparedDrop: "withdrawn/{0.incarnation}",
     ApiKey: "key/{0.digest}",
 }
 """Other rows are stored under their kind and their incarnation."""
@@ -51,26 +52,28 @@ def members(digits: str) -> tuple[Member, ...]:
 
 def record(digits: str = "123", incarnation: str = ID, **fields: Any) -> Record:
     """A database that sleeps. The fields may be those of its birth too."""
-    birth = Birth(incarnation, "myapp", "users", 3, "p2", members("123"), Attempt(2, "p2"))
-    birth = evolve(birth, **{key: fields.pop(key) for key in [*fields] if hasattr(birth, key)})
+    creation = Creation(incarnation, "myapp", "users", 3, "p2", members("123"), Attempt(2, "p2"))
+    creation = evolve(
+        creation, **{key: fields.pop(key) for key in [*fields] if hasattr(creation, key)}
+    )
     version, stamp = Version(0, EPOCH, 0, "s2"), Stamp(0, 3, 1)
-    return evolve(Record(birth, version, "hibernating", members(digits), stamp), **fields)
+    return evolve(Record(creation, version, "hibernating", members(digits), stamp), **fields)
 
 
-def replica(digits: str = "123", incarnation: str = ID, **fields: Any) -> tuple[Any, ...]:
+def replica_rows(digits: str = "123", incarnation: str = ID, **fields: Any) -> tuple[Any, ...]:
     """The rows that a member has of such a database."""
     one = record(digits, incarnation, **fields)
     promise = rows.EpochPromise(incarnation, one.version.epoch, "p2")
-    return one, promise, rows.Instance(incarnation, one.birth.internal, 5001, 7001)
+    return one, promise, rows.ReplicaPorts(incarnation, one.creation.internal, 5001, 7001)
 
 
-def promise_ask(epoch: int) -> ms.PromiseAsk:
-    return ms.PromiseAsk(ID, epoch, "wake", record().stamp)
+def promise_ask(epoch: int) -> ms.PromiseRequest:
+    return ms.PromiseRequest(ID, epoch, "wake", record().stamp)
 
 
-def sync_ask(**fields: Any) -> ms.SyncAsk:
+def sync_ask(**fields: Any) -> ms.SyncRequest:
     """Of p2, whose directory is empty."""
-    return evolve(ms.SyncAsk(8, b"", b"", "s2", 1, "first", 3, (), whole=True), **fields)
+    return evolve(ms.SyncRequest(8, b"", b"", "s2", 1, "first", 3, (), whole=True), **fields)
 
 
 def known(name: str, **fields: Any) -> rows.Known:
@@ -121,7 +124,7 @@ class Bench(Trial):
     def gets(self, message: Any, sender: str = "p2") -> Self:
         return self.does(ip.Received, sender, message)
 
-    def hears(self, digits: str, **fields: Any) -> Self:
+    def is_live(self, digits: str, **fields: Any) -> Self:
         """Heartbeats of nodes that hear everybody, and have another directory."""
         for n in digits:
             beat = ms.Heartbeat("", f"s{n}", 0, (), ALL, 9, b"", False, process="first", promised=3)
@@ -131,7 +134,7 @@ class Bench(Trial):
     def merges(self, digits: str, **fields: Any) -> Self:
         """These nodes are heard, and answer that they have nothing to list."""
         for n in digits:
-            number = self.hears(n).state.exchanges[f"p{n}"].number
+            number = self.is_live(n).state.exchanges[f"p{n}"].number
             self.gets(evolve(ms.SyncDone(number, 0, True, f"s{n}"), **fields), f"p{n}")
         return self
 

@@ -7,12 +7,10 @@ from typing import Any, get_args
 import pytest
 from attrs import evolve
 
-from protocol import limits, rounds
-from protocol.cluster import (
-    coordination,
-    promises,
-)
-from protocol.leaving import Leaving
+from protocol import limits
+from protocol.cluster import epochs, promises
+from protocol.state import rounds
+from protocol.state.leaving import Leaving
 from protocol.wire import messages as ms
 from protocol.wire import rows
 from protocol.wire.records import Stamp, Version
@@ -38,23 +36,23 @@ from tests.protocol.rules.nodes.bench import (
     peers,
     promise_ask,
     record,
-    replica,
+    replica_rows,
 )
 
 NEXT = EPOCH + 1
-DROP = ms.DropAsk(ID, BOOTED + limits.DROP_FRESH)
+DROP = ms.DropRequest(ID, BOOTED + limits.DROP_FRESH)
 ANSWERS = {
-    "y": (True, ms.Standing(ID, NEXT, "hibernating", NEXT)),
-    "n": (False, ms.Standing(ID, NEXT, "active", ready=True)),
-    "r": (True, ms.Standing(ID, NEXT, "active", ready=True)),
-    "w": (True, ms.Standing(ID, NEXT, "withdrawn", NEXT)),
-    "x": (False, ms.Standing(ID, NEXT, "withdrawn", NEXT)),
-    "o": (True, ms.Standing(ID, NEXT, "withdrawn", EPOCH - 1)),
-    "s": (False, ms.Standing(ID, NEXT - 1, "active")),
-    "a": (False, ms.Standing(ID, 0, "absent"), True),
+    "y": (True, ms.ReplicaStatus(ID, NEXT, "hibernating", NEXT)),
+    "n": (False, ms.ReplicaStatus(ID, NEXT, "active", ready=True)),
+    "r": (True, ms.ReplicaStatus(ID, NEXT, "active", ready=True)),
+    "w": (True, ms.ReplicaStatus(ID, NEXT, "withdrawn", NEXT)),
+    "x": (False, ms.ReplicaStatus(ID, NEXT, "withdrawn", NEXT)),
+    "o": (True, ms.ReplicaStatus(ID, NEXT, "withdrawn", EPOCH - 1)),
+    "s": (False, ms.ReplicaStatus(ID, NEXT - 1, "active")),
+    "a": (False, ms.ReplicaStatus(ID, 0, "absent"), True),
     "l": (
         True,
-        ms.Standing(ID, NEXT, "active", record=record(version=Version(0, NEXT + 1, 0, ""))),
+        ms.ReplicaStatus(ID, NEXT, "active", record=record(version=Version(0, NEXT + 1, 0, ""))),
     ),
 }
 """Yes; no; yes and ready; yes but withdrawn; no and withdrawn; withdrawn for a drop that is over;
@@ -62,22 +60,22 @@ no, without a promise of its own; abstains; yes, with a record that is later tha
 
 
 def asking(digits: str, purpose: Any, left: str = "") -> Bench:
-    bench = Bench(*replica(digits), rows.EpochPromise(ID, NEXT, "p1")).hears("2345")
-    bench.hosted.round = rounds.PromiseRound(NEXT, purpose, record(left) if left else None)
-    bench.hosted.voters = tuple(one.node_id(ID) for one in bench.hosted.record.joined)
+    bench = Bench(*replica_rows(digits), rows.EpochPromise(ID, NEXT, "p1")).is_live("2345")
+    bench.replica.round = rounds.PromiseRound(NEXT, purpose, record(left) if left else None)
+    bench.replica.voters = tuple(one.node_id(ID) for one in bench.replica.record.joined)
     return bench
 
 
 def outcome(bench: Bench, answers: str) -> str:
     """What follows from the answers of p1, p2 and so on. A dot is one that does not come."""
     calls: list[str] = []
-    purpose = bench.hosted.round.purpose
+    purpose = bench.replica.round.purpose
     won = {"drop": lambda *_: calls.append("drop"), purpose: lambda *_: calls.append("won")}
     lost = {purpose: lambda *_: calls.append("lost")}
     for name, letter in zip(ALL, answers, strict=False):
         if letter != ".":
-            answer = ms.PromiseAnswer(ID, NEXT, *ANSWERS[letter])
-            coordination.on_promise_answer(bench.turn, name, answer, won, lost)
+            answer = ms.PromiseResponse(ID, NEXT, *ANSWERS[letter])
+            epochs.on_promise_response(bench.turn, name, answer, won, lost)
     return " ".join(calls)
 
 
@@ -103,8 +101,8 @@ def test_P2_P3_F187_an_epoch_is_won_by_a_majority_and_spent_when_none_can_come(
 ) -> None:
     bench = asking(digits, "wake").having(*map(silent, peers(unheard)))
     assert outcome(bench, answers) == result
-    assert bench.hosted.promise.holder == ("" if result == "lost" else "p1")
-    assert (bench.hosted.round is None) == bool(result)
+    assert bench.replica.promise.holder == ("" if result == "lost" else "p1")
+    assert (bench.replica.round is None) == bool(result)
 
 
 @pytest.mark.parametrize("purpose", ["address", "rebuild", "replace"])
@@ -137,7 +135,7 @@ def test_P42_only_a_return_to_the_former_address_needs_no_running_quorum(
 def test_F187_a_repair_asks_again_with_the_same_members_in_mind(purpose: str) -> None:
     bench = asking("123", purpose, "13")
     assert not outcome(bench, "ynn")
-    assert bench.hosted.round == rounds.PromiseRound(NEXT + 1, purpose, record("13"), again=True)
+    assert bench.replica.round == rounds.PromiseRound(NEXT + 1, purpose, record("13"), again=True)
 
 
 @pytest.mark.parametrize(
@@ -163,10 +161,10 @@ def test_R8_F165_F336_F343_an_interrupted_drop_is_settled_first_and_only_when_it
     digits: str, answers: str, change: Change, result: str, spared: bool
 ) -> None:
     bench = asking(digits, "wake").having(change)
-    asked = bench.hosted.round
+    asked = bench.replica.round
     assert outcome(bench, answers) == result
-    assert coordination.spared(bench.hosted, asked) == spared
-    assert bench.hosted.promise.holder == ("" if result == "lost" else "p1")
+    assert epochs.spared(bench.replica, asked) == spared
+    assert bench.replica.promise.holder == ("" if result == "lost" else "p1")
 
 
 def test_P54_who_abstains_neither_promises_nor_refuses() -> None:
@@ -184,25 +182,27 @@ def test_P5_what_an_epoch_was_asked_for_ends_if_it_is_lost_meanwhile(promise: An
 
 
 def test_F22_a_round_goes_on_beside_further_wishes_and_answers_for_other_epochs() -> None:
-    bench = Bench(*replica()).listened().gets(DROP)
-    assert bench.first(ms.PromiseAsk) == ms.PromiseAsk(ID, NEXT, "drop", record().stamp)
+    bench = Bench(*replica_rows()).listened().gets(DROP)
+    assert bench.first(ms.PromiseRequest) == ms.PromiseRequest(ID, NEXT, "drop", record().stamp)
     assert not bench.take().deeds
     for epoch in (NEXT - 1, NEXT + 1, NEXT):
-        assert bool(bench.gets(ms.PromiseAnswer(ID, epoch, *ANSWERS["y"])).deeds) == (epoch == NEXT)
+        assert bool(bench.gets(ms.PromiseResponse(ID, epoch, *ANSWERS["y"])).deeds) == (
+            epoch == NEXT
+        )
 
 
 @pytest.mark.parametrize(("unheard", "windows"), [("3", (1, 2, 4, 4)), ("23", (1, 1))])
 def test_F179_patience_doubles_while_members_that_are_heard_answer_late(
     unheard: str, windows: tuple[int, ...]
 ) -> None:
-    bench = Bench(*replica()).listened().having(*map(silent, peers(unheard)))
+    bench = Bench(*replica_rows()).listened().having(*map(silent, peers(unheard)))
     for window in windows:
-        coordination.seek_epoch(bench.turn, bench.hosted, "wake")
+        epochs.seek_epoch(bench.turn, bench.replica, "wake")
         assert bench.due("promise") == window * limits.PROMISE_WINDOW
-        assert not bench.take(passes("promise")).hosted.promise.holder
-    epoch = bench.gets(DROP).first(ms.PromiseAsk).epoch
-    bench.gets(ms.PromiseAnswer(ID, epoch, *ANSWERS["y"]))
-    assert coordination.patience(bench.hosted) == limits.PROMISE_WINDOW
+        assert not bench.take(passes("promise")).replica.promise.holder
+    epoch = bench.gets(DROP).first(ms.PromiseRequest).epoch
+    bench.gets(ms.PromiseResponse(ID, epoch, *ANSWERS["y"]))
+    assert epochs.patience(bench.replica) == limits.PROMISE_WINDOW
 
 
 @pytest.mark.parametrize(
@@ -221,9 +221,9 @@ def test_F179_patience_doubles_while_members_that_are_heard_answer_late(
 def test_P2_F156_the_lowest_eligible_member_with_a_copy_tries_first(
     digits: str, change: Change, first: str, rank: int
 ) -> None:
-    bench = Bench(*replica(digits)).listened().having(change)
-    assert coordination.coordinator(bench.turn, bench.hosted) == first
-    assert coordination.rank(bench.turn, bench.hosted) == rank
+    bench = Bench(*replica_rows(digits)).listened().having(change)
+    assert epochs.coordinator(bench.turn, bench.replica) == first
+    assert epochs.rank(bench.turn, bench.replica) == rank
 
 
 @pytest.mark.parametrize(
@@ -241,26 +241,28 @@ def test_P1_an_epoch_has_one_holder_who_knows_the_newest_members(
     holder: str, epoch: int, stamp: Stamp, granted: bool
 ) -> None:
     before = rows.EpochPromise(ID, 9, holder)
-    bench = Bench(*replica(), before).listened().gets(ms.PromiseAsk(ID, epoch, "wake", stamp))
-    answer = bench.first(ms.PromiseAnswer)
+    bench = (
+        Bench(*replica_rows(), before).listened().gets(ms.PromiseRequest(ID, epoch, "wake", stamp))
+    )
+    answer = bench.first(ms.PromiseResponse)
     assert (answer.epoch, answer.granted) == (epoch, granted)
-    assert bench.hosted.promise == (rows.EpochPromise(ID, epoch, "p2") if granted else before)
+    assert bench.replica.promise == (rows.EpochPromise(ID, epoch, "p2") if granted else before)
 
 
 def test_P8_P61_nothing_is_promised_by_who_listens_or_to_who_is_no_member() -> None:
-    bench = Bench(*replica())
+    bench = Bench(*replica_rows())
     assert not bench.gets(promise_ask(9)).deeds
-    assert bench.listened().gets(promise_ask(9), "p4").deeds == {"Standing"}
+    assert bench.listened().gets(promise_ask(9), "p4").deeds == {"ReplicaStatus"}
 
 
 @pytest.mark.parametrize(("spent", "vote"), [(EPOCH - 1, EPOCH), (EPOCH, 0), (NEXT, 0)])
 def test_P3_P32_spending_voids_a_vote_but_lowers_no_promise_and_opens_no_door(
     spent: int, vote: int
 ) -> None:
-    bench = Bench(*replica()).having(database(leaving=Leaving("voted", EPOCH)))
-    promises.spend(bench.turn, bench.hosted, spent)
-    assert (bench.hosted.vote, bench.hosted.closing) == (vote, EPOCH)
-    assert bench.hosted.promise.epoch == max(spent, EPOCH)
+    bench = Bench(*replica_rows()).having(database(leaving=Leaving("voted", EPOCH)))
+    promises.fence(bench.turn, bench.replica, spent)
+    assert (bench.replica.vote, bench.replica.closing) == (vote, EPOCH)
+    assert bench.replica.promise.epoch == max(spent, EPOCH)
 
 
 @pytest.mark.parametrize(
@@ -277,7 +279,7 @@ def test_P5_P62_only_an_only_member_writes_in_the_generation_of_its_life(
     digits: str, before: tuple[int, int, int], after: tuple[int, int, int]
 ) -> None:
     bench = asking(digits, "wake").having(node(life=3), recorded(version=Version(*before, "s2")))
-    assert promises.next_version(bench.turn, bench.hosted, NEXT) == Version(*after, "s1")
+    assert promises.next_version(bench.turn, bench.replica, NEXT) == Version(*after, "s1")
 
 
 @pytest.mark.parametrize(
@@ -290,23 +292,25 @@ def test_P5_P62_only_an_only_member_writes_in_the_generation_of_its_life(
         ((), database(complete=True), {"complete": True}),
         ((), database(lost="foreign"), {"state": "absent"}),
         ((), database(lost="no room"), {"state": "absent"}),
-        ((rows.Withdrawal(ID, 8),), database(lost="missing"), {"state": "withdrawn", "slept": 8}),
+        ((rows.PreparedDrop(ID, 8),), database(lost="missing"), {"state": "withdrawn", "slept": 8}),
         ((rows.Outcome(ID, 2, False),), both(), {"outcome": rows.Outcome(ID, 2, False)}),
     ],
 )
 def test_P4_a_member_says_how_it_stands(
     stored: tuple[Any, ...], change: Change, fields: dict[str, Any]
 ) -> None:
-    bench = Bench(*replica(), rows.EpochPromise(ID, 9, ""), *stored).having(change)
-    asleep = ms.Standing(ID, 9, "hibernating", EPOCH, record=record())
-    assert bench.gets(ms.StandingAsk(ID)).first(ms.Standing) == evolve(asleep, **fields)
+    bench = Bench(*replica_rows(), rows.EpochPromise(ID, 9, ""), *stored).having(change)
+    asleep = ms.ReplicaStatus(ID, 9, "hibernating", EPOCH, record=record())
+    assert bench.gets(ms.ReplicaStatusRequest(ID)).first(ms.ReplicaStatus) == evolve(
+        asleep, **fields
+    )
 
 
 def test_P4_P20_a_node_without_a_replica_says_only_what_it_is_sure_of() -> None:
-    bench, ask, other = Bench(), ms.StandingAsk(ID), record("234")
+    bench, ask, other = Bench(), ms.ReplicaStatusRequest(ID), record("234")
     assert not bench.gets(ask).deeds
-    assert not bench.gets(ms.RecordNews(other)).gets(ask).deeds
-    assert bench.listened().gets(ask).first(ms.Standing) == ms.Standing(
+    assert not bench.gets(ms.RecordUpdate(other)).gets(ask).deeds
+    assert bench.listened().gets(ask).first(ms.ReplicaStatus) == ms.ReplicaStatus(
         ID, 0, "absent", record=other
     )
     assert bench.gets(ms.Dropped(ID)).gets(ask).deeds == {"Dropped"}
@@ -314,21 +318,21 @@ def test_P4_P20_a_node_without_a_replica_says_only_what_it_is_sure_of() -> None:
 
 def test_P4_F28_a_record_is_learned_from_every_message_that_has_one_however_late() -> None:
     newer = record(version=Version(0, 9, 0, "s2"))
-    stands = ms.Standing(ID, 9, "hibernating", 9, record=newer)
+    stands = ms.ReplicaStatus(ID, 9, "hibernating", 9, record=newer)
     for message in (
-        ms.PromiseAnswer(ID, 2, False, stands),
-        ms.PromiseAnswer(ID, 2, True, stands),
-        ms.SleepVote(ID, 2, False, standing=stands),
+        ms.PromiseResponse(ID, 2, False, stands),
+        ms.PromiseResponse(ID, 2, True, stands),
+        ms.SleepVote(ID, 2, False, status=stands),
         ms.MembersStored(ID, 2, False, stands),
         ms.JoinOrder(newer, "", 0),
         ms.SyncRecords(0, 0, (newer,), (), ()),
     ):
-        assert Bench(*replica()).gets(message).hosted.record == newer
+        assert Bench(*replica_rows()).gets(message).replica.record == newer
 
 
 def test_P2_F112_every_member_is_asked_also_one_that_was_silent_or_absent() -> None:
-    bench = Bench(*replica()).listened().having(silent("p2"), database(absent={"p3"}))
-    assert bench.gets(DROP, "p4").told(ms.PromiseAsk) == ["p2", "p3"]
+    bench = Bench(*replica_rows()).listened().having(silent("p2"), database(absent={"p3"}))
+    assert bench.gets(DROP, "p4").told(ms.PromiseRequest) == ["p2", "p3"]
 
 
 def test_P2_a_member_that_is_to_leave_still_counts_for_the_majority_of_promises() -> None:
@@ -337,10 +341,10 @@ def test_P2_a_member_that_is_to_leave_still_counts_for_the_majority_of_promises(
 
 def test_F165_the_promise_of_a_member_that_has_left_since_spares_no_database() -> None:
     asked = rounds.PromiseRound(NEXT, "wake", granted={"p1", "p4"})
-    assert not coordination.spared(Bench(*replica()).hosted, asked)
+    assert not epochs.spared(Bench(*replica_rows()).replica, asked)
 
 
 @pytest.mark.parametrize("purpose", get_args(ms.Purpose))
 def test_P1_old_members_get_no_epoch_for_any_purpose(purpose: ms.Purpose) -> None:
-    asked = ms.PromiseAsk(ID, NEXT, purpose, Stamp(0, 3, 0))
-    assert not Bench(*replica()).listened().gets(asked).first(ms.PromiseAnswer).granted
+    asked = ms.PromiseRequest(ID, NEXT, purpose, Stamp(0, 3, 0))
+    assert not Bench(*replica_rows()).listened().gets(asked).first(ms.PromiseResponse).granted

@@ -10,11 +10,7 @@ from attrs import evolve
 from protocol import effects as fx
 from protocol import inputs as ip
 from protocol import limits
-from protocol.cluster import (
-    maintenance,
-    membership,
-    suspicion,
-)
+from protocol.cluster import known_nodes, liveness, maintenance
 from protocol.limits import SECOND
 from protocol.wire import messages as ms
 from protocol.wire import rows
@@ -35,7 +31,7 @@ from tests.protocol.rules.nodes.bench import (
     known,
     peers,
     record,
-    replica,
+    replica_rows,
     sync_ask,
 )
 
@@ -44,16 +40,20 @@ THRESHOLD = limits.HEALTH_MISSES * CONFIG.health_interval
 
 def test_R45_P62_a_heartbeat_and_a_question_describe_the_node_and_its_store() -> None:
     reached: dict[str, Any] = {"addresses": ("here",), "gateway": "hp1:1", "fingerprint": b"1"}
-    stored = evolve(IDENTITY, life=3, draining=True), known("p3", joined=False), rows.Retired("p4")
+    stored = (
+        evolve(IDENTITY, life=3, decommissioning=True),
+        known("p3", joined=False),
+        rows.Retired("p4"),
+    )
     bench = Bench(
-        *stored, *replica(phase="creating"), others="2", known=ALL, maintenance=9, **reached
+        *stored, *replica_rows(phase="creating"), others="2", known=ALL, maintenance=9, **reached
     )
     store: dict[str, Any] = {"store": "s1", "life": 3, "promised": 7, "trail": (("before", 7),)}
     store["process"] = bench.state.process
-    ask = bench.hears("2").first(ms.SyncAsk)
+    ask = bench.is_live("2").first(ms.SyncRequest)
     assert ask == evolve(ask, whole=True, **store)
     beat = bench.beat()
-    assert beat == evolve(beat, whole=True, listening=True, draining=True, **store, **reached)
+    assert beat == evolve(beat, whole=True, syncing=True, decommissioning=True, **store, **reached)
     assert (beat.known, beat.heard) == (peers("123"), peers("12"))
     assert (beat.joining, beat.retired) == (("p3",), ("p4",))
     assert (beat.room, beat.away) == (CONFIG.max_databases - 1, 0)
@@ -61,29 +61,34 @@ def test_R45_P62_a_heartbeat_and_a_question_describe_the_node_and_its_store() ->
 
 
 def test_R45_a_peer_is_heard_until_three_heartbeats_are_missed_whatever_else_it_sends() -> None:
-    bench = Bench().hears("2").waits(THRESHOLD)
+    bench = Bench().is_live("2").waits(THRESHOLD)
     assert bench.due("heartbeat") == CONFIG.health_interval
     assert "p2" in bench.gets(sync_ask()).beat().heard
     assert "p2" not in bench.waits(1).beat().heard
 
 
 def test_F75_a_coordinator_hears_a_majority_is_heard_by_one_and_does_not_listen() -> None:
-    def eligible(hears: str, *changes: Change, **fields: Any) -> bool:
-        bench = Bench().hears("3").hears("45", heard=()).hears("2", heard=peers(hears), **fields)
-        return suspicion.eligible(bench.having(*changes).turn, "p2")
+    def eligible(is_live: str, *changes: Change, **fields: Any) -> bool:
+        bench = (
+            Bench()
+            .is_live("3")
+            .is_live("45", heard=())
+            .is_live("2", heard=peers(is_live), **fields)
+        )
+        return liveness.eligible(bench.having(*changes).turn, "p2")
 
     assert eligible("45")
     assert not eligible("249")
-    assert not eligible("45", listening=True)
+    assert not eligible("45", syncing=True)
     assert not eligible("45", silent("p3"))
     assert not eligible("45", peer("p3", heard={"p1"}))
 
 
 def test_P61_only_a_whole_store_makes_others_known_and_who_has_joined_stays_so() -> None:
     bench, names = Bench(others="5"), {"known": ALL, "joining": peers("45")}
-    beat = bench.hears("2", whole=False, **names).beat()
+    beat = bench.is_live("2", whole=False, **names).beat()
     assert (beat.known, beat.joining) == (peers("125"), ("p2",))
-    beat = bench.hears("2", **names).hears("5", whole=False).beat()
+    beat = bench.is_live("2", **names).is_live("5", whole=False).beat()
     assert (beat.known, beat.joining) == (ALL, ("p4",))
     assert "p1" not in bench.state.nodes
 
@@ -111,8 +116,8 @@ def test_P62_the_newest_store_of_a_peer_is_kept_and_two_of_one_life_are_both_voi
 def test_P11_a_coordinator_learns_which_named_nodes_are_new() -> None:
     bench = Bench(rows.Retired("p6"))
     named = tuple(ms.Counted(name, "", 0, False) for name in peers("12678"))
-    assert membership.count_too(bench.turn, named) == peers("78")
-    assert membership.joined(bench.turn) == {*peers("2345")}
+    assert known_nodes.count_too(bench.turn, named) == peers("78")
+    assert known_nodes.joined(bench.turn) == {*peers("2345")}
 
 
 @pytest.mark.parametrize(
@@ -123,7 +128,7 @@ def test_P62_P64_no_answer_of_a_lost_store_or_a_retired_node_counts(
     name: str, life: int, counts: bool
 ) -> None:
     bench = Bench(known("p2", life=2), known=ALL).does(ip.Retire, -1, "p3")
-    assert membership.counts(bench.turn, name, life) == counts
+    assert known_nodes.counts(bench.turn, name, life) == counts
 
 
 def test_P64_a_full_cluster_admits_only_who_is_counted_already(
@@ -131,29 +136,29 @@ def test_P64_a_full_cluster_admits_only_who_is_counted_already(
 ) -> None:
     monkeypatch.setattr(limits, "KNOWN_NODES", 3)
     bench = Bench(others="", known=peers("14"))
-    assert bench.hears("23").deeds == {"node not admitted"}
+    assert bench.is_live("23").deeds == {"node not admitted"}
     assert not bench.take().deeds
-    assert bench.hears("4").beat().heard == peers("124")
+    assert bench.is_live("4").beat().heard == peers("124")
 
 
 def test_P60_another_cluster_retires_nobody_and_is_logged_once() -> None:
-    bench = Bench().hears("2", cluster="another", retired=ALL)
+    bench = Bench().is_live("2", cluster="another", retired=ALL)
     assert bench.deeds == {"heartbeat refused"}
     assert not bench.take().deeds
 
 
 def test_P64_a_retired_node_is_believed_only_that_this_one_is_retired_too() -> None:
-    bench = Bench().hears("2").does(ip.Retire, -1, "p2")
+    bench = Bench().is_live("2").does(ip.Retire, -1, "p2")
     assert bench.waits(0).first(ms.Heartbeat).retired == ("p2",)
-    assert not suspicion.hears(bench.turn, "p2")
-    assert not bench.hears("2", retired=("p3",)).deeds
-    assert not bench.gets(ms.DrainOrder(True)).deeds
-    assert bench.hears("3", retired=("p2",)).due("heartbeat"), "old news are not hurried"
-    assert "Halt" in bench.hears("2", retired=("p1",)).deeds
+    assert not liveness.is_live(bench.turn, "p2")
+    assert not bench.is_live("2", retired=("p3",)).deeds
+    assert not bench.gets(ms.DecommissionOrder(True)).deeds
+    assert bench.is_live("3", retired=("p2",)).due("heartbeat"), "old news are not hurried"
+    assert "Halt" in bench.is_live("2", retired=("p1",)).deeds
 
 
 def test_F81_a_message_under_the_own_name_is_not_heard() -> None:
-    assert not Bench().gets(ms.DrainOrder(True), "p1").deeds
+    assert not Bench().gets(ms.DecommissionOrder(True), "p1").deeds
 
 
 @pytest.mark.parametrize(
@@ -163,32 +168,32 @@ def test_F67_a_database_is_beyond_agreement_when_those_left_are_no_majority(
     digits: str, beyond: bool
 ) -> None:
     state = Bench().does(ip.Retire, -1, "p2").state
-    assert membership.beyond_agreement(state, record(digits)) == beyond
+    assert known_nodes.beyond_agreement(state, record(digits)) == beyond
 
 
 def test_F93_the_newest_certificate_of_each_known_node_is_believed() -> None:
-    bench = Bench().hears("4").hears("3", fingerprint=b"3").waits(HOUR)
+    bench = Bench().is_live("4").is_live("3", fingerprint=b"3").waits(HOUR)
     for shown, believed in ((b"a", (b"3", b"a")), (b"b", (b"3", b"b")), (b"", (b"3",))):
-        assert bench.hears("2", fingerprint=shown).first(fx.Believe).fingerprints == believed
+        assert bench.is_live("2", fingerprint=shown).first(fx.Believe).fingerprints == believed
         assert "Believe" not in bench.take().deeds
     assert bench.does(ip.Retire, -1, "p3").first(fx.Believe) == fx.Believe(None, ())
 
 
 def test_P50_repairs_go_on_as_soon_as_a_peer_hears_a_retired_node_no_more() -> None:
-    bench = Bench().hears("2").does(ip.Retire, -1, "p5")
-    assert bench.hears("2", heard=peers("1235")).due("repairs") is None
-    assert bench.hears("2", heard=peers("123")).due("repairs") == 0
+    bench = Bench().is_live("2").does(ip.Retire, -1, "p5")
+    assert bench.is_live("2", heard=peers("1235")).due("repairs") is None
+    assert bench.is_live("2", heard=peers("123")).due("repairs") == 0
 
 
 def test_P11_a_coordinator_that_knows_fewer_nodes_gets_a_heartbeat_first() -> None:
     bench, request = Bench(), ms.CreateRequest(Attempt(1, "p2"), "myapp", "users", 3)
-    assert [*map(type, bench.gets(request, "p3").sent(object))] == [ms.Heartbeat, ms.CreateAnswer]
-    assert bench.hears("2", known=ALL[:4]).gets(request, "p3").told(ms.Heartbeat) == ["p2"]
-    assert not bench.hears("2", known=ALL, heard=()).gets(request, "p3").told(ms.Heartbeat)
+    assert [*map(type, bench.gets(request, "p3").sent(object))] == [ms.Heartbeat, ms.CreateResponse]
+    assert bench.is_live("2", known=ALL[:4]).gets(request, "p3").told(ms.Heartbeat) == ["p2"]
+    assert not bench.is_live("2", known=ALL, heard=()).gets(request, "p3").told(ms.Heartbeat)
 
 
 def test_R68_a_goodbye_lasts_from_its_last_heartbeat_and_is_passed_on_with_the_time_left() -> None:
-    bench = Bench().hears("2", away=HOUR).waits(SECOND).hears("2", away=HOUR)
+    bench = Bench().is_live("2", away=HOUR).waits(SECOND).is_live("2", away=HOUR)
     assert bench.waits(HOUR - 1).beat().awaited == (("p2", 1),)
     assert maintenance.expected(bench.turn, "p2")
     assert not maintenance.expected(bench.waits(1).turn, "p2")
@@ -197,24 +202,26 @@ def test_R68_a_goodbye_lasts_from_its_last_heartbeat_and_is_passed_on_with_the_t
 def test_R68_of_several_reports_of_a_goodbye_the_longest_counts() -> None:
     bench = Bench()
     for left in (5, 9, 7):
-        bench.hears("2", awaited=(ms.Awaited("p3", left),))
+        bench.is_live("2", awaited=(ms.Awaited("p3", left),))
     assert bench.beat().awaited == (("p3", 9),)
 
 
 def test_R68_a_peer_drains_as_long_as_its_last_heartbeat_says_so() -> None:
     bench = Bench()
-    assert not maintenance.drains(bench.turn, "p2")
+    assert not maintenance.is_decommissioning(bench.turn, "p2")
     for begin in (True, False):
-        bench.hears("2", draining=begin).does(ip.Drain, -1, "p2", begin)
-        assert bench.effects.sends == (fx.Send("p2", ms.DrainOrder(begin)),)
-        assert maintenance.drains(bench.waits(HOUR).turn, "p2") == begin
-        assert bench.does(ip.Drain, -1, "p2", begin).first(fx.Answer).problem == "not-drained"
+        bench.is_live("2", decommissioning=begin).does(ip.Decommission, -1, "p2", begin)
+        assert bench.effects.sends == (fx.Send("p2", ms.DecommissionOrder(begin)),)
+        assert maintenance.is_decommissioning(bench.waits(HOUR).turn, "p2") == begin
+        assert (
+            bench.does(ip.Decommission, -1, "p2", begin).first(fx.Answer).problem == "not-drained"
+        )
 
 
 def test_R68_a_node_that_stays_takes_up_what_it_was_named_for_meanwhile() -> None:
-    bench = Bench().listened().gets(ms.DrainOrder(True))
-    assert not bench.gets(ms.RecordNews(record("23+1", phase="active"))).state.hosted
-    assert bench.gets(ms.DrainOrder(False)).state.hosted
+    bench = Bench().listened().gets(ms.DecommissionOrder(True))
+    assert not bench.gets(ms.RecordUpdate(record("23+1", phase="active"))).state.replicas
+    assert bench.gets(ms.DecommissionOrder(False)).state.replicas
 
 
 @pytest.mark.parametrize(
@@ -238,7 +245,7 @@ def test_P63_a_process_is_reported_if_it_speaks_again_or_names_a_new_twin(
     """``ab``: the process a names b as its twin."""
     bench, word = Bench(), ""
     for word in beats.split():
-        bench.hears("2", process=word[0], twin=word[1:], whole=whole)
+        bench.is_live("2", process=word[0], twin=word[1:], whole=whole)
     assert bench.effects.broadcasts == (ms.Twin("p2", word[0], word[1:]),) * reported
 
 
@@ -254,7 +261,7 @@ def test_P63_a_process_stops_only_if_another_one_of_its_peer_names_it() -> None:
 
 
 def test_P64_all_retirements_are_taken_over_from_any_node_of_the_cluster() -> None:
-    assert Bench().hears("2", retired=peers("349"), whole=False).beat().retired == peers("349")
+    assert Bench().is_live("2", retired=peers("349"), whole=False).beat().retired == peers("349")
 
 
 def test_P64_a_node_that_only_the_settings_name_can_be_retired() -> None:
@@ -262,5 +269,5 @@ def test_P64_a_node_that_only_the_settings_name_can_be_retired() -> None:
 
 
 def test_R68_no_report_of_a_goodbye_counts_for_a_node_that_this_process_has_heard() -> None:
-    bench = Bench().hears("3").waits(HOUR).hears("2", awaited=(ms.Awaited("p3", HOUR),))
+    bench = Bench().is_live("3").waits(HOUR).is_live("2", awaited=(ms.Awaited("p3", HOUR),))
     assert not maintenance.expected(bench.turn, "p3")

@@ -9,11 +9,12 @@ from attrs import evolve
 
 from protocol import effects as fx
 from protocol import inputs as ip
-from protocol import limits, rounds
+from protocol import limits
 from protocol.cluster import (
     rollback,
 )
 from protocol.limits import SECOND
+from protocol.state import rounds
 from protocol.wire import messages as ms
 from protocol.wire import rows
 from protocol.wire.records import Attempt, Preference, Stamp, Version
@@ -35,7 +36,7 @@ from tests.protocol.rules.nodes.bench import (
     peers,
     promise_ask,
     record,
-    replica,
+    replica_rows,
 )
 
 ECHO = ms.Echo("later", 3, "", 0)
@@ -63,7 +64,7 @@ def test_P62_a_peer_is_told_that_its_store_was_further_or_else_it_is_remembered(
     fields: dict[str, Any], behind: bool
 ) -> None:
     before = known("p2", life=2)
-    bench = Bench(before).hears("2", **{"life": 2, **fields})
+    bench = Bench(before).is_live("2", **{"life": 2, **fields})
     assert bench.sent(ms.Echo) == [ms.Echo("s2", 2, "first", 3)] * behind
     newest = evolve(before, **{name: fields[name] for name in fields.keys() - {"trail"}})
     assert bench.state.nodes["p2"] == (before if behind else newest)
@@ -71,7 +72,7 @@ def test_P62_a_peer_is_told_that_its_store_was_further_or_else_it_is_remembered(
 
 @pytest.mark.parametrize("store", ["", "s2"])
 def test_P62_a_store_that_only_others_have_named_is_not_behind(store: str) -> None:
-    assert not Bench(rows.Known("p2", True, store, 1)).hears("2").sent(ms.Echo)
+    assert not Bench(rows.Known("p2", True, store, 1)).is_live("2").sent(ms.Echo)
 
 
 @pytest.mark.parametrize(
@@ -79,12 +80,12 @@ def test_P62_a_store_that_only_others_have_named_is_not_behind(store: str) -> No
     [
         (promise_ask(10), 1),
         (promise_ask(9), 0),
-        (ms.Withdraw(ID, 9, BOOTED + limits.DROP_FRESH), 1),
+        (ms.PrepareDrop(ID, 9, BOOTED + limits.DROP_FRESH), 1),
         (ms.CreateRequest(Attempt(1, "p2"), "myapp", "other", 3), 1),
     ],
 )
 def test_P62_a_store_counts_each_step_on_which_others_rely(message: Any, more: int) -> None:
-    bench = Bench(*replica(), rows.EpochPromise(ID, 9, "p2")).listened()
+    bench = Bench(*replica_rows(), rows.EpochPromise(ID, 9, "p2")).listened()
     assert bench.gets(message).beat().promised == IDENTITY.promised + more
 
 
@@ -92,28 +93,30 @@ def test_P62_F32_each_new_life_is_above_the_echo_and_has_a_store_id_of_its_own()
     bench, stores = Bench().listened().does(ip.WorkerJoined, 1), {"s1"}
     for life in (3, 4):
         assert not bench.gets(evolve(ECHO, life=life)).first(fx.Keys).complete
-        assert bench.told(ms.SyncAsk) == [*ALL[1:]]
+        assert bench.told(ms.SyncRequest) == [*ALL[1:]]
         assert not bench.take().deeds
         beat = bench.beat()
-        assert (beat.life, beat.whole, beat.listening, beat.trail) == (life + 1, False, True, ())
+        assert (beat.life, beat.whole, beat.syncing, beat.trail) == (life + 1, False, True, ())
         stores.add(beat.store)
     assert len(stores) == 3
 
 
 def test_P62_no_answer_to_an_earlier_life_counts() -> None:
-    bench = Bench(*replica(), FORGOTTEN).hears("2").merges("3", whole=False).gets(recalled(9))
+    bench = (
+        Bench(*replica_rows(), FORGOTTEN).is_live("2").merges("3", whole=False).gets(recalled(9))
+    )
     assert bench.having(silent("p2")).gets(ECHO).told(ms.Recall) == ["p2", "p3"]
     assert not bench.gets(ms.SyncDone(1, 0, True)).state.synced
-    assert bench.merges("45").state.listening
+    assert bench.merges("45").state.syncing
 
 
 @pytest.mark.parametrize(("epoch", "writer", "life"), [(8, "s1", 3), (7, "s1", 2), (8, "s2", 2)])
 def test_P5_P62_only_an_own_record_above_the_promise_shows_a_rollback(
     epoch: int, writer: str, life: int
 ) -> None:
-    bench = Bench(evolve(IDENTITY, life=2), *replica(), rows.EpochPromise(ID, 7, "p1"))
+    bench = Bench(evolve(IDENTITY, life=2), *replica_rows(), rows.EpochPromise(ID, 7, "p1"))
     assert (
-        bench.gets(ms.RecordNews(record(version=Version(0, epoch, 0, writer)))).state.life == life
+        bench.gets(ms.RecordUpdate(record(version=Version(0, epoch, 0, writer)))).state.life == life
     )
 
 
@@ -121,7 +124,7 @@ def test_P5_P62_only_an_own_record_above_the_promise_shows_a_rollback(
     "message",
     [
         promise_ask(9),
-        ms.Withdraw(ID, 9),
+        ms.PrepareDrop(ID, 9),
         ms.StoreOutcome(rows.Outcome(ID, 9, True)),
         ms.StoreMembers(record(version=Version(0, 9, 0, "s2"), stamp=Stamp(0, 9, 0))),
     ],
@@ -129,15 +132,15 @@ def test_P5_P62_only_an_own_record_above_the_promise_shows_a_rollback(
 def test_P6_P62_who_has_forgotten_its_promises_agrees_to_nothing_of_that_database(
     message: Any,
 ) -> None:
-    other = *replica("123", "s3-1-00", name="other"), rows.Forgotten("s3-1-00")
-    assert Bench(*replica(), *other).listened().gets(message).deeds
-    assert Bench(*replica(), FORGOTTEN).listened().gets(message).effects == fx.NOTHING
+    other = *replica_rows("123", "s3-1-00", name="other"), rows.Forgotten("s3-1-00")
+    assert Bench(*replica_rows(), *other).listened().gets(message).deeds
+    assert Bench(*replica_rows(), FORGOTTEN).listened().gets(message).effects == fx.NOTHING
 
 
 def test_P54_who_has_lost_both_promises_and_copy_says_that_it_is_absent() -> None:
-    bench = Bench(*replica(), FORGOTTEN, rows.Joining(ID, 4)).listened()
-    answer = bench.gets(promise_ask(9)).first(ms.PromiseAnswer)
-    assert (answer.granted, answer.abstains, answer.standing.state) == (False, True, "absent")
+    bench = Bench(*replica_rows(), FORGOTTEN, rows.Joining(ID, 4)).listened()
+    answer = bench.gets(promise_ask(9)).first(ms.PromiseResponse)
+    assert (answer.granted, answer.abstains, answer.status.state) == (False, True, "absent")
 
 
 @pytest.mark.parametrize(
@@ -156,10 +159,10 @@ def test_P54_who_has_lost_both_promises_and_copy_says_that_it_is_absent() -> Non
 def test_P62_F170_all_others_with_a_say_report_or_half_of_an_even_number(
     digits: str, reports: str, again: bool
 ) -> None:
-    bench = Bench(*replica(digits), FORGOTTEN).listened()
+    bench = Bench(*replica_rows(digits), FORGOTTEN).listened()
     for name in peers(reports):
         bench.gets(recalled(7), name)
-    answers = bench.gets(promise_ask(9)).sent(ms.PromiseAnswer)
+    answers = bench.gets(promise_ask(9)).sent(ms.PromiseResponse)
     assert any(not one.abstains for one in answers) == again
 
 
@@ -169,11 +172,11 @@ def test_P62_F170_all_others_with_a_say_report_or_half_of_an_even_number(
 def test_P3_P62_all_that_was_reported_or_recorded_is_spent_when_listening_ends(
     digits: str, epochs: tuple[int, ...], spent: int
 ) -> None:
-    stored = replica(digits, preference=Preference(replicas=len(digits)))
+    stored = replica_rows(digits, preference=Preference(replicas=len(digits)))
     bench = Bench(*stored, rows.EpochPromise(ID, 2, ""), FORGOTTEN)
     for name, epoch in zip(ALL[1:], epochs, strict=False):
         bench.gets(recalled(epoch), name)
-    assert bench.listened().hosted.promise == rows.EpochPromise(ID, spent, "")
+    assert bench.listened().replica.promise == rows.EpochPromise(ID, spent, "")
 
 
 def test_P62_all_lost_promises_are_asked_for_again_and_again(
@@ -181,19 +184,19 @@ def test_P62_all_lost_promises_are_asked_for_again_and_again(
 ) -> None:
     monkeypatch.setattr(limits, "RECALL_BATCH", 2)
     ids = tuple(f"s2-{n}-00" for n in "123")
-    stored = [row for one in ids for row in replica("12", one, name=f"n{one[3]}")]
+    stored = [row for one in ids for row in replica_rows("12", one, name=f"n{one[3]}")]
     bench = Bench(*stored, rows.Forgotten("s9-1-00"))
     assert len(bench.gets(ms.Recall(("s9-1-00", *ids))).first(ms.Recalled).promises) == len(ids)
     asked = [ms.Recall(ids[:2]), ms.Recall(ids[2:])]
     assert bench.gets(ECHO).restarted().sent(ms.Recall) == asked
-    assert bench.waits(limits.SYNC_PATIENCE).sent(ms.Recall) == asked
+    assert bench.waits(limits.SYNC_TIMEOUT).sent(ms.Recall) == asked
     assert (*bench.state.forgotten,) == ids
 
 
 def test_P62_a_member_with_an_empty_store_asks_at_once_and_promises_when_it_has_rejoined() -> None:
-    bench = Bench().listened().gets(ms.RecordNews(record(phase="active")))
+    bench = Bench().listened().gets(ms.RecordUpdate(record(phase="active")))
     assert bench.waits(0).told(ms.Recall) == ["p2", "p3"]
-    rollback.rejoined(bench.turn, bench.hosted)
+    rollback.rejoined(bench.turn, bench.replica)
     assert rollback.may_promise(bench.turn, ID)
 
 
@@ -208,19 +211,19 @@ def test_P62_F111_F157_nothing_that_a_node_coordinates_outlives_its_store() -> N
         "replacement": rounds.ReplacementRound(),
         "idle": {"p2"},
     }
-    bench = Bench(*replica()).listened().does(ip.Ask, 1, "myapp", "new")
+    bench = Bench(*replica_rows()).listened().does(ip.DatabaseRequest, 1, "myapp", "new")
     timers = {"stops": ID} | dict.fromkeys(("offers", "creation", "retry"), "myapp_new")
     for kind, key in timers.items():
         bench.turn.after(kind, key, SECOND)
     bench.having(database(**under_way)).gets(ECHO)
-    assert not [name for name in under_way if getattr(bench.hosted, name)]
+    assert not [name for name in under_way if getattr(bench.replica, name)]
     assert not [kind for kind in timers if bench.due(kind)]
 
 
 def test_P62_each_database_is_reported_and_regained_by_itself() -> None:
-    other = *replica("12", "s3-1-00", name="other"), rows.Forgotten("s3-1-00")
-    bench = Bench(*replica("13+2"), *other).gets(ms.Recall(("s3-1-00", ID)))
+    other = *replica_rows("12", "s3-1-00", name="other"), rows.Forgotten("s3-1-00")
+    bench = Bench(*replica_rows("13+2"), *other).gets(ms.Recall(("s3-1-00", ID)))
     assert bench.first(ms.Recalled).promises == ((ID, EPOCH),)
-    bench = Bench(*replica("12"), FORGOTTEN, *other).listened()
-    reports = tuple(ms.HighestPromise(one, 9) for one in bench.state.hosted)
+    bench = Bench(*replica_rows("12"), FORGOTTEN, *other).listened()
+    reports = tuple(ms.HighestPromise(one, 9) for one in bench.state.replicas)
     assert not bench.gets(ms.Recalled(reports)).state.forgotten

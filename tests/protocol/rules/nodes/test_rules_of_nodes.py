@@ -5,8 +5,8 @@ from __future__ import annotations
 from protocol import effects as fx
 from protocol import inputs as ip
 from protocol import limits
-from protocol.chart import TABLE
-from protocol.cluster import membership
+from protocol.charts.lifecycle import TABLE
+from protocol.cluster import known_nodes
 from protocol.limits import SECOND
 from protocol.turn import Turn
 from protocol.wire import messages as ms
@@ -46,21 +46,21 @@ def test_F111_a_store_that_went_back_ends_every_round_with_its_deadline() -> Non
         (stories.moved, "p3", "StoreMembers", "members"),
         (stories.rebuilt, "p1", "StoreMembers", "rebuild"),
         (stories.shrunk, "p1", "StoreMembers", "replace"),
-        (stories.dropped, "p1", "PromiseAsk", "promise"),
+        (stories.dropped, "p1", "PromiseRequest", "promise"),
         (stories.falls_asleep, "p1", "SleepProposal", "votes"),
         (stories.born, "p1", "CreateConfirm", "confirm"),
     ):
         trial = Moment(story, who, deed).when()
         assert trial.due(timer)
         assert trial.take(echo).due(timer) is None
-        assert not trial.hosted.promise.holder
+        assert not trial.replica.promise.holder
         assert not trial.state.synced
 
 
 def test_P62_a_member_reports_only_promises_that_it_knows_and_only_to_members() -> None:
     reports = Moment(stories.rolled_back, "p1", "Recalled")
-    forgot = node(forgotten=lambda trial, _: {trial.hosted.incarnation: {}})
-    reports.unless(forgot, given(sender="p4"), node(hosted={}))
+    forgot = node(forgotten=lambda trial, _: {trial.replica.incarnation: {}})
+    reports.unless(forgot, given(sender="p4"), node(replica={}))
     for higher in (
         database(promise=but(epoch=9)),
         recorded(version=lambda _, old: old._replace(epoch=9)),
@@ -72,11 +72,11 @@ def test_P62_a_member_promises_again_above_all_that_the_others_report() -> None:
     asks = Moment(stories.rolled_back, "p2", "Recall")
 
     def reported(epochs: dict[str, int], *changes: Change) -> Trial:
-        known = node(forgotten=lambda _, old: dict.fromkeys(old, epochs), listening=False)
+        known = node(forgotten=lambda _, old: dict.fromkeys(old, epochs), syncing=False)
         return asks.when().take(passes("recall"), known, *changes)
 
     everybody = {"p1": 7, "p3": 9}
-    assert reported(everybody).hosted.promise.epoch == 9
+    assert reported(everybody).replica.promise.epoch == 9
     assert reported({"p1": 7}).told(ms.Recall) == ["p3"]
     lost = database(lost="missing")
     for other in (
@@ -94,7 +94,7 @@ def test_P62_a_member_promises_again_above_all_that_the_others_report() -> None:
 
 def test_P6_a_member_stores_a_list_unless_it_knows_better() -> None:
     stores = Moment(stories.rebuilt, "p2", "MembersStored")
-    assert stores.when(LISTENS).deeds == {"Standing"}
+    assert stores.when(LISTENS).deeds == {"ReplicaStatus"}
     assert stores.when(database(promise=but(epoch=1, holder=""))).first(ms.MembersStored).stored
     for why in (
         database(promise=but(epoch=99)),
@@ -108,12 +108,12 @@ def test_P6_a_member_stores_a_list_unless_it_knows_better() -> None:
 
 def test_P1_F187_a_leader_that_has_lost_an_epoch_asks_once_more() -> None:
     answered = Moment(stories.replaced, "p1", "newcomer named")
-    refused = said(granted=False, standing=but(promised=20))
+    refused = said(granted=False, status=but(promised=20))
     assert not answered.when(refused, heard("p3")).deeds
     trial = answered.when(refused)
-    assert trial.first(ms.PromiseAsk).epoch == 21
+    assert trial.first(ms.PromiseRequest).epoch == 21
     assert trial.take(said(epoch=21)).deeds == {"epoch lost"}
-    assert trial.hosted.replacement is None
+    assert trial.replica.replacement is None
 
 
 def test_R68_a_node_believes_the_goodbye_of_another_that_it_has_never_heard() -> None:
@@ -128,26 +128,26 @@ def test_R68_a_node_believes_the_goodbye_of_another_that_it_has_never_heard() ->
 
 
 def test_R68_a_node_tells_the_others_at_once_that_it_drains() -> None:
-    drains = Moment(stories.leader_drained, "p1", "node drains")
-    drains.unless(DRAINS, given(begin=False))
-    assert drains.when().due("heartbeat") == 0
-    assert "is a member of 1 database;" in drains.when().first(fx.Answer).detail
+    is_decommissioning = Moment(stories.leader_drained, "p1", "node drains")
+    is_decommissioning.unless(DRAINS, given(begin=False))
+    assert is_decommissioning.when().due("heartbeat") == 0
+    assert "is a member of 1 database;" in is_decommissioning.when().first(fx.Answer).detail
     assert (
         "0 databases, and keeps them"
-        in drains.when(given(peer="p4", begin=False)).first(fx.Answer).detail
+        in is_decommissioning.when(given(peer="p4", begin=False)).first(fx.Answer).detail
     )
 
 
 def test_P21_a_leaf_that_differs_is_listed_also_if_it_is_empty() -> None:
     """An empty page tells the node that asks which of its records the other one lacks."""
-    knows = Moment(stories.rolled_back, "p1", on=ms.SyncAsk)
+    knows = Moment(stories.rolled_back, "p1", on=ms.SyncRequest)
     nothing = node(records={}, in_leaf={}, leaves={})
     assert knows.when(nothing).first(ms.SyncPage).entries == ()
 
 
 def test_P21_a_node_sends_what_is_wanted_and_wants_what_it_lacks() -> None:
-    knows = Moment(stories.rolled_back, "p1", on=ms.SyncAsk)
-    record = knows.when().hosted.record
+    knows = Moment(stories.rolled_back, "p1", on=ms.SyncRequest)
+    record = knows.when().replica.record
     new, gone = "aaaa-1-00", "bbbb-1-00"
     offer = ms.SyncWant(
         1, 1, want=(record.incarnation,), have=(new, gone, record.incarnation), gone=()
@@ -157,25 +157,25 @@ def test_P21_a_node_sends_what_is_wanted_and_wants_what_it_lacks() -> None:
 
 
 def test_P62_only_members_report_promises_and_only_those_that_were_asked_for() -> None:
-    hears = Moment(stories.rolled_back, "p2", on=ms.Recalled)
-    assert any(hears.when().state.forgotten.values())
-    for other in (given(sender="p4"), node(forgotten={}), node(hosted={})):
-        assert not any(hears.when(other).state.forgotten.values())
+    is_live = Moment(stories.rolled_back, "p2", on=ms.Recalled)
+    assert any(is_live.when().state.forgotten.values())
+    for other in (given(sender="p4"), node(forgotten={}), node(replica={})):
+        assert not any(is_live.when(other).state.forgotten.values())
 
 
 def test_P61_a_peer_that_joins_may_have_voted_if_an_earlier_store_of_it_is_known() -> None:
     trial = Moment(stories.rolled_back, "p2", "store rolled back").when()
     for store, voted in ((trial.state.nodes["p3"].store, False), ("another", True), ("", True)):
         trial.state.unjoined["p3"] = store
-        assert ("p3" in membership.may_have_voted(Turn(trial.state, TABLE, trial.now))) == voted
+        assert ("p3" in known_nodes.may_have_voted(Turn(trial.state, TABLE, trial.now))) == voted
 
 
 def test_P61_a_node_that_joins_asks_those_that_an_exchange_has_named() -> None:
     done = Moment(stories.rolled_back, "p2", on=ms.SyncDone)
     named = said(known=(Counted("p9", "", 0, True),))
-    assert "p9" in done.when(named).told(ms.SyncAsk)
-    for other in (node(whole=True), node(listening=False)):
-        assert not done.when(named, other).told(ms.SyncAsk)
+    assert "p9" in done.when(named).told(ms.SyncRequest)
+    for other in (node(whole=True), node(syncing=False)):
+        assert not done.when(named, other).told(ms.SyncRequest)
 
 
 def test_P62_a_process_that_no_longer_fits_into_the_trail_is_no_rollback() -> None:
@@ -196,8 +196,8 @@ def test_P63_a_twin_speaks_once_more_before_it_stops() -> None:
 
 
 def test_F80_a_node_that_listens_throws_no_data_away() -> None:
-    for listening in (True, False):
+    for syncing in (True, False):
         trial = Moment(stories.dropped, "p4", on=ms.Dropped).when()
         trial.given = ip.DataFound(trial.now, (("myapp_users", trial.given.message.incarnation),))
-        trial.take().take(node(listening=listening, leftovers=each(since=ago(HOUR))))
-        assert ("Trash" in trial.deeds) != listening
+        trial.take().take(node(syncing=syncing, leftovers=each(since=ago(HOUR))))
+        assert ("Trash" in trial.deeds) != syncing

@@ -10,8 +10,8 @@ import pytest
 from protocol import effects as fx
 from protocol import inputs as ip
 from protocol import limits
-from protocol.chart import TABLE
-from protocol.lifecycle import vacancy
+from protocol.charts.lifecycle import TABLE
+from protocol.membership import observe
 from protocol.turn import Turn
 from protocol.wire import messages as ms
 from tests.protocol.rules import stories
@@ -42,7 +42,7 @@ from tests.protocol.rules.nodes.bench import members
 def leader_of(digits: str, replicas: int, *changes: Change) -> tuple[Turn, Trial]:
     """p1, with these members, of which all vote that have joined."""
     trial = Moment(stories.born, "p1", "database created").when()
-    voters = tuple(one.node_id(trial.hosted.incarnation) for one in members(digits) if one.raft)
+    voters = tuple(one.node_id(trial.replica.incarnation) for one in members(digits) if one.raft)
     both(recorded(members=members(digits)), wanted(replicas), database(voters=voters), *changes)(
         trial
     )
@@ -71,7 +71,7 @@ def test_R68_F153_a_member_that_drains_stays_until_one_more_could_join(
     digits: str, unheard: str, stay: int
 ) -> None:
     turn, trial = leader_of(digits, 3, DRAINS, *(silent(f"p{n}") for n in unheard))
-    assert vacancy.staying(turn, trial.hosted.record, ()) == stay
+    assert observe.staying(turn, trial.replica.record, ()) == stay
 
 
 @pytest.mark.parametrize(
@@ -92,7 +92,7 @@ def test_R44_which_place_a_member_gets_when_it_joins(
     digits: str, replicas: int, lost: str, after: str
 ) -> None:
     turn, trial = leader_of(digits, replicas, voteless(lost or "nobody", HOUR))
-    assert vacancy.seated(turn, trial.hosted, *members("4")) == members(after)
+    assert observe.seated(turn, trial.replica, *members("4")) == members(after)
 
 
 @pytest.mark.parametrize(
@@ -106,8 +106,8 @@ def test_R44_which_place_a_member_gets_when_it_joins(
     ],
 )
 def test_R44_a_list_is_never_shorter_than_it_should_be(before: str, new: str, after: str) -> None:
-    record = leader_of(before, 3)[1].hosted.record
-    assert vacancy.members_with(record, [*members(new)]) == members(after)
+    record = leader_of(before, 3)[1].replica.record
+    assert observe.members_with(record, [*members(new)]) == members(after)
 
 
 @pytest.mark.parametrize(
@@ -117,8 +117,8 @@ def test_R44_a_list_is_never_shorter_than_it_should_be(before: str, new: str, af
 def test_F153_of_whom_a_majority_has_to_serve_while_one_joins(
     digits: str, replicas: int, needed: str
 ) -> None:
-    seeks = Moment(stories.rebuilt, "p1", "PromiseAsk", ip.Probed)
-    asked = seeks.when(recorded(members=members(digits)), wanted(replicas)).hosted.round
+    seeks = Moment(stories.rebuilt, "p1", "PromiseRequest", ip.Probed)
+    asked = seeks.when(recorded(members=members(digits)), wanted(replicas)).replica.round
     assert asked.left.peers == tuple(one.peer for one in members(needed))
 
 
@@ -135,7 +135,7 @@ def test_F153_of_whom_a_majority_has_to_serve_while_one_joins(
 )
 def test_P54_who_waits_to_be_taken_in(digits: str, begun: int, state: str, needs: bool) -> None:
     lost = database(lost="missing", joining=begun, state=state)
-    assert leader_of(digits, 3, lost)[1].hosted.needs_copy == needs
+    assert leader_of(digits, 3, lost)[1].replica.needs_copy == needs
 
 
 @pytest.mark.parametrize(
@@ -152,13 +152,13 @@ def test_R44_a_birth_needs_a_majority_of_its_members_and_two(
         for name in ("p1", "p2", "p3")[offers:]:
             creation.answers[name] = but(offer=None)(trial, creation.answers[name])
 
-    closes = Moment(stories.born, "p1", "StoreBirth").when(three_answers, passes("offers"))
-    assert ("StoreBirth" in closes.deeds) == born
+    closes = Moment(stories.born, "p1", "StoreCreation").when(three_answers, passes("offers"))
+    assert ("StoreCreation" in closes.deeds) == born
 
 
 def test_P34_without_all_votes_no_copies_are_compared() -> None:
     two = database(sleep=but(votes={"p1": True, "p2": False}))
-    read = Moment(stories.falls_asleep, "p1", "SealAsk", ip.Probed)
+    read = Moment(stories.falls_asleep, "p1", "SealRequest", ip.Probed)
     assert read.when(two).first(ms.SleepCommit).index == -1
     assert "SleepAbort" in read.when(two, given(ok=False)).deeds
     assert "SleepCommit" in read.when(given(ok=False)).deeds
@@ -174,17 +174,17 @@ def test_F129_only_some_databases_are_repaired_at_one_time(starts: int) -> None:
     assert not asleep.take(passes("repairs")).deeds
     awake = Moment(stories.three_replaced, "p1", "ReplacementNeeded")
     assert count(awake.when(room, passes("repairs")), fx.Probe) == min(starts, 3)
-    assert awake.when(room, passes("repairs")).due("repairs") == limits.REPAIR_LOOK
+    assert awake.when(room, passes("repairs")).due("repairs") == limits.REPAIR_POLL
     one_begun = awake.when().take(room, passes("repairs"))
     assert count(one_begun, fx.Probe) == {1: 1, 2: 1, 4: 2}[starts]
 
 
 def test_F129_a_start_that_waits_for_its_turn_ends_with_its_reason() -> None:
     starts, crowded = Moment(stories.woken, "p2", "Start"), node(starting={*"abcd"})
-    record = starts.when().hosted.record
+    record = starts.when().replica.record
     dropped = starts.when(crowded).take(comes("p1", ms.Dropped(record.incarnation)))
     assert not dropped.state.held | dropped.state.awake
-    other = starts.when(crowded).take(database(runs_as=7), comes("p1", ms.RecordNews(record)))
+    other = starts.when(crowded).take(database(runs_as=7), comes("p1", ms.RecordUpdate(record)))
     assert other.deeds == {"joined in vain"}
     assert other.due("backoff")
     late = starts.when(crowded, database(waiters=[7])).take(passes("wake"))
@@ -199,7 +199,7 @@ def test_F68_an_only_member_without_its_copy_has_nobody_to_copy_from(
         Moment(stories.replaced, "p4", "new member"),
         said(record=but(members=members(digits))),
     )
-    assert bool(named.when(news).state.hosted) == copied
+    assert bool(named.when(news).state.replicas) == copied
     assert bool(named.when(news, said(record=but(phase="hibernating"))).state.uncopied) == copied
 
 

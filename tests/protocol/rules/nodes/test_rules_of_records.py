@@ -8,12 +8,12 @@ from typing import Any
 import pytest
 from attrs import evolve
 
-from protocol import placement
-from protocol.clocks import Context
 from protocol.cluster import (
     directory,
+    placement,
 )
 from protocol.ids import Dot
+from protocol.state.clocks import Context
 from protocol.wire import messages as ms
 from protocol.wire import records, rows
 from protocol.wire.records import Attempt, Member, Preference, Seal, Stamp, Version
@@ -25,7 +25,7 @@ from tests.protocol.rules.nodes.bench import (
     members,
     peers,
     record,
-    replica,
+    replica_rows,
 )
 
 OLDER = record("234", "s3-1-00", attempt=Attempt(1, "p3"), version=Version(0, 9, 0, "s3"))
@@ -37,7 +37,7 @@ def test_P6_R44_a_newcomer_has_no_say_and_no_voter() -> None:
     assert records.enough(peers("12"), one)
     assert not records.enough(peers("1459"), one)
     assert records.voters(ID, members("21+3")) == (f"p1.{ID}.0", f"p2.{ID}.0")
-    assert one.wanted == len(one.birth.members)
+    assert one.wanted == len(one.creation.members)
 
 
 def test_F159_databases_are_alike_only_if_they_lack_the_same() -> None:
@@ -99,17 +99,17 @@ def test_P15_of_several_databases_of_a_name_all_but_the_latest_birth_are_quarant
 
 
 def test_P15_a_quarantine_holds_in_the_step_that_finds_the_conflict() -> None:
-    bench = Bench(*replica("123", "s0-1-00")).gets(ms.RecordNews(record("234")))
-    assert bench.hosted.state == "quarantined"
+    bench = Bench(*replica_rows("123", "s0-1-00")).gets(ms.RecordUpdate(record("234")))
+    assert bench.replica.state == "quarantined"
     assert directory.merge(bench.turn, OLDER).phase == "quarantined"
 
 
 def test_P15_a_birth_quarantines_another_database_only_when_it_is_acknowledged() -> None:
-    first = records.newborn(evolve(record().birth, members=members("234")))
-    bench = Bench(OLDER).gets(ms.RecordNews(first))
+    first = records.initial_record(evolve(record().creation, members=members("234")))
+    bench = Bench(OLDER).gets(ms.RecordUpdate(first))
     assert "conflict" not in bench.deeds
     assert bench.node.incarnation("myapp", "users") == ID
-    assert "conflict" in bench.gets(ms.RecordNews(records.acknowledged(first))).deeds
+    assert "conflict" in bench.gets(ms.RecordUpdate(records.acknowledged(first))).deeds
 
 
 def test_R35_an_application_sees_its_own_acknowledged_databases_once() -> None:
@@ -121,14 +121,14 @@ def test_R35_an_application_sees_its_own_acknowledged_databases_once() -> None:
 
 
 def test_P20_F32_a_number_says_dropped_only_when_nothing_lives_on_it() -> None:
-    bench = Bench().gets(ms.RecordNews(record("234"))).restarted()
-    bench.gets(ms.RecordNews(record("234", "s2-1-01", name="clone"))).gets(ms.Dropped(ID))
+    bench = Bench().gets(ms.RecordUpdate(record("234"))).restarted()
+    bench.gets(ms.RecordUpdate(record("234", "s2-1-01", name="clone"))).gets(ms.Dropped(ID))
     assert not directory.dropped(bench.state, "s2-1-02")
     assert directory.dropped(bench.gets(ms.Dropped("s2-1-01")).state, ID)
 
 
 def test_P20_F26_a_drop_outlives_the_process_whether_the_record_came_before_it_or_not() -> None:
-    news = ms.RecordNews(record("234"))
+    news = ms.RecordUpdate(record("234"))
     for bench in (Bench(), Bench().gets(news)):
         assert bench.gets(ms.Dropped(ID)).restarted().gets(news).deeds == {"Dropped"}
 
@@ -143,7 +143,7 @@ def test_P20_exactly_the_births_that_were_seen_are_stored_in_whatever_order() ->
 
 
 def test_P10_P11_a_drop_frees_a_name_of_its_own_birth_only_and_keeps_the_promise() -> None:
-    held = rows.NamePromise(NAME, Attempt(9, "p3"), record().birth, Attempt(3, "p3"))
+    held = rows.NamePromise(NAME, Attempt(9, "p3"), record().creation, Attempt(3, "p3"))
     bench = Bench(held, OLDER, record("234"))
     assert bench.gets(ms.Dropped(OLDER.incarnation)).state.names[NAME] == held
     assert bench.gets(ms.Dropped(ID)).state.names[NAME] == rows.NamePromise(NAME, held.attempt)
@@ -163,7 +163,7 @@ def test_P10_P11_a_drop_frees_a_name_of_its_own_birth_only_and_keeps_the_promise
 def test_P42_F5_the_roomiest_are_chosen_once_and_those_short_of_ports_stay_a_minority(
     rooms: str, wanted: int, chosen: str
 ) -> None:
-    refusal = ms.CreateAnswer(Attempt(1, "p1"), "myapp", "users", wanted, "denied")
+    refusal = ms.CreateResponse(Attempt(1, "p1"), "myapp", "users", wanted, "denied")
     pairs = zip(members("12345"), rooms, strict=False)
     answers = [refusal, *(evolve(refusal, offer=one, room=int(room)) for one, room in pairs)]
     assert placement.choose(Bench().state, answers[::-1] * 2, wanted) == members(chosen)

@@ -29,16 +29,21 @@ from tests.protocol.rules.nodes.bench import (
     NAME,
     Bench,
     record,
-    replica,
+    replica_rows,
 )
 
 FOUND = ((NAME, ID),)
-MARKS = rows.Moved(ID, 7002), rows.Joining(ID, 4), rows.Outcome(ID, 2, True), rows.Withdrawal(ID, 3)
+MARKS = (
+    rows.Moved(ID, 7002),
+    rows.Joining(ID, 4),
+    rows.Outcome(ID, 2, True),
+    rows.PreparedDrop(ID, 3),
+)
 
 
 def test_F24_P62_a_store_goes_on_as_it_was_and_remembers_its_last_processes() -> None:
     trail = tuple(rows.Stay(str(n), n) for n in range(limits.TRAIL))
-    before = evolve(JOINING, life=3, draining=True, trail=trail)
+    before = evolve(JOINING, life=3, decommissioning=True, trail=trail)
     bench = Bench(before)
     after = bench.state.identity
     assert after == evolve(before, process=after.process, trail=(*trail[1:], ("before", 7)))
@@ -49,7 +54,7 @@ def test_F24_P62_a_store_goes_on_as_it_was_and_remembers_its_last_processes() ->
 def test_P60_P61_the_order_to_found_changes_nothing_in_a_store_that_exists(whole: bool) -> None:
     bench = Bench(evolve(IDENTITY, whole=whole))
     beat = Node(CONFIG).step(evolve(bench.given, found=True)).broadcasts[0]
-    assert (beat.store, beat.whole, beat.listening) == ("s1", whole, True)
+    assert (beat.store, beat.whole, beat.syncing) == ("s1", whole, True)
 
 
 def test_F32_the_store_of_another_peer_is_neither_whole_nor_the_own() -> None:
@@ -59,37 +64,46 @@ def test_F32_the_store_of_another_peer_is_neither_whole_nor_the_own() -> None:
 
 
 def test_F24_every_row_of_a_replica_is_taken_up() -> None:
-    hosted = Bench(*replica(), *MARKS).hosted
-    assert (hosted.moved_from, hosted.joining, hosted.withdrawn) == (7002, 4, 3)
-    assert hosted.outcome in MARKS
+    replica = Bench(*replica_rows(), *MARKS).replica
+    assert (replica.moved_from, replica.joining, replica.withdrawn) == (7002, 4, 3)
+    assert replica.outcome in MARKS
 
 
 @pytest.mark.parametrize(
-    "stored", [replica()[1:], replica("234"), replica()[::2]], ids=["dropped", "left", "no promise"]
+    "stored",
+    [replica_rows()[1:], replica_rows("234"), replica_rows()[::2]],
+    ids=["dropped", "left", "no promise"],
 )
 def test_F24_F80_the_data_and_the_rows_of_what_is_no_replica_go(stored: tuple[Any, ...]) -> None:
-    bench = Bench(*stored, *MARKS, *replica("123", "s3-1-00", name="other"))
+    bench = Bench(*stored, *MARKS, *replica_rows("123", "s3-1-00", name="other"))
     assert bench.first(fx.Trash) == fx.Trash(NAME, ID)
     assert {key for key in bench.disk if ID in key} <= {f"record/{ID}"}
-    assert [*bench.state.hosted] == ["s3-1-00"]
+    assert [*bench.state.replicas] == ["s3-1-00"]
 
 
 @pytest.mark.parametrize(
     ("stored", "lost"),
-    [(replica(), ""), (replica("23+1"), "missing"), ((*replica(), rows.Joining(ID, 4)), "missing")],
+    [
+        (replica_rows(), ""),
+        (replica_rows("23+1"), "missing"),
+        ((*replica_rows(), rows.Joining(ID, 4)), "missing"),
+    ],
 )
 def test_P54_a_copy_that_was_not_complete_is_still_missing(
     stored: tuple[Any, ...], lost: str
 ) -> None:
     bench = Bench(*stored)
-    assert bench.hosted.lost == lost
+    assert bench.replica.lost == lost
     assert bool(bench.state.lacking) == bool(lost)
 
 
 @pytest.mark.parametrize("raft", [0, 7009])
 def test_F84_P42_the_ports_of_the_last_starts_are_held_before_anything_starts(raft: int) -> None:
-    other = *replica("123", "s3-1-00", name="b"), rows.Instance("s3-1-00", "myapp_b", 0, raft)
-    *held, asked = Bench(*replica(phase="creating"), *other).effects.actions
+    other = (
+        *replica_rows("123", "s3-1-00", name="b"),
+        rows.ReplicaPorts("s3-1-00", "myapp_b", 0, raft),
+    )
+    *held, asked = Bench(*replica_rows(phase="creating"), *other).effects.actions
     assert held == [fx.HoldPort(1, 7001), fx.HoldPort(2, raft or 7001)]
     assert (asked.ticket, asked.http, asked.raft) == (1, 5001, 7001)
 
@@ -107,10 +121,10 @@ def test_F84_P42_the_ports_of_the_last_starts_are_held_before_anything_starts(ra
 def test_F130_what_was_awake_rests_unless_it_never_sleeps(
     digits: str, timeout: int, preferred: int, doubt: int | None
 ) -> None:
-    stored = replica(digits, phase="active", preference=Preference(1, "s2", preferred))
+    stored = replica_rows(digits, phase="active", preference=Preference(1, "s2", preferred))
     bench = Bench(*stored, rows.EpochPromise(ID, 9, ""), hibernation_timeout=timeout)
     assert (bench.due("doubt"), bench.state.load()) == (doubt, doubt is None)
-    assert bench.hosted.stopping == (0 if doubt is None else EPOCH)
+    assert bench.replica.stopping == (0 if doubt is None else EPOCH)
 
 
 @pytest.mark.parametrize(
@@ -118,13 +132,13 @@ def test_F130_what_was_awake_rests_unless_it_never_sleeps(
     [("active", "withdrawn"), ("hibernating", "withdrawn"), ("quarantined", "quarantined")],
 )
 def test_R8_what_was_withdrawn_starts_nothing_and_is_looked_after(phase: str, state: str) -> None:
-    bench = Bench(*replica(phase=phase), rows.Withdrawal(ID, 6))
-    assert (bench.hosted.state, bench.state.load()) == (state, 0)
-    assert bench.listened().waits(limits.PROMISE_WINDOW).told(ms.PromiseAsk)
+    bench = Bench(*replica_rows(phase=phase), rows.PreparedDrop(ID, 6))
+    assert (bench.replica.state, bench.state.load()) == (state, 0)
+    assert bench.listened().waits(limits.PROMISE_WINDOW).told(ms.PromiseRequest)
 
 
 def test_P15_a_quarantine_is_still_explained() -> None:
-    assert "quarantined" in Bench(*replica(phase="quarantined")).hosted.error
+    assert "quarantined" in Bench(*replica_rows(phase="quarantined")).replica.error
 
 
 @pytest.mark.parametrize(
@@ -142,13 +156,13 @@ def test_P12_P13_a_birth_is_dropped_only_if_nobody_can_believe_it_finished(
     digits: str, minter: str, promised: int, others: str, dropped: bool
 ) -> None:
     attempt = Attempt(2, minter)
-    stored = replica(digits, phase="creating", attempt=attempt, founder="p1")
-    name = rows.NamePromise(NAME, Attempt(promised, minter), stored[0].birth, attempt)
+    stored = replica_rows(digits, phase="creating", attempt=attempt, founder="p1")
+    name = rows.NamePromise(NAME, Attempt(promised, minter), stored[0].creation, attempt)
     bench = Bench(*stored, *[name] * bool(promised), others=others)
     assert directory.dropped(bench.state, ID) == dropped
     if not dropped:
-        assert (bench.hosted.complete, bench.hosted.joined) == (True, True)
-        assert (bench.hosted.attempt, bench.due("takeover")) == (attempt, limits.TAKEOVER)
+        assert (bench.replica.complete, bench.replica.joined) == (True, True)
+        assert (bench.replica.attempt, bench.due("takeover")) == (attempt, limits.TAKEOVER)
 
 
 @pytest.mark.parametrize(
@@ -158,7 +172,7 @@ def test_P12_P13_a_birth_is_dropped_only_if_nobody_can_believe_it_finished(
 def test_F80_the_copy_of_no_member_goes_while_most_members_are_heard(
     digits: str, heard: str, goes: bool
 ) -> None:
-    bench = Bench(record(digits)).does(ip.DataFound, FOUND).listened().waits(HOUR).hears(heard)
+    bench = Bench(record(digits)).does(ip.DataFound, FOUND).listened().waits(HOUR).is_live(heard)
     assert ("Trash" in bench.does(ip.DataFound, FOUND).deeds) == goes
     assert (ID in bench.state.leftovers) != goes
 
@@ -181,4 +195,4 @@ def test_F80_all_that_are_heard_are_asked_about_all_unknown_data() -> None:
 
 
 def test_P64_a_retired_node_ends_at_each_start() -> None:
-    assert "Halt" in Bench().hears("2", retired=("p1",)).restarted().deeds
+    assert "Halt" in Bench().is_live("2", retired=("p1",)).restarted().deeds

@@ -8,11 +8,12 @@ import pytest
 from attrs import evolve
 
 from protocol import effects as fx
-from protocol import endings, limits
 from protocol import inputs as ip
-from protocol.leaving import Leaving
+from protocol import limits
 from protocol.limits import SECOND
-from protocol.readers import Readers
+from protocol.replica import endings
+from protocol.state.leaving import Leaving
+from protocol.state.readers import Readers
 from protocol.wire import messages as ms
 from protocol.wire import rows
 from protocol.wire.records import Attempt, Seal
@@ -37,15 +38,15 @@ from tests.protocol.rules.nodes.bench import (
     members,
     promise_ask,
     record,
-    replica,
+    replica_rows,
 )
 
 
 def test_P7_all_deadlines_pass_with_all_that_follows_from_them_before_the_input() -> None:
-    bench = Bench(*replica(), rows.Withdrawal(ID, EPOCH)).listened()
+    bench = Bench(*replica_rows(), rows.PreparedDrop(ID, EPOCH)).listened()
     bench.does(ip.Received, "p2", promise_ask(EPOCH + 1), after=CONFIG.health_interval)
     assert "Heartbeat" in bench.deeds
-    assert not bench.first(ms.PromiseAnswer).granted, "it has just taken this epoch itself"
+    assert not bench.first(ms.PromiseResponse).granted, "it has just taken this epoch itself"
 
 
 @pytest.mark.parametrize(
@@ -63,15 +64,15 @@ def test_P7_all_deadlines_pass_with_all_that_follows_from_them_before_the_input(
 def test_F111_a_deadline_ends_with_the_states_in_which_it_makes_sense(
     state: str, target: str, ends: str, stays: str
 ) -> None:
-    bench, kinds = Bench(*replica()).having(database(state=state)), f"{ends} {stays}".split()
+    bench, kinds = Bench(*replica_rows()).having(database(state=state)), f"{ends} {stays}".split()
     for kind in kinds:
         bench.turn.after(kind, ID, SECOND)
-    endings.leave(bench.turn, bench.hosted, target)
+    endings.leave(bench.turn, bench.replica, target)
     assert [kind for kind in kinds if bench.due(kind)] == stays.split()
 
 
 def test_P54_F111_a_member_goes_on_asking_for_its_copy_when_its_rounds_end() -> None:
-    trial = Moment(stories.rebuilt, "p3", "RebuildAsk").when()
+    trial = Moment(stories.rebuilt, "p3", "JoinRequest").when()
     assert trial.take(comes("p4", ms.Echo("later", 2, "", 0))).due("rebuild")
 
 
@@ -81,14 +82,14 @@ def test_P54_F111_a_member_goes_on_asking_for_its_copy_when_its_rounds_end() -> 
 def test_P2_a_repair_ends_if_its_epoch_is_not_granted_in_time(
     story: stories.Story, work: str
 ) -> None:
-    trial = Moment(story, "p1", "PromiseAsk").when()
-    assert getattr(trial.hosted, work)
-    assert not getattr(trial.take(passes("promise")).hosted, work)
+    trial = Moment(story, "p1", "PromiseRequest").when()
+    assert getattr(trial.replica, work)
+    assert not getattr(trial.take(passes("promise")).replica, work)
 
 
 def test_P35_a_proof_that_fails_is_answered_to_all_who_asked_before_or_meanwhile() -> None:
-    trial = Moment(stories.read_asleep, "p1", "CurrentAsk").when()
-    no = ms.CurrentAnswer(trial.hosted.incarnation, trial.first(ms.CurrentAsk).number, False)
+    trial = Moment(stories.read_asleep, "p1", "CurrentRequest").when()
+    no = ms.CurrentResponse(trial.replica.incarnation, trial.first(ms.CurrentRequest).number, False)
     trial.take(node(workers={1, 2}), given(worker=2)).take(comes("p2", no)).take(comes("p3", no))
     assert trial.effects.actions == tuple(fx.SealedCopy(n, "myapp", "users") for n in (1, 2))
     assert trial.due("current") is None
@@ -119,7 +120,7 @@ def test_P34_a_copy_that_nobody_has_read_is_closed_for_good_too() -> None:
 
 
 def test_P30_a_vote_goes_on_when_the_worker_that_it_waited_for_is_gone() -> None:
-    votes = Moment(stories.falls_asleep, "p2", "Probe", ip.DoorAck)
+    votes = Moment(stories.falls_asleep, "p2", "Probe", ip.GateAck)
     trial = votes.when(node(workers={1, 2}))
     assert "Probe" not in trial.deeds
     trial.given = ip.WorkerLeft(trial.now, 2)
@@ -131,7 +132,7 @@ def test_P61_a_node_that_listens_coordinates_no_birth() -> None:
 
 
 def test_R8_F10_a_drop_answers_its_operator_and_clients_go_on_with_the_name() -> None:
-    bench = Bench(*replica()).listened().does(ip.Ask, 1, "myapp", "users")
+    bench = Bench(*replica_rows()).listened().does(ip.DatabaseRequest, 1, "myapp", "users")
     bench.does(ip.DropDatabase, -1, ID).gets(ms.Dropped(ID))
     assert bench.first(fx.Answer).request == -1
     assert "CreateRequest" in bench.deeds
@@ -139,18 +140,22 @@ def test_R8_F10_a_drop_answers_its_operator_and_clients_go_on_with_the_name() ->
 
 def test_P12_a_coordinator_confirms_no_birth_that_was_dropped() -> None:
     trial = Moment(stories.born, "p1", "CreateConfirm").when()
-    assert trial.take(comes("p2", ms.Dropped(trial.hosted.incarnation))).due("confirm") is None
+    assert trial.take(comes("p2", ms.Dropped(trial.replica.incarnation))).due("confirm") is None
 
 
 def test_R45_a_client_that_waits_for_a_member_is_sent_there_with_its_heartbeat() -> None:
-    bench = Bench(record("4", phase="active")).merges("23").does(ip.Ask, 1, "myapp", "users")
-    route = bench.hears("4", gateway="hp4:1", fingerprint=b"4").first(fx.Route)
+    bench = (
+        Bench(record("4", phase="active"))
+        .merges("23")
+        .does(ip.DatabaseRequest, 1, "myapp", "users")
+    )
+    route = bench.is_live("4", gateway="hp4:1", fingerprint=b"4").first(fx.Route)
     assert route.hops == (fx.Hop("p4", "hp4:1", b"4"),)
 
 
 def test_R23_F93_nothing_is_kept_of_a_request_that_is_answered() -> None:
-    bench = Bench(*replica()).listened()
-    bench.given = ip.Ask(bench.now, 1, "myapp", "users", forwarded=True, creates=False)
+    bench = Bench(*replica_rows()).listened()
+    bench.given = ip.DatabaseRequest(bench.now, 1, "myapp", "users", forwarded=True, creates=False)
     assert "Answer" in bench.take().waits(HOUR).deeds
     assert not bench.state.forwarded | bench.state.lookups
 
@@ -167,9 +172,9 @@ def test_F6_an_offer_takes_room() -> None:
 
 @pytest.mark.parametrize("state", ["hibernating", "quarantined", "withdrawn"])
 def test_F49_what_does_not_serve_takes_room_until_its_process_has_ended(state: str) -> None:
-    bench = Bench(*replica())
+    bench = Bench(*replica_rows())
     for process, load in (("reserving", 1), ("stopping", 1), ("none", 0)):
-        bench.state.turn_to(bench.hosted, state=state, process=process)
+        bench.state.turn_to(bench.replica, state=state, process=process)
         assert bench.state.load() == load
 
 
@@ -177,15 +182,15 @@ def test_F49_what_does_not_serve_takes_room_until_its_process_has_ended(state: s
 def test_F129_F159_a_database_that_is_gone_is_counted_nowhere(running: set[str]) -> None:
     trial = Moment(stories.woken, "p2", "Start").when(node(starting=running))
     state = trial.state
-    state.lose(trial.hosted, "missing")
-    state.renew(trial.hosted, trial.hosted.record.of(members("12")))
-    state.unhost(trial.hosted.incarnation)
+    state.lose(trial.replica, "missing")
+    state.renew(trial.replica, trial.replica.record.of(members("12")))
+    state.remove_replica(trial.replica.incarnation)
     assert not any((state.awake, state.lacking, state.held, state.alike, state.starting - running))
 
 
 def test_F129_a_start_keeps_others_waiting_no_longer_than_it_lasts() -> None:
     assert Moment(stories.woken, "p2", "Start").when().state.starting
-    ready = Moment(stories.woken, "p2", on=ip.InstanceReady)
+    ready = Moment(stories.woken, "p2", on=ip.ProcessReady)
     for trial in (ready.when(), ready.when(exits())):
         assert not trial.state.starting
         assert trial.due("start") is None
@@ -205,10 +210,10 @@ def test_F129_a_start_keeps_others_waiting_no_longer_than_it_lasts() -> None:
 def test_P54_F185_a_member_asks_for_a_copy_only_if_one_helps_and_can_be_had(
     digits: str, fields: dict[str, Any], needs: bool
 ) -> None:
-    hosted = Bench(*replica(digits), rows.Joining(ID, 4)).having(database(**fields)).hosted
-    assert hosted.needs_copy == needs
+    replica = Bench(*replica_rows(digits), rows.Joining(ID, 4)).having(database(**fields)).replica
+    assert replica.needs_copy == needs
     for process in ("none", "reserving", "starting"):
-        assert evolve(hosted, process=process).asks_for_copy == (needs and process == "reserving")
+        assert evolve(replica, process=process).requests_copy == (needs and process == "reserving")
 
 
 @pytest.mark.parametrize(
@@ -223,12 +228,12 @@ def test_P54_F185_a_member_asks_for_a_copy_only_if_one_helps_and_can_be_had(
 def test_P32_P40_no_stage_on_the_way_to_sleep_is_taken_for_another(
     stage: Any, means: set[str]
 ) -> None:
-    hosted = Bench(*replica()).having(database(leaving=Leaving(stage, 9))).hosted
+    replica = Bench(*replica_rows()).having(database(leaving=Leaving(stage, 9))).replica
     names = "closing", "vote", "following", "stopping", "sleep_epoch"
-    assert {name for name in names if getattr(hosted, name) == 9} == means
+    assert {name for name in names if getattr(replica, name) == 9} == means
 
 
 def test_F129_a_start_that_was_given_up_waits_for_its_turn_no_more() -> None:
     trial = Moment(stories.woken, "p2", "Start").when(node(starting={*"abcd"}))
-    trial.state.turn_to(trial.hosted, process="none")
-    assert (trial.hosted.held, trial.state.held) == (None, set())
+    trial.state.turn_to(trial.replica, process="none")
+    assert (trial.replica.held, trial.state.held) == (None, set())

@@ -47,12 +47,12 @@ snapshotting = after(stories.falls_asleep, "p2", "Snapshot")
 stopping = after(stories.falls_asleep, "p2", "Terminate")
 stopped = after(stories.falls_asleep, "p2", "SleepReport")
 """No record says yet that the database sleeps."""
-asleep = after(stories.falls_asleep, "p2", on=ms.RecordNews)
+asleep = after(stories.falls_asleep, "p2", on=ms.RecordUpdate)
 reserving = after(stories.woken, "p2", "ReservePorts")
 starting = after(stories.woken, "p2", "Start")
 woken = after(stories.woken, "p2", "woken")
 """The record still says that the database sleeps."""
-outside = after(stories.falls_asleep, "p4", on=ms.RecordNews)
+outside = after(stories.falls_asleep, "p4", on=ms.RecordUpdate)
 """The database sleeps, and this node is no member."""
 
 
@@ -120,7 +120,7 @@ def gets(kind: type, *values: Any, **fields: Any) -> Change:
 
 
 def asks(request: int = CLIENT, name: str = "users", **fields: Any) -> Change:
-    return gets(ip.Ask, request, "myapp", name, **fields)
+    return gets(ip.DatabaseRequest, request, "myapp", name, **fields)
 
 
 def reads(worker: int = 1, *, current: bool = False) -> Change:
@@ -133,7 +133,7 @@ def uses(worker: int = 1, count: int = 1, in_flight: int = 0) -> Change:
 
 def acks(worker: int = 1, in_flight: int = 0) -> Change:
     return lambda trial: gets(
-        ip.DoorAck, worker, trial.hosted.incarnation, trial.hosted.generation, in_flight
+        ip.GateAck, worker, trial.replica.incarnation, trial.replica.generation, in_flight
     )(trial)
 
 
@@ -142,7 +142,7 @@ def says(sender: str, kind: type, *values: Any, **fields: Any) -> Change:
     return lambda trial: comes(sender, kind(record_of(trial).incarnation, *values, **fields))(trial)
 
 
-def news(phase: str, epoch: int, kind: type = ms.RecordNews, **fields: Any) -> Change:
+def news(phase: str, epoch: int, kind: type = ms.RecordUpdate, **fields: Any) -> Change:
     """p1 sends a record of this epoch."""
 
     def change(trial: Trial) -> None:
@@ -155,26 +155,26 @@ def news(phase: str, epoch: int, kind: type = ms.RecordNews, **fields: Any) -> C
 
 def outcome(kind: type, **fields: Any) -> Change:
     """An outcome of the present run."""
-    return lambda trial: instead(kind, run=trial.hosted.run, **fields)(trial)
+    return lambda trial: instead(kind, run=trial.replica.run, **fields)(trial)
 
 
 def ready(**fields: Any) -> Change:
-    return outcome(ip.InstanceReady, **{"applied": 9, "voters": (), "leader": False, **fields})
+    return outcome(ip.ProcessReady, **{"applied": 9, "voters": (), "leader": False, **fields})
 
 
 def sample(*, ok: bool = True, **fields: Any) -> Change:
     """The outcome of the last probe. Unless told otherwise, every member has its vote."""
 
     def change(trial: Trial) -> None:
-        hosted = trial.hosted
-        usual = {"voters": voters(hosted.incarnation, hosted.record.members)}
-        outcome(ip.Probed, token=hosted.probe[0], ok=ok, **usual | fields)(trial)
+        replica = trial.replica
+        usual = {"voters": voters(replica.incarnation, replica.record.members)}
+        outcome(ip.Probed, token=replica.probe[0], ok=ok, **usual | fields)(trial)
 
     return change
 
 
 def _of_ports(kind: type, *values: Any) -> Change:
-    return lambda trial: gets(kind, trial.hosted.ticket, *values, trial.hosted.reserving)(trial)
+    return lambda trial: gets(kind, trial.replica.ticket, *values, trial.replica.reserving)(trial)
 
 
 def ports(raft: int = PORT) -> Change:

@@ -7,8 +7,8 @@ import pytest
 from protocol import effects as fx
 from protocol import inputs as ip
 from protocol import limits
-from protocol.leaving import Leaving
 from protocol.limits import SECOND
+from protocol.state.leaving import Leaving
 from protocol.wire import messages as ms
 from protocol.wire.records import Seal, Stamp
 from tests.protocol.rules import stories
@@ -71,12 +71,12 @@ UNHEARD = both(NOBODY_HEARD, silent("p2"))
 @pytest.mark.parametrize("state", ["active", "idle", "waking", "withdrawn"])
 def test_F12_a_client_waits_while_the_process_does_not_serve(state: str) -> None:
     trial = active(asks(), database(state=state, process="stopping"))
-    assert (trial.deeds, trial.hosted.waiters) == (set(), [CLIENT])
+    assert (trial.deeds, trial.replica.waiters) == (set(), [CLIENT])
 
 
 def test_R38_each_client_gets_one_answer() -> None:
     trial = starting(asks(1)).take(asks(2)).take(ready())
-    assert (actions(trial, fx.Answer), trial.hosted.waiters) == ([fx.Answer(1), fx.Answer(2)], [])
+    assert (actions(trial, fx.Answer), trial.replica.waiters) == ([fx.Answer(1), fx.Answer(2)], [])
     assert active(asks(), database(state="failed")).first(fx.Answer).problem == "instance-failed"
     assert not snapshotting(asks(1)).take(asks(2)).deeds
 
@@ -85,13 +85,13 @@ def test_R38_each_client_gets_one_answer() -> None:
 def test_F54_a_member_without_a_usable_copy_names_the_others_if_there_are_any(lost: str) -> None:
     unusable = both(asks(), AWAKE_BY_RECORD, database(lost=lost))
     assert [hop.peer for hop in starting(unusable, without("p3")).first(fx.Route).hops] == ["p1"]
-    assert starting(unusable, ALONE).hosted.waiters == [CLIENT]
+    assert starting(unusable, ALONE).replica.waiters == [CLIENT]
 
 
 def test_F54_clients_that_wait_are_sent_on_when_the_copy_is_missing() -> None:
     for cause in (both(exits("data_missing"), AWAKE_BY_RECORD), both(news("active", 4), NO_COPY)):
         trial = starting(cause, AWAITED)
-        assert (trial.first(fx.Route).request, trial.hosted.waiters) == (CLIENT, [])
+        assert (trial.first(fx.Route).request, trial.replica.waiters) == (CLIENT, [])
 
 
 def test_F160_a_member_that_stands_still_keeps_its_client_if_nobody_else_serves() -> None:
@@ -100,18 +100,18 @@ def test_F160_a_member_that_stands_still_keeps_its_client_if_nobody_else_serves(
 
 
 def test_F93_a_forwarded_query_waits_for_a_birth_only_at_a_member() -> None:
-    birth = recorded(phase="creating")
+    creation = recorded(phase="creating")
     assert "Answer" not in unborn(asks(forwarded=True)).deeds
-    assert "Answer" not in outside(asks(), birth).deeds
-    assert outside(asks(forwarded=True), birth).first(fx.Answer).problem == "not-a-member"
+    assert "Answer" not in outside(asks(), creation).deeds
+    assert outside(asks(forwarded=True), creation).first(fx.Answer).problem == "not-a-member"
 
 
 def test_R1_R23_after_a_drop_only_a_writer_of_this_node_creates_the_name_again() -> None:
     drop = says("p1", ms.Dropped)
     withdrawn = database(state="withdrawn", withdrawn=3)
-    for client, deed in ((asks(), "CreateRequest"), (asks(creates=False), "NameAsk")):
+    for client, deed in ((asks(), "CreateRequest"), (asks(creates=False), "LookupRequest")):
         for trial in (asleep(client, withdrawn), outside(client)):
-            assert trial.take(drop).deeds & {"CreateRequest", "NameAsk"} == {deed}
+            assert trial.take(drop).deeds & {"CreateRequest", "LookupRequest"} == {deed}
     trial = asleep(asks(forwarded=True), withdrawn).take(drop)
     assert trial.first(fx.Answer).problem == "not-a-member"
 
@@ -125,7 +125,7 @@ def test_F14_F203_a_client_of_an_unknown_name_is_sent_on_when_its_record_comes(
     creates: bool,
 ) -> None:
     trial = step(stories.born, "p4", on=ms.CreateRequest).when(asks(creates=creates))
-    trial.take(comes("p1", ms.RecordNews(record_of(active()))))
+    trial.take(comes("p1", ms.RecordUpdate(record_of(active()))))
     assert (trial.first(fx.Route).request, trial.state.lookups) == (CLIENT, set())
 
 
@@ -177,25 +177,25 @@ def test_P34_a_start_waits_for_the_readers_of_every_worker() -> None:
 
 def test_P35_a_proof_serves_only_those_who_asked_before_it_began() -> None:
     trial = asleep(reads(1, current=True), TWO_WORKERS)
-    first = says("p1", ms.CurrentAnswer, trial.first(ms.CurrentAsk).number, True)
-    assert trial.due("current") == limits.CURRENT_PATIENCE
+    first = says("p1", ms.CurrentResponse, trial.first(ms.CurrentRequest).number, True)
+    assert trial.due("current") == limits.CURRENT_TIMEOUT
     trial.take(reads(2, current=True)).take(first)
     assert [(one.worker, one.proven) for one in actions(trial, fx.SealedCopy)] == [(1, True)]
-    second = said(number=trial.first(ms.CurrentAsk).number)
+    second = said(number=trial.first(ms.CurrentRequest).number)
     assert not trial.take(first).deeds
     trial.take(second)
     assert [(one.worker, one.proven) for one in actions(trial, fx.SealedCopy)] == [(2, True)]
-    assert (trial.hosted.current, trial.due("current")) == (None, None)
+    assert (trial.replica.current, trial.due("current")) == (None, None)
 
 
 def test_P35_the_question_names_the_seal_and_any_promise_above_it_is_a_no() -> None:
     question = asleep(reads(current=True), OUTBID, recorded(stamp=Stamp(0, 1, 0))).first(
-        ms.CurrentAsk
+        ms.CurrentRequest
     )
     assert (question.epoch, question.stamp) == (SLEEP, (0, 1, 0))
     sleeps_again = both(promised(9), database(leaving=Leaving("stopping", 9)))
     for why in (promised(SLEEP + 1), sleeps_again):
-        assert not asleep(comes("p1", question), why).first(ms.CurrentAnswer).asleep
+        assert not asleep(comes("p1", question), why).first(ms.CurrentResponse).asleep
 
 
 def test_P35_a_wake_ends_the_proof_and_tells_all_who_wait() -> None:
@@ -206,13 +206,15 @@ def test_P35_a_wake_ends_the_proof_and_tells_all_who_wait() -> None:
 
 def test_R39_the_wake_behind_a_read_calls_all_members_if_there_is_room() -> None:
     assert {"WakeIntent", "ReservePorts"} <= asleep(passes("behind")).deeds
-    assert asleep(passes("behind"), FULL).hosted.state == "hibernating"
+    assert asleep(passes("behind"), FULL).replica.state == "hibernating"
 
 
 def test_F53_the_age_of_a_copy_counts_from_the_vote_and_that_of_its_sleep_from_the_exit() -> None:
     trial = stopping(exits("stopped"), given(wal_empty=True), database(voted_at=ago(HOUR)))
     trial.take(news("hibernating", SLEEP, seal=Seal(SLEEP, 6))).take(reads())
-    assert trial.first(fx.SealedCopy).current_at == trial.hosted.slept_at - HOUR == trial.now - HOUR
+    assert (
+        trial.first(fx.SealedCopy).current_at == trial.replica.slept_at - HOUR == trial.now - HOUR
+    )
 
 
 def test_F93_a_client_is_sent_only_to_members_that_were_heard_and_serve() -> None:
@@ -224,7 +226,7 @@ def test_F93_a_client_is_sent_only_to_members_that_were_heard_and_serve() -> Non
 
 
 def test_P61_what_had_to_wait_while_the_node_listened_is_done_when_that_ends() -> None:
-    listened = both(passes("listened"), node(listening=False))
+    listened = both(passes("listened"), node(syncing=False))
     assert "CreateRequest" in outside(asks(name="new"), LISTENS).take(listened).deeds
     found = gets(ip.DataFound, (("myapp_old", "0000000000000000-1-00000000"),))
     assert outside(found, LISTENS).take(listened).told(ms.SyncWant)

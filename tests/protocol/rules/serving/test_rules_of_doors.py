@@ -8,7 +8,7 @@ from protocol import effects as fx
 from protocol import inputs as ip
 from protocol import limits
 from protocol.limits import SECOND
-from protocol.rounds import SleepRound
+from protocol.state.rounds import SleepRound
 from protocol.wire import messages as ms
 from protocol.wire.records import Preference
 from tests.protocol.rules import stories
@@ -64,16 +64,16 @@ UNUSED = database(last_used=ago(HOUR))
 def test_F56_a_new_worker_learns_each_door_that_is_open_or_must_be_acknowledged() -> None:
     for situation in (active, closing, voted, following):
         trial = situation(gets(ip.WorkerJoined, 2))
-        door = trial.first(fx.Door)
-        assert (door.worker, door.open, door.http) == (2, situation is active, trial.hosted.http)
+        gate = trial.first(fx.Gate)
+        assert (gate.worker, gate.open, gate.http) == (2, situation is active, trial.replica.http)
     assert asleep(gets(ip.WorkerJoined, 2)).deeds == {"Keys", "Believe"}
 
 
 def test_P30_each_swing_of_a_door_needs_acknowledgements_of_its_own() -> None:
     swings = (closing(), closing(asks()))
-    closed, reopened = (one.first(fx.Door).generation for one in swings)
-    assert idle().hosted.generation < closed < reopened
-    assert closing().deeds == following().deeds == {"Door"}
+    closed, reopened = (one.first(fx.Gate).generation for one in swings)
+    assert idle().replica.generation < closed < reopened
+    assert closing().deeds == following().deeds == {"Gate"}
     assert not closing(acks(), given(generation=plus(1))).deeds
 
 
@@ -88,21 +88,21 @@ def test_F40_a_query_is_in_flight_until_its_own_worker_is_done_or_gone(report: C
     for ending in (uses(2, count=0), acks(2), gets(ip.WorkerLeft, 2)):
         for worker, state in ((2, "idle"), (1, "active")):
             trial = active(report, TWO_WORKERS).take(ending, given(worker=worker))
-            assert look(trial, UNUSED).hosted.state == state
-    assert look(active(report), UNUSED).hosted.state == "idle", "this worker has left before"
+            assert look(trial, UNUSED).replica.state == state
+    assert look(active(report), UNUSED).replica.state == "idle", "this worker has left before"
     assert not active(report, given(incarnation="dropped")).deeds
 
 
 def test_F60_queries_end_with_their_process() -> None:
     trial = active(uses(in_flight=1)).take(exits()).take(ports()).take(ready())
-    assert look(trial, UNUSED).hosted.state == "idle"
+    assert look(trial, UNUSED).replica.state == "idle"
 
 
 def test_R41_each_query_is_a_use_and_the_coordinator_hears_of_it() -> None:
     long_query = look(idle(), database(in_flight={1: 1}))
     for trial in (idle(asks()), idle(uses()), idle(uses(count=0, in_flight=1)), long_query):
-        assert (trial.hosted.state, trial.hosted.last_used) == ("active", trial.now)
-        assert not trial.first(ms.IdleNews).idle
+        assert (trial.replica.state, trial.replica.last_used) == ("active", trial.now)
+        assert not trial.first(ms.IdleUpdate).idle
         assert "sleep vetoed" not in trial.deeds
     assert not idle(uses(count=0)).deeds
     assert not active(uses()).deeds
@@ -111,11 +111,11 @@ def test_R41_each_query_is_a_use_and_the_coordinator_hears_of_it() -> None:
 def test_F40_a_changed_counter_is_a_use_once_unless_a_door_explains_it() -> None:
     for counter in (4, 6):
         trial = look(active(), UNUSED, database(counter=5), given(counter=counter))
-        assert trial.hosted.last_used == trial.now
+        assert trial.replica.last_used == trial.now
         look(trial, given(ok=False))
-        assert look(trial, UNUSED, given(counter=counter)).hosted.state == "idle"
+        assert look(trial, UNUSED, given(counter=counter)).replica.state == "idle"
     for trial in (active(uses()), woken()):
-        assert look(trial, UNUSED, given(counter=5)).hosted.state == "idle"
+        assert look(trial, UNUSED, given(counter=5)).replica.state == "idle"
 
 
 def test_R9_a_database_is_watched_by_its_own_timeout() -> None:
@@ -124,7 +124,7 @@ def test_R9_a_database_is_watched_by_its_own_timeout() -> None:
     assert look(active(), sleeps_after(0)).due("idle") is None
     assert look(active(), UNUSED, sleeps_after(HOUR + SECOND)).due("idle") == SECOND
     trial = look(active(), UNUSED, sleeps_after(SECOND), settings(hibernation_timeout=0))
-    assert trial.hosted.state == "idle"
+    assert trial.replica.state == "idle"
 
 
 def test_R9_only_a_new_timeout_moves_the_next_look_at_an_open_door() -> None:
@@ -136,38 +136,38 @@ def test_R9_only_a_new_timeout_moves_the_next_look_at_an_open_door() -> None:
 
 
 def test_F49_a_wish_shortens_the_timeout_for_a_while() -> None:
-    wish = both(says("p1", ms.SleepWish, 60 * SECOND), sleeps_after(24 * HOUR))
+    wish = both(says("p1", ms.SleepRequest, 60 * SECOND), sleeps_after(24 * HOUR))
     trial = active(wish).take(sample())
-    assert (trial.hosted.state, trial.due("idle")) == ("active", limits.PROBE_RETRY)
+    assert (trial.replica.state, trial.due("idle")) == ("active", limits.PROBE_RETRY)
     for waited, state in ((limits.WISH - 1, "idle"), (limits.WISH + 1, "active")):
-        assert look(active(wish), given(now=plus(waited)), UNUSED).hosted.state == state
+        assert look(active(wish), given(now=plus(waited)), UNUSED).replica.state == state
     assert idle(wish).deeds == {"Probe"}
 
 
 def test_F49_a_wish_from_before_a_wake_does_not_end_it() -> None:
-    assert look(starting(says("p1", ms.SleepWish, 0)).take(ready())).hosted.state == "active"
+    assert look(starting(says("p1", ms.SleepRequest, 0)).take(ready())).replica.state == "active"
 
 
 def test_F178_a_node_is_late_only_after_a_long_delay_and_only_for_a_while() -> None:
     half = both(UNUSED, sleeps_after(2 * HOUR))
     for delay, state in ((limits.LATE - 1, "active"), (limits.LATE + 1, "idle")):
         trial = active(passes("idle"), given(now=plus(delay)))
-        assert trial.take(sample(), half).hosted.state == state
+        assert trial.take(sample(), half).replica.state == state
     for since, state in ((limits.LATE_FOR - 1, "idle"), (limits.LATE_FOR + 1, "active")):
-        assert look(active(), half, node(late_at=ago(since))).hosted.state == state
+        assert look(active(), half, node(late_at=ago(since))).replica.state == state
 
 
 def test_F189_a_database_stays_awake_for_a_missing_copy_unless_its_sleep_is_wanted() -> None:
     lacks = both(UNUSED, wanted(4))
     trial = look(woken(), lacks)
-    assert (trial.hosted.state, trial.due("idle")) == ("active", stories.TIMEOUT // 4)
-    assert look(trial, database(wished=ago(-SECOND))).hosted.state == "idle"
+    assert (trial.replica.state, trial.due("idle")) == ("active", stories.TIMEOUT // 4)
+    assert look(trial, database(wished=ago(-SECOND))).replica.state == "idle"
 
 
 def test_F176_a_restart_is_no_use_and_forgets_none() -> None:
     for since, unused in ((SECOND, SECOND), (2 * HOUR, HOUR)):
         trial = woken(exits(), sleeps_after(HOUR), database(last_used=ago(since)))
-        assert trial.take(ports()).take(ready()).hosted.last_used == trial.now - unused
+        assert trial.take(ports()).take(ready()).replica.last_used == trial.now - unused
 
 
 def test_P30_a_look_at_the_counters_counts_only_while_the_door_is_open() -> None:
@@ -179,17 +179,17 @@ def test_F22_only_the_last_probe_counts_and_tells_who_leads_only_if_it_passed() 
     trial = active(passes("idle"))
     earlier = given(token=trial.first(fx.Probe).token)
     assert not look(trial, UNUSED, earlier).deeds
-    for ok, known in ((True, (False, ("new",))), (False, (True, active().hosted.voters))):
-        seen = look(active(), database(leader=True), given(ok=ok, voters=("new",))).hosted
+    for ok, known in ((True, (False, ("new",))), (False, (True, active().replica.voters))):
+        seen = look(active(), database(leader=True), given(ok=ok, voters=("new",))).replica
         assert (seen.leader, seen.voters) == known
 
 
 def test_F176_a_member_says_at_each_look_that_it_is_idle_until_a_sleep_is_under_way() -> None:
-    assert look(idle()).first(ms.IdleNews).idle
+    assert look(idle()).first(ms.IdleUpdate).idle
     assert not look(idle(), database(sleep=SleepRound(9))).deeds
 
 
 def test_F189_the_time_for_a_missing_copy_counts_from_the_last_start() -> None:
     trial = asleep(asks()).take(ports()).take(ready())
-    assert look(trial, UNUSED, wanted(4)).hosted.state == "active"
-    assert look(trial, database(woken_at=ago(HOUR))).hosted.state == "idle"
+    assert look(trial, UNUSED, wanted(4)).replica.state == "active"
+    assert look(trial, database(woken_at=ago(HOUR))).replica.state == "idle"

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from protocol import advice
 from protocol import effects as fx
+from protocol.report import advice
 from protocol.wire import messages as ms
 from tests.protocol.lives import port_of
 from tests.protocol.rules import stories
@@ -28,7 +28,7 @@ def test_F268_copies_may_differ_until_they_are_found_alike(
     stops = Moment(stories.falls_asleep, "p2", "falling asleep")
     trial = stops.when(database(conflict=before, thorough=thorough), said(index=index))
     assert ("may differ" in str(advice.troubles(trial.state, 0))) == warns
-    assert not trial.hosted.thorough
+    assert not trial.replica.thorough
 
 
 def test_F270_an_only_member_that_has_to_move_wakes_for_another_node() -> None:
@@ -42,4 +42,4 @@ def test_F273_a_node_that_gives_its_copy_up_sends_one_intent_for_its_clients() -
     asks = Moment(stories.woken, "p1", "WakeIntent")
     trial = asks.when(without("p1"), database(discard=True, state="dropped", process="stopping"))
     assert "WakeIntent" in trial.deeds
-    assert "WakeIntent" not in trial.take(comes("p2", ms.RecordNews(trial.hosted.record))).deeds
+    assert "WakeIntent" not in trial.take(comes("p2", ms.RecordUpdate(trial.replica.record))).deeds

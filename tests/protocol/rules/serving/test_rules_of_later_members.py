@@ -36,11 +36,11 @@ from tests.protocol.rules.serving.situations import (
 def test_R44_a_member_that_came_after_the_birth_is_told_what_the_others_are() -> None:
     later = member("p3", peer="p4")
     for trial, kind in (
-        (active(gets(ip.PutToSleep, -9), later), ms.SleepWish),
+        (active(gets(ip.PutToSleep, -9), later), ms.SleepRequest),
         (active(says("p1", ms.SleepCommit, SLEEP, 6), later), ms.WakeIntent),
-        (stopped(passes("doubt"), later), ms.StandingAsk),
-        (starting(passes("quorum"), later), ms.StandingAsk),
-        (asleep(reads(current=True), later), ms.CurrentAsk),
+        (stopped(passes("doubt"), later), ms.ReplicaStatusRequest),
+        (starting(passes("quorum"), later), ms.ReplicaStatusRequest),
+        (asleep(reads(current=True), later), ms.CurrentRequest),
     ):
         assert trial.told(kind) == ["p1", "p4"]
     assert reserving(ports(), later).first(fx.Start).sources == ("p1", "p4")
@@ -59,13 +59,13 @@ def test_P31_a_newcomer_is_asked_about_a_sleep_and_told_how_it_ends() -> None:
 
 
 def test_P6_a_newcomer_makes_no_majority() -> None:
-    newcomer = both(NEWCOMER, given(sender="p4"))
-    step(stories.moved, "p3", "Start").unless(newcomer)
-    step(stories.read_asleep, "p1", "SealedCopy").unless(newcomer)
+    candidate = both(NEWCOMER, given(sender="p4"))
+    step(stories.moved, "p3", "Start").unless(candidate)
+    step(stories.read_asleep, "p1", "SealedCopy").unless(candidate)
     vote = step(stories.falls_asleep, "p1", on=ms.SleepVote)
-    assert not vote.when(newcomer, silent("p2"), silent("p3")).deeds
+    assert not vote.when(candidate, silent("p2"), silent("p3")).deeds
     report = step(stories.falls_asleep, "p1", on=ms.SleepReport)
-    assert "sleep incomplete" in report.when(newcomer).take(passes("stops")).deeds
+    assert "sleep incomplete" in report.when(candidate).take(passes("stops")).deeds
 
 
 def test_P42_a_member_that_has_moved_starts_at_its_new_address() -> None:

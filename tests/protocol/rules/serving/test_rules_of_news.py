@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from protocol import effects as fx
 from protocol import limits
-from protocol.leaving import STAYING
+from protocol.state.leaving import STAYING
 from protocol.wire import messages as ms
 from protocol.wire.records import Stamp
 from protocol.wire.rows import Outcome
@@ -69,14 +69,14 @@ BORN = news("active", 2)
 def test_P4_only_a_sender_that_is_behind_is_answered() -> None:
     same = news("active", 1)
     earlier = said(record=but(version=lambda _, old: old._replace(sequence=0)))
-    assert active(same, earlier).told(ms.Standing) == ["p1"]
+    assert active(same, earlier).told(ms.ReplicaStatus) == ["p1"]
     assert not active(same).deeds
     assert not active(news("active", 9)).deeds
 
 
 def test_P20_whoever_speaks_of_a_dropped_database_is_told_so() -> None:
     old = record_of(asleep())
-    for message in (ms.RecordNews(old), ms.WakeIntent(old.incarnation, SLEEP)):
+    for message in (ms.RecordUpdate(old), ms.WakeIntent(old.incarnation, SLEEP)):
         assert asleep(says("p1", ms.Dropped)).take(comes("p3", message)).told(ms.Dropped) == ["p3"]
     assert not outside(says("p3", ms.WakeIntent, SLEEP)).deeds
 
@@ -84,8 +84,8 @@ def test_P20_whoever_speaks_of_a_dropped_database_is_told_so() -> None:
 def test_P2_the_highest_promise_that_a_member_has_reported_is_outbid() -> None:
     trial = woken()
     for sender, state, epoch in (("p1", "absent", 9), ("p3", "active", 5), ("p4", "active", 20)):
-        trial.take(says(sender, ms.Standing, epoch, state))
-    assert trial.take(passes("activate")).first(ms.PromiseAsk).epoch == 10
+        trial.take(says(sender, ms.ReplicaStatus, epoch, state))
+    assert trial.take(passes("activate")).first(ms.PromiseRequest).epoch == 10
 
 
 def test_P53_a_member_leaves_only_for_a_newer_list_and_sends_its_clients_on() -> None:
@@ -107,7 +107,7 @@ def test_P15_clients_that_wait_learn_of_a_quarantine_at_once() -> None:
 def test_P33_a_member_wakes_for_a_record_from_after_its_sleep() -> None:
     assert not stopped(news("active", SLEEP)).deeds
     for trial in (stopped(news("active", 9)), asleep(news("active", 9), database(leaving=STAYING))):
-        assert (trial.hosted.state, spent(trial)) == ("waking", SLEEP + 1)
+        assert (trial.replica.state, spent(trial)) == ("waking", SLEEP + 1)
 
 
 def test_P33_a_start_is_given_up_for_a_later_sleep_unless_a_client_waits() -> None:
@@ -128,9 +128,9 @@ def test_P6_members_are_stored_unless_their_epoch_or_their_list_is_overtaken() -
     for why in (promised(9), promised(9, "p3"), promised(10, "p1"), recorded(stamp=Stamp(0, 9, 1))):
         answer = active(store, why).first(ms.MembersStored)
         assert not answer.stored
-        assert answer.standing.record.stamp != NEWER
+        assert answer.status.record.stamp != NEWER
     assert "MembersStored" not in active(store, LISTENS).deeds
-    assert outside(store).deeds == {"Standing"}
+    assert outside(store).deeds == {"ReplicaStatus"}
 
 
 def test_P42_P62_only_a_forgotten_move_of_one_of_several_voters_is_remembered() -> None:
@@ -150,20 +150,20 @@ def test_P42_P62_only_a_forgotten_move_of_one_of_several_voters_is_remembered() 
 def test_P13_a_member_that_cannot_serve_at_the_end_of_its_birth_goes_on_like_one_that_wakes() -> (
     None
 ):
-    assert unborn(BORN).due("quorum") == limits.QUORUM_PATIENCE
+    assert unborn(BORN).due("quorum") == limits.QUORUM_POLL
     assert unborn(ready()).take(BORN).first(fx.Probe).strong
     complete = after(stories.born, "p2", "Report")
-    assert complete(BORN).hosted.open
-    assert "Door" not in complete(news("hibernating", SLEEP)).deeds
+    assert complete(BORN).replica.open
+    assert "Gate" not in complete(news("hibernating", SLEEP)).deeds
 
 
 def test_P54_a_replica_is_lost_only_if_nothing_ever_ran_and_nobody_can_rebuild_it() -> None:
     nothing = database(process="none", run=0, joined=False)
     trial = unborn(without("p3"), BORN, nothing, AWAITED)
-    assert (trial.first(fx.Answer).problem, trial.state.hosted) == ("not-a-member", {})
-    assert unborn(BORN, nothing).hosted.state == "waking"
+    assert (trial.first(fx.Answer).problem, trial.state.replicas) == ("not-a-member", {})
+    assert unborn(BORN, nothing).replica.state == "waking"
     for sign in (database(process="reserving"), database(run=1), database(joined=True)):
-        assert unborn(without("p3"), BORN, nothing, sign).hosted.state == "waking"
+        assert unborn(without("p3"), BORN, nothing, sign).replica.state == "waking"
 
 
 def test_R44_a_missing_copy_is_looked_for_as_soon_as_member_and_record_are_awake() -> None:
@@ -180,20 +180,20 @@ def test_P33_a_start_is_given_up_for_the_sleep_whose_epoch_it_has_promised() -> 
 
 def test_P33_F129_a_member_follows_one_that_runs_even_without_room_but_not_before_clients() -> None:
     for state in ("waking", "active", "idle"):
-        trial = asleep(says("p1", ms.Standing, SLEEP + 1, state), FULL)
-        assert (trial.hosted.state, trial.hosted.asked_for) == ("waking", False)
+        trial = asleep(says("p1", ms.ReplicaStatus, SLEEP + 1, state), FULL)
+        assert (trial.replica.state, trial.replica.requested) == ("waking", False)
 
 
 def test_P4_a_standing_is_told_to_whoever_asks_and_its_record_is_learnt() -> None:
-    told = asleep(says("p5", ms.StandingAsk)).first(ms.Standing)
+    told = asleep(says("p5", ms.ReplicaStatusRequest)).first(ms.ReplicaStatus)
     for situation in (stopped, after(stories.falls_asleep, "p4")):
         assert rows(situation(comes("p5", told)))["record"] == told.record
 
 
 def test_P12_only_the_record_of_a_finished_birth_ends_it_and_its_outcome() -> None:
-    stored = database(outcome=Outcome(unborn().hosted.incarnation, 2, True))
+    stored = database(outcome=Outcome(unborn().replica.incarnation, 2, True))
     trial = unborn(news("creating", 1), stored)
-    assert (trial.hosted.state, rows(trial)) == ("creating", {})
+    assert (trial.replica.state, rows(trial)) == ("creating", {})
     assert rows(trial.take(BORN))["outcome"] is None
     assert unborn(asks()).take(BORN).take(ready()).first(fx.Answer) == fx.Answer(CLIENT)
     paused = unborn(exits(), database(complete=True))
@@ -202,22 +202,22 @@ def test_P12_only_the_record_of_a_finished_birth_ends_it_and_its_outcome() -> No
 
 
 def test_F28_a_record_starts_a_member_as_the_lost_confirm_would_have() -> None:
-    step(stories.born, "p2", "Start").even_if(comes("p3", ms.RecordNews(record_of(unborn()))))
+    step(stories.born, "p2", "Start").even_if(comes("p3", ms.RecordUpdate(record_of(unborn()))))
 
 
 def test_P52_only_the_joiners_own_promise_shows_that_it_has_obeyed_the_order() -> None:
     trial = step(stories.rebuilt, "p1", "JoinOrder").when(database(reported_epoch=99))
     epoch = trial.first(ms.JoinOrder).record.version.epoch
-    assert trial.take(says("p3", ms.Standing, epoch - 1, "active")).due("rebuild")
+    assert trial.take(says("p3", ms.ReplicaStatus, epoch - 1, "active")).due("rebuild")
     assert trial.take(said(promised=epoch)).due("rebuild") is None
 
 
 def test_F28_P61_a_node_takes_up_a_membership_as_soon_as_it_does_not_listen() -> None:
     named = both(member("p3", peer="p4"), news("active", 9))
-    assert outside(named).hosted.state == "waking"
+    assert outside(named).replica.state == "waking"
     trial = outside(named, LISTENS)
-    assert not trial.state.hosted
-    assert trial.take(passes("listened"), node(listening=False)).hosted.state == "waking"
+    assert not trial.state.replicas
+    assert trial.take(passes("listened"), node(syncing=False)).replica.state == "waking"
 
 
 def test_P62_a_record_that_this_store_has_written_and_forgotten_makes_it_listen() -> None:
@@ -231,5 +231,5 @@ def test_R8_a_record_of_a_later_epoch_calls_a_drop_off() -> None:
 
 
 def test_P52_any_look_of_the_leader_finds_a_voter_that_no_record_names() -> None:
-    seen = sample(leader=True, voters=(*active().hosted.voters, "stray"))
-    assert active(seen).first(ms.PromiseAsk).purpose == "replace"
+    seen = sample(leader=True, voters=(*active().replica.voters, "stray"))
+    assert active(seen).first(ms.PromiseRequest).purpose == "replace"

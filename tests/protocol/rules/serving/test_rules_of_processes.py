@@ -84,7 +84,7 @@ def test_R43_a_start_asks_for_the_ports_at_which_it_is_known() -> None:
         (database(moved_from=7999, back=True), 7999),
     ):
         asked = asleep(asks(), circumstance).first(fx.ReservePorts)
-        assert (asked.http, asked.raft) == (active().hosted.http, raft)
+        assert (asked.http, asked.raft) == (active().replica.http, raft)
 
 
 def test_F24_a_port_that_was_given_up_and_is_back_is_stored() -> None:
@@ -106,7 +106,7 @@ def test_F22_an_answer_to_an_earlier_request_for_ports_changes_nothing() -> None
 def test_F46_without_ports_a_wake_fails_and_a_restart_is_tried_again() -> None:
     trial = reserving(no_ports(), AWAITED)
     assert trial.first(fx.Answer) == fx.Answer(CLIENT, "no-ports", "the range is full")
-    assert (trial.hosted.state, trial.hosted.waiters) == ("hibernating", [])
+    assert (trial.replica.state, trial.replica.waiters) == ("hibernating", [])
     trial = reserving(no_ports(), AWAKE_BY_RECORD, database(failures=2))
     assert trial.due("backoff") == 8 * limits.RESTART_BACKOFF
     assert "ReservePorts" in trial.take(passes("backoff")).deeds
@@ -115,7 +115,7 @@ def test_F46_without_ports_a_wake_fails_and_a_restart_is_tried_again() -> None:
 def test_P54_R68_a_start_says_as_whom_it_runs_whom_it_joins_and_whether_it_may_lead() -> None:
     plain = starting().first(fx.Start)
     assert (plain.mode, plain.join, plain.peers, plain.yields) == ("restart", (), None, False)
-    assert plain.run > active().hosted.run
+    assert plain.run > active().replica.run
     assert reserving(ports(), DRAINS).first(fx.Start).yields
     trial = reserving(ports(), NEWCOMER, database(joining=3), member("p2", join=3))
     assert trial.first(fx.Start).join == OTHERS
@@ -139,7 +139,7 @@ def test_P41_a_wake_spends_one_epoch_a_restart_the_next_and_a_birth_none() -> No
 def test_P42_newcomers_do_not_count_when_a_member_needs_another_address() -> None:
     assert reserving(ports(7999), member("p3", raft=0)).deeds == {"start put off"}
     trial = reserving(ports(7999), ONLY_VOTER, AWAITED)
-    start, written = trial.first(fx.Start), trial.first(ms.RecordNews).record
+    start, written = trial.first(fx.Start), trial.first(ms.RecordUpdate).record
     assert (start.peers, start.join) == (((start.node_id, "hp2:7999"),), ())
     assert (written.phase, written.seal) == ("hibernating", record_of(asleep()).seal)
     assert "moved" not in rows(trial)
@@ -174,7 +174,7 @@ def test_F111_a_start_that_is_given_up_leaves_no_round_behind() -> None:
         moving(passes("members")),
         reserving(ports(), NO_COPY).take(news("hibernating", 9)),
     ):
-        assert (trial.hosted.process, trial.hosted.round, trial.hosted.moving) == (
+        assert (trial.replica.process, trial.replica.round, trial.replica.moving) == (
             "none",
             None,
             None,
@@ -191,16 +191,16 @@ def test_F46_each_deadline_of_a_start_is_the_one_of_the_settings() -> None:
         starting(late, AWAKE_BY_RECORD),
         reserving(late, NO_COPY, AWAKE_BY_RECORD),
     ):
-        assert (trial.hosted.state, trial.due("wake")) == ("waking", HOUR)
-    assert reserving(passes("quorum")).due("quorum") == limits.QUORUM_PATIENCE
-    assert snapshotting(asks()).take(passes("quorum")).told(ms.StandingAsk) == ["p1", "p3"]
+        assert (trial.replica.state, trial.due("wake")) == ("waking", HOUR)
+    assert reserving(passes("quorum")).due("quorum") == limits.QUORUM_POLL
+    assert snapshotting(asks()).take(passes("quorum")).told(ms.ReplicaStatusRequest) == ["p1", "p3"]
 
 
 def test_F349_at_the_deadline_a_member_without_a_copy_sleeps_unless_it_can_start() -> None:
     late = passes("wake")
-    hosted = reserving(late, NO_COPY).hosted
-    assert (hosted.state, hosted.process) == ("hibernating", "none")
-    assert reserving(late, NO_COPY, database(lost="damaged")).hosted.state == "waking"
+    replica = reserving(late, NO_COPY).replica
+    assert (replica.state, replica.process) == ("hibernating", "none")
+    assert reserving(late, NO_COPY, database(lost="damaged")).replica.state == "waking"
 
 
 def test_F46_at_the_deadline_clients_learn_the_cause() -> None:
@@ -213,7 +213,7 @@ def test_F46_at_the_deadline_clients_learn_the_cause() -> None:
         (starting(ready(), database(error="past")).take(exits()), "wake-timeout", "strong read"),
     ):
         answer = trial.take(passes("wake"), AWAITED).first(fx.Answer)
-        assert (answer.problem, trial.hosted.state) == (problem, "hibernating")
+        assert (answer.problem, trial.replica.state) == (problem, "hibernating")
         assert cause in answer.detail
         assert ("Terminate" in trial.deeds) != ("ReleasePorts" in trial.deeds)
 
@@ -231,14 +231,14 @@ def test_F114_each_start_has_its_own_deadlines_and_their_number_is_bounded() -> 
     trial = starting(passes("wake"), database(hung=1)).take(exits()).take(passes("backoff"))
     assert "Terminate" not in trial.take(ports()).take(passes("wake")).deeds
     longest = database(hung=limits.HUNG, overdue=2**limits.HUNG)
-    assert starting(passes("wake"), longest).hosted.hung == limits.HUNG
+    assert starting(passes("wake"), longest).replica.hung == limits.HUNG
 
 
 def test_F46_in_a_birth_only_a_start_that_hangs_is_ended() -> None:
     assert unborn(passes("wake")).deeds == {"Terminate"}
     assert not unborn(ready()).take(passes("wake")).deeds
     waits = step(stories.born, "p2", "Start").when(settings(starts=0)).take(passes("wake"))
-    assert (waits.hosted.process, waits.due("wake")) == ("starting", limits.WAKE_DEADLINE)
+    assert (waits.replica.process, waits.due("wake")) == ("starting", limits.WAKE_DEADLINE)
 
 
 @pytest.mark.parametrize("cause", ["binary_missing", "data_missing", "data_foreign"])
@@ -261,33 +261,33 @@ def test_F60_only_a_process_that_dies_young_again_has_to_pause(situation: Situat
     ):
         trial = situation(exits(), database(ready_at=ago(lived), failures=failures, leader=True))
         assert (trial.due("backoff"), "ReservePorts" in trial.deeds) == (pause, not pause)
-        assert (trial.first(fx.Door).open, trial.due("idle")) == (False, None)
-        assert (trial.hosted.leader, trial.hosted.voters, trial.hosted.lost) == (False, (), "")
+        assert (trial.first(fx.Gate).open, trial.due("idle")) == (False, None)
+        assert (trial.replica.leader, trial.replica.voters, trial.replica.lost) == (False, (), "")
 
 
 def test_P13_a_birth_is_reported_to_its_last_coordinator_with_exactly_the_chosen_voters() -> None:
     trial = unborn(ready(voters=("three", "other", "voters")), database(attempt=Attempt(2, "p3")))
-    assert (trial.hosted.joined, trial.hosted.complete) == (True, False)
+    assert (trial.replica.joined, trial.replica.complete) == (True, False)
     pauses = []
     for _ in range(4 * limits.REPROBES):
         pauses.append(trial.due("reprobe"))
         assert trial.take(passes("reprobe")).first(fx.Probe).strong
         assert not trial.take(sample(voters=())).deeds
     assert (pauses[0], pauses[-1]) == (limits.REPROBE, 4 * limits.REPROBE)
-    assert trial.take(sample(voters=active().hosted.voters)).told(ms.Report) == ["p3"]
-    assert trial.hosted.complete
+    assert trial.take(sample(voters=active().replica.voters)).told(ms.Report) == ["p3"]
+    assert trial.replica.complete
 
 
 def test_P54_a_new_copy_serves_only_when_it_has_what_the_leader_had() -> None:
     trial = starting(ready(applied=8), database(joining=3, awaited=9))
     for applied in (8, 9):
-        assert not trial.hosted.open
+        assert not trial.replica.open
         trial.take(passes("reprobe")).take(sample(applied=applied))
-    assert trial.hosted.open
+    assert trial.replica.open
 
 
 def test_P41_a_wake_is_recorded_once_by_a_member_that_serves() -> None:
-    writes = step(stories.woken, "p1", "RecordNews")
+    writes = step(stories.woken, "p1", "RecordUpdate")
     writes.even_if(database(state="idle"))
     writes.unless(database(state="waking"), database(state="hibernating"))
     trial = woken(news("active", 4)).take(passes("activate"))
@@ -296,7 +296,7 @@ def test_P41_a_wake_is_recorded_once_by_a_member_that_serves() -> None:
 
 def test_R8_nothing_is_left_of_a_dropped_database() -> None:
     trial = asleep(reads())
-    ticket, incarnation = trial.hosted.ticket, trial.hosted.incarnation
+    ticket, incarnation = trial.replica.ticket, trial.replica.incarnation
     trial.take(says("p1", ms.Dropped), database(withdrawn=3, outcome=Outcome(incarnation, 2, True)))
     assert not any(rows(trial)[kind] for kind in ("promise", "instance", "outcome", "withdrawn"))
     assert fx.ReleasePorts(ticket) in trial.effects.actions
@@ -307,7 +307,7 @@ def test_R8_nothing_is_left_of_a_dropped_database() -> None:
 @pytest.mark.parametrize("timer", sorted({*deadlines.BOTH, *deadlines.ONLY}))
 def test_P7_no_deadline_outlives_its_database(timer: str) -> None:
     trial = active(says("p1", ms.Dropped))
-    trial.state.timers.set(timer, trial.hosted.incarnation, trial.now + HOUR)
+    trial.state.timers.set(timer, trial.replica.incarnation, trial.now + HOUR)
     assert trial.take(exits("stopped")).due(timer) is None
 
 
@@ -316,8 +316,8 @@ def test_F22_what_comes_for_a_run_or_a_round_that_is_over_changes_nothing() -> N
         assert not active(late, given(incarnation="dropped")).deeds
     for late in (
         says("p1", ms.MembersStored, 1, True),
-        says("p1", ms.CurrentAnswer, 1, True),
-        both(says("p1", ms.Standing, 1, "active"), UNKNOWN),
+        says("p1", ms.CurrentResponse, 1, True),
+        both(says("p1", ms.ReplicaStatus, 1, "active"), UNKNOWN),
     ):
         assert not active(late).deeds
     assert not starting(ready()).take().deeds
@@ -325,7 +325,7 @@ def test_F22_what_comes_for_a_run_or_a_round_that_is_over_changes_nothing() -> N
 
 def test_F60_the_first_strong_read_tells_who_leads_and_begins_the_life_of_a_process() -> None:
     trial = starting(ready(leader=True), database(failures=1, ready_at=ago(HOUR)))
-    assert trial.hosted.leader
+    assert trial.replica.leader
     assert trial.take(exits()).due("backoff")
 
 
@@ -338,7 +338,7 @@ def test_F46_what_may_pass_is_tried_again_while_the_client_waits(cause: str) -> 
 
 def test_P42_a_member_that_goes_back_to_its_old_address_joins_nobody() -> None:
     trial = step(stories.moved, "p3", "StoreMembers").when(database(moved_from=7999, raft=7999))
-    trial.take(says("p1", ms.MembersStored, trial.hosted.promise.epoch, True))
+    trial.take(says("p1", ms.MembersStored, trial.replica.promise.epoch, True))
     assert (trial.first(fx.Start).raft, trial.first(fx.Start).join) == (7999, ())
 
 
@@ -355,10 +355,10 @@ def test_R8_a_drop_ends_the_process_whatever_it_does_and_a_wake_that_waits_for_i
     for situation in (starting, active, snapshotting):
         assert "Terminate" in situation(says("p1", ms.Dropped)).deeds
     trial = stopping(asks()).take(withdrawal("p1", 9), promised(9, "p1"))
-    assert not trial.hosted.wanted
-    assert trial.take(exits("stopped")).told(ms.Withdrawn) == ["p1"]
+    assert not trial.replica.wanted
+    assert trial.take(exits("stopped")).told(ms.DropPrepared) == ["p1"]
 
 
 def test_P6_a_refusal_that_says_how_its_sender_stands_is_still_a_refusal() -> None:
-    standing = woken(says("p3", ms.StandingAsk)).first(ms.Standing)
-    step(stories.moved, "p3", "Start").unless(said(stored=False, standing=standing))
+    status = woken(says("p3", ms.ReplicaStatusRequest)).first(ms.ReplicaStatus)
+    step(stories.moved, "p3", "Start").unless(said(stored=False, status=status))

@@ -54,7 +54,7 @@ def four_databases() -> stories.Taped:
     """``users`` and ``more0`` sleep. Nobody has used ``more1`` and ``more2`` for some seconds."""
     world = stories.Taped(HOUR, more=3)
     for one in tuple(world.state("p1").records.values()):
-        if one.birth.name in ("users", "more0"):
+        if one.creation.name in ("users", "more0"):
             world.command("p1", ip.PutToSleep, incarnation=one.incarnation)
     world.begun = world.after(1).now
     return world.after(1)
@@ -67,11 +67,11 @@ CALLED = says("p1", ms.WakeIntent, SLEEP)
 
 
 def named(trial: Trial, name: str) -> Any:
-    return trial.state.hosted[trial.node.incarnation("myapp", name) or ""]
+    return trial.state.replicas[trial.node.incarnation("myapp", name) or ""]
 
 
 def other(name: str, **fields: Any) -> Change:
-    return lambda trial: trial.state.host(but(**fields)(trial, named(trial, name)))
+    return lambda trial: trial.state.add_replica(but(**fields)(trial, named(trial, name)))
 
 
 def chosen(trial: Trial, event: str) -> list[str]:
@@ -126,18 +126,18 @@ def test_F49_room_is_asked_of_the_longest_idle_and_then_of_another(
 ) -> None:
     trial = crowd(CALLED).take(ports(), NO_PLACE, other(oldest, last_used=ago(60 * SECOND)))
     assert chosen(trial, "room wanted") == [oldest]
-    assert trial.told(ms.SleepWish) == ["p1", "p2"]
-    assert trial.first(ms.SleepWish).idle == limits.LEAST_AWAKE
+    assert trial.told(ms.SleepRequest) == ["p1", "p2"]
+    assert trial.first(ms.SleepRequest).idle == limits.LEAST_AWAKE
     assert not trial.take(passes("room")).deeds
     assert not trial.take(given(now=plus(1)), other(oldest, wished=ago(1))).deeds
-    assert trial.due("room") == limits.ROOM_LOOK - 1
+    assert trial.due("room") == limits.ROOM_POLL - 1
     assert chosen(trial.take(passes("room")), "room wanted") == [younger]
 
 
 def test_F49_no_more_room_is_made_than_clients_need() -> None:
-    assert not crowd(CALLED).take(ports(), NO_PLACE, database(asked_for=False)).deeds
+    assert not crowd(CALLED).take(ports(), NO_PLACE, database(requested=False)).deeds
     stops = other("more0", process="stopping")
-    assert not crowd(CALLED).take(ports(), NO_PLACE, stops, database(asked_for=False)).deeds
+    assert not crowd(CALLED).take(ports(), NO_PLACE, stops, database(requested=False)).deeds
     for places, needed in ((2, 2), (3, 1)):
         trial = second_start(crowd(CALLED, settings(starts=0)).take(ports()))
         trial.take(passes("room"), settings(starts=4, max_databases=places))
@@ -150,7 +150,7 @@ def test_F49_no_more_room_is_made_than_clients_need() -> None:
 def test_F129_starts_take_turns_and_those_of_clients_go_first(
     asked: bool, order: list[str]
 ) -> None:
-    trial = second_start(crowd(CALLED, settings(starts=0)).take(ports(), database(asked_for=asked)))
+    trial = second_start(crowd(CALLED, settings(starts=0)).take(ports(), database(requested=asked)))
     for timer, name in zip(("room", "start"), order, strict=True):
         trial.take(passes(timer), settings(starts=1))
         assert [one.internal for one in actions(trial, fx.Start)] == [f"myapp_{name}"]
@@ -164,7 +164,7 @@ def test_F129_a_start_that_has_had_its_time_frees_only_its_own_turn() -> None:
 
 def test_F129_only_starts_that_clients_wait_for_fill_the_queue() -> None:
     queue = [
-        other(f"more{n}", state="waking", process="reserving", asked_for=True) for n in range(3)
+        other(f"more{n}", state="waking", process="reserving", requested=True) for n in range(3)
     ]
     crowded = both(asks(), *queue, settings(starts=1), node(starting={"another"}))
     assert crowd(crowded).first(fx.Answer).problem == "busy"
@@ -172,7 +172,7 @@ def test_F129_only_starts_that_clients_wait_for_fill_the_queue() -> None:
     assert crowd(crowded, held).first(fx.Answer).problem == "busy"
     for relief in (
         node(starting=set()),
-        other("more0", asked_for=False),
+        other("more0", requested=False),
         other("more0", lost="missing"),
         other("more0", process="starting"),
     ):
@@ -184,15 +184,15 @@ def test_R4_an_operator_lets_the_named_database_sleep_or_all_that_are_awake() ->
         one = named(crowd(), "more1").incarnation
         for incarnation, count in (("", 2), (one, 1), ("dropped", 0)):
             trial = node_of_operator(gets(ip.PutToSleep, -9, incarnation))
-            assert len(trial.told(ms.SleepWish)) == count * messages
+            assert len(trial.told(ms.SleepRequest)) == count * messages
             assert trial.first(fx.Answer).problem is None
-    assert crowd(gets(ip.PutToSleep, -9)).first(ms.SleepWish).idle == 0
+    assert crowd(gets(ip.PutToSleep, -9)).first(ms.SleepRequest).idle == 0
 
 
 def test_R9_F20_a_preference_is_told_to_all_above_the_one_before() -> None:
     order = instead(ip.SetPreference, request=-9, sleep_after=HOUR, replicas=5)
     trial = active(order, recorded(preference=Preference(4)))
-    assert trial.first(ms.RecordNews).record.preference == (5, trial.state.store, HOUR, 5)
+    assert trial.first(ms.RecordUpdate).record.preference == (5, trial.state.store, HOUR, 5)
     assert trial.first(fx.Answer).problem is None
     for flaw in (given(replicas=6), given(incarnation="dropped")):
         refused = active(order, flaw)
@@ -205,6 +205,6 @@ REQUEST = comes("p1", ms.CreateRequest(Attempt(1, "p1"), "myapp", "new", 3))
 
 def test_F6_R68_an_offer_needs_a_place_and_takes_it() -> None:
     for why in (DRAINS, FULL):
-        assert asleep(REQUEST, why).first(ms.CreateAnswer).offer is None
+        assert asleep(REQUEST, why).first(ms.CreateResponse).offer is None
     trial = asleep(REQUEST, settings(max_databases=1)).take(asks())
     assert trial.first(fx.Answer).problem == "max-databases"

@@ -5,9 +5,9 @@ from __future__ import annotations
 from protocol import effects as fx
 from protocol import inputs as ip
 from protocol import limits
-from protocol.leaving import STAYING, Leaving
 from protocol.limits import SECOND
-from protocol.rounds import SleepRound
+from protocol.state.leaving import STAYING, Leaving
+from protocol.state.rounds import SleepRound
 from protocol.wire import messages as ms
 from protocol.wire.records import Preference, Stamp
 from tests.protocol.rules import stories
@@ -67,20 +67,20 @@ def test_P30_a_database_is_idle_when_nobody_has_used_it_for_its_time() -> None:
     assert idle.when(given(ok=False)).due("idle") == limits.PROBE_RETRY
     assert idle.when(never, wished).due("idle") == limits.PROBE_RETRY
     assert idle.when().due("idle") == stories.TIMEOUT // 4
-    assert not idle.when().take(given(counter=9)).first(ms.IdleNews).idle
+    assert not idle.when().take(given(counter=9)).first(ms.IdleUpdate).idle
 
 
 def test_P54_only_an_idle_member_tells_the_next_coordinator_so() -> None:
     idle = moment("p3", "database idle")
-    absent = ms.Standing(idle.when().hosted.incarnation, 0, "absent")
+    absent = ms.ReplicaStatus(idle.when().replica.incarnation, 0, "absent")
     news = comes("p1", absent)
-    assert idle.when().take(news).told(ms.IdleNews) == ["p2"]
+    assert idle.when().take(news).told(ms.IdleUpdate) == ["p2"]
     for other in (database(state="active"), database(sleep=SleepRound(9)), database(absent={"p1"})):
-        assert not idle.when().take(news, other).told(ms.IdleNews)
+        assert not idle.when().take(news, other).told(ms.IdleUpdate)
 
 
 def test_P31_a_sleep_is_proposed_when_all_are_idle() -> None:
-    seeks = moment("p1", "PromiseAsk", ms.IdleNews)
+    seeks = moment("p1", "PromiseRequest", ms.IdleUpdate)
     seeks.unless(
         UNKNOWN,
         said(idle=False),
@@ -90,16 +90,16 @@ def test_P31_a_sleep_is_proposed_when_all_are_idle() -> None:
         database(lost="missing"),
         database(idle=set()),
     )
-    assert seeks.when(given(sender="p4")).told(ms.Standing) == ["p4"]
+    assert seeks.when(given(sender="p4")).told(ms.ReplicaStatus) == ["p4"]
     assert not seeks.when(database(idle=set())).deeds
     proposes = moment("p1", "SleepProposal")
     proposes.unless(*OTHER_EPOCHS, OUTBID, database(state="active"), given(sender="p4"))
-    assert not proposes.when(database(state="active")).hosted.promise.holder
-    assert not proposes.when(database(late_answers=2)).hosted.late_answers
+    assert not proposes.when(database(state="active")).replica.promise.holder
+    assert not proposes.when(database(late_answers=2)).replica.late_answers
 
 
 def test_P31_a_member_that_cannot_sleep_says_so() -> None:
-    closes = moment("p2", "Door", ms.SleepProposal)
+    closes = moment("p2", "Gate", ms.SleepProposal)
     copying = database(joining=3, lost="missing", woken_at=ago(SECOND))
     over = recorded(version=lambda trial, old: old._replace(epoch=trial.given.message.epoch))
     for why in (OUTBID, over, copying, database(state="active"), database(process="stopping")):
@@ -108,13 +108,13 @@ def test_P31_a_member_that_cannot_sleep_says_so() -> None:
     for why in (database(woken_at=ago(HOUR)), database(process="none"), database(joining=0)):
         assert closes.when(copying, why).first(ms.SleepVote).absent
     assert not closes.when(database(lost="missing"), LISTENS).deeds
-    assert not closes.when(database(state="active")).hosted.promise.holder
+    assert not closes.when(database(state="active")).replica.promise.holder
     assert (closes.when().due("idle"), closes.when().due("drain")) == (None, limits.DRAIN_WINDOW)
     assert "Probe" in closes.when(node(workers=set())).deeds
 
 
 def test_P30_a_member_votes_behind_a_door_that_is_drained() -> None:
-    moment("p2", "Probe", ip.DoorAck).unless(
+    moment("p2", "Probe", ip.GateAck).unless(
         NO_VOTE,
         given(in_flight=1),
         given(generation=plus(-1)),
@@ -133,9 +133,9 @@ def test_P30_a_member_votes_behind_a_door_that_is_drained() -> None:
     ):
         vetoed = votes.when(why)
         assert not vetoed.first(ms.SleepVote).granted
-        assert (vetoed.hosted.open, vetoed.hosted.state) == (True, state)
+        assert (vetoed.replica.open, vetoed.replica.state) == (True, state)
         assert vetoed.due("idle")
-    assert votes.when(given(counter=9)).hosted.counter == 9
+    assert votes.when(given(counter=9)).replica.counter == 9
 
 
 def test_P31_the_leader_is_asked_once_when_the_votes_are_enough() -> None:
@@ -150,18 +150,18 @@ def test_P31_the_leader_is_asked_once_when_the_votes_are_enough() -> None:
 
 
 def test_P34_a_copy_is_read_for_the_seal_when_it_has_the_leaders_entries() -> None:
-    looks = moment("p2", "Probe", ms.SealAsk)
+    looks = moment("p2", "Probe", ms.SealRequest)
     looks.unless(*OTHER_EPOCHS, UNKNOWN, NO_VOTE, given(sender="p3"))
-    assert looks.when(NO_VOTE).told(ms.Standing) == ["p1"]
+    assert looks.when(NO_VOTE).told(ms.ReplicaStatus) == ["p1"]
     assert looks.when().due("drain") == limits.VOTE_WINDOW
     assert not looks.when(said(index=0)).first(fx.Probe).strong
-    moment("p1", "SealAsk", ip.Probed).unless(NO_VOTE, given(ok=False), given(leader=False))
+    moment("p1", "SealRequest", ip.Probed).unless(NO_VOTE, given(ok=False), given(leader=False))
     moment("p2", "Contents").unless(NO_VOTE, given(ok=False), given(applied=plus(-1)))
-    moment("p2", "SealAnswer").unless(NO_VOTE, given(thorough=True))
+    moment("p2", "SealResponse").unless(NO_VOTE, given(thorough=True))
 
 
 def test_P34_a_sleep_is_committed_when_the_copies_are_alike() -> None:
-    commits = moment("p1", "SleepCommit", ms.SealAnswer)
+    commits = moment("p1", "SleepCommit", ms.SealResponse)
     commits.unless(
         *NO_SUCH_ROUND, COMMITTED, said(digest=b""), said(digest=b"odd"), said(thorough=True)
     )
@@ -176,10 +176,10 @@ def test_P32_a_member_stops_only_for_its_own_vote() -> None:
     stops = moment("p2", "falling asleep")
     stops.unless(*OTHER_EPOCHS, UNKNOWN, NO_VOTE, OUTBID)
     for why in (database(lost="missing"), database(process="stopping"), database(state="waking")):
-        assert stops.when(why).deeds - {"commit ignored"} == {"Standing"}
+        assert stops.when(why).deeds - {"commit ignored"} == {"ReplicaStatus"}
     assert stops.when(NO_VOTE).told(ms.WakeIntent) == ["p1", "p3"]
     for index, doubted in ((0, False), (-1, True)):
-        after = stops.when(database(replayed=True, copies_set_aside=1), said(index=index)).hosted
+        after = stops.when(database(replayed=True, copies_set_aside=1), said(index=index)).replica
         assert after.replayed == after.copies_set_aside == doubted != after.compared
     moment("p2", "Terminate").unless(database(state="waking"), database(process="ready"))
 
@@ -195,14 +195,14 @@ def test_P34_only_clean_stops_at_one_index_are_sealed() -> None:
     moment("p1", "hibernated").unless(*NO_SUCH_ROUND, OUTBID)
     seals = moment("p1", "sleep sealed")
     seals.unless(said(clean=False), said(applied=plus(1)), said(applied=plus(-1)), passes("stops"))
-    assert seals.when(said(epoch=plus(-1))).deeds == {"Standing"}
+    assert seals.when(said(epoch=plus(-1))).deeds == {"ReplicaStatus"}
     assert not seals.when(database(sleep=None)).deeds
 
 
 def test_P35_a_member_says_that_it_sleeps_only_if_nothing_could_end_the_sleep() -> None:
-    answers = Moment(stories.read_asleep, "p2", "CurrentAnswer")
-    assert answers.when().first(ms.CurrentAnswer).asleep
-    forgot = node(forgotten=lambda trial, _: {trial.hosted.incarnation: {}})
+    answers = Moment(stories.read_asleep, "p2", "CurrentResponse")
+    assert answers.when().first(ms.CurrentResponse).asleep
+    forgot = node(forgotten=lambda trial, _: {trial.replica.incarnation: {}})
     for doubt in (
         UNKNOWN,
         LISTENS,
@@ -213,23 +213,23 @@ def test_P35_a_member_says_that_it_sleeps_only_if_nothing_could_end_the_sleep() 
         database(process="stopping"),
         recorded(stamp=Stamp(0, 9, 0)),
     ):
-        assert not answers.when(doubt).first(ms.CurrentAnswer).asleep
+        assert not answers.when(doubt).first(ms.CurrentResponse).asleep
 
 
 def test_P35_a_copy_is_current_when_most_have_answered_this_very_question() -> None:
-    Moment(stories.read_asleep, "p1", "CurrentAsk").unless(
+    Moment(stories.read_asleep, "p1", "CurrentRequest").unless(
         given(current=False), given(name="other"), recorded(seal=None)
     )
     permits = Moment(stories.read_asleep, "p1", "SealedCopy")
     permits.unless(
         UNKNOWN, said(number=plus(-1)), said(asleep=False), given(sender="p4"), node(workers=set())
     )
-    asked = Moment(stories.read_asleep, "p1", "CurrentAsk").when()
-    assert permits.when().hosted.readers.current_at == asked.now
+    asked = Moment(stories.read_asleep, "p1", "CurrentRequest").when()
+    assert permits.when().replica.readers.current_at == asked.now
     assert not permits.when(said(asleep=False)).take(given(sender="p3")).first(fx.SealedCopy).open
     assert not permits.when(passes("current")).first(fx.SealedCopy).open
     assert not asked.take().deeds, "a second client waits for the next question"
-    assert "CurrentAsk" in asked.take(comes("p2", permits.when().given.message)).deeds
+    assert "CurrentRequest" in asked.take(comes("p2", permits.when().given.message)).deeds
 
 
 def test_P34_a_reader_counts_until_it_has_closed_the_copy_as_it_was_told() -> None:
@@ -238,7 +238,7 @@ def test_P34_a_reader_counts_until_it_has_closed_the_copy_as_it_was_told() -> No
     )
     generation = reads.first(fx.SealedCopy).generation
     reads.take(instead(ip.SealedAck, worker=1, generation=generation, in_flight=0))
-    assert reads.hosted.readers.workers == {1}
+    assert reads.replica.readers.workers == {1}
 
 
 def test_R39_the_first_read_sets_the_time_of_the_wake_behind_it() -> None:
@@ -250,7 +250,7 @@ def test_R39_the_first_read_sets_the_time_of_the_wake_behind_it() -> None:
 
 
 def test_R4_a_database_that_shall_never_sleep_sleeps_for_an_operator_alone() -> None:
-    looks = Moment(stories.replaced_asleep, "p2", "Probe", ms.SleepWish)
+    looks = Moment(stories.replaced_asleep, "p2", "Probe", ms.SleepRequest)
     never = recorded(preference=Preference(1, "", 0))
     looks.unless(UNKNOWN, CLOSING, never, database(state="waking"), database(process="stopping"))
     looks.even_if(both(never, said(idle=0)))
@@ -258,14 +258,14 @@ def test_R4_a_database_that_shall_never_sleep_sleeps_for_an_operator_alone() -> 
 
 def test_P32_a_member_whose_vote_is_void_does_nothing_for_the_seal() -> None:
     void = database(leaving=lambda _, old: Leaving("closing", old.epoch))
-    moment("p1", "SealAsk", ip.Probed).unless(void)
-    moment("p2", "Probe", ms.SealAsk).unless(void)
-    for deed in ("Contents", "SealAnswer", "falling asleep"):
+    moment("p1", "SealRequest", ip.Probed).unless(void)
+    moment("p2", "Probe", ms.SealRequest).unless(void)
+    for deed in ("Contents", "SealResponse", "falling asleep"):
         moment("p2", deed).unless(void)
 
 
 def test_P33_a_member_follows_a_recorded_sleep_only_while_its_process_serves() -> None:
-    news = comes("p1", moment("p1", "hibernated").when().first(ms.RecordNews))
+    news = comes("p1", moment("p1", "hibernated").when().first(ms.RecordUpdate))
     idle = moment("p2", "database idle")
-    assert idle.when(news).deeds == {"Door"}
+    assert idle.when(news).deeds == {"Gate"}
     assert not idle.when(news, database(process="stopping")).deeds

@@ -57,9 +57,9 @@ from tests.protocol.rules.serving.situations import (
     voted,
 )
 
-own_report = after(stories.falls_asleep, "p1", on=ip.InstanceExited)
+own_report = after(stories.falls_asleep, "p1", on=ip.ProcessExited)
 COMMIT = says("p1", ms.SleepCommit, SLEEP, 6)
-SLEEPS_TOO = says("p3", ms.Standing, SLEEP, "hibernating", SLEEP)
+SLEEPS_TOO = says("p3", ms.ReplicaStatus, SLEEP, "hibernating", SLEEP)
 RESTING = database(resting=True)
 
 
@@ -80,7 +80,7 @@ def test_P34_a_stop_is_clean_only_after_a_good_snapshot_of_its_own() -> None:
 
 def test_R42_a_stop_frees_the_http_port_and_is_reported_once_for_its_own_sleep() -> None:
     trial = stopping(exits("stopped"), OUTBID)
-    assert trial.first(fx.ReleasePorts) == fx.ReleasePorts(trial.hosted.ticket, raft=False)
+    assert trial.first(fx.ReleasePorts) == fx.ReleasePorts(trial.replica.ticket, raft=False)
     assert trial.first(ms.SleepReport).epoch == SLEEP
     assert "Forget" in trial.deeds
     assert not trial.take().deeds
@@ -94,11 +94,11 @@ def test_P33_a_sleep_is_recorded_when_all_voters_have_stopped_or_at_last_a_major
         own_report(second, two_voted),
         own_report(second, given(sender="p4")).take(second).take(passes("stops")),
     ):
-        written = trial.first(ms.RecordNews).record
+        written = trial.first(ms.RecordUpdate).record
         assert (written.phase, written.version.epoch, written.seal) == ("hibernating", SLEEP, None)
-        assert trial.hosted.sleep is trial.due("stops") is None
+        assert trial.replica.sleep is trial.due("stops") is None
     trial = own_report(passes("stops"))
-    assert (trial.first(ms.WakeIntent).epoch, trial.hosted.state) == (SLEEP, "waking")
+    assert (trial.first(ms.WakeIntent).epoch, trial.replica.state) == (SLEEP, "waking")
 
 
 def test_P34_copies_that_were_not_compared_in_time_are_never_sealed() -> None:
@@ -106,7 +106,7 @@ def test_P34_copies_that_were_not_compared_in_time_are_never_sealed() -> None:
     trial.take(exits("stopped"), given(wal_empty=True), database(folded=6))
     for one in ("p2", "p3"):
         trial.take(says(one, ms.SleepReport, SLEEP, True, 6))
-    assert trial.first(ms.RecordNews).record.seal is None
+    assert trial.first(ms.RecordUpdate).record.seal is None
 
 
 def test_P40_each_call_names_the_sleep_that_it_ends_whatever_is_promised() -> None:
@@ -138,28 +138,30 @@ def test_F132_a_wake_after_sigterm_hurries_the_exit_and_is_used_up_by_one_start(
     assert (trial.first(fx.Terminate).kill_after, spent(trial)) == (limits.HURRY, SLEEP + 1)
     assert not trial.take(asks(8)).deeds
     assert "ReservePorts" in trial.take(exits("stopped")).deeds
-    assert (trial.hosted.wanted, spent(trial), trial.due("doubt")) == (False, None, None)
+    assert (trial.replica.wanted, spent(trial), trial.due("doubt")) == (False, None, None)
 
 
 def test_P33_a_member_without_a_record_of_its_sleep_starts_when_another_has_none_either() -> None:
     trial = stopped(SLEEPS_TOO)
     for _ in range(2):
-        assert trial.take(passes("doubt")).told(ms.StandingAsk) == ["p1", "p3"]
-        assert trial.due("doubt") == limits.DOUBT + limits.ACTIVATE_PATIENCE
+        assert trial.take(passes("doubt")).told(ms.ReplicaStatusRequest) == ["p1", "p3"]
+        assert trial.due("doubt") == limits.DOUBT + limits.RANK_DELAY
     assert "ReservePorts" in trial.take(SLEEPS_TOO).take(passes("doubt")).deeds
     assert "ReservePorts" in stopped(passes("doubt"), ONLY_VOTER).deeds
-    assert own_report(passes("doubt"), database(doubt="shared")).deeds == {"StandingAsk"}
+    assert own_report(passes("doubt"), database(doubt="shared")).deeds == {"ReplicaStatusRequest"}
     assert not asleep(passes("doubt")).deeds
 
 
 def test_P33_neither_the_record_nor_the_doubt_of_an_earlier_sleep_counts() -> None:
-    assert stopped(passes("doubt"), recorded(phase="hibernating")).deeds == {"StandingAsk"}
-    assert stopped(news("active", SLEEP)).take(passes("doubt")).deeds == {"StandingAsk"}
-    assert voted(COMMIT, database(doubt="shared")).take(passes("doubt")).deeds == {"StandingAsk"}
+    assert stopped(passes("doubt"), recorded(phase="hibernating")).deeds == {"ReplicaStatusRequest"}
+    assert stopped(news("active", SLEEP)).take(passes("doubt")).deeds == {"ReplicaStatusRequest"}
+    assert voted(COMMIT, database(doubt="shared")).take(passes("doubt")).deeds == {
+        "ReplicaStatusRequest"
+    }
 
 
 def test_P33_a_member_that_still_runs_ends_a_sleep_only_once_it_is_doubted() -> None:
-    runs = says("p3", ms.Standing, SLEEP, "idle")
+    runs = says("p3", ms.ReplicaStatus, SLEEP, "idle")
     assert not stopped(runs).deeds
     for doubt in ("asked", "shared"):
         assert "ReservePorts" in stopped(runs, database(doubt=doubt)).deeds
@@ -170,25 +172,25 @@ def test_P33_a_member_that_still_runs_ends_a_sleep_only_once_it_is_doubted() -> 
 def test_F130_after_a_restart_a_sleep_is_recorded_only_if_no_member_runs() -> None:
     def answered(state: str, *changes: Change) -> Trial:
         trial = stopped(passes("doubt"), RESTING, database(doubt="shared"))
-        ask = trial.first(ms.PromiseAsk)
-        stands = ms.Standing(ask.incarnation, ask.epoch, state)
-        return trial.take(says("p3", ms.PromiseAnswer, ask.epoch, True, stands), *changes)
+        ask = trial.first(ms.PromiseRequest)
+        stands = ms.ReplicaStatus(ask.incarnation, ask.epoch, state)
+        return trial.take(says("p3", ms.PromiseResponse, ask.epoch, True, stands), *changes)
 
     trial = answered("hibernating")
-    written = trial.first(ms.RecordNews).record
+    written = trial.first(ms.RecordUpdate).record
     assert (written.phase, written.seal) == ("hibernating", None)
-    assert (trial.hosted.resting, trial.due("doubt")) == (False, None)
+    assert (trial.replica.resting, trial.due("doubt")) == (False, None)
     assert trial.take(asks()).first(ms.WakeIntent).epoch == written.version.epoch
-    assert "RecordNews" not in answered("hibernating", database(state="waking")).deeds
+    assert "RecordUpdate" not in answered("hibernating", database(state="waking")).deeds
     for state in ("active", "idle", "waking"):
-        assert "RecordNews" not in answered(state, database(wanted=True)).deeds
+        assert "RecordUpdate" not in answered(state, database(wanted=True)).deeds
 
 
 def test_F130_a_member_rests_and_asks_the_others_until_it_starts() -> None:
-    assert stopped(passes("listened"), RESTING).told(ms.StandingAsk) == ["p1", "p3"]
+    assert stopped(passes("listened"), RESTING).told(ms.ReplicaStatusRequest) == ["p1", "p3"]
     assert not stopped(passes("listened")).deeds
-    assert stopped(news("hibernating", SLEEP), RESTING).hosted.resting
-    assert not stopped(asks(), RESTING).hosted.resting
+    assert stopped(news("hibernating", SLEEP), RESTING).replica.resting
+    assert not stopped(asks(), RESTING).replica.resting
 
 
 @pytest.mark.parametrize("situation", [active, idle, voted])
@@ -200,7 +202,7 @@ def test_P33_P38_a_member_follows_a_sleep_behind_a_drained_door_without_a_snapsh
     assert not trial.take().deeds
     assert not trial.take(acks(in_flight=1)).deeds
     assert "Terminate" in trial.take(news("hibernating", 8)).take(acks()).deeds
-    assert (trial.hosted.stopping, trial.due("drain")) == (8, None)
+    assert (trial.replica.stopping, trial.due("drain")) == (8, None)
     assert "Terminate" in situation(news("hibernating", 5), node(workers=set())).deeds
 
 
@@ -209,9 +211,9 @@ def test_P33_P38_a_member_follows_a_sleep_behind_a_drained_door_without_a_snapsh
 )
 def test_P33_a_member_that_cannot_follow_serves_on_and_calls_the_others(cause: Change) -> None:
     trial = following(cause)
-    assert trial.first(fx.Door).open
+    assert trial.first(fx.Gate).open
     assert trial.told(ms.WakeIntent) == ["p1", "p3"]
-    assert (spent(trial), trial.due("drain"), trial.hosted.following) == (SLEEP + 1, None, 0)
+    assert (spent(trial), trial.due("drain"), trial.replica.following) == (SLEEP + 1, None, 0)
     assert trial.due("idle")
     assert trial.due("activate")
 
@@ -220,4 +222,4 @@ def test_P33_nobody_is_called_twice_or_when_the_sleep_is_over() -> None:
     trial = idle(news("hibernating", SLEEP), OUTBID)
     assert trial.due("activate")
     assert not trial.take().deeds
-    assert following(news("active", 4)).deeds == {"Door", "does not follow"}
+    assert following(news("active", 4)).deeds == {"Gate", "does not follow"}

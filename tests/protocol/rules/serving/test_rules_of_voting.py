@@ -7,7 +7,7 @@ import pytest
 from protocol import effects as fx
 from protocol import inputs as ip
 from protocol import limits
-from protocol.leaving import STAYING, Leaving
+from protocol.state.leaving import STAYING, Leaving
 from protocol.wire import messages as ms
 from tests.protocol.rules import stories
 from tests.protocol.rules.circumstances import (
@@ -62,14 +62,18 @@ ABORTED = says("p1", ms.SleepAbort, SLEEP, "a veto")
 
 
 def test_P31_P54_the_coordinator_waits_for_each_member_that_is_heard_and_has_a_copy() -> None:
-    second = says("p2", ms.IdleNews, 1, True)
-    assert set(first_idle().told(ms.StandingAsk)) == {"p2", "p3"}
+    second = says("p2", ms.IdleUpdate, 1, True)
+    assert set(first_idle().told(ms.ReplicaStatusRequest)) == {"p2", "p3"}
     for why in (silent("p3"), database(absent={"p3"}), member("p3", raft=0)):
-        assert "PromiseAsk" in first_idle(second, why).deeds
-    in_use = says("p3", ms.IdleNews, 1, False)
+        assert "PromiseRequest" in first_idle(second, why).deeds
+    in_use = says("p3", ms.IdleUpdate, 1, False)
     assert not first_idle(in_use, database(idle={"p1", "p3"})).take(second).deeds
-    for sign in (in_use, says("p3", ms.StandingAsk), says("p3", ms.Standing, 1, "active")):
-        assert first_idle(sign, database(absent={"p2", "p3"})).hosted.absent == {"p2"}, "F112"
+    for sign in (
+        in_use,
+        says("p3", ms.ReplicaStatusRequest),
+        says("p3", ms.ReplicaStatus, 1, "active"),
+    ):
+        assert first_idle(sign, database(absent={"p2", "p3"})).replica.absent == {"p2"}, "F112"
 
 
 def test_P31_no_member_is_left_out_for_what_it_said_before_the_proposal() -> None:
@@ -81,7 +85,7 @@ def test_P31_no_member_is_left_out_for_what_it_said_before_the_proposal() -> Non
 def test_P31_the_member_that_leads_is_asked_for_the_index() -> None:
     followers = database(sleep=but(votes={"p1": False, "p2": False}))
     trial = two_votes(says("p3", ms.SleepVote, SLEEP, True, leader=True), followers)
-    assert (trial.told(ms.SealAsk), trial.first(ms.SealAsk).index) == (["p3"], -1)
+    assert (trial.told(ms.SealRequest), trial.first(ms.SealRequest).index) == (["p3"], -1)
     assert all_votes().first(fx.Probe).strong
     assert not closing(acks()).first(fx.Probe).strong
     for leads in (True, False):
@@ -95,11 +99,11 @@ def test_P31_a_member_answers_only_the_holder_of_its_promise() -> None:
     assert closing(asks(), third).told(ms.SleepVote) == ["p3"]
     assert not closing(asks(), promised(SLEEP)).told(ms.SleepVote)
     refusal = idle(says("p1", ms.SleepProposal, SLEEP), third).first(ms.SleepVote)
-    assert (refusal.granted, refusal.standing.promised) == (False, SLEEP), "P4"
-    trial = voted(says("p3", ms.SealAsk, SLEEP, -1), third)
-    assert trial.take(sample(leader=True)).told(ms.SealAnswer) == ["p3"]
-    trial = voted(says("p3", ms.SealAsk, SLEEP, 6), third)
-    assert trial.take(outcome(ip.ContentsRead, thorough=False)).told(ms.SealAnswer) == ["p3"]
+    assert (refusal.granted, refusal.status.promised) == (False, SLEEP), "P4"
+    trial = voted(says("p3", ms.SealRequest, SLEEP, -1), third)
+    assert trial.take(sample(leader=True)).told(ms.SealResponse) == ["p3"]
+    trial = voted(says("p3", ms.SealRequest, SLEEP, 6), third)
+    assert trial.take(outcome(ip.ContentsRead, thorough=False)).told(ms.SealResponse) == ["p3"]
 
 
 def test_P54_a_node_is_absent_only_if_it_knows_the_database_and_makes_no_copy() -> None:
@@ -122,8 +126,8 @@ def test_P31_a_counter_that_went_back_is_a_veto_too() -> None:
 @pytest.mark.parametrize("cause", [asks(), uses(), ABORTED, passes("drain")])
 def test_F52_P3_a_veto_opens_the_door_and_spends_its_own_epoch(cause: Change) -> None:
     for trial in (closing(cause), voted(cause)):
-        assert (trial.first(fx.Door).open, trial.hosted.closing) == (True, 0)
-        assert (spent(trial), trial.due("drain"), trial.hosted.state) == (SLEEP, None, "active")
+        assert (trial.first(fx.Gate).open, trial.replica.closing) == (True, 0)
+        assert (spent(trial), trial.due("drain"), trial.replica.state) == (SLEEP, None, "active")
         assert trial.first(ms.SleepVote).epoch == SLEEP
     assert spent(closing(cause, OUTBID)) is None
 
@@ -132,7 +136,7 @@ def test_F22_an_abort_ends_only_the_sleep_that_its_sender_has_proposed() -> None
     for why in (given(sender="p3"), said(epoch=9), UNKNOWN, database(leaving=STAYING)):
         assert not voted(ABORTED, why).deeds
     for trial in (voted(ABORTED, said(epoch=1)), outside(ABORTED)):
-        assert trial.deeds == {"Standing"}, "P4"
+        assert trial.deeds == {"ReplicaStatus"}, "P4"
 
 
 def test_P31_a_round_has_its_time_and_ends_for_all_members() -> None:
@@ -140,12 +144,12 @@ def test_P31_a_round_has_its_time_and_ends_for_all_members() -> None:
     assert two_votes(passes("votes"), silent("p3")).due("votes") == limits.SEAL_WINDOW
     trial = proposed(says("p3", ms.SleepVote, SLEEP, False))
     assert trial.told(ms.SleepAbort) == ["p2", "p3"]
-    assert (trial.hosted.sleep, trial.due("votes"), trial.hosted.open) == (None, None, True)
+    assert (trial.replica.sleep, trial.due("votes"), trial.replica.open) == (None, None, True)
 
 
 def test_F111_P32_a_round_and_a_vote_end_with_the_process() -> None:
     trial = two_votes(exits())
-    assert (trial.hosted.sleep, trial.hosted.vote) == (None, 0)
+    assert (trial.replica.sleep, trial.replica.vote) == (None, 0)
     assert trial.due("votes") is trial.due("drain") is None
 
 
@@ -159,32 +163,34 @@ def test_P31_P34_without_all_votes_the_leader_must_be_proven_and_there_is_no_sea
         assert two_votes(why).take(sample(leader=True)).first(ms.SleepCommit).index == -1
         assert "SleepAbort" in two_votes(why).take(sample(leader=False)).deeds
     assert all_votes(sample(ok=False)).first(ms.SleepCommit).index == -1
-    assert not all_votes(says("p4", ms.SealAnswer, SLEEP, -1)).deeds
+    assert not all_votes(says("p4", ms.SealResponse, SLEEP, -1)).deeds
 
 
 def test_F304_a_leader_takes_back_its_vote_when_a_member_has_none_in_the_raft_group() -> None:
-    trial = voted(says("p1", ms.SealAsk, SLEEP, -1))
-    trial = trial.take(sample(leader=True, voters=trial.hosted.voters[:2]))
+    trial = voted(says("p1", ms.SealRequest, SLEEP, -1))
+    trial = trial.take(sample(leader=True, voters=trial.replica.voters[:2]))
     assert not trial.first(ms.SleepVote).granted
-    assert not trial.told(ms.SealAnswer)
+    assert not trial.told(ms.SealResponse)
 
 
 def test_P34_a_member_reports_the_index_at_which_it_has_really_read_its_copy() -> None:
     for thorough in (True, False):
-        trial = voted(says("p1", ms.SealAsk, SLEEP, 6, thorough), database(thorough=not thorough))
+        trial = voted(
+            says("p1", ms.SealRequest, SLEEP, 6, thorough), database(thorough=not thorough)
+        )
         assert trial.take(sample(applied=5)).due("reach") == limits.REPROBE
         assert not trial.take(passes("reach")).first(fx.Probe).strong
         assert trial.take(sample(applied=7)).first(fx.Contents).thorough == thorough
         read = outcome(ip.ContentsRead, thorough=thorough, applied=7, digest=b"a")
-        answer = trial.take(read).first(ms.SealAnswer)
+        answer = trial.take(read).first(ms.SealResponse)
         assert (answer.index, answer.digest, answer.thorough) == (7, b"a", thorough)
-        assert trial.take(given(digest=b"")).first(ms.SealAnswer).index == -1
+        assert trial.take(given(digest=b"")).first(ms.SealResponse).index == -1
         assert not trial.take(given(run=plus(-1))).deeds
 
 
 def test_F334_what_was_begun_for_an_earlier_sleep_ends_with_it() -> None:
     next_vote = database(leaving=Leaving("voted", SLEEP + 1))
-    asked = says("p1", ms.SealAsk, SLEEP, 6)
+    asked = says("p1", ms.SealRequest, SLEEP, 6)
     assert not voted(asked).take(sample(applied=7), next_vote).deeds
     assert not voted(asked).take(sample(applied=5)).take(passes("reach"), next_vote).deeds
     read = outcome(ip.ContentsRead, thorough=False, applied=7, digest=b"a")
@@ -193,7 +199,7 @@ def test_F334_what_was_begun_for_an_earlier_sleep_ends_with_it() -> None:
 
 def test_F334_P31_an_answer_that_comes_before_the_votes_are_enough_commits_nothing() -> None:
     for index in (-1, 6):
-        assert not two_votes(says("p2", ms.SealAnswer, SLEEP, index, b"a")).deeds
+        assert not two_votes(says("p2", ms.SealResponse, SLEEP, index, b"a")).deeds
 
 
 def compared(digests: str, *changes: Change) -> Trial:
@@ -203,13 +209,13 @@ def compared(digests: str, *changes: Change) -> Trial:
     votes = database(sleep=but(votes=dict.fromkeys(peers, False)))
     trial = all_votes(members, sample(leader=True, applied=6), votes, *changes)
     for thorough in (False, True):
-        assert trial.first(ms.SealAsk).thorough == thorough
+        assert trial.first(ms.SealRequest).thorough == thorough
         trial.take(
             outcome(ip.ContentsRead, thorough=thorough, applied=6, digest=digests[0].encode())
         )
         for one, digest in zip(peers[1:], digests[1:], strict=True):
             assert not trial.deeds, "not all have answered yet"
-            trial.take(says(one, ms.SealAnswer, SLEEP, 6, digest.encode(), thorough))
+            trial.take(says(one, ms.SealResponse, SLEEP, 6, digest.encode(), thorough))
     return trial
 
 
@@ -226,12 +232,12 @@ def test_P38_without_a_majority_all_apply_their_logs_once_and_then_sleep_unseale
 ) -> None:
     assert len(compared(digests).first(ms.SleepAbort).odd) == len(digests)
     trial = compared(digests, database(replayed=True))
-    assert (trial.first(ms.SleepCommit).index, trial.hosted.conflict) == (-1, "found")
+    assert (trial.first(ms.SleepCommit).index, trial.replica.conflict) == (-1, "found")
     assert "Snapshot" not in trial.deeds
 
 
 def test_P38_a_conflict_is_over_when_the_copies_are_alike() -> None:
-    assert not voted(says("p1", ms.SleepCommit, SLEEP, 6), database(conflict=True)).hosted.conflict
+    assert not voted(says("p1", ms.SleepCommit, SLEEP, 6), database(conflict=True)).replica.conflict
 
 
 @pytest.mark.parametrize(
@@ -243,19 +249,19 @@ def test_P38_a_copy_is_set_aside_only_if_it_is_outvoted_again(
 ) -> None:
     trial = voted(ABORTED, said(odd=odd), database(replayed=replayed))
     assert trial.deeds - {"log applied again"} == {"Terminate"}
-    assert (spent(trial), trial.due("drain"), trial.hosted.replayed) == (SLEEP, None, True)
-    assert not trial.take(uses()).hosted.open
+    assert (spent(trial), trial.due("drain"), trial.replica.replayed) == (SLEEP, None, True)
+    assert not trial.take(uses()).replica.open
     assert ("Trash" in trial.take(exits("stopped")).deeds) == set_aside
 
 
 def test_P38_F176_only_a_copy_that_differs_keeps_the_others_awake_after_an_abort() -> None:
-    assert voted(ABORTED, said(odd=("p3",))).hosted.last_used == voted().now
-    assert voted(ABORTED).hosted.last_used == voted().hosted.last_used
+    assert voted(ABORTED, said(odd=("p3",))).replica.last_used == voted().now
+    assert voted(ABORTED).replica.last_used == voted().replica.last_used
 
 
 def test_P38_a_late_abort_or_commit_says_nothing_about_a_copy() -> None:
     assert "Terminate" not in voted(asks()).take(ABORTED, said(odd=("p2",))).deeds
-    assert active(says("p1", ms.SleepCommit, SLEEP, 6), database(replayed=True)).hosted.replayed
+    assert active(says("p1", ms.SleepCommit, SLEEP, 6), database(replayed=True)).replica.replayed
 
 
 def test_P34_an_index_that_comes_twice_is_no_digest() -> None:
@@ -264,6 +270,6 @@ def test_P34_an_index_that_comes_twice_is_no_digest() -> None:
 
 def test_R8_the_abort_of_a_sleep_opens_no_door_of_a_dropped_database() -> None:
     assert (
-        "Door"
+        "Gate"
         not in voted(says("p1", ms.Dropped)).take(comes("p1", voted(ABORTED).given.message)).deeds
     )

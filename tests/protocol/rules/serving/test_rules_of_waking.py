@@ -8,7 +8,7 @@ from protocol import effects as fx
 from protocol import inputs as ip
 from protocol import limits
 from protocol.limits import SECOND
-from protocol.rounds import SleepRound
+from protocol.state.rounds import SleepRound
 from protocol.wire import messages as ms
 from protocol.wire.records import Stamp
 from tests.protocol.rules import stories
@@ -48,11 +48,11 @@ def test_P40_F158_a_member_starts_for_the_sleep_that_it_is_in() -> None:
         both(FULL, given(sender="p4")),
     )
     starts.even_if(FULL, given(sender="p4"))
-    assert starts.when(said(epoch=1)).told(ms.Standing) == ["p1"]
+    assert starts.when(said(epoch=1)).told(ms.ReplicaStatus) == ["p1"]
     done = starts.when(database(failures=3, sleep=SleepRound(2)))
-    assert (done.hosted.failures, done.hosted.sleep) == (0, None)
-    assert done.hosted.promise.epoch == done.given.message.epoch + 1
-    assert starts.when(database(resting=True, promise=but(epoch=9))).hosted.promise.epoch == 10
+    assert (done.replica.failures, done.replica.sleep) == (0, None)
+    assert done.replica.promise.epoch == done.given.message.epoch + 1
+    assert starts.when(database(resting=True, promise=but(epoch=9))).replica.promise.epoch == 10
     assert "Terminate" in starts.when(database(process="stopping")).deeds
 
 
@@ -64,31 +64,31 @@ def test_P42_a_member_starts_at_once_only_where_its_group_knows_it() -> None:
     assert starts.when(database(process="none")).deeds == {"ReleasePorts"}
     assert not starts.when().effects.writes
     assert starts.when(given(http=5999)).effects.writes
-    assert "PromiseAsk" in starts.when(given(raft=7999)).deeds
+    assert "PromiseRequest" in starts.when(given(raft=7999)).deeds
     for fixed in (without("p3"), recorded(phase="creating")):
         put_off = starts.when(given(raft=7999), fixed)
         assert put_off.deeds == {"start put off"}
         assert put_off.due("backoff") == 2 * limits.RESTART_BACKOFF
-    assert starts.when(recorded(birth=but(founder="p3"))).first(fx.Start).sources == ("p3", "p1")
+    assert starts.when(recorded(creation=but(founder="p3"))).first(fx.Start).sources == ("p3", "p1")
 
 
 def test_P42_P6_a_member_moves_when_the_others_serve_and_have_stored_it() -> None:
     Moment(stories.moved, "p3", "StoreMembers").unless(
-        OUTBID, said(granted=False), database(process="none"), said(standing=but(ready=False))
+        OUTBID, said(granted=False), database(process="none"), said(status=but(ready=False))
     )
     starts = Moment(stories.moved, "p3", "Start")
     starts.unless(
         *OTHER_EPOCHS, UNKNOWN, said(stored=False), given(sender="p4"), database(process="none")
     )
-    assert "RecordNews" in starts.when().deeds
+    assert "RecordUpdate" in starts.when().deeds
     assert len(starts.when().first(fx.Start).join) == 2
     assert not starts.when(database(moving=but(back=True))).first(fx.Start).join
     assert starts.when(passes("members")).deeds == {"start put off"}
 
 
 def test_P33_only_a_member_that_runs_asks_why_it_has_no_quorum() -> None:
-    starting = Moment(stories.woken, "p2", on=ip.InstanceReady)
-    assert starting.when(passes("quorum")).told(ms.StandingAsk) == ["p1", "p3"]
+    starting = Moment(stories.woken, "p2", on=ip.ProcessReady)
+    assert starting.when(passes("quorum")).told(ms.ReplicaStatusRequest) == ["p1", "p3"]
     waits = database(held=Moment(stories.woken, "p2", "Start").when().first(fx.Start))
     for other in (waits, database(process="reserving"), database(lost="missing")):
         assert not starting.when(passes("quorum"), other).deeds
@@ -101,11 +101,11 @@ def test_F114_each_start_that_hung_doubles_the_time_of_the_next(hung: int) -> No
         trial.take(passes("wake"), database(waiters=[deadline]))
         assert trial.first(fx.Answer).problem == "wake-timeout"
         assert ("Terminate" in trial.deeds) == (deadline == 2**hung)
-    assert (trial.hosted.hung, trial.hosted.overdue) == (hung + 1, 0)
+    assert (trial.replica.hung, trial.replica.overdue) == (hung + 1, 0)
 
 
 def test_F60_the_pause_after_a_failed_start_doubles_up_to_its_limit() -> None:
-    starting = Moment(stories.woken, "p2", on=ip.InstanceReady)
+    starting = Moment(stories.woken, "p2", on=ip.ProcessReady)
     for failures, pause in ((0, 0.4), (1, 0.8), (99, 10)):
         assert (
             starting.when(exits("killed"), database(failures=failures)).due("backoff")
@@ -122,28 +122,28 @@ def test_F60_the_pause_after_a_failed_start_doubles_up_to_its_limit() -> None:
 def test_P41_a_good_start_forgives_the_earlier_ones() -> None:
     serves = Moment(stories.woken, "p2", "woken")
     serves.unless(given(run=plus(-1)), given(run=plus(1)), database(process="stopping"))
-    after = serves.when(database(hung=2, overdue=1, back=True, moved_from=7999)).hosted
+    after = serves.when(database(hung=2, overdue=1, back=True, moved_from=7999)).replica
     assert (after.hung, after.overdue, after.back, after.moved_from) == (0, 0, False, 0)
 
 
 def test_P2_members_record_a_wake_one_after_the_other() -> None:
-    Moment(stories.woken, "p1", "PromiseAsk", ip.InstanceReady).unless(recorded(phase="active"))
+    Moment(stories.woken, "p1", "PromiseRequest", ip.ProcessReady).unless(recorded(phase="active"))
     trial = Moment(stories.woken, "p2", "woken").when(recorded(phase="hibernating"))
-    assert trial.due("activate") == limits.ACTIVATE_PATIENCE
+    assert trial.due("activate") == limits.RANK_DELAY
     for patience in (2, 4, 8, 8):
         trial.take(passes("activate"))
         assert trial.due("promise") == patience * SECOND, "F179"
-        assert trial.due("activate") == 2 * patience * SECOND + limits.ACTIVATE_PATIENCE
+        assert trial.due("activate") == 2 * patience * SECOND + limits.RANK_DELAY
         trial.take(passes("promise"))
-        assert not trial.hosted.promise.holder, "P3"
+        assert not trial.replica.promise.holder, "P3"
 
 
 def test_P42_a_member_remembers_where_its_group_may_still_look_for_it() -> None:
     stores = Moment(stories.moved, "p3", "StoreMembers")
     old = Moment(stories.moved, "p3", "ReservePorts").when().first(fx.ReservePorts).raft
-    assert stores.when().hosted.moved_from == old
-    assert stores.when(database(moved_from=7999)).hosted.moved_from == 7999
-    back = stores.when(database(moved_from=7999, raft=7999, back=True)).hosted
+    assert stores.when().replica.moved_from == old
+    assert stores.when(database(moved_from=7999)).replica.moved_from == 7999
+    back = stores.when(database(moved_from=7999, raft=7999, back=True)).replica
     assert (back.moved_from, back.back) == (old, False)
 
 
@@ -160,7 +160,7 @@ def test_F51_a_node_without_a_copy_asks_again_for_a_newer_sleep_only() -> None:
 def test_P33_of_two_members_the_one_that_is_behind_follows() -> None:
     asleep = Moment(stories.woken, "p2", "wakeup request received")
     intent = asleep.when().given.message
-    runs = comes("p1", ms.Standing(intent.incarnation, intent.epoch + 1, "active"))
+    runs = comes("p1", ms.ReplicaStatus(intent.incarnation, intent.epoch + 1, "active"))
     assert "ReservePorts" in asleep.when(runs).deeds
     for other in (
         said(promised=plus(-1)),
@@ -170,7 +170,7 @@ def test_P33_of_two_members_the_one_that_is_behind_follows() -> None:
         both(said(promised=plus(-1)), database(doubt="asked")),
     ):
         assert not asleep.when(runs, other).deeds
-    starting = Moment(stories.woken, "p2", on=ip.InstanceReady)
+    starting = Moment(stories.woken, "p2", on=ip.ProcessReady)
     sleeps = both(runs, said(state="hibernating", slept=intent.epoch))
     assert starting.when(sleeps).told(ms.WakeIntent) == ["p1"]
     assert starting.when(sleeps, said(state="absent")).told(ms.WakeIntent) == ["p1"]
@@ -189,23 +189,23 @@ def test_P33_of_two_members_the_one_that_is_behind_follows() -> None:
 
 def test_F176_a_start_is_a_use_only_if_a_client_asked_for_it() -> None:
     serves = Moment(stories.woken, "p2", "woken")
-    nobody = database(asked_for=False)
+    nobody = database(requested=False)
     for who, unused in (
         (both(), 0),
         (both(nobody, database(waiters=[7])), 0),
         (nobody, stories.TIMEOUT),
     ):
         done = serves.when(who)
-        assert done.now - done.hosted.last_used == unused
+        assert done.now - done.replica.last_used == unused
 
 
 @pytest.mark.parametrize("port", [1, 60_000])
 def test_P42_F24_a_move_is_remembered_until_the_database_is_gone(port: int) -> None:
-    trial = Moment(stories.falls_asleep, "p2", on=ms.RecordNews).when(
+    trial = Moment(stories.falls_asleep, "p2", on=ms.RecordUpdate).when(
         member("p2", raft=port), said(record=but(stamp=Stamp(0, 9, 0)))
     )
-    incarnation = trial.hosted.incarnation
-    assert trial.hosted.moved_from == port
+    incarnation = trial.replica.incarnation
+    assert trial.replica.moved_from == port
     trial.take(comes("p1", ms.Dropped(incarnation)), database(joining=3))
     erased = {write.key for write in trial.effects.writes if write.value is None}
     assert erased >= {f"moved/{incarnation}", f"joining/{incarnation}"}

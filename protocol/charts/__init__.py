@@ -1,0 +1,1 @@
+"""The engine's state machines, declared with python-statemachine."""

@@ -1,0 +1,302 @@
+"""Which member coordinates an operation, and how it obtains an epoch for it.
+
+The coordinator is computed again each time and stored nowhere (R46). It asks for one epoch more
+than the highest that members reported, and acts only when a majority of them has promised it. The
+lowest eligible peer id tries first (P2). A member refuses when it knows newer members than the
+question names (P1). Each answer contains how its sender stands (P4).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from typing import Final
+
+from protocol import limits
+from protocol.cluster import liveness, promises, replica_status
+from protocol.ids import Peer
+from protocol.state.node import Replica
+from protocol.state.rounds import PromiseRound
+from protocol.turn import Turn
+from protocol.wire.messages import PromiseRequest, PromiseResponse, Purpose
+from protocol.wire.records import Record, enough
+
+REPAIR: Final = ("rebuild", "replace")
+"""Purposes of the Raft leader's node. If another member has asked for the same epoch, this node
+asks for the next one at once, and the other one waits. So they do not meet again (F187)."""
+
+
+def live(turn: Turn, peers: Iterable[Peer]) -> tuple[Peer, ...]:
+    """Those of ``peers`` that this node hears now. It always hears itself, and the others by their
+    heartbeats."""
+    return tuple(sorted([peer for peer in peers if liveness.is_live(turn, peer)]))
+
+
+def candidates(turn: Turn, peers: Iterable[Peer]) -> tuple[Peer, ...]:
+    """The peers that may coordinate, in the order in which they try (P2): the eligible ones, or all
+    that are heard if none is eligible."""
+    known = live(turn, peers)
+    return tuple(peer for peer in known if liveness.eligible(turn, peer)) or known
+
+
+def present(replica: Replica) -> tuple[Peer, ...]:
+    """The members, without those that have nothing of the database: they have not joined yet, or
+    have reported it. If one of them were waited for, nobody would coordinate (F156)."""
+    return tuple(one.peer for one in replica.record.joined if one.peer not in replica.absent)
+
+
+def coordinator(turn: Turn, replica: Replica) -> Peer:
+    """The first candidate among the members, or this node when it hears none of them. The search
+    stops at the first one, because every sample of an idle database asks for the coordinator."""
+    known = live(turn, present(replica))
+    return next(
+        (peer for peer in known if liveness.eligible(turn, peer)), next(iter(known), turn.me)
+    )
+
+
+def rank(turn: Turn, replica: Replica) -> int:
+    """How many candidates try before this node. Each candidate waits for those before it."""
+    ranked = candidates(turn, present(replica))
+    return ranked.index(turn.me) if turn.me in ranked else len(ranked)
+
+
+def patience(replica: Replica, usual: int = limits.PROMISE_WINDOW) -> int:
+    """How long to wait for the members of this database, instead of the usual time: that in which
+    they have to promise an epoch. Where messages take longer than that, each answer comes for an
+    epoch that was given up. Then the questions would go on for ever, and make all messages later
+    still. So the time doubles each time that members who are heard answer too late (F179)."""
+    return usual << min(replica.late_answers, limits.PROMISE_DOUBLES)
+
+
+def seek_epoch(
+    turn: Turn,
+    replica: Replica,
+    purpose: Purpose,
+    left: Record | None = None,
+    *,
+    again: bool = False,
+) -> None:
+    """Ask every member for the next epoch, for one purpose. If a round is under way, it goes on and
+    nothing is asked. ``left`` and ``again``: as in :class:`protocol.state.rounds.PromiseRound`."""
+    if replica.round is not None:
+        return
+    epoch = max(replica.promise.epoch, replica.reported_epoch) + 1
+    replica.round = PromiseRound(epoch, purpose, left, again)
+    turn.after("promise", replica.incarnation, patience(replica))
+    ask = PromiseRequest(replica.incarnation, replica.round.epoch, purpose, replica.record.stamp)
+    for peer in replica.record.peers:
+        turn.send(peer, ask)
+
+
+def on_promise_request(turn: Turn, sender: Peer, message: PromiseRequest) -> None:
+    """Only members mint epochs (P8). A listening node promises nothing (P61), and a node without a
+    replica has nothing to promise (P54)."""
+    replica = turn.state.replicas.get(message.incarnation)
+    if turn.state.syncing:
+        return
+    if replica is None:
+        abstain(turn, sender, message)
+        return
+    if replica.record.member(sender) is None:
+        replica_status.send(turn, sender, message.incarnation)
+        return
+    current = message.stamp >= replica.record.stamp
+    granted = current and promises.promise(turn, replica, message.epoch, sender)
+    turn.send(
+        sender,
+        PromiseResponse(message.incarnation, message.epoch, granted, replica_status.of(replica)),
+    )
+
+
+def abstain(turn: Turn, sender: Peer, message: PromiseRequest) -> None:
+    """This node has lost its store, so the others go on without it (P54)."""
+    own = replica_status.known(turn, message.incarnation)
+    if own is None:
+        replica_status.send(turn, sender, message.incarnation)
+    else:
+        answer = PromiseResponse(message.incarnation, message.epoch, False, own, abstains=True)
+        turn.send(sender, answer)
+
+
+def on_promise_response(
+    turn: Turn,
+    sender: Peer,
+    message: PromiseResponse,
+    won: dict[Purpose, Callable[[Turn, Replica, PromiseRound], None]],
+    lost: dict[Purpose, Callable[[Turn, Replica], None]],
+) -> None:
+    """Count one answer. With a majority, go on with the purpose of the epoch, unless the epoch was
+    lost meanwhile (P5)."""
+    replica = turn.state.replicas.get(message.incarnation)
+    if replica is None or not replica.record.counts(sender):
+        return
+    asked = replica.round
+    if asked is None or asked.epoch != message.epoch:
+        return
+    if message.abstains:
+        asked.abstaining[sender] = message.status
+    else:
+        (asked.granted if message.granted else asked.refused).add(sender)
+        asked.statuses[sender] = message.status
+    known = _others_serve(replica, asked) and _drop_known(turn, replica, asked)
+    if enough(asked.granted, replica.record) and known:
+        end(turn, replica)
+        replica.late_answers = 0
+        if promises.next_version(turn, replica, asked.epoch) is not None:
+            if _withdrawn(replica, asked) and asked.purpose != "drop":
+                _give_up(turn, replica, asked, lost)
+                won["drop"](turn, replica, asked)
+            else:
+                won[asked.purpose](turn, replica, asked)
+        else:
+            _lose(turn, replica, asked, lost)
+    elif _lost(turn, replica, asked):
+        end(turn, replica)
+        members = len(replica.record.joined)
+        because = (
+            f"{len(asked.granted)} of {members} promised it, one knows of {replica.reported_epoch}"
+        )
+        turn.decide("epoch lost", replica, because, "P1", epoch=asked.epoch)
+        if asked.purpose in REPAIR and not asked.again:
+            promises.fence(turn, replica, asked.epoch)
+            seek_epoch(turn, replica, asked.purpose, asked.left, again=True)
+        else:
+            _lose(turn, replica, asked, lost)
+
+
+def _lost(turn: Turn, replica: Replica, asked: PromiseRound) -> bool:
+    """Whether no further answer can bring this epoch. If a machine is gone and the two other
+    members ask for the same epoch, each refuses the other one. If they waited for the third answer,
+    both would do so until the deadline, again and again (F187)."""
+    members = {one.peer for one in replica.record.joined}
+    missing = members - asked.statuses.keys()
+    few = len(asked.refused) > len(members) - replica.record.quorum
+    return few or not missing or (bool(asked.refused) and not live(turn, missing))
+
+
+def _others_serve(replica: Replica, asked: PromiseRound) -> bool:
+    """Whether the other members can make the change that the epoch is for. Most purposes need only
+    promises. A changed Raft configuration also needs Raft's agreement, so the others must be a
+    quorum without the member in question (P42, P51), and without one that leaves (F153). A member
+    that returns to the address where the group knows it changes nothing."""
+    if asked.purpose not in ("address", "rebuild", "replace"):
+        return True
+    if len(replica.record.joined) == 1 or replica.raft == replica.moved_from:
+        return True
+    # The member in question is not ready: it has no process, or no copy.
+    ready = {peer for peer in asked.granted if asked.statuses[peer].ready}
+    if asked.left is not None:  # one whose voter has left runs on until a list omits it (F346)
+        ready.difference_update(voteless(replica))
+    return enough(ready, asked.left or replica.record)
+
+
+def voteless(replica: Replica) -> list[Peer]:
+    """The members that have a place in the list, and no vote in the Raft group."""
+    voters, incarnation = replica.voters, replica.incarnation
+    return [one.peer for one in replica.record.joined if one.node_id(incarnation) not in voters]
+
+
+def _withdrawn(replica: Replica, asked: PromiseRound) -> set[Peer]:
+    """The members that have withdrawn the database, because an operator drops it (R8). A record of
+    a later epoch has ended that drop."""
+    epoch = _recorded(replica, asked)
+    return {
+        peer
+        for peer, one in asked.statuses.items()
+        if one.state == replica_status.WITHDRAWN and one.slept > epoch
+    }
+
+
+def _recorded(replica: Replica, asked: PromiseRound) -> int:
+    """The epoch of the newest record. One that came with an answer is not stored yet (F336)."""
+    records = [
+        replica.record,
+        *(one.record for one in (asked.statuses | asked.abstaining).values()),
+    ]
+    return max(record.version.epoch for record in records if record is not None)
+
+
+def _bound(asked: PromiseRound) -> set[Peer]:
+    """The members that will do nothing under an earlier epoch any more. So is one that has refused
+    because it has promised this epoch to another node, or a later one (F343)."""
+    return {peer for peer, one in asked.statuses.items() if one.promised >= asked.epoch}
+
+
+def spared(replica: Replica, asked: PromiseRound) -> bool:
+    """Whether no majority has withdrawn the database, nor ever will under an earlier epoch."""
+    others, record = _bound(asked) - _withdrawn(replica, asked), replica.record
+    if _just_changed(record):
+        return enough(others, record)
+    return sum(record.counts(peer) for peer in others) > len(record.joined) - record.quorum
+
+
+def _just_changed(record: Record) -> bool:
+    """Whether the list of members may never have counted (P6). Then a majority of the former list
+    may have withdrawn the database, and only a majority of this one surely meets it (F345)."""
+    return record.stamp.epoch == record.version.epoch
+
+
+def _drop_known(turn: Turn, replica: Replica, asked: PromiseRound) -> bool:
+    """Whether the answers show how a drop has ended that was interrupted. If members are silent
+    that could know it, nothing is decided before they are heard again. But an operator may drop the
+    database once more. No drop begins or goes on while the silent ones could serve (F340)."""
+    withdrawn, ordered = _withdrawn(replica, asked), asked.purpose == "drop"
+    if not ordered and (not withdrawn or spared(replica, asked)):
+        return True
+    gone = mute(turn, asked)
+    unknown = {one.peer for one in replica.record.joined} - _bound(asked) - withdrawn
+    goes_on = ordered or enough(withdrawn, replica.record) or unknown <= gone
+    return goes_on and none_could_serve(replica.record, asked.granted | gone)
+
+
+def mute(turn: Turn, asked: PromiseRound) -> set[Peer]:
+    """The nodes that run no rqlited, and will never say whether they have withdrawn the database.
+    One that once had no copy is none of them: it may have served ever since (F336)."""
+    return turn.state.retired | asked.abstaining.keys()
+
+
+def none_could_serve(record: Record, without: set[Peer]) -> bool:
+    """Whether Raft has no quorum without these members. A member that waits for a copy may have no
+    vote, but at least half of the members have one (P51). So the rest must be no majority of that
+    half. With up to four members, any majority of them is enough for this (F340)."""
+    rest = sum(one.peer not in without for one in record.joined)
+    fewest_voters = (len(record.joined) + 1) // 2
+    return rest <= fewest_voters // 2
+
+
+def _lose(
+    turn: Turn,
+    replica: Replica,
+    asked: PromiseRound,
+    lost: dict[Purpose, Callable[[Turn, Replica], None]],
+) -> None:
+    """Spend an epoch that was lost (P3): this node promised it to itself for the round, and nobody
+    can use it now."""
+    promises.fence(turn, replica, asked.epoch)
+    _give_up(turn, replica, asked, lost)
+
+
+def _give_up(
+    turn: Turn,
+    replica: Replica,
+    asked: PromiseRound,
+    lost: dict[Purpose, Callable[[Turn, Replica], None]],
+) -> None:
+    """What the epoch was asked for does not happen now."""
+    if asked.purpose in lost:
+        lost[asked.purpose](turn, replica)
+
+
+def end(turn: Turn, replica: Replica) -> None:
+    replica.round = None
+    turn.cancel("promise", replica.incarnation)
+
+
+def on_promise_deadline(
+    turn: Turn, replica: Replica, lost: dict[Purpose, Callable[[Turn, Replica], None]]
+) -> None:
+    asked, replica.round = replica.round, None
+    assert asked is not None
+    replica.late_answers += enough(live(turn, replica.record.peers), replica.record)
+    because = "no majority answered in time"
+    turn.decide("epoch not granted", replica, because, "P2", epoch=asked.epoch)
+    _lose(turn, replica, asked, lost)

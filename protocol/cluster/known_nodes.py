@@ -1,0 +1,247 @@
+"""Which nodes are known, and so count for majorities.
+
+Only heartbeats of this cluster are looked at, so two clusters never become one (P60). The number of
+known nodes falls only when an operator retires one, which is final (P64).
+
+A node is *known* as soon as its own heartbeat, or a node whose store is whole, names it. From then
+on majorities count it. It has *joined* once its store was whole, because only then can it have
+taken part in any decision (P61). A node whose own store is not whole cannot make others known. So
+what a fresh node was configured with, or learned from another fresh node, never spreads.
+
+The set of retired nodes only grows. So two operators who retire nodes on two nodes at once, in any
+order, end with the same set. Retirement does not wait for a majority, because the nodes that are
+gone may have been one (F33). For the same reason an operator who retires a node that still runs,
+out of reach, splits the cluster by hand. A node that learns that it was retired stops; no other
+node hears it any more anyway. If two nodes retire each other, at most one goes on.
+"""
+
+from __future__ import annotations
+
+from attrs import evolve
+
+from protocol import limits
+from protocol.effects import Believe, Halt
+from protocol.ids import Peer
+from protocol.inputs import Retire
+from protocol.state.node import NodeState
+from protocol.turn import Turn
+from protocol.wire.messages import Counted, Heartbeat
+from protocol.wire.records import Record, enough
+from protocol.wire.rows import Known, Retired
+
+
+def majority(of: int) -> int:
+    """The smallest number that is more than half of ``of``."""
+    return of // 2 + 1
+
+
+def count(turn: Turn) -> None:
+    """Compute the nodes that majorities count: this node, those in the configuration and all that
+    became known, without the retired ones."""
+    state = turn.state
+    state.known = tuple(sorted({turn.me, *state.config.known, *state.nodes} - state.retired))
+
+
+def joined(turn: Turn) -> set[Peer]:
+    """The other known nodes whose stores were whole once, or may have been."""
+    return {peer for peer, row in turn.state.nodes.items() if row.joined}
+
+
+def may_have_voted(turn: Turn) -> set[Peer]:
+    """Those joined nodes that count for a node that is joining. A node is left out if it answered
+    that it was joining itself, and nobody knows an earlier store of it. It knows this node since
+    then, and counts it (P61)."""
+    nodes, unjoined = turn.state.nodes, turn.state.unjoined
+    never = {
+        peer
+        for peer, store in unjoined.items()
+        if store and peer in nodes and nodes[peer].life <= 1
+    }
+    return {
+        peer
+        for peer in joined(turn)
+        if peer not in never or nodes[peer].store not in ("", unjoined[peer])
+    }
+
+
+def take_in(turn: Turn, sender: Peer, beat: Heartbeat) -> bool:
+    """Make the sender known, and the nodes that it knows, durably. Returns whether the sender is to
+    be heard."""
+    because = f"{sender} knows that an operator retired it"
+    if turn.me in beat.retired:
+        retire(
+            turn, turn.me, because=because
+        )  # it does not matter which node says so: the others do not hear this one any more
+    if sender in turn.state.retired:
+        return False
+    if beat.retired:
+        retire(turn, *beat.retired, because=because)
+    if not _note(turn, sender, beat.whole):
+        return False
+    if beat.whole:
+        for peer in beat.known:
+            _note(turn, peer, peer not in beat.joining)
+    return True
+
+
+def _note(turn: Turn, peer: Peer, has_joined: bool) -> bool:
+    state = turn.state
+    row = state.nodes.get(peer)
+    if row is not None:
+        if has_joined and not row.joined:
+            write(turn, evolve(row, joined=True))
+        return True
+    if peer == turn.me or peer in state.retired:
+        return False
+    if len(state.known) >= limits.KNOWN_NODES and peer not in state.known:
+        if peer not in state.strangers and len(state.strangers) < limits.KNOWN_NODES:
+            state.strangers.add(peer)
+            turn.decide(
+                "node not admitted", None, f"{limits.KNOWN_NODES} nodes are known", "P64", peer=peer
+            )
+        return False
+    write(turn, Known(peer, has_joined))
+    count(turn)
+    turn.decide("node joined", None, "its heartbeat carries this cluster's id", "P60", peer=peer)
+    return True
+
+
+def counted(turn: Turn) -> tuple[Counted, ...]:
+    """The other nodes that this one counts, as a part of its answer: a separate message could be
+    lost (P11, P61)."""
+    nodes = turn.state.nodes
+    return tuple(
+        [
+            Counted(peer, nodes[peer].store, nodes[peer].life, nodes[peer].joined)
+            for peer in sorted(nodes)
+        ]
+    )
+
+
+def may_join(turn: Turn, peer: Peer) -> None:
+    """Treat a known peer as joined, because this node answers it. The answer may make its store
+    whole, whether or not anybody hears the peer say so."""
+    _note(turn, peer, True)
+
+
+def count_too(turn: Turn, named: tuple[Counted, ...]) -> tuple[Peer, ...]:
+    """Count from now on the nodes that the sender of an answer counts. Returns those that were not
+    known here."""
+    state = turn.state
+    new: list[Peer] = []
+    for one in named:
+        before = one.peer in state.nodes
+        if not _note(turn, one.peer, one.joined):
+            continue
+        if not before:
+            new.append(one.peer)
+        row = state.nodes[one.peer]
+        if one.life == row.life and one.store and row.store and one.store != row.store:
+            # Two stores of one peer claim the same life, and nobody can say which is the later one.
+            # So the peer must begin a new life.
+            write(turn, Known(one.peer, row.joined, life=row.life + 1))
+        elif (one.life, one.store) > (row.life, row.store):
+            write(turn, Known(one.peer, row.joined, one.store, one.life))
+    return tuple(new)
+
+
+def counts(turn: Turn, peer: Peer, life: int) -> bool:
+    """Whether a majority counts an answer that the peer gave with this store. It does not once the
+    peer was retired, or has lost that store and the promises in it (P62)."""
+    row = turn.state.nodes.get(peer)
+    return peer in turn.state.known and (row is None or life >= row.life)
+
+
+def write(turn: Turn, row: Known) -> None:
+    before = turn.state.nodes.get(row.peer)
+    if before is not None and 0 < before.life < row.life:
+        # The peer lost its store, and has forgotten that this node asked it. So it would not name
+        # this node to the next one that asks.
+        turn.state.synced.discard(row.peer)
+    turn.state.nodes[row.peer] = row
+    turn.write(f"known/{row.peer}", row)
+
+
+def beyond_agreement(state: NodeState, record: Record, lacking: tuple[Peer, ...] = ()) -> bool:
+    """Whether so many members of a database are retired, or are ``lacking`` a copy, that the others
+    are no majority. Then it can never serve or change again (F67, F298)."""
+    return not enough({*record.peers}.difference(state.retired, lacking), record)
+
+
+def believed(turn: Turn) -> tuple[bytes, ...]:
+    """The certificates of the other nodes' gateways, from those nodes' signed heartbeats."""
+    views = turn.state.peers
+    return tuple(
+        sorted({views[peer].fingerprint for peer in turn.state.known if peer in views} - {b""})
+    )
+
+
+def retire(turn: Turn, *peers: Peer, because: str) -> None:
+    """Remove these nodes from everything that is counted, for good. This node stops if it is one of
+    them."""
+    state = turn.state
+    new = [peer for peer in sorted(set(peers)) if peer not in state.retired]
+    for peer in new:
+        state.retired.add(peer)
+        turn.write(f"retired/{peer}", Retired(peer))
+        if state.nodes.pop(peer, None) is not None:
+            turn.erase(f"known/{peer}")
+        state.peers.pop(peer, None)
+        state.exchanges.pop(peer, None)
+        turn.decide("node retired", None, because, "P64", peer=peer)
+    if new:
+        count(turn)
+        turn.act(Believe(None, believed(turn)))
+        turn.after("heartbeat", "", 0)  # the others wait for this news, and so do databases
+        halt_if_retired(turn)
+
+
+def halt_if_retired(turn: Turn) -> None:
+    """Also at each later start: a supervisor starts a node again that has ended."""
+    if turn.me in turn.state.retired:
+        turn.act(
+            Halt(
+                "an operator retired this node: its peer id is never heard again in "
+                "this cluster (P64)"
+            )
+        )
+
+
+def on_retire(turn: Turn, order: Retire) -> None:
+    """An operator's command to retire a node. It is refused for this very node, which could not
+    spread the news. It is also refused for an unknown peer, because otherwise nobody would notice a
+    mistyped id."""
+    state, peer = turn.state, order.peer
+    if peer == turn.me:
+        turn.answer(
+            order.request,
+            "not-retired",
+            "a node does not retire itself: give the command to another one",
+        )
+    elif peer in state.retired:
+        turn.answer(order.request, None, f"{peer} was retired before")
+    elif peer not in state.known:
+        turn.answer(
+            order.request,
+            "not-retired",
+            f"{peer} is no known node; known are {', '.join(state.known)}",
+        )
+    elif len(state.retired) >= limits.RETIRED:
+        turn.answer(
+            order.request, "not-retired", f"{limits.RETIRED} nodes are retired, which is the bound"
+        )
+    else:
+        left = sorted(
+            one.creation.internal for one in state.records.values() if one.member(peer) is not None
+        )
+        retire(turn, peer, because="an operator says that it is gone for good")
+        lost = (
+            f"databases with a member there: {len(left)}: {', '.join(left)}"
+            if left
+            else "no database had a member there"
+        )
+        turn.answer(
+            order.request,
+            None,
+            f"{peer} is retired for good; {len(state.known)} nodes are known; {lost}",
+        )

@@ -1,0 +1,88 @@
+"""Ranks nodes for a replica: at a creation, a replacement, a drain or a resize.
+
+:func:`rank` is the only ranking (decision 0050). It uses what the deciding node knows already:
+replica counts from its directory, zones and bytes from heartbeats, and ``room`` from the offers.
+Placement is a preference, so stale figures cost balance, never data.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable
+from typing import Final, NamedTuple
+
+from protocol.cluster.known_nodes import majority
+from protocol.ids import Peer
+from protocol.state.node import NodeState
+from protocol.wire.messages import CreateResponse
+from protocol.wire.records import Member
+
+BYTES_PER_REPLICA: Final = 64 << 20
+"""This many stored bytes weigh as much as one more replica."""
+
+
+class Rank(NamedTuple):
+    """Compared field by field. The lowest rank is the best place for a replica."""
+
+    no_room: bool
+    """The node accepts no writes, so a replica there adds nothing, whatever its zone."""
+    same_zone: int
+    """How many other replicas of the database are in its zone."""
+    full: bool
+    """It has at most one free slot of ``max_databases``, so the start may evict another one."""
+    load: int
+    """Its replicas, plus its bytes in units of ``BYTES_PER_REPLICA``."""
+    busy: int
+    """The negated number of free slots."""
+
+
+def rank(state: NodeState, peer: Peer, others: Iterable[Peer], room: int = 1) -> Rank:
+    """How well ``peer`` suits a database whose other replicas are on ``others``. ``room`` is the
+    number of free slots in its offer; omit it to compare nodes that are members already."""
+    own = zone(state, peer)
+    same_zone = sum(zone(state, other) == own for other in others if other != peer) if own else 0
+    load = _replicas(state, peer) + _stored(state, peer) // BYTES_PER_REPLICA
+    return Rank(room == 0, same_zone, room <= 1, load, -room)
+
+
+def zone(state: NodeState, peer: Peer) -> str:
+    """The node's ``node.zone``. Empty if it has none, or has sent no heartbeat to this process.
+    Such a node shares a zone with no other."""
+    if peer == state.config.peer:
+        return state.config.zone
+    return state.peers[peer].zone if peer in state.peers else ""
+
+
+def zone_count(state: NodeState, peers: Iterable[Peer]) -> int:
+    """The number of different zones among these nodes."""
+    return len({zone(state, peer) or peer for peer in peers})
+
+
+def _stored(state: NodeState, peer: Peer) -> int:
+    if peer == state.config.peer:
+        return state.disk_stored
+    return state.peers[peer].stored if peer in state.peers else 0
+
+
+def _replicas(state: NodeState, peer: Peer) -> int:
+    """Includes the creations that this node has placed but that have no record yet. Otherwise
+    concurrent creations would all choose the same nodes."""
+    placed = [one.creation for one in state.creations.values() if one.creation is not None]
+    pending = [creation for creation in placed if creation.incarnation not in state.records]
+    return state.catalog.per_node[peer] + sum(
+        member.peer == peer for creation in pending for member in creation.members
+    )
+
+
+def choose(state: NodeState, answers: Collection[CreateResponse], count: int) -> tuple[Member, ...]:
+    """The members of a new database: at most ``count``, the founder first (P12), no node twice
+    (F5). Nodes without room are never more than a minority. The lowest peer id breaks ties."""
+    offers = {one.offer.peer: (one.offer, one.room) for one in answers if one.offer is not None}
+    chosen: dict[Peer, Member] = {}
+    minority = count - majority(count)
+    while offers and len(chosen) < count:
+        best, peer = min((rank(state, one, chosen, offers[one][1]), one) for one in offers)
+        minority -= best.no_room
+        if minority < 0:
+            break
+        chosen[peer], _ = offers.pop(peer)
+    return tuple(chosen.values())

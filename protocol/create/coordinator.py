@@ -1,0 +1,468 @@
+"""How a coordinator creates a database, so that each name is born only once.
+
+Every known node answers *known*, *denied* or *unsure*, and a denial is a durable promise of the
+name (P10). A majority stores the birth before its founder starts (P11, P12). The creation succeeds
+when the Raft configuration equals the chosen voters and a strong read has passed (P13). Each birth
+has an incarnation of its own (P14). This file is the coordinator's side; ``offers`` is the side of
+every other node.
+
+Nodes may join meanwhile, and the coordinator may know too few of them. So each answer names the
+nodes that its sender counts, and the coordinator counts and asks them too before the answer counts.
+Then any two majorities have a node in common, or a node of one has learnt of the other, since a
+joining node takes over what a majority has promised (``specs/laws.md``, P11). An answer that a
+store gave before it was lost does not count (P62)."""
+
+from __future__ import annotations
+
+from protocol import limits
+from protocol.cluster import directory, epochs, known_nodes, maintenance, placement
+from protocol.cluster.known_nodes import majority
+from protocol.create import orphaned
+from protocol.effects import Problem
+from protocol.ids import DatabaseName, Dot, Peer, derived, incarnation_id
+from protocol.replica import endings
+from protocol.replica.transitions import complain
+from protocol.state.rounds import CreationRound
+from protocol.turn import Turn
+from protocol.wire.messages import (
+    CreateConfirm,
+    CreateFailed,
+    CreateRequest,
+    CreateResponse,
+    CreateSuperseded,
+    CreationStored,
+    Dropped,
+    RecordUpdate,
+    Report,
+    StoreCreation,
+)
+from protocol.wire.records import (
+    Attempt,
+    Creation,
+    Member,
+    Record,
+    acknowledged,
+    initial_record,
+    join,
+    voters,
+)
+
+
+def on_request(turn: Turn, sender: Peer, message: CreateRequest) -> None:
+    """As the coordinator that the request names: begin a creation, or add the sender to one that is
+    under way (F3)."""
+    if message.attempt.coordinator == turn.me:
+        _under_way(turn, message).requesters.add(sender)
+
+
+def _under_way(turn: Turn, message: CreateRequest | CreateResponse) -> CreationRound:
+    """This coordinator's creation of the name, in the message's attempt or a higher one."""
+    internal = DatabaseName.internal_of(message.app, message.name)
+    work = turn.state.creations.get(internal)
+    if work is None or work.attempt < message.attempt:
+        attempt = _unused(turn, internal, message.attempt)
+        work = CreationRound(
+            message.app, message.name, internal, attempt, message.replication_factor, begun=turn.now
+        )
+        _begin(turn, work)
+        if attempt != message.attempt:
+            turn.broadcast(_request(work))
+    return work
+
+
+def _unused(turn: Turn, internal: str, attempt: Attempt) -> Attempt:
+    """The attempt itself, or the next one if this node may have used it. One attempt makes only one
+    birth, also if its coordinator has lost its store since. A coordinator promises the name to its
+    own attempt before it mints a birth, and a node that lost its store learns that promise again
+    while it listens (P61). So an attempt that is promised to this node may have been used."""
+    held = turn.state.names.get(internal)
+    if held is None or held.attempt < attempt or held.attempt.coordinator != turn.me:
+        return attempt
+    if orphaned.living(turn.state, internal):
+        return attempt  # this node's own answer ends the creation at once
+    return Attempt(held.attempt.n + 1, turn.me)
+
+
+def _request(work: CreationRound) -> CreateRequest:
+    return CreateRequest(work.attempt, work.app, work.name, work.replication_factor)
+
+
+def _begin(turn: Turn, work: CreationRound) -> None:
+    if work.internal in turn.state.creations:
+        # End the earlier attempt, and its deadlines with it (F111).
+        endings.end_creation(turn, turn.state.creations[work.internal])
+    turn.state.creations[work.internal] = work
+    turn.after("offers", work.internal, limits.OFFER_WINDOW)
+    turn.state.timers.set("creation", work.internal, work.begun + limits.CREATION_DEADLINE)
+
+
+def on_answer(turn: Turn, sender: Peer, message: CreateResponse) -> None:
+    internal = DatabaseName.internal_of(message.app, message.name)
+    held, work = turn.state.names.get(internal), turn.state.creations.get(internal)
+    unasked = held is None or held.attempt < message.attempt
+    unasked = unasked and (work is None or work.attempt < message.attempt)
+    if unasked and not orphaned.living(turn.state, internal) and not turn.state.syncing:
+        # The answer has overtaken the request, or the request was lost.
+        turn.send(turn.me, _request(_under_way(turn, message)))
+    work = turn.state.creations.get(internal)
+    if work is None or work.attempt != message.attempt or work.phase != "gathering":
+        return  # a late offer of an earlier attempt does not count (F5)
+    work.answers[sender] = message
+    for peer in known_nodes.count_too(turn, message.known):
+        work.named.add(peer)
+        turn.send(peer, _request(work))
+    if message.record is not None:
+        if directory.dropped(turn.state, message.record.incarnation):
+            # The sender knows an incarnation that was dropped. Report that to it and ask again
+            # (P10, F9).
+            del work.answers[sender]
+            turn.send(sender, Dropped(message.record.incarnation))
+            turn.send(sender, _request(work))
+            return
+        _known(turn, work, _take_in(turn, message.record))
+        return
+    if message.stance == "superseded":
+        _give_way(turn, work, sender, message.higher)
+        return
+    denials = _denials(turn, work)
+    live, members = epochs.live(turn, turn.state.known), _members(turn, denials, work)
+    if work.answers.keys() >= work.named.union(live):
+        if len(members) < work.replication_factor <= len(_with_absent(turn, work, members)):
+            # A node may live although this one does not hear it: give it a moment to answer.
+            turn.after("offers", internal, limits.ABSENT_GRACE)
+        else:
+            _close(turn, work)
+    elif len(denials) >= majority(len(turn.state.known)) and (
+        len(members) == work.replication_factor
+    ):
+        # Another zone is farther away, so its offers come last.
+        zones = placement.zone_count(turn.state, [one.peer for one in members])
+        spread = zones >= min(len(members), placement.zone_count(turn.state, live))
+        turn.after("offers", internal, limits.OFFER_GRACE if spread else limits.ABSENT_GRACE)
+
+
+def _take_in(turn: Turn, record: Record) -> Record:
+    """Treat the record in an answer like news of it: this node may be a chosen member that no
+    confirm has reached (F28, F7)."""
+    turn.learn(record)
+    known = turn.state.records.get(record.incarnation)
+    return record if known is None else join(known, record)
+
+
+def _known(turn: Turn, work: CreationRound, record: Record) -> None:
+    """The name exists already: create nothing, and send its record to all requesters (P10)."""
+    endings.end_creation(turn, work)
+    for requester in sorted(work.requesters):
+        turn.send(requester, RecordUpdate(record))
+
+
+def living_other(turn: Turn, creation: Creation) -> Record | None:
+    """A living incarnation of the birth's name other than the birth itself."""
+    return next(
+        (
+            one
+            for one in orphaned.living(turn.state, creation.internal)
+            if one.incarnation != creation.incarnation
+        ),
+        None,
+    )
+
+
+def _give_way(turn: Turn, work: CreationRound, to: Peer, higher: int) -> None:
+    """The name is promised to a higher attempt, whose coordinator may be gone. So the requesters
+    learn that number, and can ask for a higher one."""
+    because = f"{to} promised the name to attempt {higher}"
+    turn.decide("creation superseded", None, because, "P10", database=work.internal)
+    endings.end_creation(turn, work)
+    for requester in sorted(work.requesters):
+        turn.send(requester, CreateSuperseded(work.attempt, work.app, work.name, higher))
+
+
+def _denials(turn: Turn, work: CreationRound) -> dict[Peer, CreateResponse]:
+    """The denials that count, by their sender."""
+    answers = work.answers
+    return {
+        peer: answers[peer]
+        for peer in sorted(answers)
+        if answers[peer].stance == "denied" and known_nodes.counts(turn, peer, answers[peer].life)
+    }
+
+
+def _members(
+    turn: Turn, denials: dict[Peer, CreateResponse], work: CreationRound
+) -> tuple[Member, ...]:
+    return placement.choose(turn.state, denials.values(), work.replication_factor)
+
+
+def _with_absent(
+    turn: Turn, work: CreationRound, members: tuple[Member, ...]
+) -> tuple[Member, ...]:
+    """If a majority of the members is there, the database need not wait for the others. Nodes that
+    did not answer, or that an operator takes out of service, are named as members without a copy.
+    They join when they come back, or others take their place (R44)."""
+    missing = work.replication_factor - len(members)
+    if len(members) < max(2, majority(work.replication_factor)):
+        return members
+    chosen = {one.peer for one in members}
+    absent = [
+        peer
+        for peer in turn.state.known
+        if peer not in work.answers
+        or (maintenance.is_decommissioning(turn, peer) and peer not in chosen)
+    ]
+    return (*members, *(Member(peer, "", 0) for peer in absent[:missing]))
+
+
+def on_offers_deadline(turn: Turn, internal: str) -> None:
+    _close(turn, turn.state.creations[internal])
+
+
+def _close(turn: Turn, work: CreationRound) -> None:
+    """The window for offers is over. Carry on a birth that was stored before, or mint one from the
+    offers (P11)."""
+    turn.cancel("offers", work.internal)
+    denials = _denials(turn, work)
+    members = _members(turn, denials, work)
+    needed, known = majority(len(turn.state.known)), len(turn.state.known)
+    if len(denials) < needed:
+        detail = (
+            f"only {len(denials)} of {known} known nodes could deny the name, a majority "
+            f"of {needed} is needed"
+        )
+        _fall_short(turn, work, "insufficient-nodes", detail)
+        return
+    if because := orphaned.end(turn, work.internal, denials):
+        _fall_short(turn, work, "insufficient-nodes", because)
+        return
+    stored = [
+        (one.stored, one.creation)
+        for one in denials.values()
+        if one.creation and one.stored and one.creation.dot not in turn.state.context
+        if not orphaned.is_orphaned(turn.state, one.creation)
+    ]
+    if stored:
+        _, work.creation = max(stored, key=lambda one: one[0])
+        turn.decide(
+            "birth carried on",
+            None,
+            "an earlier attempt stored it",
+            "P11",
+            database=work.internal,
+        )
+    elif len(members := _with_absent(turn, work, members)) < work.replication_factor:
+        refusals = {
+            one.refusal or "its disk is nearly full": peer
+            for peer, one in sorted(work.answers.items())
+            if one.refusal or (one.offer is not None and not one.room)
+        }
+        detail = f"insufficient nodes responded: got {len(members)}, need {work.replication_factor}"
+        if refusals:
+            detail += (
+                " (" + "; ".join(f"{peer}: {refusal}" for refusal, peer in refusals.items()) + ")"
+            )
+        kind: Problem = "insufficient-nodes"
+        if known >= work.replication_factor:
+            short = {one.shortage for one in work.answers.values() if one.refusal}
+            for one in ("no-ports", "max-databases", "busy"):  # the one that ends soonest wins
+                kind = one if one in short else kind
+        _fall_short(turn, work, kind, detail)
+        return
+    else:
+        work.creation = _mint(turn, work, members)
+    work.phase = "storing"
+    for peer in turn.state.known:
+        turn.send(peer, StoreCreation(work.creation, work.attempt))
+
+
+def _fall_short(turn: Turn, work: CreationRound, problem: Problem, detail: str) -> None:
+    """There are not enough answers. Nodes that answered *unsure* still listen and may soon be done,
+    so they are asked again. If there are none, no further answer can come, and the creation
+    fails."""
+    unsure = tuple(peer for peer, one in sorted(work.answers.items()) if one.stance == "unsure")
+    if not unsure:
+        _fail(turn, work, problem, detail)
+        return
+    turn.decide(
+        "creation waits",
+        None,
+        f"{', '.join(unsure)} still listen: {detail}",
+        "P10",
+        database=work.internal,
+    )
+    work.phase, work.short = "waiting", (problem, detail)
+    turn.after("retry", work.internal, limits.CREATION_RETRY)
+
+
+def on_retry(turn: Turn, internal: str) -> None:
+    """Ask all nodes again, unless the name exists by now or is promised to a higher attempt."""
+    work, held = turn.state.creations[internal], turn.state.names.get(internal)
+    if living := orphaned.living(turn.state, internal):
+        _known(turn, work, directory.chosen(turn.state, internal) or living[0])
+    elif held is not None and held.attempt > work.attempt:
+        _give_way(turn, work, held.attempt.coordinator, held.attempt.n)
+    else:
+        _again(turn, work)
+
+
+def _again(turn: Turn, work: CreationRound) -> None:
+    """Begin a higher attempt for the same requesters, within the same deadline."""
+    endings.end_creation(turn, work)
+    held = turn.state.names.get(work.internal)
+    attempt = Attempt(max(work.attempt.n, held.attempt.n if held else 0) + 1, turn.me)
+    again = CreationRound(
+        work.app,
+        work.name,
+        work.internal,
+        attempt,
+        work.replication_factor,
+        work.begun,
+    )
+    again.tries, again.requesters, again.short = work.tries, work.requesters, work.short
+    _begin(turn, again)
+    turn.broadcast(_request(again))
+
+
+def _mint(turn: Turn, work: CreationRound, members: tuple[Member, ...]) -> Creation:
+    """A new incarnation: the next birth of this store, with a nonce, since a cloned store repeats
+    its numbers (F32)."""
+    state = turn.state
+    state.created += 1
+    turn.write_identity()
+    nonce = derived(state.entropy, "birth", state.created, work.internal, turn.now, size=4)
+    return Creation(
+        incarnation_id(Dot(state.store, state.created), nonce),
+        work.app,
+        work.name,
+        work.replication_factor,
+        members[0].peer,
+        members,
+        work.attempt,
+    )
+
+
+def _of_incarnation(turn: Turn, incarnation: str) -> CreationRound | None:
+    for work in turn.state.creations.values():
+        if work.creation is not None and work.creation.incarnation == incarnation:
+            return work
+    return None
+
+
+def on_stored(turn: Turn, sender: Peer, message: CreationStored) -> None:
+    work = _of_incarnation(turn, message.incarnation)
+    if work is None or work.phase != "storing" or work.attempt != message.attempt:
+        return
+    if not message.stored:
+        _give_way(turn, work, sender, message.higher)
+        return
+    assert work.creation is not None
+    work.stored[sender] = message.life
+    for peer in known_nodes.count_too(turn, message.known):
+        turn.send(peer, StoreCreation(work.creation, work.attempt))
+    if other := living_other(turn, work.creation):
+        _known(turn, work, other)
+        return
+    stored = [peer for peer, life in work.stored.items() if known_nodes.counts(turn, peer, life)]
+    if len(stored) >= majority(len(turn.state.known)):
+        work.phase = "founding"
+        creation = work.creation
+        assert creation is not None
+        because = (
+            f"{creation.founder} founds it, a majority of the known nodes has stored its birth"
+        )
+        turn.decide("birth confirmed", None, because, "P11", database=work.internal)
+        turn.broadcast(CreateConfirm(initial_record(creation), work.attempt))
+        turn.after("confirm", work.internal, limits.CONFIRM_REPEAT)
+
+
+def on_confirm_timer(turn: Turn, internal: str) -> None:
+    """Repeat the confirm to the members that have not reported yet: it may be lost (F7)."""
+    work = turn.state.creations[internal]
+    assert work.creation is not None
+    record = turn.state.records[work.creation.incarnation]
+    if record.phase != "creating":
+        # Another coordinator, or a member, has finished this birth.
+        endings.end_creation(turn, work)
+        return
+    for member in record.members:
+        if member.peer not in work.reports and member.peer != turn.me:
+            turn.send(member.peer, CreateConfirm(record, work.attempt))
+    turn.after("confirm", internal, limits.CONFIRM_REPEAT)
+
+
+def on_report(turn: Turn, sender: Peer, message: Report) -> None:
+    """A chosen member is ready, or has failed."""
+    work = _of_incarnation(turn, message.incarnation)
+    if work is None or work.phase != "founding":
+        return
+    creation = work.creation
+    assert creation is not None
+    if sender not in [member.peer for member in creation.members]:
+        return
+    work.reports[sender] = message
+    if message.state == "failed":
+        # The member itself ends the birth. What follows then depends on the cause.
+        work.failure = message
+        return
+    chosen = voters(creation.incarnation, creation.members)
+    ready = {peer for peer, report in work.reports.items() if report.voters == chosen}
+    record = turn.state.records[creation.incarnation]
+    if record.phase != "creating":
+        # By now a member looks after the birth, or another coordinator has finished it.
+        endings.end_creation(turn, work)
+    elif len(ready) >= majority(len(creation.members)):
+        endings.end_creation(turn, work)
+        turn.broadcast(RecordUpdate(acknowledged(record)))
+        turn.decide(
+            "database created",
+            None,
+            "the Raft configuration equals the chosen voters and a majority of them "
+            "passed a strong read",
+            "P13",
+            database=work.internal,
+            creation_ms=(turn.now - work.begun) // limits.MILLISECOND,
+        )
+
+
+def on_aborted(turn: Turn, incarnation: str) -> None:
+    """The birth was dropped. Depending on the cause, create the database anew, on other nodes or
+    ports, or fail (F9, P12)."""
+    work = _of_incarnation(turn, incarnation)
+    if work is None:
+        return
+    failure = work.failure
+    because = (
+        f"{failure.cause}: {failure.detail}"
+        if failure is not None
+        else "abandoned: its members gave it up"
+    )
+    curable = failure is None or failure.cause in ("port_taken", "abandoned")
+    if not curable or work.tries >= limits.CREATION_ATTEMPTS:
+        _fail(turn, work, "instance-failed", because)
+        return
+    turn.decide("creation tried again", None, because, "F9", database=work.internal)
+    work.tries += 1
+    _again(turn, work)
+
+
+def on_creation_deadline(turn: Turn, internal: str) -> None:
+    work = turn.state.creations[internal]
+    if work.short is not None and work.creation is None:
+        _fail(turn, work, *work.short)
+        return
+    detail = f"{work.phase} was not finished within 9 s"
+    if work.failure is not None:
+        detail += f": {work.failure.cause}: {work.failure.detail}"
+    _fail(turn, work, "create-timeout", detail)
+    replica = turn.state.replicas.get(work.creation.incarnation) if work.creation else None
+    if replica is not None and not replica.complete:
+        complain(turn, replica, "create-timeout", detail)
+        epochs.seek_epoch(turn, replica, "create")
+
+
+def _fail(turn: Turn, work: CreationRound, problem: Problem, detail: str) -> None:
+    """Report the failure to all requesters, and to all nodes that made an offer, so that their
+    reservations end at once (F1, F2)."""
+    endings.end_creation(turn, work)
+    turn.decide("creation failed", None, detail, "", database=work.internal, problem=problem)
+    for peer in sorted(work.requesters | work.answers.keys()):
+        turn.send(peer, CreateFailed(work.attempt, work.app, work.name, problem, detail))

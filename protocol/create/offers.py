@@ -1,0 +1,289 @@
+"""How a node answers a creation, and starts its replica if it is chosen.
+
+It makes a denial durable before it sends it (P10), and a stored birth too (P11). The ports that it
+offers are leased: the lease ends by the confirm, by a failure or by its expiry (F2). A late offer
+does not count in a later attempt (F5), offers count against ``max_databases`` (F6), and a node
+never makes one for a database that exists (F13)."""
+
+from __future__ import annotations
+
+from attrs import evolve
+
+from protocol import limits
+from protocol.cluster import directory, epochs, known_nodes
+from protocol.create import coordinator, orphaned, requester
+from protocol.effects import ReleasePorts, ReservePorts
+from protocol.ids import DatabaseName, Peer
+from protocol.replica import admission, process
+from protocol.replica.transitions import complain, fire, holds
+from protocol.state.node import Replica
+from protocol.state.rounds import Lease
+from protocol.turn import Turn
+from protocol.wire.messages import (
+    CreateConfirm,
+    CreateFailed,
+    CreateRequest,
+    CreateResponse,
+    CreationStored,
+    Dropped,
+    RecordUpdate,
+    Report,
+    StoreCreation,
+)
+from protocol.wire.records import Attempt, Creation, Member
+from protocol.wire.rows import EpochPromise, NamePromise, ReplicaPorts
+
+
+def on_request(turn: Turn, sender: Peer, message: CreateRequest) -> None:
+    """Answer directly to the coordinator: known, denied (with an offer or a refusal), unsure, or
+    superseded (P10)."""
+    state = turn.state
+    internal = DatabaseName.internal_of(message.app, message.name)
+    answer = CreateResponse(
+        message.attempt,
+        message.app,
+        message.name,
+        message.replication_factor,
+        "known",
+        life=state.life,
+        known=known_nodes.counted(turn) if state.whole else (),
+    )
+    to = message.attempt.coordinator
+    turn.decide(
+        "create request received",
+        None,
+        database=internal,
+        requester=sender,
+        attempt=message.attempt.n,
+    )
+    living = orphaned.living(state, internal)
+    if living:
+        # Never make an offer for a database that exists (F13).
+        turn.send(to, evolve(answer, record=directory.chosen(state, internal) or living[0]))
+        return
+    if state.syncing:
+        turn.send(to, evolve(answer, stance="unsure"))
+        return
+    held = state.names.get(internal)
+    if held is not None and held.attempt > message.attempt:
+        turn.send(to, evolve(answer, stance="superseded", higher=held.attempt.n))
+        return
+    creation, stored = (held.creation, held.stored) if held is not None else (None, None)
+    for record in state.living(internal) if creation is None else ():
+        # The birth is stillborn, and the coordinator will end it.
+        creation, stored = (
+            record.creation,
+            record.creation.attempt,
+        )
+    answer = evolve(answer, stance="denied", creation=creation, stored=stored)
+    for lease in [one for one in state.leases.values() if one.internal == internal]:
+        if lease.attempt == message.attempt:
+            if lease.http:
+                # The request was repeated.
+                turn.send(to, evolve(lease.answer, creation=creation, stored=stored))
+            return
+        _end_lease(turn, lease, "a newer attempt asks")
+    if held is None or held.attempt != message.attempt:
+        state.names[internal] = NamePromise(internal, message.attempt, creation, stored)
+        turn.write(f"name/{internal}", state.names[internal])
+    if refusal := admission.placement_error(turn, message.app):
+        shortage, detail = refusal
+        turn.send(to, evolve(answer, shortage=shortage, refusal=detail))
+        return
+    room = max(1, state.config.max_databases - state.load())
+    ticket = next_ticket(turn)
+    state.leases[ticket] = Lease(ticket, message.attempt, internal, to, evolve(answer, room=room))
+    turn.after("lease", str(ticket), limits.OFFER_LEASE)
+    turn.act(ReservePorts(ticket))
+
+
+def next_ticket(turn: Turn) -> int:
+    turn.state.tickets += 1
+    return turn.state.tickets
+
+
+def on_ports(turn: Turn, lease: Lease, http: int, raft: int) -> None:
+    lease.http, lease.raft = http, raft
+    room = 0 if admission.disk_short(turn) else lease.answer.room
+    lease.answer = evolve(
+        lease.answer, room=room, offer=Member(turn.me, turn.state.config.host, raft)
+    )
+    turn.send(lease.answer_to, lease.answer)
+
+
+def on_no_ports(turn: Turn, lease: Lease, detail: str) -> None:
+    turn.send(lease.answer_to, evolve(lease.answer, room=0, shortage="no-ports", refusal=detail))
+    _end_lease(turn, lease, detail)
+
+
+def on_lease_deadline(turn: Turn, ticket: str) -> None:
+    _end_lease(turn, turn.state.leases[int(ticket)], "no confirm came in time")
+
+
+def _end_lease(turn: Turn, lease: Lease, because: str) -> None:
+    del turn.state.leases[lease.ticket]
+    turn.cancel("lease", str(lease.ticket))
+    turn.act(ReleasePorts(lease.ticket))
+    turn.decide("offer released", None, because, "F2", database=lease.internal)
+
+
+def on_store(turn: Turn, sender: Peer, message: StoreCreation) -> None:
+    creation, state = message.creation, turn.state
+    if state.syncing:
+        return
+    if other := coordinator.living_other(turn, creation):
+        # The name exists here. If the coordinator knows that this incarnation was dropped, it can
+        # say so (P10).
+        turn.send(sender, RecordUpdate(other))
+        return
+    stored = creation.dot not in state.context and _store(turn, creation, message.attempt)
+    held = state.names.get(creation.internal)
+    higher = held.attempt.n if held is not None and not stored else 0
+    known = known_nodes.counted(turn)
+    turn.send(
+        sender,
+        CreationStored(creation.incarnation, message.attempt, stored, higher, state.life, known),
+    )
+
+
+def _store(turn: Turn, creation: Creation, attempt: Attempt) -> bool:
+    """Store a birth durably under an attempt (P11). Returns False if the name is promised to a
+    higher attempt, or another birth is stored under this one."""
+    held = turn.state.names.get(creation.internal)
+    if held is not None and held.attempt > attempt:
+        return False
+    if held is not None and held.creation is not None and held.stored == attempt:
+        return held.creation == creation
+    turn.state.names[creation.internal] = NamePromise(creation.internal, attempt, creation, attempt)
+    turn.write(f"name/{creation.internal}", turn.state.names[creation.internal])
+    return True
+
+
+def on_confirm(turn: Turn, _sender: Peer, message: CreateConfirm) -> None:
+    """The chosen members start: the founder founds the group, the others join it. For all other
+    nodes the lease ends (F2)."""
+    creation = message.record.creation
+    here = turn.state.replicas.get(creation.incarnation)
+    if here is not None:
+        here.attempt = max(here.attempt, message.attempt)
+        if here.complete:
+            # The confirm was repeated, so the report was lost (F7).
+            report_ready(turn, here, message.attempt)
+            return
+    # A late confirm does not end an offer that was made to a later attempt (F2, F5).
+    leases = [one for one in turn.state.leases.values() if one.internal == creation.internal]
+    lease = next((one for one in leases if one.attempt <= message.attempt), None)
+    record = directory.merge(turn, message.record)
+    member = record.member(turn.me) if record is not None else None
+    # If so, all its members host it by now, or have lost it (P54).
+    born = record is not None and record.phase != "creating"
+    hosts = creation.incarnation in turn.state.replicas
+    # A member without a Raft port joins later (R44).
+    if record is None or member is None or not member.raft or born or hosts:
+        if lease is not None:
+            _end_lease(turn, lease, "others were chosen")
+        return
+    promise = EpochPromise(creation.incarnation, 1, creation.attempt.coordinator)
+    replica = Replica(record, "creating", promise, lease.ticket if lease else next_ticket(turn))
+    replica.requested = True
+    replica.attempt = message.attempt
+    # After a restart this row shows whether this member may have reported to another coordinator.
+    _store(turn, creation, message.attempt)
+    turn.state.add_replica(replica)
+    turn.state.by_ticket[replica.ticket] = creation.incarnation
+    turn.write(f"promise/{creation.incarnation}", promise)
+    lapsed = lease is None or lease.raft != member.raft
+    if lease is not None:
+        del turn.state.leases[lease.ticket]
+        turn.cancel("lease", str(lease.ticket))
+        replica.http, replica.raft = lease.http, lease.raft
+    turn.write(
+        f"instance/{creation.incarnation}",
+        ReplicaPorts(creation.incarnation, creation.internal, replica.http, replica.raft),
+    )
+    turn.after("takeover", creation.incarnation, limits.TAKEOVER)
+    if lapsed:
+        # The lease is gone, so its ports may belong to another database by now.
+        report_failed(turn, replica, "port_taken", "the offer had lapsed")
+        return
+    founder = record.member(creation.founder)
+    assert founder is not None
+    if creation.founder == turn.me:
+        process.launch(turn, replica, "found")
+    else:
+        process.launch(turn, replica, "join", join=(founder.address,))
+
+
+def report_ready(turn: Turn, replica: Replica, to: Attempt) -> None:
+    """As a chosen member: report to a coordinator of the birth that this one is ready (P13). Do so
+    no more once a higher epoch is promised, since that ends the work of every coordinator."""
+    if holds(replica, 1, replica.record.creation.attempt.coordinator):
+        turn.send(
+            to.coordinator, Report(replica.incarnation, 1, "ready", replica.voters, replica.leader)
+        )
+
+
+UNSTARTED = ("port_taken", "binary_missing", "data_missing")
+"""Causes that mean that the start cannot have joined a group: it has not bound its ports, or had no
+Raft state to begin with."""
+
+
+def report_failed(turn: Turn, replica: Replica, cause: str, detail: str) -> None:
+    """As a chosen member whose start failed: report the cause to the coordinator, and see to the
+    birth's end. The coordinator does not drop the birth itself, since others may have finished it.
+    That is only excluded if this member was never a voter, or if no majority has ever seen all
+    voters."""
+    complain(turn, replica, "instance-failed", f"{cause}: {detail}")
+    if cause == "data_missing":
+        replica.complete = replica.joined = False  # without data it was never ready
+    replica.joined = replica.joined or cause not in UNSTARTED
+    turn.send(
+        replica.attempt.coordinator,
+        Report(replica.incarnation, 1, "failed", cause=cause, detail=detail[: limits.DETAIL]),
+    )
+    if replica.complete:
+        process.again_later(turn, replica)
+    elif epochs.rank(turn, replica) == 0:
+        epochs.seek_epoch(turn, replica, "create")
+    else:
+        turn.after(
+            "takeover",
+            replica.incarnation,
+            epochs.rank(turn, replica) * limits.RANK_DELAY,
+        )
+
+
+def adopt_waiters(turn: Turn, replica: Replica) -> None:
+    pending = requester.end_wait(turn, replica.internal)
+    if pending is not None:
+        replica.waiters += pending.waiters
+
+
+def on_failed(turn: Turn, sender: Peer, message: CreateFailed) -> None:
+    """End the offers for this creation, and answer the clients that wait (F1, F2)."""
+    del sender
+    internal = DatabaseName.internal_of(message.app, message.name)
+    for lease in [one for one in turn.state.leases.values() if one.internal == internal]:
+        if lease.attempt <= message.attempt:
+            _end_lease(turn, lease, "the creation failed")
+    pending = turn.state.pending.get(internal)
+    if pending is not None and pending.attempt <= Attempt(
+        message.attempt.n, pending.attempt.coordinator
+    ):
+        requester.end_wait(turn, internal)
+        for request in pending.waiters:
+            turn.answer(request, message.problem, message.detail)  # type: ignore[arg-type]
+
+
+def on_dropped(turn: Turn, sender: Peer, message: Dropped) -> None:
+    """This incarnation was dropped. From now on it is seen but absent (P20)."""
+    del sender
+    directory.drop(turn, message.incarnation)
+    replica = turn.state.replicas.get(message.incarnation)
+    if replica is not None:
+        if replica.record.phase == "creating":
+            because = replica.error or "its birth came to nothing"
+            turn.decide("database dropped", replica, because, "P12")
+        else:
+            turn.decide("copy given up", replica, "the database was dropped", "R8")
+        fire(turn, replica, "drop")

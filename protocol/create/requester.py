@@ -1,0 +1,206 @@
+"""How a node waits for the birth of a database that its clients have asked for.
+
+The first write to an unknown name creates the database: the node asks all nodes, and its clients
+wait (R1, R40). If an attempt comes to nothing, the next candidate is asked (F8). If a higher
+attempt has superseded it, the node learns that number, so that its next attempt is higher still
+(P10)."""
+
+from __future__ import annotations
+
+from collections import Counter
+from typing import Final
+
+from protocol import limits
+from protocol.cluster import epochs
+from protocol.create import orphaned
+from protocol.effects import Problem
+from protocol.ids import DatabaseName, Peer
+from protocol.replica import admission
+from protocol.state.waits import Pending
+from protocol.turn import Turn
+from protocol.wire.messages import CreateRequest, CreateSuperseded
+from protocol.wire.records import Attempt, Record
+
+_BEHIND: Final = "has waited too long for the creation of other databases"
+
+
+def ask(turn: Turn, app: str, name: str, request: int) -> None:
+    """A client of this node touched a name that nobody here knows: ask all nodes (R1, R40)."""
+    internal = DatabaseName.internal_of(app, name)
+    pending = turn.state.pending.get(internal)
+    if pending is None:
+        if because := _no_room(turn, app, internal):
+            turn.answer(request, "max-databases", because)
+            return
+        queue = [one.app for one in turn.state.pending.values() if one.waits]
+        most = _at_once(turn) * limits.CREATIONS_WAITING
+        if admission.full(queue, app, most) and not turn.state.syncing:
+            turn.answer(
+                request, "busy", f"{len(queue)} new databases wait for their creation already"
+            )
+            return
+        pending = turn.state.pending[internal] = Pending(app, name, Attempt(0, ""))
+        turn.after("request", internal, limits.REQUEST_DEADLINE)
+        begin_next(turn)
+    _enqueue(turn, pending, request)
+
+
+def _at_once(turn: Turn) -> int:
+    """How many creations this node may ask for at one time. Each one starts rqlited on several
+    nodes. Too many at once would all take too long, and would then be tried again, for ever
+    (F129)."""
+    return 1 if admission.strained(turn.state) else max(1, turn.state.config.starts // 2)
+
+
+def begin_next(turn: Turn, _key: str = "") -> None:
+    """Ask for the next creations, as many as there may be. One that takes long does not keep the
+    others waiting, unless the load is why (F274). A node that listens creates nothing (P61), and
+    may yet learn that the name exists."""
+    if turn.state.syncing:
+        return
+    _turn_away(turn)
+    pending = turn.state.pending.values()
+    share = limits.CREATION_WAIT if admission.strained(turn.state) else limits.START_SHARE
+    begun = sum(not one.waits and turn.now < one.begun + share for one in pending)
+    of_app = Counter(one.app for one in pending)
+    waiting = sorted((one for one in pending if one.waits), key=lambda one: of_app[one.app])
+    admitted = [one for one in waiting if not admission.overloaded(turn.state, one.app)]
+    for one in admitted[: max(0, _at_once(turn) - begun)]:
+        one.begun = turn.now
+        _begin(turn, one)
+    if any(one.waits for one in waiting):
+        turn.after("next", "", limits.ROOM_POLL)
+
+
+def _turn_away(turn: Turn) -> None:
+    """Refuse the creations that have waited behind others for too long (F274)."""
+    pending = turn.state.pending
+    for internal, one in list(pending.items()):
+        one.came = one.came or turn.now
+        if one.waits and turn.now >= one.came + limits.CREATION_WAIT:
+            turn.cancel("request", internal)
+            for request in pending.pop(internal).waiters:
+                turn.answer(request, "busy", f"{internal} {_BEHIND}")
+
+
+def _no_room(turn: Turn, app: str, internal: str) -> str:
+    """Why this node cannot take part in a birth that needs every node, or empty. Then it asks
+    nobody, since each would have to keep its promise of the name for good (F128)."""
+    state = turn.state
+    if (
+        len(state.known) > state.config.replication_factor
+        or internal in state.names
+        or state.syncing
+    ):
+        return ""
+    shortage, detail = admission.refusal(turn, app) or ("", "")
+    return detail if shortage == "max-databases" and not state.decommissioning else ""
+
+
+def wait(turn: Turn, record: Record, request: int) -> None:
+    """The database is being born. This client waits like the one that asked for it, also if the
+    birth needs another try."""
+    creation = record.creation
+    pending = turn.state.pending.get(creation.internal)
+    if pending is None:
+        pending = Pending(creation.app, creation.name, creation.attempt, turn.now)
+        turn.state.pending[creation.internal] = pending
+        turn.after("request", creation.internal, limits.REQUEST_DEADLINE)
+        turn.after("attempt", creation.internal, limits.COORDINATOR_TIMEOUT)
+    _enqueue(turn, pending, request)
+
+
+def end_wait(turn: Turn, internal: str) -> Pending | None:
+    """Stop waiting for this name's birth. The caller has to answer the clients that are
+    returned."""
+    turn.cancel("request", internal)
+    turn.cancel("attempt", internal)
+    ended = turn.state.pending.pop(internal, None)
+    begin_next(turn)
+    return ended
+
+
+def _enqueue(turn: Turn, pending: Pending, request: int) -> None:
+    if len(pending.waiters) >= limits.WAITERS:
+        turn.answer(
+            request,
+            "busy",
+            f"{limits.WAITERS} requests wait for {pending.app}/{pending.name} already",
+        )
+    else:
+        pending.waiters.append(request)
+
+
+def _begin(turn: Turn, pending: Pending) -> None:
+    """Clients of another node may have asked a moment ago, and this node may have made its offer
+    already. In that case wait for that attempt too (F3). A higher attempt would only disturb it,
+    since it makes the offers for that birth void."""
+    internal = DatabaseName.internal_of(pending.app, pending.name)
+    if creations := orphaned.living(turn.state, internal):  # it was confirmed while this one waited
+        pending.attempt = max(record.creation.attempt for record in creations)
+        turn.after("attempt", internal, limits.COORDINATOR_TIMEOUT)
+        return
+    under_way = [
+        lease.attempt for lease in turn.state.leases.values() if lease.internal == internal
+    ]
+    if not under_way:
+        _attempt(turn, pending)
+        return
+    pending.attempt = max(under_way)
+    turn.after("attempt", internal, limits.COORDINATOR_TIMEOUT)
+    turn.send(pending.attempt.coordinator, _request(turn, pending))
+
+
+def _request(turn: Turn, pending: Pending) -> CreateRequest:
+    return CreateRequest(
+        pending.attempt, pending.app, pending.name, turn.state.config.replication_factor
+    )
+
+
+def _attempt(turn: Turn, pending: Pending) -> None:
+    """Ask all nodes, and name the coordinator that is expected to act. Each further attempt names
+    the next candidate (F8)."""
+    internal = DatabaseName.internal_of(pending.app, pending.name)
+    held = turn.state.names.get(internal)
+    ranked = epochs.candidates(turn, turn.state.known)
+    later = [peer for peer in ranked if peer > pending.attempt.coordinator]
+    n = max(pending.attempt.n, held.attempt.n if held else 0) + 1
+    pending.attempt = Attempt(n, (later or ranked)[0])
+    # Under strain the coordinator is more likely slow than gone, and another would undo its work.
+    slow = admission.strained(turn.state)
+    turn.after("attempt", internal, limits.CREATION_WAIT if slow else limits.COORDINATOR_TIMEOUT)
+    turn.broadcast(_request(turn, pending))
+
+
+def on_attempt_deadline(turn: Turn, internal: str) -> None:
+    """The attempt has not succeeded yet. Wait on while a birth is known or this node itself
+    coordinates one. Otherwise its coordinator is gone: ask the next one."""
+    pending = turn.state.pending[internal]
+    if orphaned.living(turn.state, internal) or internal in turn.state.creations:
+        turn.after("attempt", internal, limits.COORDINATOR_TIMEOUT)
+    else:
+        because = f"nothing came of attempt {pending.attempt.n} of {pending.attempt.coordinator}"
+        turn.decide("creation asked again", None, because, "F8", database=internal)
+        _attempt(turn, pending)
+
+
+def on_request_deadline(turn: Turn, internal: str) -> None:
+    pending = end_wait(turn, internal)
+    assert pending is not None
+    problem: Problem = "create-timeout"
+    detail = f"creating {internal} took longer than 10 s"
+    if turn.state.syncing:
+        detail = f"{detail}; this node still waits for the directories of a majority"
+    elif pending.waits:
+        problem = "busy"
+        detail = f"{internal} {_BEHIND}"
+    for request in pending.waiters:
+        turn.answer(request, problem, detail)
+
+
+def on_superseded(turn: Turn, _sender: Peer, message: CreateSuperseded) -> None:
+    """A higher attempt has superseded this node's. If nothing comes of that one, this node's next
+    attempt will be higher still."""
+    pending = turn.state.pending.get(DatabaseName.internal_of(message.app, message.name))
+    if pending is not None and pending.attempt.n < message.higher:
+        pending.attempt = Attempt(message.higher, pending.attempt.coordinator)

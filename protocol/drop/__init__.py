@@ -1,0 +1,1 @@
+"""Drops and quarantines databases."""

@@ -1,0 +1,1 @@
+"""Hibernates and wakes databases."""

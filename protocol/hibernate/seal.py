@@ -1,0 +1,188 @@
+"""How the copies are compared before a sleep is sealed.
+
+A seal proves that all copies hold the same. For it, every member has applied what the leader's
+strong read saw, and the contents are alike (P34). A copy that differs from those of a majority is
+neither read nor may it lead: it applies its log again, and is set aside if that does not help
+(P38).
+
+    all have voted → strong read on the leader → its index → each member has applied that much,
+            and reports what its copy holds
+    alike   → the sleep is committed, with a seal
+    differ  → each copy is read again, thoroughly: files may differ in bytes that mean nothing
+            → a minority differs: it applies its log again, and the others serve meanwhile
+            → no majority is alike: all apply their logs again; if that changes nothing, the sleep
+              is committed without a seal, and the status says so
+
+Equal indexes prove only that each member has read the log as far as the others, not that each
+statement had the same result: on a full disk one may have been skipped. The comparison finds a
+difference whatever its cause is."""
+
+from __future__ import annotations
+
+from collections import Counter
+
+from attrs import evolve
+
+from protocol import limits
+from protocol.cluster import replica_status
+from protocol.effects import Contents
+from protocol.hibernate import voting
+from protocol.ids import Peer
+from protocol.inputs import ContentsRead, Probed
+from protocol.membership import observe
+from protocol.replica import process
+from protocol.replica.transitions import holds
+from protocol.state.node import Replica
+from protocol.state.rounds import SleepRound
+from protocol.turn import Turn
+from protocol.wire.messages import SealRequest, SealResponse
+
+
+def _reading_time(replica: Replica) -> int:
+    """How much longer a comparison may take because of the size of the database (µs, F393)."""
+    return replica.size // limits.SLOWEST_COPY
+
+
+# --- as a member ----------------------------------------------------------------------------------
+
+
+def on_ask(turn: Turn, sender: Peer, message: SealRequest) -> None:
+    replica = turn.state.replicas.get(message.incarnation)
+    if (
+        replica is not None
+        and replica.vote == message.epoch
+        and holds(replica, message.epoch, sender)
+    ):
+        replica.leaving = evolve(replica.leaving, index=message.index)
+        replica.thorough = message.thorough
+        # The coordinator is at work. Twice its allowance, since its copy may be larger.
+        turn.after("drain", replica.incarnation, limits.VOTE_WINDOW + 2 * _reading_time(replica))
+        process.probe(turn, replica, "seal" if message.index < 0 else "reach")
+    else:
+        replica_status.send(turn, sender, message.incarnation)
+
+
+def on_strong_read(turn: Turn, replica: Replica, read: Probed) -> None:
+    """As the Raft leader's node: report the index, or that the strong read failed."""
+    if replica.vote:
+        _insist_on_votes(turn, replica)
+    if replica.vote:
+        index = read.applied if read.ok and read.leader else -1
+        turn.send(replica.promise.holder, SealResponse(replica.incarnation, replica.vote, index))
+
+
+def _insist_on_votes(turn: Turn, replica: Replica) -> None:
+    """That read is the last look at the Raft group before the sleep. If a member has lost its vote
+    since the database became idle, this node takes back its own vote for the sleep (F304)."""
+    if observe.outvoted(turn, replica):
+        voting.used(turn, replica, "a member has no vote in the Raft group")
+
+
+def _compares(replica: Replica) -> bool:
+    """Whether this member was asked what its copy holds, since its last vote (F334)."""
+    return replica.leaving.index >= 0
+
+
+def on_reach_sample(turn: Turn, replica: Replica, sample: Probed) -> None:
+    """A follower applies what the leader has read one commit timeout later. Look again until it
+    has."""
+    if not _compares(replica):
+        return
+    if sample.ok and sample.applied >= replica.leaving.index:
+        turn.act(Contents(replica.internal, replica.incarnation, replica.run, replica.thorough))
+    else:
+        turn.after("reach", replica.incarnation, limits.REPROBE)
+
+
+def on_reach_timer(turn: Turn, replica: Replica) -> None:
+    if _compares(replica):
+        process.probe(turn, replica, "reach")
+
+
+def on_contents(turn: Turn, replica: Replica, read: ContentsRead) -> None:
+    if _compares(replica) and read.thorough == replica.thorough:
+        index = read.applied if read.digest else -1
+        turn.send(
+            replica.promise.holder,
+            SealResponse(replica.incarnation, replica.vote, index, read.digest, read.thorough),
+        )
+
+
+# --- as the coordinator ---------------------------------------------------------------------------
+
+
+def on_answer(turn: Turn, sender: Peer, message: SealResponse) -> None:
+    """Take the leader's index first, then what each copy holds at that index. If not all members
+    have voted, or the leader's index is missing, the sleep gets no seal."""
+    replica = turn.state.replicas.get(message.incarnation)
+    if (
+        replica is None
+        or replica.sleep is None
+        or replica.sleep.epoch != message.epoch
+        or replica.sleep.committed
+    ):
+        return
+    attempt = replica.sleep
+    if not _asked(attempt, sender):
+        return
+    everyone = len(attempt.votes) == len(replica.record.members)
+    if attempt.index < 0 and message.index < 0 and not everyone:
+        voting.abort(
+            turn, replica, "whether the Raft leader is among those that voted is not known"
+        )
+    elif message.index < 0 or not everyone:
+        voting.commit(turn, replica, -1)
+    elif attempt.index < 0:
+        attempt.index = message.index
+        if len(attempt.votes) == 1:
+            voting.commit(turn, replica, attempt.index)  # there is nothing to compare it with
+        else:
+            _ask_all(turn, replica, attempt)
+    elif message.index != attempt.index:
+        voting.abort(
+            turn, replica, f"{sender} has applied entry {message.index} since the leader was asked"
+        )
+    elif message.digest and message.thorough == attempt.thorough:
+        attempt.contents[sender] = message.digest
+        if attempt.contents.keys() >= attempt.votes.keys():
+            _compare(turn, replica, attempt)
+
+
+def _asked(attempt: SleepRound, member: Peer) -> bool:
+    """Whether this member may have been asked. Nobody is before the votes are enough, so an answer
+    that comes earlier must not commit the sleep (P31, F334)."""
+    return attempt.sealing and member in attempt.votes
+
+
+def _ask_all(turn: Turn, replica: Replica, attempt: SleepRound) -> None:
+    attempt.contents.clear()
+    turn.after("votes", replica.incarnation, limits.COMPARE_WINDOW + _reading_time(replica))
+    for peer in replica.record.peers:
+        turn.send(
+            peer, SealRequest(replica.incarnation, attempt.epoch, attempt.index, attempt.thorough)
+        )
+
+
+def _compare(turn: Turn, replica: Replica, attempt: SleepRound) -> None:
+    (most, count), *others = Counter(attempt.contents.values()).most_common()
+    if not others:
+        voting.commit(turn, replica, attempt.index)
+        return
+    if not attempt.thorough:
+        attempt.thorough = True
+        _ask_all(turn, replica, attempt)
+        return
+    known = count >= replica.record.quorum
+    odd = tuple(peer for peer, digest in attempt.contents.items() if not known or digest != most)
+    difference = f"{', '.join(odd)} unlike the others" if known else "no majority of them is alike"
+    turn.decide(
+        "copies differ",
+        replica,
+        f"at entry {attempt.index} of its log: {difference}",
+        "P38",
+        epoch=attempt.epoch,
+    )
+    if not known and replica.replayed:
+        voting.commit(turn, replica, -1, conflict=True)
+        return
+    voting.abort(turn, replica, f"the copies differ: {difference}", odd)

@@ -1,0 +1,234 @@
+"""How a sleep goes on from its commit to its record.
+
+- A member stops only for the epoch that this very process voted for. If a wake comes after SIGTERM,
+  it starts again once the exit is observed (P32).
+- If a sleep stays incomplete, or nobody recorded it, its members start again. A member that
+  continues to serve calls the others back (P33).
+- A sleep is sealed only when all members stopped cleanly at one index (P34).
+
+``sleep`` has what comes before the commit."""
+
+from __future__ import annotations
+
+from protocol import limits
+from protocol.cluster import epochs, promises, replica_status
+from protocol.hibernate import wake
+from protocol.ids import Peer
+from protocol.inputs import ProcessExited, Snapshotted
+from protocol.replica import endings, process
+from protocol.replica.transitions import fire
+from protocol.serve import gates, sealed
+from protocol.state.leaving import Leaving
+from protocol.state.node import Replica
+from protocol.state.rounds import PromiseRound
+from protocol.turn import Turn
+from protocol.wire.messages import (
+    RecordUpdate,
+    ReplicaStatusRequest,
+    SleepCommit,
+    SleepReport,
+    WakeIntent,
+)
+from protocol.wire.records import Seal, enough
+
+
+def commit(turn: Turn, replica: Replica, index: int, conflict: bool = False) -> None:
+    assert replica.sleep is not None
+    replica.sleep.committed = True
+    replica.sleep.index = index
+    turn.cancel("votes", replica.incarnation)
+    turn.after("stops", replica.incarnation, _stops_window(turn, replica))
+    for peer in replica.record.peers:
+        turn.send(peer, SleepCommit(replica.incarnation, replica.sleep.epoch, index, conflict))
+
+
+def _note_comparison(turn: Turn, replica: Replica, message: SleepCommit) -> None:
+    """A difference is forgotten only when the copies are found alike (F268)."""
+    if message.index >= 0:
+        replica.replayed, replica.copies_set_aside, replica.conflict = False, 0, ""
+    elif message.conflict:
+        replica.conflict = "found"
+    elif replica.thorough and not replica.conflict:
+        replica.conflict = "suspected"
+        because = "their bytes differ, and their rows could not be compared"
+        turn.decide("copies may differ", replica, because, "F268")
+    replica.thorough = False
+
+
+def on_commit(turn: Turn, sender: Peer, message: SleepCommit) -> None:
+    """Stop only for the epoch that this very process voted for, and only while that is still its
+    highest promise (P32)."""
+    replica = turn.state.replicas.get(message.incarnation)
+    if replica is None or replica.lost:
+        replica_status.send(turn, sender, message.incarnation)
+        return
+    replica.compared = message.index >= 0
+    if replica.process == "ready" and fire(turn, replica, "commit", message.epoch):
+        replica.leaving = Leaving("stopping", message.epoch)
+        _note_comparison(turn, replica, message)
+        because = (
+            "every member voted for it"
+            if message.index >= 0
+            else "every member that is heard voted for it"
+        )
+        turn.decide("falling asleep", replica, because, "P31", epoch=message.epoch)
+        turn.after("doubt", replica.incarnation, _stops_window(turn, replica) + limits.DOUBT)
+    else:
+        turn.decide(
+            "commit ignored",
+            replica,
+            "this process did not vote for it, or has promised a newer epoch",
+            "P32",
+        )
+        replica_status.send(turn, sender, message.incarnation)
+        _serve_on(turn, replica, message.epoch)
+
+
+def _serve_on(turn: Turn, replica: Replica, epoch: int) -> None:
+    """A client came after this member's vote and before the commit, so this member does not stop.
+    The others obey the commit, and without them nobody can serve that client: call them back
+    (F113)."""
+    if replica.state in ("active", "idle") and replica.process == "ready":
+        wake.call(turn, replica, epoch)
+
+
+def _stops_window(turn: Turn, replica: Replica) -> int:
+    """How long a member may take from the commit to its exit."""
+    snapshot = limits.SNAPSHOT_WINDOW + replica.size // limits.SLOWEST_COPY
+    return snapshot + turn.state.config.stop_timeout + limits.STOP_MARGIN
+
+
+def on_snapshot(turn: Turn, replica: Replica, taken: Snapshotted) -> None:
+    """The snapshot has folded the WAL into the database file, or has failed. Send SIGTERM in both
+    cases, unless the stop was cancelled meanwhile (P32)."""
+    if replica.process == "snapshotting" and replica.state == "hibernating":
+        replica.folded = taken.applied if taken.ok else -1
+        process.stop(turn, replica)
+
+
+def on_exit(turn: Turn, replica: Replica, exited: ProcessExited) -> None:
+    """The process is gone. Free its ports, report the stop to the coordinator, and start again if a
+    wake came meanwhile."""
+    process.free_port(turn, replica)
+    replica.slept_at = turn.now
+    gates.forget(turn, replica)
+    if replica.stopping and not replica.wanted:
+        clean = exited.cause == "stopped" and exited.wal_empty and replica.folded >= 0
+        sealed.keep(turn, replica, clean)
+        coordinator = replica.promise.holder or epochs.coordinator(turn, replica)
+        turn.send(
+            coordinator, SleepReport(replica.incarnation, replica.stopping, clean, replica.folded)
+        )
+    if replica.wanted:
+        replica.wanted = False
+        turn.decide(
+            "started again", replica, "a wake came after SIGTERM, the exit is observed now", "P32"
+        )
+        fire(turn, replica, "wanted")
+
+
+def on_sleep_report(turn: Turn, sender: Peer, message: SleepReport) -> None:
+    replica = turn.state.replicas.get(message.incarnation)
+    if replica is None or replica.sleep is None or replica.sleep.epoch != message.epoch:
+        if replica is None or replica.promise.epoch > message.epoch:
+            replica_status.send(turn, sender, message.incarnation)
+        return
+    if replica.record.member(sender) is None:
+        return
+    replica.sleep.reports[sender] = message
+    if replica.sleep.reports.keys() >= replica.sleep.votes.keys():
+        _conclude(turn, replica)  # a member that did not vote has nothing to stop, or is not heard
+
+
+def on_stops_deadline(turn: Turn, replica: Replica) -> None:
+    """If fewer than a majority have stopped, those that did start again (P33)."""
+    assert replica.sleep is not None
+    if enough(replica.sleep.reports, replica.record):
+        _conclude(turn, replica)
+    else:
+        turn.decide("sleep incomplete", replica, "fewer than a majority reported their stop", "P33")
+        epoch, replica.sleep = replica.sleep.epoch, None
+        turn.broadcast(WakeIntent(replica.incarnation, epoch))
+
+
+def on_doubt(turn: Turn, replica: Replica) -> None:
+    """This member stopped on a commit, but no record says that the database sleeps: the coordinator
+    died, or gave the sleep up. Ask the other members how they stand, and follow one that knows
+    more. If none does, start, since waking is always safe (P33)."""
+    if not unrecorded(replica):
+        return
+    alone = len(replica.record.joined) == 1
+    certain = replica.sleep is None and (alone or replica.doubt == "shared")
+    if certain and not replica.resting:
+        wake.follow(turn, replica, "the sleep was recorded by nobody")
+        return
+    rank = epochs.rank(turn, replica)
+    turn.after("doubt", replica.incarnation, limits.DOUBT + rank * limits.RANK_DELAY)
+    if certain:
+        epochs.seek_epoch(turn, replica, "rest")
+        return
+    replica.doubt = replica.doubt or "asked"
+    for peer in replica.record.peers:
+        if peer != turn.me:
+            turn.send(peer, ReplicaStatusRequest(replica.incarnation))
+
+
+def on_synced(turn: Turn) -> None:
+    """This node hears the others now: which of the databases that were awake here are still
+    awake?"""
+    for replica in tuple(turn.state.replicas.values()):
+        if replica.resting:
+            on_doubt(turn, replica)
+
+
+def record_rest(turn: Turn, replica: Replica, asked: PromiseRound) -> None:
+    """Its members came back from a restart, and a majority has promised an epoch. If none of them
+    runs it, record that it sleeps. Nothing is known of the copies, so there is no seal (F130)."""
+    runs = any(asked.statuses[peer].state in replica_status.RUNNING for peer in asked.granted)
+    record = promises.next_record(turn, replica, asked.epoch, "hibernating")
+    if runs or record is None or not unrecorded(replica):
+        return
+    because = "its nodes were started anew, and nobody has asked for it since"
+    turn.decide("left asleep", replica, because, "F130", epoch=asked.epoch)
+    turn.broadcast(RecordUpdate(record))
+
+
+def unrecorded(replica: Replica) -> bool:
+    """This member stopped on a commit, but no record says that the database sleeps since then."""
+    asleep = replica.state == "hibernating" and replica.stopping != 0
+    return asleep and not (
+        replica.record.phase == "hibernating" and replica.record.version.epoch >= replica.stopping
+    )
+
+
+def _conclude(turn: Turn, replica: Replica) -> None:
+    assert replica.sleep is not None
+    ended = replica.sleep
+    endings.end_sleep(turn, replica)
+    reports = ended.reports.values()
+    sealed = (
+        len(reports) == len(replica.record.members)
+        and ended.index >= 0
+        and all(report.clean and report.applied == ended.index for report in reports)
+    )
+    record = promises.next_record(
+        turn,
+        replica,
+        ended.epoch,
+        "hibernating",
+        Seal(ended.epoch, ended.index) if sealed else None,
+    )
+    if record is None:
+        turn.decide(
+            "sleep not recorded", replica, "its epoch was spent meanwhile", "P5", epoch=ended.epoch
+        )
+        return
+    because = (
+        f"all stopped cleanly at index {ended.index}"
+        if sealed
+        else "not all stopped cleanly: not sealed"
+    )
+    turn.decide("hibernated", replica, because, "P34", epoch=ended.epoch, raft_port=replica.raft)
+    if sealed:
+        turn.decide("sleep sealed", replica, because, "P34", epoch=ended.epoch, index=ended.index)
+    turn.broadcast(RecordUpdate(record))

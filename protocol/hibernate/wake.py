@@ -1,0 +1,303 @@
+"""How a database wakes, or comes back after a crash.
+
+Both bring one rqlited up on the data that is there.
+
+- A wake intent names the sleep that it ends, so a late one cannot end a newer sleep (P40).
+- A member that starts spends an epoch and starts at once. The record becomes ``active`` under the
+  next promised epoch (P41).
+- A member that runs without a quorum calls the others. One that sleeps while the others run starts
+  (P33).
+- A wake respects ``max_databases`` (F49), and many clients that wait cause only one wake (F51)."""
+
+from __future__ import annotations
+
+from protocol import limits
+from protocol.cluster import directory, epochs, promises, replica_status
+from protocol.ids import Peer
+from protocol.inputs import ProcessExited
+from protocol.membership import indispensable
+from protocol.replica import admission, endings, process
+from protocol.replica.transitions import Subject, complain, fire
+from protocol.serve import sealed
+from protocol.state.node import Replica
+from protocol.state.rounds import PromiseRound
+from protocol.turn import Turn
+from protocol.wire.messages import Dropped, RecordUpdate, ReplicaStatusRequest, WakeIntent
+from protocol.wire.records import enough
+
+PERMANENT = ("binary_missing", "data_missing", "data_foreign")
+"""Causes of failure that another try within the wake's deadline will not mend."""
+
+LATE = "not awake after"
+"""How the error of a start that took too long begins."""
+
+
+def want(turn: Turn, replica: Replica) -> None:
+    """A client of this node needs a database that sleeps: send the intent to all members. If this
+    node has no room for the start, it refuses its client, so the others would wake the database for
+    nobody (F158)."""
+    if not _refused(turn, replica):
+        turn.broadcast(WakeIntent(replica.incarnation, replica.sleep_epoch))
+
+
+def _refused(turn: Turn, replica: Replica) -> bool:
+    """Whether this node cannot start the database now. Then its clients are told so."""
+    refusal = (
+        admission.refusal(turn, replica.record.creation.app) if replica.process == "none" else None
+    )
+    if refusal is None:
+        return False
+    complain(turn, replica, *refusal)
+    turn.decide("wake refused", replica, replica.error, "F49")
+    Subject(turn, replica).refuse_waiters()
+    return True
+
+
+def on_intent(turn: Turn, sender: Peer, message: WakeIntent) -> None:
+    replica = turn.state.replicas.get(message.incarnation)
+    if replica is None:
+        if directory.dropped(turn.state, message.incarnation):
+            turn.send(sender, Dropped(message.incarnation))
+        return
+    if replica.state != "hibernating" or replica.sleep_epoch != message.epoch:
+        turn.decide(
+            "wake intent void",
+            replica,
+            f"it names the sleep of epoch {message.epoch}",
+            "P40",
+            requester=sender,
+        )
+        replica_status.send(turn, sender, message.incarnation)
+        return
+    # A member has looked for room before it asks. If each of the others decided anew, they would
+    # start different databases, and few of these would get a quorum (F158).
+    if replica.wanted or (replica.record.member(sender) is None and _refused(turn, replica)):
+        return
+    turn.decide(
+        "wakeup request received", replica, f"a client of {sender} asks", "P41", requester=sender
+    )
+    replica.failures, replica.requested = 0, True
+    _end_sleep(turn, replica)
+
+
+def follow(turn: Turn, replica: Replica, because: str) -> None:
+    """The sleep that this member is in is over, or was never recorded: start as if an intent for it
+    had come (P33)."""
+    if not replica.wanted:
+        turn.decide("started after the others", replica, because, "P33")
+        _end_sleep(turn, replica)
+
+
+def _end_sleep(turn: Turn, replica: Replica) -> None:
+    sealed.recover(turn, replica)  # while its promise still shows that nothing has run since
+    # Before its node was restarted, this member may have stopped for a sleep that its record does
+    # not name.
+    before = replica.promise.epoch if replica.resting else 0
+    promises.fence(turn, replica, max(replica.sleep_epoch, before) + 1)
+    # Its epoch is spent, so a report of it can no longer be recorded.
+    endings.end_sleep(turn, replica)
+    if not fire(turn, replica, "wanted"):
+        replica.wanted = True  # after SIGTERM: the start follows the observed exit
+        process.hurry(turn, replica)
+
+
+def insist(turn: Turn, replica: Replica) -> None:
+    """This member runs, and has promised an epoch above the sleep in the record, so it does not
+    follow that sleep. It calls the others to wake and has the record corrected (P33)."""
+    call(turn, replica, replica.record.version.epoch)
+    if replica.state in ("active", "idle"):
+        _activate_soon(turn, replica)
+
+
+def call(turn: Turn, replica: Replica, epoch: int) -> None:
+    """This member continues to serve, while the others may be falling asleep in that epoch, or be
+    asleep already. Send them the intent to wake."""
+    turn.decide("others called", replica, f"they have slept since epoch {epoch}", "P33")
+    for peer in replica.record.peers:
+        if peer != turn.me:
+            turn.send(peer, WakeIntent(replica.incarnation, epoch))
+
+
+def call_sleeper(turn: Turn, replica: Replica, peer: Peer, slept: int) -> None:
+    """If ``peer`` sleeps while this member runs and waits for a quorum, wake it (P33)."""
+    runs = replica.state == "waking" and replica.process in ("starting", "ready")
+    if slept and runs and not _in_vain(turn, replica, slept):
+        turn.decide("others called", replica, f"{peer} has slept since epoch {slept}", "P33")
+        turn.send(peer, WakeIntent(replica.incarnation, slept))
+
+
+def _in_vain(turn: Turn, replica: Replica, slept: int) -> bool:
+    """Whether a start has got no quorum before, too few members are heard for one now, and no
+    client waits for the end of this sleep. Two members that give up by turns would call each other
+    for ever (F350)."""
+    recorded = replica.record.phase == "hibernating" and replica.record.version.epoch == slept
+    return recorded and replica.hung > 0 and not replica.waiters and _too_few(turn, replica)
+
+
+def _too_few(turn: Turn, replica: Replica) -> bool:
+    """As soon as enough members are back, they are called. A start that waits for them keeps its
+    place, and holds up the repair of its database, for up to hours (F352)."""
+    return not enough(epochs.live(turn, replica.record.peers), replica.record)
+
+
+def on_quorum_poll(turn: Turn, replica: Replica) -> None:
+    """This member has started, but no strong read passes: the others may be asleep. Ask them how
+    they stand, and act on the answers (P33)."""
+    turn.after("quorum", replica.incarnation, limits.QUORUM_POLL)
+    # A member without a copy calls nobody, and one that waits for its turn has not started yet.
+    runs = replica.process in ("starting", "ready") and replica.held is None
+    if runs and not replica.needs_copy:
+        for peer in replica.record.peers:
+            if peer != turn.me:
+                turn.send(peer, ReplicaStatusRequest(replica.incarnation))
+
+
+def on_deadline(turn: Turn, replica: Replica) -> None:
+    """A start takes too long. A wake ends in ``active`` or in an error that names the cause (F46).
+    A database that crashed is started again and again, but clients that wait get their error now.
+    In a birth the coordinator may be gone, so a start that hangs is ended here. Its exit leads to
+    the next try."""
+    if replica.state == "creating":
+        if replica.held is not None:
+            turn.after("wake", replica.incarnation, turn.state.config.wake_deadline)
+        elif replica.process == "starting":
+            process.stop(turn, replica)
+        return
+    if replica.requests_copy:
+        _ask_on(turn, replica)
+        return
+    if replica.held is not None and sealed.revoked(replica):
+        complain(turn, replica, "busy", f"{len(turn.state.held)} {admission.CROWDED}")
+    elif _still_due(turn, replica):
+        return
+    seconds = turn.state.config.wake_deadline / limits.SECOND
+    reason = replica.error or "rqlited did not answer a strong read"
+    detail = reason if reason.startswith(LATE) else f"{LATE} {seconds:g} s: {reason}"
+    complain(turn, replica, replica.problem if replica.error else "wake-timeout", detail)
+    give_up(turn, replica)
+
+
+def _ask_on(turn: Turn, replica: Replica) -> None:
+    """A member without a copy asks for one as long as the others are awake. If they have not woken,
+    it goes back to sleep, so that its repair is begun again later (F349)."""
+    if _nobody_woke(turn, replica) and fire(turn, replica, "given_up"):
+        turn.decide("asleep after the others", replica, "they have not woken in time", "F349")
+    else:
+        turn.after("wake", replica.incarnation, turn.state.config.wake_deadline)
+
+
+def _nobody_woke(turn: Turn, replica: Replica) -> bool:
+    """Whether the database still sleeps, and this member can do nothing about that."""
+    return replica.record.phase == "hibernating" and not indispensable.may_start(turn, replica)
+
+
+def _still_due(turn: Turn, replica: Replica) -> bool:
+    """Whether a start that has passed its deadline gets more time. Perhaps it does not hang:
+    rqlited applies its log before it answers, and a log of slow statements takes as long at the
+    next start. So after a start that was ended, the next one gets twice the time. Otherwise none
+    would ever finish (F114). Clients that wait get an error at each deadline."""
+    replica.overdue += 1
+    if replica.process != "starting":
+        return False
+    if replica.overdue >= 1 << replica.hung:
+        replica.hung, replica.overdue = min(replica.hung + 1, limits.HUNG), 0
+        return False
+    complain(
+        turn,
+        replica,
+        "wake-timeout",
+        "too few members run, or it has a long log to apply, or hangs: each start gets more time",
+    )
+    Subject(turn, replica).refuse_waiters()
+    turn.after("wake", replica.incarnation, turn.state.config.wake_deadline)
+    return True
+
+
+def give_up(turn: Turn, replica: Replica) -> None:
+    turn.decide("wake failed", replica, replica.error, "F46")
+    if not fire(turn, replica, "given_up"):
+        Subject(turn, replica).refuse_waiters()
+        turn.after("wake", replica.incarnation, turn.state.config.wake_deadline)
+        # This also ends a start that hangs; its exit leads to the next try.
+        process.stop(turn, replica)
+        if replica.process == "none" and not turn.state.timers.is_set(
+            "backoff", replica.incarnation
+        ):
+            # It was still waiting for ports, so no exit will come.
+            process.again_later(turn, replica)
+
+
+def on_ready(turn: Turn, replica: Replica) -> None:
+    """A strong read passed: serve. Then the coordinator writes the record under the next promised
+    epoch (P41)."""
+    began = replica.woken_at or turn.now  # a member that had lost its store has seen no wake
+    took = (turn.now - began) // limits.MILLISECOND
+    if not fire(turn, replica, "served"):
+        return
+    turn.decide(
+        "woken", replica, "a strong read passed", "P41", wakeup_ms=took, http_port=replica.http
+    )
+    if replica.record.phase != "active":
+        _activate_soon(turn, replica)
+
+
+def _activate_soon(turn: Turn, replica: Replica) -> None:
+    """The lowest awake member writes at once that the database is awake. Each next one writes it
+    only if those before it did not (P2)."""
+    rank = epochs.rank(turn, replica)
+    turn.after("activate", replica.incarnation, rank * limits.RANK_DELAY)
+    if rank == 0:
+        on_activate(turn, replica)
+
+
+def on_activate(turn: Turn, replica: Replica) -> None:
+    """The record does not say yet that this database is awake. Ask for an epoch in which this node
+    may write it (P41). If that fails, each member waits for another time before its next try, by
+    its rank. Two members that ask at the same moment each promise the epoch to themselves first,
+    and with equal waits they would do so for ever (P2)."""
+    if replica.record.phase == "active":
+        return
+    turn.after("activate", replica.incarnation, _again(turn, replica))
+    epochs.seek_epoch(turn, replica, "wake")
+
+
+def _again(turn: Turn, replica: Replica) -> int:
+    wait = 2 * epochs.patience(replica)
+    return wait + epochs.rank(turn, replica) * limits.RANK_DELAY
+
+
+def write_active(turn: Turn, replica: Replica, asked: PromiseRound) -> None:
+    record = promises.next_record(turn, replica, asked.epoch, "active")
+    if record is not None and replica.state in ("active", "idle"):
+        turn.broadcast(RecordUpdate(record))
+
+
+def on_exit(turn: Turn, replica: Replica, exited: ProcessExited, asked: bool) -> None:
+    """A start failed, or the process ended soon after it. Try again until the deadline, with longer
+    and longer pauses, or report at once why another try is useless.
+
+    ``asked``: this node ended the start itself, because it hung. That does not count as a failure,
+    so the next start has no such pause. Otherwise two members that need each other's votes could
+    take turns for ever: one would pause whenever the other one runs."""
+    if asked and replica.copied:
+        process.begin(turn, replica)
+        return
+    if asked:
+        replica.failures, replica.error = 0, ""
+        turn.decide(
+            "started again", replica, "it got no quorum in time, and its exit is observed", "F46"
+        )
+        process.again_later(turn, replica)
+        return
+    complain(
+        turn,
+        replica,
+        "instance-failed",
+        f"{exited.cause}: {exited.detail}" if exited.detail else exited.cause,
+    )
+    replica.failures += 1
+    turn.decide("instance failed", replica, replica.error, "F46", attempt=replica.failures)
+    if exited.cause in PERMANENT and replica.record.phase == "hibernating":
+        give_up(turn, replica)
+    else:
+        process.again_later(turn, replica)

@@ -1,0 +1,257 @@
+"""Which databases are repaired next, and how many at one time (R44).
+
+Those that are in use come first, then those with the fewest members left. A database that sleeps is
+woken for its repair, but only if that can help (F68), and sleeps again soon afterwards (F190).
+Clients go before repairs (F286). The repair itself is in :mod:`protocol.membership.replacement`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from itertools import islice
+
+from protocol import limits
+from protocol.cluster import epochs, liveness, maintenance
+from protocol.membership import intake, observe, replacement, surplus
+from protocol.replica import admission, process
+from protocol.state.catalog import SortedSet
+from protocol.state.node import Replica
+from protocol.turn import Turn
+from protocol.wire.messages import ReplicaStatusRequest, SleepRequest, WakeIntent
+from protocol.wire.records import Membership, Record, enough
+
+
+def poll(turn: Turn) -> None:
+    """With each heartbeat, and more often while there is something to do, begin the repair of some
+    databases that had a member on a machine that is gone. Those that are in use come first, then
+    those with the fewest members left. So many that sleep do not keep one in use waiting."""
+    observe.note_silence(turn)
+    if not liveness.eligible(turn, turn.me):
+        return
+    _let_sleep(turn)
+    _find_leaders(turn)
+    _ask_absent(turn)
+    awake = [replica for replica in _awake(turn) if replacement.needs(turn, replica)]
+    awake.sort(key=lambda one: len(epochs.live(turn, one.record.peers)))
+    for replica in awake[: max(1, _free(turn))]:
+        process.probe(turn, replica, "replace")
+    asleep = wake_next(turn)
+    _wake_unknown(turn)
+    if awake or asleep or turn.state.repairs:
+        turn.after("repairs", "", limits.REPAIR_POLL)
+
+
+def wake_next(turn: Turn) -> bool:
+    """Wake one more database for its repair, if there is room. They come one by one, at a steady
+    pace: several that start at the same moment would delay a client's wake. Returns whether one
+    was waiting."""
+    replica = next(_asleep(turn), None) if liveness.eligible(turn, turn.me) else None
+    if replica is None:
+        return False
+    if _free(turn) > sum(replacement.needs(turn, one) for one in _awake(turn)):
+        _wake(turn, replica)
+    turn.after("sleeper", "", limits.REPAIR_PACE)
+    return True
+
+
+def _awake(turn: Turn) -> list[Replica]:
+    return [turn.state.replicas[incarnation] for incarnation in sorted(turn.state.awake)]
+
+
+def _asleep(turn: Turn) -> Iterator[Replica]:
+    """The sleeping databases that this node should have woken for a repair, those with the fewest
+    members left first. Whether a wake could help is decided once for all databases that have the
+    same members. So the look takes no longer where thousands sleep (F159)."""
+    state = turn.state
+    short: list[tuple[int, Membership]] = []
+    for membership, alike in state.alike.items():
+        record = state.replicas[next(iter(alike))].record
+        if _curable(turn, record):
+            short.append((len(epochs.live(turn, record.peers)), membership))
+    for _, membership in sorted(short):
+        for incarnation in _coordinated(turn, state.alike[membership]):
+            replica = state.replicas[incarnation]
+            due = not replica.needs_copy and _due(turn, replica)
+            if due and epochs.coordinator(turn, replica) == turn.me:
+                yield replica
+    for incarnation in sorted(state.lacking):
+        replica = state.replicas[incarnation]
+        if replica.needs_copy and _due(turn, replica) and _uncopied(turn, replica):
+            yield replica
+    for incarnation in sorted(state.vanished):
+        replica = state.replicas[incarnation]
+        if _due(turn, replica) and not state.decommissioning and _others_can(turn, replica.record):
+            yield replica
+
+
+def _coordinated(turn: Turn, alike: SortedSet) -> Iterable[str]:
+    """Those of these databases that this node may coordinate, in order. They all have the same
+    coordinator, unless a member has reported that it has nothing of one."""
+    state = turn.state
+    usual = next((one for key in alike if not (one := state.replicas[key]).absent), None)
+    if usual is None or epochs.coordinator(turn, usual) == turn.me:
+        return alike
+    return sorted(key for key in state.troubled | state.awake if key in alike)
+
+
+def _due(turn: Turn, replica: Replica) -> bool:
+    """Whether the database sleeps, and was not woken in vain a short time ago."""
+    sleeps = replica.state == replica.record.phase == "hibernating" and replica.process == "none"
+    return sleeps and not replacement.rests(turn, replica.repair.wake)
+
+
+def on_awake(turn: Turn, replica: Replica) -> None:
+    """The database is awake now, or this node has just learnt that it leads it. It may be awake for
+    less time than passes between two heartbeats. So this look does not wait for the next one."""
+    if replica.state == "hibernating" or replica.record.phase != "active" or turn.state.syncing:
+        return
+    has_place = replica.incarnation in turn.state.repairs or _free(turn)
+    if has_place and replacement.needs(turn, replica) and liveness.eligible(turn, turn.me):
+        process.probe(turn, replica, "replace")
+
+
+def _free(turn: Turn) -> int:
+    """How many more databases this node may repair now."""
+    state = turn.state
+    under_way = {one for one in state.awake if state.replicas[one].replacement is not None}
+    under_way.update([one for one in state.repairs if not _repaired(turn, one)])
+    return max(0, state.config.starts - len(under_way))
+
+
+def _repaired(turn: Turn, incarnation: str) -> bool:
+    """Whether this database has its members again, and only has to fall asleep."""
+    replica = turn.state.replicas.get(incarnation)
+    return replica is not None and not replica.needs_copy and observe.settled(turn, replica.record)
+
+
+def _find_leaders(turn: Turn) -> None:
+    """A node asks its rqlited only from time to time whether it leads the Raft group, and never
+    where databases do not sleep. So ask when the members have to change. One that is gone may have
+    been the leader, and a new one may have got its vote since."""
+    for replica in _awake(turn):
+        known = replica.leader and _all_vote(replica)
+        if known or replica.rebuilding is not None or not intake.steady(replica):
+            continue
+        lacking = not replica.absent.isdisjoint(replica.record.peers)
+        if lacking or not observe.settled(turn, replica.record):
+            process.probe(turn, replica, "idle")
+
+
+def _ask_absent(turn: Turn) -> None:
+    """No member leaves before the others have their copies. A member says only once that its copy
+    is complete, and that message may be lost. So the Raft leader's node asks (F318)."""
+    for replica in _awake(turn):
+        record = replica.record
+        if replica.leader and intake.steady(replica) and len(record.joined) > record.wanted:
+            for peer in epochs.live(turn, sorted(replica.absent)):
+                turn.send(peer, ReplicaStatusRequest(replica.incarnation))
+
+
+def _uncopied(turn: Turn, replica: Replica) -> bool:
+    """Whether the database fell asleep before this member had its copy.
+
+    Its copy may have taken too long, or may have been interrupted. The others do not know that it
+    is incomplete, so this member asks for the wake itself. If no copy can be made at all, its tries
+    must not keep the database awake. So between two of them it waits as long as the others wait for
+    a silent machine."""
+    return (
+        replica.copies_set_aside < 2
+        and not turn.state.decommissioning
+        and turn.now - replica.woken_at >= observe.pause(turn)
+        and _others_can(turn, replica.record)
+    )
+
+
+def _others_can(turn: Turn, record: Record) -> bool:
+    """Whether the other members are a quorum. Without one, a wake would end in nothing."""
+    heard = epochs.live(turn, record.peers)
+    return enough([peer for peer in heard if peer != turn.me], record)
+
+
+def _wake_unknown(turn: Turn) -> None:
+    """This node lost its disk, or was away when it was named as a newcomer. So it is a member of
+    databases of which it has nothing. It learns its part in them when they are awake. The others do
+    not know that it has nothing, so it has them woken itself."""
+    uncopied = turn.state.uncopied
+    if turn.state.decommissioning:
+        return
+    some = list(islice(uncopied, limits.REPAIR_SCAN))
+    for incarnation in some:  # to the end, so that the next look begins with the others
+        uncopied[incarnation] = uncopied.pop(incarnation)
+    for incarnation in sorted(some):
+        record = turn.state.records.get(incarnation)
+        if (
+            record is None
+            or record.phase != "hibernating"
+            or record.member(turn.me) is None
+            or incarnation in turn.state.replicas
+        ):
+            del uncopied[incarnation]
+        elif turn.now >= uncopied[incarnation].until and _free(turn) and _others_can(turn, record):
+            uncopied[incarnation] = replacement.later(
+                turn, uncopied[incarnation], observe.pause(turn)
+            )
+            turn.state.repairs.add(incarnation)
+            because = "this node is a member, and has nothing of it"
+            name = record.creation.internal
+            turn.decide("woken for a repair", None, because, "R44", database=name)
+            turn.broadcast(WakeIntent(incarnation, record.version.epoch))
+
+
+def _curable(turn: Turn, record: Record) -> bool:
+    """Whether a wake could bring a sleeping database nearer to the members that it should have: a
+    new one is there, another node could become one, or one could leave. And the members that are
+    left are a quorum. Otherwise it would be woken for nothing, again and again (F68)."""
+    if not enough(epochs.live(turn, record.peers), record):
+        return False
+    ready = [
+        peer for peer in replacement.able(turn) if not maintenance.is_decommissioning(turn, peer)
+    ]
+    if any(not one.raft and one.peer in ready for one in record.members):
+        return True
+    gone = observe.dead_members(turn, record)
+    if observe.staying(turn, record, gone) < record.wanted:
+        return any(record.member(peer) is None for peer in ready)
+    return surplus.leaver(turn, record, gone) != ""
+
+
+def _wake(turn: Turn, replica: Replica) -> None:
+    """The members can only be changed while the database runs. Clients go first: nothing is woken
+    for a repair while starts wait here, or on a full node. A node that is busy repairs only one
+    database at a time, but that one it does: it may be busy for ever."""
+    if turn.state.held or admission.refusal(turn) is not None:
+        return
+    if not admission.leisure(turn) and _free(turn) < turn.state.config.starts:
+        return
+    turn.state.repairs.add(replica.incarnation)
+    replica.repair.wake = replacement.later(turn, replica.repair.wake, limits.REPAIR_REPEAT)
+    turn.decide("woken for a repair", replica, "its copies are not as they should be", "R44")
+    turn.broadcast(WakeIntent(replica.incarnation, replica.sleep_epoch))
+
+
+def _let_sleep(turn: Turn) -> None:
+    """A database that was woken for its repair, and has all its copies again, need not stay awake
+    for its whole timeout. Otherwise the next ones would wait for that long (F190). Its members may
+    not agree on the sleep at once, so they are asked until it sleeps."""
+    for incarnation in sorted(turn.state.repairs):
+        replica = turn.state.replicas.get(incarnation)
+        if replica is None or (replica.state == "hibernating" and replica.process == "none"):
+            turn.state.repairs.discard(incarnation)
+        elif replica.state not in ("active", "idle"):
+            continue
+        elif _whole(turn, replica):
+            for peer in replica.record.peers:
+                turn.send(peer, SleepRequest(incarnation, limits.LEAST_AWAKE))
+            if turn.now >= replica.woken_at + limits.COPY_HOLD:
+                turn.state.repairs.discard(incarnation)
+        elif observe.settled(turn, replica.record) and replacement.at_rest(replica):
+            process.probe(turn, replica, "idle")  # the new member may have its vote by now
+
+
+def _whole(turn: Turn, replica: Replica) -> bool:
+    """Every member is a voter, and there are as many as there should be."""
+    return _all_vote(replica) and observe.settled(turn, replica.record)
+
+
+def _all_vote(replica: Replica) -> bool:
+    named = {member.node_id(replica.incarnation) for member in replica.record.members}
+    return named == {*replica.voters}

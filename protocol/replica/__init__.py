@@ -1,0 +1,1 @@
+"""Runs this node's replica of a database."""

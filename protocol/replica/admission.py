@@ -1,0 +1,304 @@
+"""How many databases this node starts at one time, and how it makes room for one more.
+
+A start needs the processor for a moment. If hundreds came at once, all of them would be late, and
+the messages between the nodes too: nothing could fall asleep any more, so the load would never end.
+So only ``starts`` are under way at one time, and the others wait in their order. Those that a
+client asked for go first (F129), and of these the ones whose application has the fewest (F277).
+
+A node never runs more than ``max_databases`` rqlited. If it needs room for one more, it asks the
+members of the database that was idle for longest to let it sleep now (F49). They decide it as they
+decide every sleep, so a database that is in use anywhere stays awake.
+
+Each awake database takes some of the processor, even if nobody uses it. So where this node is late
+with its own work, databases may sleep after a quarter of their time (F178). While it is late all
+the time, it makes room for each start as a full node does (F274).
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Sequence
+from typing import Final
+
+from attrs import evolve
+
+from protocol import limits
+from protocol.ids import Peer
+from protocol.inputs import DiskChanged, PutToSleep, SetPreference
+from protocol.replica import process
+from protocol.serve import gates, sealed
+from protocol.state.node import NodeState, Replica
+from protocol.turn import Turn
+from protocol.wire.messages import RecordUpdate, Shortage, SleepRequest
+from protocol.wire.records import Preference
+
+CROWDED: Final = "databases wait for their start here already"
+
+
+def note_lateness(state: NodeState, now: int) -> None:
+    """Remember when this node was last late: a deadline had passed long before it could act on it.
+    Then the machine has more to do than it can."""
+    deadline = state.timers.deadline
+    if deadline is None or now < deadline:
+        return
+    state.lag += (min(now - deadline, limits.LAG_COUNTED) - state.lag) // limits.LAG_OF
+    state.overloaded = state.lag >= (limits.LAG if state.overloaded else limits.OVERLOADED)
+    if now >= deadline + limits.LATE:
+        state.late_at = now
+
+
+def strained(state: NodeState) -> bool:
+    """Whether so many databases run that this node is late all the time."""
+    return state.lag >= limits.LAG and running(state) > state.config.starts * limits.LIGHT
+
+
+def overloaded(state: NodeState, app: str = "") -> bool:
+    """Whether this node is so late that with more databases it could not agree on any sleep (F284).
+    This does not hold for an application if most of them are another one's."""
+    if not state.overloaded or not strained(state):
+        return False
+    apps = Counter(state.replicas[one].record.creation.app for one in state.awake)
+    most, count = apps.most_common(1)[0]
+    return app in ("", most) or 2 * count <= len(state.awake)
+
+
+def leisure(turn: Turn) -> bool:
+    """Whether a start for which nobody waits would delay no start for which somebody does."""
+    state = turn.state
+    under_way = len(state.starting) + sum(map(_waits, _awake(turn)))
+    return 2 * under_way < state.config.starts and not strained(state)
+
+
+def full(waiting: Sequence[str], app: str, most: int) -> bool:
+    """Whether a queue has no place for this application. ``waiting``: whose each entry is.
+    As many places again are kept for applications that have none (F277)."""
+    return len(waiting) >= most * (1 if app in waiting or not app else 2)
+
+
+def patience(turn: Turn, replica: Replica) -> int:
+    """For how long nobody must have used a database, so that it may sleep (µs). A wake copies the
+    whole database, so a large one waits longer, unless an operator has set its time (F394)."""
+    late = turn.state.late_at and turn.now < turn.state.late_at + limits.LATE_FOR
+    timeout = replica.sleeps_after(turn.state.config)
+    if replica.record.preference.sleep_after < 0:
+        timeout *= min(1 + replica.size // limits.IDLE_STEP, limits.IDLE_STEPS)
+    return gates.glance(timeout) if late else timeout
+
+
+def refusal(turn: Turn, app: str = "") -> tuple[Shortage, str] | None:
+    """Why nothing more can be woken or created here now, or None. ``app``: whose client asks."""
+    state = turn.state
+    if overloaded(state, app):
+        return "busy", f"the processor is too slow for more than {running(state)} awake databases"
+    limit = state.config.max_databases
+    waiting = [one.record.creation.app for one in _awake(turn) if one.requested and _waits(one)]
+    free = state.config.starts - len(state.starting)
+    if full(waiting, app, free + state.config.starts * limits.STARTS_WAITING):
+        return "busy", f"{len(waiting)} {CROWDED}"
+    over = state.load() - limit
+    if over >= 0 and over >= len(_leaving(turn)) + len(_idle(turn)):
+        return "max-databases", f"max_databases ({limit}) reached: all are in use or being created"
+    over = len(_of(app, _awake(turn))) - _share(state, app)
+    if app and over >= 0 and over >= len(_of(app, _leaving(turn) + _idle(turn))):
+        return (
+            "max-databases",
+            f"the rest of max_databases ({limit}) is kept for other applications",
+        )
+    return None
+
+
+def _share(state: NodeState, app: str) -> int:
+    """How many databases of this application may run. A tenth of the places is kept for the
+    databases that others have here (F277)."""
+    limit = state.config.max_databases
+    return limit - min(limit // limits.KEPT_PART, len(state.replicas) - state.of_app[app])
+
+
+def has_its_share(state: NodeState, app: str) -> bool:
+    """Whether no further database of this application may start."""
+    share = _share(state, app)
+    return running(state) >= share and (
+        len(_of(app, [state.replicas[one] for one in state.awake - state.held])) >= share
+    )
+
+
+def _of(app: str, databases: list[Replica]) -> list[Replica]:
+    """Those of this application; without one, all."""
+    return [one for one in databases if app in ("", one.record.creation.app)]
+
+
+def _waits(replica: Replica) -> bool:
+    """Whether its start has been asked for, and has not begun. It may still have no ports. One that
+    has no copy waits for the other members instead."""
+    return (replica.process == "reserving" and not replica.needs_copy) or replica.held is not None
+
+
+def placement_error(turn: Turn, app: str = "") -> tuple[Shortage, str] | None:
+    """Why this node does not become a member of one more database, or None."""
+    if turn.state.decommissioning:
+        return "max-databases", "an operator takes this node out of service"
+    return refusal(turn, app)
+
+
+def on_disk(turn: Turn, changed: DiskChanged) -> None:
+    turn.state.disk_short, turn.state.disk_spare = changed.short, changed.spare
+    turn.state.disk_stored = changed.stored
+
+
+def disk_short(turn: Turn) -> bool:
+    """While the disk is short, this node offers no room. So it gets no lost member's place, and a
+    new database only if there are too few other nodes (F303)."""
+    return turn.state.disk_short
+
+
+def fits(state: NodeState, size: int) -> bool:
+    """Whether the disk has room for a copy that needs so many bytes, beside those that are being
+    made. A copy that filled the disk would stop all other databases of this node (F329)."""
+    begun = [state.replicas[one] for one in state.lacking if state.replicas[one].joining]
+    return not size or size + sum(one.repair.size for one in begun) <= state.disk_spare
+
+
+def admit(turn: Turn) -> None:
+    """Begin the starts whose turn has come. This follows every step, as long as one waits or the
+    node is choked. To look for room takes longer, so it is done only from time to time."""
+    look = not turn.state.timers.is_set("room", "")
+    if look and strained(turn.state):
+        _make_room(turn, 2 * turn.state.config.starts)
+    _begin(turn, look)
+    if look and (turn.state.held or overloaded(turn.state)):
+        turn.after("room", "", limits.ROOM_POLL)
+
+
+def _begin(turn: Turn, look: bool) -> None:
+    state = turn.state
+    if len(state.starting) >= state.config.starts:
+        return
+    waiting = [state.replicas[incarnation] for incarnation in state.held]
+    of_app = Counter(one.record.creation.app for one in waiting)
+    ready = sorted(
+        [one for one in waiting if sealed.revoked(one)],
+        key=lambda one: (not one.requested, of_app[one.record.creation.app], one.run),
+    )
+    for place, replica in enumerate(ready):
+        if len(state.starting) >= state.config.starts:
+            return
+        if running(state) >= state.config.max_databases:
+            if look:
+                _make_room(turn, sum(one.requested for one in ready[place:]))
+            return
+        app = replica.record.creation.app
+        if has_its_share(state, app):
+            if look:
+                _make_room(turn, sum(one.requested for one in _of(app, ready[place:])), app)
+            continue
+        assert replica.held is not None
+        turn.act(replica.held)
+        state.start(replica)
+        turn.after("start", replica.incarnation, limits.START_SHARE)
+
+
+def running(state: NodeState) -> int:
+    """How many databases have a process, or ports for one, and do not wait for their start."""
+    return len(state.awake) - len(state.held)
+
+
+def on_started(turn: Turn, incarnation: str) -> None:
+    """This start has had its time alone. It may be waiting for members whose starts wait for others
+    on their nodes, so it does not keep the next one waiting any longer."""
+    turn.state.starting.discard(incarnation)
+
+
+def on_poll(turn: Turn, _key: str) -> None:
+    """If starts are still waiting, this step looks again whether there is room: a database that was
+    to sleep may have been used."""
+
+
+# --- room -----------------------------------------------------------------------------------------
+
+
+def _awake(turn: Turn) -> list[Replica]:
+    return [turn.state.replicas[incarnation] for incarnation in turn.state.awake]
+
+
+def _leaving(turn: Turn) -> list[Replica]:
+    """The databases that are about to give up their place."""
+    return [
+        one
+        for one in _awake(turn)
+        if turn.now < one.wished or (one.state == "hibernating" and not one.wanted)
+    ]
+
+
+def _idle(turn: Turn) -> list[Replica]:
+    """The databases that could sleep now, the one that was idle for longest first."""
+    idle = [one for one in _awake(turn) if _may_sleep(turn, one) and turn.now >= one.wished]
+    return sorted(idle, key=lambda one: (one.wished, one.last_used, one.incarnation))
+
+
+def _may_sleep(turn: Turn, replica: Replica) -> bool:
+    return (
+        replica.state in ("active", "idle")
+        and replica.process == "ready"
+        and replica.sleeps_after(turn.state.config) > 0
+        and not gates.busy(replica)
+        and turn.now >= replica.last_used + limits.LEAST_AWAKE
+    )
+
+
+def _make_room(turn: Turn, needed: int, app: str = "") -> None:
+    """Ask for the sleep of as many databases as are needed, beside those that leave already."""
+    for replica in _of(app, _idle(turn))[: max(0, needed - len(_of(app, _leaving(turn))))]:
+        turn.decide("room wanted", replica, "it was idle for longest here", "F49")
+        replica.wished = turn.now + limits.WISH
+        for peer in replica.record.peers:
+            turn.send(peer, SleepRequest(replica.incarnation, limits.LEAST_AWAKE))
+
+
+def on_order(turn: Turn, order: PutToSleep) -> None:
+    """An operator wants databases to sleep. Their members are asked, wherever they are."""
+    records = turn.state.records
+    wanted = [order.incarnation] if order.incarnation else sorted(records)
+    awake = [one for one in wanted if one in records and records[one].phase == "active"]
+    for incarnation in awake:
+        for peer in records[incarnation].peers:
+            turn.send(peer, SleepRequest(incarnation, 0))
+    count = "1 database is" if len(awake) == 1 else f"{len(awake)} databases are"
+    because = "and will sleep once no query is in flight" if awake else "so nothing has to be done"
+    turn.answer(order.request, None, f"{count} awake, {because}")
+
+
+def on_preference(turn: Turn, order: SetPreference) -> None:
+    """An operator wants this database to sleep later, earlier or never, or another number of
+    replicas."""
+    record = turn.state.records.get(order.incarnation)
+    if record is None:
+        turn.answer(order.request, "not-a-member", "this database was dropped meanwhile")
+        return
+    known = len(turn.state.known)
+    if order.replicas > known:
+        are = "node is" if known == 1 else "nodes are"
+        detail = f"{order.replicas} replicas need as many nodes, and {known} {are} known"
+        turn.answer(order.request, "insufficient-nodes", detail)
+        return
+    number = record.preference.change + 1
+    wanted = Preference(number, turn.state.store, order.sleep_after, order.replicas)
+    changed = evolve(record, preference=wanted)
+    turn.broadcast(RecordUpdate(changed))
+    after = f"falls asleep {order.sleep_after / limits.SECOND:g} s after its last query"
+    if order.sleep_after <= 0:
+        after = "never falls asleep" if order.sleep_after == 0 else "sleeps as the settings say"
+    replicas = "1 replica" if changed.wanted == 1 else f"{changed.wanted} replicas"
+    verb = "has" if len(record.joined) == changed.wanted else "gets"
+    detail = f"{record.creation.app}/{record.creation.name} {after}, and {verb} {replicas}"
+    turn.answer(order.request, None, detail)
+
+
+def on_sleep_request(turn: Turn, _sender: Peer, message: SleepRequest) -> None:
+    """Another node needs room, or an operator wants this database to sleep. It counts as idle here
+    once nobody has used it for ``idle`` µs."""
+    replica = turn.state.replicas.get(message.incarnation)
+    if replica is None or (message.idle and not replica.sleeps_after(turn.state.config)):
+        return
+    replica.wished, replica.idle_after = turn.now + limits.WISH, message.idle
+    if replica.state in ("active", "idle") and replica.process == "ready" and not replica.closing:
+        process.probe(turn, replica, "idle")

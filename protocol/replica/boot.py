@@ -1,0 +1,198 @@
+"""How a node comes back after a restart.
+
+It rebuilds its state from its rows and resumes the databases that it hosted (F24). A birth that was
+never acknowledged is dropped (P12). Votes died with the process that gave them (P32), and each
+start spends an epoch (P41)."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from protocol import limits
+from protocol.cluster import digest, directory_sync, keys, known_nodes, liveness, rollback
+from protocol.create import offers
+from protocol.drop import dropping, quarantine
+from protocol.effects import HoldPort, Trash
+from protocol.ids import derived
+from protocol.inputs import Boot
+from protocol.replica import process
+from protocol.replica.transitions import fire
+from protocol.state.leaving import Leaving
+from protocol.state.node import Replica
+from protocol.turn import Turn
+from protocol.wire import codec
+from protocol.wire.messages import Dropped
+from protocol.wire.records import ApiKey, Record
+from protocol.wire.rows import (
+    EpochPromise,
+    Forgotten,
+    Identity,
+    Joining,
+    Known,
+    Moved,
+    NamePromise,
+    Outcome,
+    PreparedDrop,
+    ReplicaPorts,
+    Retired,
+    Seen,
+    Stay,
+)
+
+
+def on_boot(turn: Turn, boot: Boot) -> None:
+    """Raises CodecError when a row cannot be read: the node does not guess what such a store
+    means."""
+    state = turn.state
+    assert not state.store, "a process boots once"
+    state.entropy = boot.entropy
+    loaded: dict[type, list[Any]] = {}
+    for _key, value in boot.rows:
+        row: object = codec.decode_row(value)
+        loaded.setdefault(row.__class__, []).append(row)
+    state.process = derived(boot.entropy, "process", turn.me)
+    for seen in loaded.get(Seen, []):
+        state.context.load(seen)
+    state.nodes = {row.peer: row for row in loaded.get(Known, [])}
+    state.retired = {row.peer for row in loaded.get(Retired, [])}
+    state.forgotten = {row.incarnation: {} for row in loaded.get(Forgotten, [])}
+    known_nodes.count(turn)
+    _know_itself(turn, loaded.get(Identity, []), boot.found)
+    state.syncing = not directory_sync.enough(turn)
+    state.names = {held.internal: held for held in loaded.get(NamePromise, [])}
+    records: list[Record] = sorted(loaded.get(Record, []), key=lambda record: record.incarnation)
+    for record in records:
+        state.records[record.incarnation] = record
+        state.catalog.put(record)
+        state.by_name.setdefault(record.creation.internal, []).append(record.incarnation)
+        state.dots.setdefault(record.creation.dot, []).append(record.incarnation)
+        digest.replace(state, record.incarnation, codec.encode(record))
+    keys.load(state, loaded.get(ApiKey, []))
+    promises = {promise.incarnation: promise for promise in loaded.get(EpochPromise, [])}
+    instances = {instance.incarnation: instance for instance in loaded.get(ReplicaPorts, [])}
+    joining = {row.incarnation: row.join for row in loaded.get(Joining, [])}
+    moved = {row.incarnation: row.raft for row in loaded.get(Moved, [])}
+    outcomes = {row.incarnation: row for row in loaded.get(Outcome, [])}
+    withdrawn = {row.incarnation: row.epoch for row in loaded.get(PreparedDrop, [])}
+    _resume(turn, records, promises, instances, moved, joining, outcomes, withdrawn)
+    if state.forgotten:
+        rollback.recall(turn)
+    liveness.beat(turn)
+    if state.syncing:
+        turn.after("listen", "", limits.SYNC_TIMEOUT)
+    known_nodes.halt_if_retired(turn)
+
+
+def _know_itself(turn: Turn, found: list[Identity], founds: bool) -> None:
+    """Take the store's identity from its row. If the row is of another peer, the data directory was
+    copied, and nothing in it belongs to this peer (F32)."""
+    state = turn.state
+    if found and found[0].peer == turn.me:
+        own = found[0]
+        state.store, state.created, state.life = own.store, own.created, own.life
+        state.promised, state.whole, state.decommissioning = (
+            own.promised,
+            own.whole,
+            own.decommissioning,
+        )
+        state.trail = (*own.trail, Stay(own.process, own.promised))[-limits.TRAIL :]
+    else:
+        state.store = derived(state.entropy, "store", turn.me)
+        state.whole = founds
+    turn.write_identity()
+
+
+def _resume(
+    turn: Turn,
+    records: list[Record],
+    promises: dict[str, EpochPromise],
+    instances: dict[str, ReplicaPorts],
+    moved: dict[str, int],
+    joining: dict[str, int],
+    outcomes: dict[str, Outcome],
+    withdrawn: dict[str, int],
+) -> None:
+    turn.decide(
+        "cluster manager started", None, f"store {turn.state.store}", databases=len(records)
+    )
+    counts = {"active": 0, "hibernating": 0, "creating": 0, "quarantined": 0, "dropped": 0}
+    found: list[Replica] = []
+    for record in records:
+        member = record.member(turn.me)
+        promise = promises.get(record.incarnation)
+        if member is None or promise is None:
+            continue  # a member without a promise lost its store, and has nothing to resume (P54)
+        counts[record.phase] += 1
+        instance = instances.pop(record.incarnation, None)
+        ticket = offers.next_ticket(turn)
+        replica = Replica(record, record.phase, promise, ticket, raft=member.raft)
+        replica.withdrawn = withdrawn.get(record.incarnation, 0)
+        if replica.withdrawn:
+            replica.state = "quarantined" if record.phase == "quarantined" else "withdrawn"
+        elif record.phase == "active" and replica.sleeps_after(turn.state.config):
+            replica.state = "hibernating"
+            replica.leaving = Leaving("stopping", record.version.epoch)
+            replica.resting = True
+        if instance is not None:
+            replica.http, replica.raft = instance.http, instance.raft or member.raft
+        replica.moved_from = moved.get(record.incarnation, 0)
+        replica.joining = joining.get(record.incarnation, 0)
+        # A new member has no Raft port before it is taken in, and no copy either (R44).
+        replica.lost = "missing" if replica.joining or not member.raft else ""
+        replica.outcome = outcomes.get(record.incarnation)
+        turn.state.add_replica(replica)
+        turn.state.by_ticket[ticket] = record.incarnation
+        if replica.raft:
+            turn.act(HoldPort(ticket, replica.raft))
+        found.append(replica)
+    # Only once every port is held: a start must not take the port of another database (F84).
+    for replica in found:
+        _take_up(turn, replica)
+        dropping.watch(turn, replica)  # what an epoch was promised for is not stored
+    for incarnation, instance in instances.items():
+        counts["dropped"] += 1
+        turn.act(Trash(instance.internal, incarnation))
+    rows = {
+        "promise": promises,
+        "instance": instances,
+        "moved": moved,
+        "joining": joining,
+        "outcome": outcomes,
+        "withdrawn": withdrawn,
+    }
+    for kind, of_kind in rows.items():
+        for incarnation in sorted(of_kind.keys() - turn.state.replicas.keys()):
+            turn.erase(f"{kind}/{incarnation}")
+    because = "listens until the directories of a majority are merged" if turn.state.syncing else ""
+    turn.decide("reconciliation results", None, because, "P61" if because else "", **counts)
+
+
+def _take_up(turn: Turn, replica: Replica) -> None:
+    record = replica.record
+    if replica.withdrawn:
+        turn.after("withdrawn", record.incarnation, limits.PROMISE_WINDOW)
+    elif replica.resting:
+        turn.after("doubt", record.incarnation, 0 if len(record.joined) == 1 else limits.DOUBT)
+    elif record.phase == "active":
+        fire(turn, replica, "exited")
+    elif record.phase == "quarantined":
+        quarantine.explain(turn, replica)
+    elif record.phase == "creating" and _unreported(turn, record):
+        turn.broadcast(Dropped(record.incarnation))
+    elif record.phase == "creating":
+        held = turn.state.names.get(record.creation.internal)
+        replica.attempt = max(replica.attempt, (held and held.stored) or replica.attempt)
+        replica.complete = replica.joined = True  # an earlier process may have seen all voters
+        process.begin(turn, replica)
+        turn.after("takeover", record.incarnation, limits.TAKEOVER)
+
+
+def _unreported(turn: Turn, record: Record) -> bool:
+    """Whether nobody can believe that this birth was finished. This node minted it and has its only
+    replica, and no other coordinator has asked it to carry the birth on. So only this node could
+    have reported success, and it did not. Its store is as it was before the restart, since
+    otherwise the node would listen (P61)."""
+    creation = record.creation
+    own = creation.attempt.coordinator == turn.me and record.peers == (turn.me,)
+    held = turn.state.names.get(creation.internal)
+    return own and not turn.state.syncing and held is not None and held.attempt == creation.attempt

@@ -1,0 +1,193 @@
+"""Starts a Raft election as soon as it is needed, instead of after Raft's election timeout.
+
+``TimeoutNow`` (Raft dissertation, §3.10) makes a member campaign at once. It changes when an
+election begins, never who may win it, so no rule here protects data. But it skips Raft's pre-vote
+(§9.6), and would depose a live leader. So the nodes hold the pre-vote themselves (F361):
+
+1. A member becomes a candidate when its rqlited has started and knows no leader, or when a query
+   waits for a leader on another node (F362), or when its leader says that it no longer leads. It
+   sends a request to all members.
+2. A member responds to one candidate at a time, and names the leader that it follows. If the
+   candidate suspects that leader, the member checks it, and responds again if it is unreachable.
+   A member that leads does not respond.
+3. A response supports the candidate if it names no leader, or one that has responded too. With the
+   support of a majority, its own included, the candidate campaigns.
+
+A round has a token and a deadline, so an old response never counts. A candidate campaigns only
+once: if it loses, because its log is too short, another member asks next. If all of this fails,
+Raft's own timer starts the election."""
+
+from __future__ import annotations
+
+from protocol import limits
+from protocol.effects import Campaign, CheckLeader
+from protocol.ids import Peer
+from protocol.inputs import LeaderChanged, LeaderChecked, LeaderSuspected
+from protocol.replica import admission
+from protocol.state.node import Replica
+from protocol.state.rounds import Election
+from protocol.turn import Turn
+from protocol.wire.messages import PreVoteRequest, PreVoteResponse
+from protocol.wire.records import enough
+
+
+def on_leader(turn: Turn, changed: LeaderChanged) -> None:
+    replica = turn.state.replicas.get(changed.incarnation)
+    if replica is None or replica.run != changed.run or (election := replica.election) is None:
+        return
+    started, leader = not election.listens, changed.leader.partition(".")[0]
+    if leader:
+        replica.election = Election(listens=True, leader=leader)
+        turn.cancel("election", replica.incarnation)
+    elif election.mode != "join":  # one that joins has a leader, and has only not heard it yet
+        election.listens, election.leader = True, ""
+        if election.mode == "found":
+            _campaign(turn, replica, election, "it is the first member")
+        elif started and election.candidate:
+            turn.send(
+                election.candidate, PreVoteResponse(replica.incarnation, election.token, True)
+            )
+        elif started:
+            _ask(turn, replica, election)
+        elif not election.candidate:  # an election may be under way
+            turn.after("election", replica.incarnation, limits.PRE_VOTE_WINDOW)
+
+
+def on_suspected(turn: Turn, suspected: LeaderSuspected) -> None:
+    """On an overloaded node all queries are slow, and the checks would only add to its load."""
+    replica = turn.state.replicas.get(suspected.incarnation)
+    if replica is None or (election := _running(replica)) is None or admission.strained(turn.state):
+        return
+    if election.leader not in ("", turn.me) and not election.candidate:
+        _ask(turn, replica, election)
+
+
+def on_timeout(turn: Turn, replica: Replica) -> None:
+    election = replica.election
+    assert election is not None
+    election.candidate = ""
+    if election.leader:  # a campaign would have ended that, so none has begun
+        election.campaigned = False
+    if _running(replica) and not election.leader and election.rounds < limits.PRE_VOTE_ROUNDS:
+        _ask(turn, replica, election)
+
+
+def _running(replica: Replica) -> Election | None:
+    """The state of the election, if this member could vote now."""
+    election = replica.election
+    runs = replica.process in ("starting", "ready") and election is not None and election.listens
+    return election if runs else None
+
+
+def _ask(turn: Turn, replica: Replica, election: Election) -> None:
+    if election.campaigned:
+        return
+    if not election.leader:
+        election.rounds += 1
+    if turn.state.decommissioning and len(replica.record.joined) > 1 and election.rounds < 3:
+        # It should lead only if no other member can (R68).
+        if not election.leader:
+            _step_aside(turn, replica)
+        turn.after("election", replica.incarnation, limits.PRE_VOTE_WINDOW)
+        return
+    turn.state.probes += 1
+    election.responses = {}
+    request = PreVoteRequest(replica.incarnation, turn.state.probes, election.leader)
+    for member in replica.record.joined:
+        turn.send(member.peer, request)
+
+
+def _step_aside(turn: Turn, replica: Replica) -> None:
+    """The others may still follow the previous run of this member. If they did not hear that it has
+    ended, none would campaign, and this member would be elected again."""
+    for member in replica.record.joined:
+        if member.peer != turn.me:
+            turn.send(member.peer, PreVoteResponse(replica.incarnation, 0, True))
+
+
+def on_request(turn: Turn, sender: Peer, request: PreVoteRequest) -> None:
+    replica = turn.state.replicas.get(request.incarnation)
+    if replica is None or not replica.record.counts(sender):
+        return
+    if (election := _running(replica)) is None:
+        _on_early_request(turn, replica, sender, request)
+        return
+    if election.leader == turn.me or election.leader not in ("", sender, request.leader):
+        return
+    if election.candidate == turn.me and not election.campaigned:
+        if turn.me < sender:
+            # The sender withdraws. It may have missed this request, before it was woken.
+            turn.send(sender, PreVoteRequest(replica.incarnation, election.token, election.leader))
+            return
+    elif election.candidate and (election.candidate != sender or election.token == request.token):
+        return
+    election.candidate, election.token = sender, request.token
+    turn.send(sender, PreVoteResponse(replica.incarnation, request.token, True, election.leader))
+    window = limits.PRE_VOTE_WINDOW
+    if election.leader == request.leader and (leader := replica.record.member(request.leader)):
+        turn.state.probes += 1
+        election.check = turn.state.probes
+        turn.act(CheckLeader(replica.incarnation, replica.run, election.check, leader.address))
+        window += turn.state.config.leader_lease
+    turn.after("election", replica.incarnation, window)
+
+
+def _on_early_request(turn: Turn, replica: Replica, sender: Peer, request: PreVoteRequest) -> None:
+    """This member's rqlited is not up. If it is starting, it responds as soon as it is."""
+    if request.leader == turn.me:  # it has ended, so the others need not wait for their checks
+        turn.send(sender, PreVoteResponse(request.incarnation, request.token, votes=False))
+    election = replica.election
+    if election is not None and not election.listens and sender <= (election.candidate or sender):
+        election.candidate, election.token = sender, request.token
+        turn.after("election", replica.incarnation, limits.PRE_VOTE_WINDOW)
+
+
+def on_checked(turn: Turn, checked: LeaderChecked) -> None:
+    replica = turn.state.replicas.get(checked.incarnation)
+    if replica is None or (election := _running(replica)) is None:
+        return
+    if election.check != checked.token or not election.candidate:
+        return
+    if not checked.reachable:
+        turn.send(election.candidate, PreVoteResponse(replica.incarnation, election.token, True))
+    elif election.leader and not election.campaigned:
+        election.candidate = ""
+        turn.cancel("election", replica.incarnation)
+
+
+def on_response(turn: Turn, sender: Peer, response: PreVoteResponse) -> None:
+    replica = turn.state.replicas.get(response.incarnation)
+    if replica is None or (election := _running(replica)) is None or election.campaigned:
+        return
+    if not _is_current(turn, election, response):
+        if sender == election.leader and not election.candidate:  # its leader has stepped down
+            _ask(turn, replica, election)
+        return
+    election.responses[sender] = response
+    if _has_majority(turn, replica, election):
+        because = "a majority knows no leader"
+        if election.leader:
+            because = f"the leader on {election.leader} has ended, or a majority cannot reach it"
+        _campaign(turn, replica, election, because)
+
+
+def _is_current(turn: Turn, election: Election, response: PreVoteResponse) -> bool:
+    return (election.candidate, election.token) == (turn.me, response.token)
+
+
+def _has_majority(turn: Turn, replica: Replica, election: Election) -> bool:
+    responses = election.responses
+    supporters = {
+        peer
+        for peer, one in responses.items()
+        if one.votes and (not one.leader or one.leader in responses)
+    }
+    return turn.me in supporters and enough(supporters, replica.record)
+
+
+def _campaign(turn: Turn, replica: Replica, election: Election, because: str) -> None:
+    """The round keeps its deadline. So if this member loses, its round ends before those of its
+    supporters, and it is free to respond when one of them asks."""
+    election.campaigned, election.mode = True, "restart"
+    turn.decide("election started", replica, because, "F361")
+    turn.act(Campaign(replica.incarnation, replica.run, turn.now + limits.PRE_VOTE_WINDOW))

@@ -1,0 +1,196 @@
+"""What a node does with news of a database, from whatever message it comes.
+
+- A membership that it learns by anti-entropy starts and stops replicas as a direct message would
+  (F28).
+- A member that is behind catches up from how another one stands (P4).
+- A member that learns of a sleep without having voted closes its door, drains and stops. One that
+  sleeps starts when another runs in a newer epoch. One that runs without a quorum sends a wake
+  intent (P33)."""
+
+from __future__ import annotations
+
+from protocol.charts.lifecycle import nothing_newer_promised
+from protocol.cluster import directory, directory_sync, replica_status, rollback
+from protocol.create import decision, offers
+from protocol.drop import dropping, quarantine
+from protocol.hibernate import stopping, voting, wake
+from protocol.ids import Peer
+from protocol.membership import indispensable, intake, join, replacement, schedule
+from protocol.replica import process
+from protocol.replica.transitions import Subject, complain, fire
+from protocol.serve import gates, requests
+from protocol.state.leaving import STAYING, Leaving
+from protocol.state.node import Replica
+from protocol.turn import Turn
+from protocol.wire.messages import (
+    CreateConfirm,
+    Dropped,
+    MembersStored,
+    RecordUpdate,
+    ReplicaStatus,
+    ReplicaStatusRequest,
+    StoreMembers,
+)
+from protocol.wire.records import Record
+
+
+def on_record(turn: Turn, sender: Peer, message: RecordUpdate) -> None:
+    before = turn.state.records.get(message.record.incarnation)
+    if rollback.on_record(turn, message.record):
+        directory_sync.begin_syncing(turn)
+    record = directory.merge(turn, message.record)
+    if record is None:
+        if sender != turn.me:
+            # The sender does not know yet that this database was dropped (P4, P20).
+            turn.send(sender, Dropped(message.record.incarnation))
+        return
+    requests.on_record(turn, record)
+    replica = turn.state.replicas.get(record.incarnation)
+    if replica is not None and record.member(turn.me) is None:
+        requests.ask_again(turn, record, replacement.leave(turn, replica))
+    elif replica is not None:
+        process.remember_move(turn, replica, before or record)
+        if record.phase != "creating":
+            offers.adopt_waiters(turn, replica)
+            requests.reroute_waiters(turn, replica)
+            decision.forget(turn, replica)
+        if message.record.version < record.version:
+            replica_status.send(turn, sender, record.incarnation)  # the sender is behind (P4)
+        dropping.follow(turn, replica)
+        _follow(turn, replica, before or record)
+        join.follow(turn, replica)
+        if replica.open and before is not None and before.preference != record.preference:
+            gates.watch(turn, replica)
+        if before is None or (before.phase, before.wanted) != (record.phase, record.wanted):
+            schedule.on_awake(turn, replica)
+            dropping.resolve_later(turn, replica)
+    elif record.phase == "creating":
+        if record.member(turn.me) is not None:
+            offers.on_confirm(
+                turn,
+                record.creation.attempt.coordinator,
+                CreateConfirm(record, record.creation.attempt),
+            )
+    else:
+        requests.resume(turn, record.creation.internal)
+        join.adopt(turn, record)
+
+
+def _follow(turn: Turn, replica: Replica, before: Record) -> None:
+    """Do what the database's record now says, unless this member has promised a newer epoch
+    itself."""
+    record = replica.record
+    if record.phase == "quarantined":
+        requests.ask_again(turn, record, quarantine.obey(turn, replica))
+        return
+    if record.phase != "creating" and replica.state == "creating":
+        _born(turn, replica)
+    if record.phase == "active" and replica.state == "hibernating":
+        slept = replica.stopping or before.version.epoch
+        if record.version.epoch > slept:
+            replica.leaving = Leaving("stopping", slept)
+            wake.follow(turn, replica, f"it runs in epoch {record.version.epoch}")
+    elif record.phase == replica.state == "hibernating":
+        if replica.resting and record.version.epoch > replica.stopping:
+            replica.leaving, replica.resting = STAYING, False
+            turn.cancel("doubt", replica.incarnation)
+    elif record.phase == "hibernating" and replica.state == "waking":
+        # The sleep that this wake ends is no news. It may not end without this member (F347).
+        needed = before.version == record.version and indispensable.may_start(turn, replica)
+        useless = replica.needs_copy and not needed
+        behind = useless or nothing_newer_promised(Subject(turn, replica))
+        # An only member that moves has written this record itself, in order to wake (F270).
+        own = record.only(turn.me)
+        if not replica.waiters and behind and not own and fire(turn, replica, "given_up"):
+            turn.decide(
+                "asleep after the others",
+                replica,
+                f"they have slept since epoch {record.version.epoch}",
+                "P33",
+            )
+    elif record.phase == "hibernating" and replica.state in ("active", "idle"):
+        if nothing_newer_promised(Subject(turn, replica)):
+            voting.follow(turn, replica)
+        elif before.version != record.version:
+            wake.insist(turn, replica)
+    elif replica.following:
+        voting.stay(turn, replica, "the others run it again")
+
+
+def _born(turn: Turn, replica: Replica) -> None:
+    """The birth is finished, so all its members were voters once. A replica that cannot serve yet
+    goes on like one that wakes. A member that has started nothing has lost its disk since then, and
+    the database with it: the others rebuild its copy, or it hosts nothing (P54)."""
+    if replica.record.phase == "active" and fire(turn, replica, "acknowledged"):
+        return
+    if (
+        replica.process != "none"
+        or replica.run
+        or replica.joined
+        or len(replica.record.members) > 2
+    ):
+        fire(turn, replica, "born")
+        return
+    complain(turn, replica, "not-a-member", "this node lost its replica")
+    Subject(turn, replica).refuse_waiters()
+    turn.decide(
+        "replica lost", replica, "the database was born with it, and nothing of it is here", "P54"
+    )
+    process.bury(turn, replica)
+
+
+def on_store_members(turn: Turn, sender: Peer, message: StoreMembers) -> None:
+    """The holder of an epoch asks this member to store changed members. Store them durably before
+    the answer, unless a newer epoch is promised, or this one to another node. The promise itself
+    does not change (P6)."""
+    incarnation, epoch = message.record.incarnation, message.record.version.epoch
+    replica = turn.state.replicas.get(incarnation)
+    if replica is None or turn.state.syncing:
+        replica_status.send(turn, sender, incarnation)
+        return
+    promise = replica.promise
+    stored = promise.epoch < epoch or (promise.epoch == epoch and promise.holder == sender)
+    if stored:
+        on_record(turn, sender, RecordUpdate(message.record))
+        stored = replica.record.stamp == message.record.stamp
+    turn.send(
+        sender,
+        MembersStored(incarnation, epoch, stored, None if stored else replica_status.of(replica)),
+    )
+
+
+def on_status_request(turn: Turn, sender: Peer, message: ReplicaStatusRequest) -> None:
+    """Only a member that hosts the database asks. So if it had reported that it has nothing of it,
+    that is over (F112)."""
+    replica = turn.state.replicas.get(message.incarnation)
+    if replica is not None:
+        replica.absent.discard(sender)
+    replica_status.send(turn, sender, message.incarnation)
+
+
+def on_status(turn: Turn, sender: Peer, message: ReplicaStatus) -> None:
+    """Learn another member's record and how it stands. If one of the two sleeps and the other runs,
+    the one that is behind follows. Never answer this with the same message: two members that are
+    both right would answer each other for ever."""
+    if message.record is not None:
+        turn.learn(message.record)
+    replica = turn.state.replicas.get(message.incarnation)
+    if replica is None or sender == turn.me or replica.record.member(sender) is None:
+        return
+    replica.reported_epoch = max(replica.reported_epoch, message.promised)
+    if message.state == replica_status.ABSENT:
+        voting.on_absent(turn, replica, sender)
+        wake.call_sleeper(turn, replica, sender, message.slept)  # it may still have a vote (F348)
+        return
+    replica.absent.discard(sender)
+    intake.on_joined(turn, replica, sender, message.promised)
+    if replica.state == "hibernating" and message.state in replica_status.RUNNING:
+        doubted = replica.doubt != "" and replica.sleep is None and stopping.unrecorded(replica)
+        if doubted or message.promised > replica.sleep_epoch:
+            wake.follow(
+                turn, replica, f"{sender} runs it, and has promised epoch {message.promised}"
+            )
+    elif stopping.unrecorded(replica):
+        replica.doubt = "shared" if replica.doubt else ""
+    elif message.state != replica_status.WITHDRAWN:
+        wake.call_sleeper(turn, replica, sender, message.slept)

@@ -1,0 +1,1 @@
+"""Describes the engine's state to operators and tools."""

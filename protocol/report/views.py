@@ -1,0 +1,232 @@
+"""What an operator sees of a node.
+
+These are copies, never the state itself. What is wrong is put into words by
+:mod:`protocol.report.advice`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from attrs import frozen
+
+from protocol import limits
+from protocol.cluster import digest, epochs, maintenance, placement
+from protocol.cluster.liveness import eligible, is_live
+from protocol.ids import DatabaseName, Peer
+from protocol.report import advice
+from protocol.state.node import NodeState, Replica
+from protocol.state.notes import Decided
+from protocol.turn import Turn
+from protocol.wire.records import ApiKey, Member, Record, Scope, Seal, enough
+
+
+@frozen
+class PeerStatus:
+    """One known node, as this node sees it. ``silent`` is the time since its last heartbeat in
+    microseconds, or None when this process has never heard it. ``databases``: of how many it is a
+    member. ``decommissioning``: an operator takes it out of service. ``awaited``: it was stopped on
+    purpose, and nobody replaces it for so many microseconds."""
+
+    peer: Peer
+    me: bool
+    heard: bool
+    silent: int | None
+    eligible: bool
+    gateway: str
+    databases: int
+    decommissioning: bool
+    awaited: int
+    zone: str
+
+
+@frozen
+class NodeView:
+    """One node. ``awake`` is the number of databases that count against ``max_databases`` (F49).
+    ``lacking``: of so many it is a member without a complete copy. ``advice`` lists what is wrong,
+    each with what to do about it (R61, F33)."""
+
+    peer: Peer
+    cluster: str
+    store: str
+    syncing: bool
+    root: bytes
+    databases: int
+    replicas: int
+    lacking: int
+    awake: int
+    max_databases: int
+    workers: int
+    peers: tuple[PeerStatus, ...]
+    advice: tuple[str, ...]
+
+
+@frozen
+class DatabaseView:
+    """One database: its record, and the state of this node's replica. ``state`` is empty where this
+    node has none. ``sleep_after`` is what an operator has set
+    (:class:`protocol.wire.records.Preference`). ``decisions`` are the last ones that this node made
+    about it, oldest first, each with its time on this node's clock."""
+
+    app: str
+    name: str
+    internal: str
+    incarnation: str
+    state: str
+    phase: str
+    epoch: int
+    promised: int
+    replication_factor: int
+    members: tuple[Member, ...]
+    seal: Seal | None
+    process: str
+    run: int
+    http: int
+    raft: int
+    leader: bool
+    open: bool
+    waiting: int
+    sleep_after: int
+    error: str
+    decisions: tuple[Decided, ...]
+
+
+@frozen
+class KeyView:
+    """One API key. ``expires`` is in Unix seconds, 0 for never. ``store`` is that of the node that
+    created the key."""
+
+    id: str
+    name: str
+    app: str
+    scope: Scope
+    expires: int
+    revoked: bool
+    store: str
+    databases: str
+
+
+def keys(state: NodeState) -> tuple[KeyView, ...]:
+    """All API keys of the directory, sorted by application, name and id. Keys in a node's settings
+    are not among them: they belong to that node alone."""
+    views = [_key(one) for one in state.keys.values()]
+    return tuple(sorted(views, key=lambda view: (view.app, view.name, view.id)))
+
+
+def _key(one: ApiKey) -> KeyView:
+    return KeyView(
+        one.id, one.name, one.app, one.scope, one.expires, one.revoked, one.store, one.databases
+    )
+
+
+def node(state: NodeState, now: int) -> NodeView:
+    turn = Turn(state, None, now)
+    members = state.catalog.per_node
+    peers = tuple(_peer(turn, peer, members[peer]) for peer in state.known)
+    return NodeView(
+        peer=state.config.peer,
+        cluster=state.config.cluster,
+        store=state.store,
+        syncing=state.syncing,
+        root=digest.root(state),
+        databases=len(state.records),
+        replicas=len(state.replicas),
+        lacking=len(advice.lacking(state)),
+        awake=state.load(),
+        max_databases=state.config.max_databases,
+        workers=len(state.workers),
+        peers=peers,
+        advice=tuple(advice.of_node(turn, members)),
+    )
+
+
+def _peer(turn: Turn, peer: Peer, databases: int) -> PeerStatus:
+    view = turn.state.peers.get(peer)
+    me = peer == turn.me
+    return PeerStatus(
+        peer=peer,
+        me=me,
+        heard=is_live(turn, peer),
+        silent=0 if me else None if view is None else turn.now - view.last_seen,
+        eligible=eligible(turn, peer),
+        gateway=turn.state.config.gateway if me else "" if view is None else view.gateway,
+        databases=databases,
+        decommissioning=maintenance.is_decommissioning(turn, peer),
+        awaited=max(0, turn.state.away.get(peer, 0) - turn.now),
+        zone=placement.zone(turn.state, peer),
+    )
+
+
+def scarce(state: NodeState, now: int) -> frozenset[str]:
+    """The databases of which no majority of the members is heard. An old copy in the trash may be
+    all that is left of them, so it is not deleted yet (F80)."""
+    turn = Turn(state, None, now)
+    without = (
+        group.records
+        for group in state.catalog.groups()
+        if not enough(epochs.live(turn, group.example.peers), group.example)
+    )
+    return frozenset[str]().union(*without)
+
+
+def replicas(state: NodeState) -> tuple[DatabaseView, ...]:
+    """The databases that this node hosts, sorted by internal name."""
+    views = [_database(one.record, one) for one in state.replicas.values()]
+    return tuple(sorted(views, key=lambda view: view.internal))
+
+
+def page(state: NodeState, prefix: str, cursor: str, limit: int) -> tuple[list[Record], str]:
+    """The records of the first ``limit`` names ``app/name`` that begin with ``prefix`` and come
+    after ``cursor``, in that order. Also returns the next page's cursor, or "" after the last."""
+    labels, more = state.catalog.names.page(prefix, cursor, limit)
+    records: list[Record] = []
+    for label in labels:
+        internal = DatabaseName.internal_of(*label.split("/"))
+        records += [state.records[one] for one in sorted(state.by_name[internal])]
+    return records, labels[-1] if more else ""
+
+
+def names(
+    state: NodeState, app: str, prefix: str = "", cursor: str = "", limit: int = limits.BOUNDLESS
+) -> tuple[tuple[str, ...], str]:
+    """A :func:`page` of one application's names, without ``app/`` (R35). A database appears once
+    its creation is acknowledged, so a page may be short although it is not the last."""
+    records, after = page(state, f"{app}/{prefix}", f"{app}/{cursor}", limit)
+    created = dict.fromkeys(one.creation.name for one in records if one.phase != "creating")
+    return tuple(created), after.removeprefix(f"{app}/")
+
+
+def directory(state: NodeState, records: Iterable[Record]) -> tuple[DatabaseView, ...]:
+    """The databases of these records, sorted by name."""
+    views = [_database(record, state.replicas.get(record.incarnation)) for record in records]
+    return tuple(sorted(views, key=lambda view: (f"{view.app}/{view.name}", view.incarnation)))
+
+
+def _database(record: Record, here: Replica | None) -> DatabaseView:
+    return DatabaseView(
+        app=record.creation.app,
+        name=record.creation.name,
+        internal=record.creation.internal,
+        incarnation=record.incarnation,
+        state=here.state if here else "",
+        phase=record.phase,
+        epoch=record.version.epoch,
+        promised=here.promise.epoch if here else 0,
+        replication_factor=record.wanted,
+        members=record.members,
+        seal=record.seal,
+        process=here.process if here else "none",
+        run=here.run if here else 0,
+        http=here.http if here else 0,
+        raft=here.raft if here else 0,
+        leader=here.leader if here else False,
+        open=here.open if here else False,
+        waiting=len(here.waiters) if here else 0,
+        sleep_after=record.preference.sleep_after,
+        error=here.error
+        if here
+        else advice.parted(record)
+        if record.phase == "quarantined"
+        else "",
+        decisions=tuple(here.decisions) if here else (),
+    )

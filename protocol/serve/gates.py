@@ -1,0 +1,96 @@
+"""The door of a database, which every query passes on its way to the local rqlited.
+
+Hibernation closes it. The door counts as drained only when each worker has acknowledged its current
+generation with no query in flight (P30, F56)."""
+
+from __future__ import annotations
+
+from protocol import limits
+from protocol.cluster import keys, known_nodes
+from protocol.effects import Believe, Forget, Gate
+from protocol.state.node import Replica
+from protocol.turn import Turn
+
+
+def _tell(turn: Turn, replica: Replica, worker: int | None = None) -> None:
+    creation = replica.record.creation
+    turn.act(
+        Gate(
+            worker,
+            creation.app,
+            creation.name,
+            creation.incarnation,
+            replica.generation,
+            replica.open,
+            replica.http,
+        )
+    )
+
+
+def swing(turn: Turn, replica: Replica, opened: bool) -> None:
+    """Open or close the door under a new generation, so that acknowledgements of older generations
+    no longer count."""
+    replica.generation += 1
+    replica.open = opened
+    replica.acks.clear()
+    _tell(turn, replica)
+
+
+def forget(turn: Turn, replica: Replica) -> None:
+    """The database is asleep or dropped, so no worker needs to know it."""
+    replica.open = False
+    replica.acks.clear()
+    replica.in_flight.clear()
+    turn.act(Forget(replica.incarnation))
+
+
+def glance(timeout: int) -> int:
+    """The time between two looks at a database that falls asleep after ``timeout``; 0 for one that
+    never does."""
+    return max(1, timeout // 4) if timeout else 0
+
+
+def watch(turn: Turn, replica: Replica) -> None:
+    """Read rqlite's own counters four times within the hibernation timeout, and once when it has
+    passed. So queries that go directly to rqlite, past every door, are noticed too (F40)."""
+    timeout = replica.sleeps_after(turn.state.config)
+    if turn.now < replica.wished:
+        turn.after("idle", replica.incarnation, limits.PROBE_RETRY)
+    elif timeout:
+        due, soon = replica.last_used + timeout, turn.now + glance(timeout)
+        # If the time has passed already, the chart does not let it fall asleep yet. Look again in
+        # a while: looking at once would never end.
+        turn.state.timers.set(
+            "idle", replica.incarnation, min(due, soon) if due > turn.now else soon
+        )
+
+
+def drained(turn: Turn, replica: Replica) -> bool:
+    """Each worker has acknowledged this generation, with no query in flight. Without workers nobody
+    can query."""
+    return not replica.open and all(
+        replica.acks.get(worker, 1) == 0 for worker in turn.state.workers
+    )
+
+
+def busy(replica: Replica) -> bool:
+    return any(replica.in_flight.values())
+
+
+def on_worker_joined(turn: Turn, worker: int) -> None:
+    turn.state.workers.add(worker)
+    keys.notify_worker(turn, worker)
+    if fingerprints := known_nodes.believed(turn):
+        turn.act(Believe(worker, fingerprints))
+    for replica in turn.state.replicas.values():
+        if replica.open or replica.closing or replica.following:
+            _tell(turn, replica, worker)
+
+
+def on_worker_left(turn: Turn, worker: int) -> None:
+    """Its queries are over: a worker that has left cannot answer anybody."""
+    turn.state.workers.discard(worker)
+    for replica in turn.state.replicas.values():
+        replica.acks.pop(worker, None)
+        replica.in_flight.pop(worker, None)
+        replica.readers.workers.discard(worker)

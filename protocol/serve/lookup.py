@@ -1,0 +1,81 @@
+"""How a node makes sure that a database does not exist, before it tells a client so (R23).
+
+This node may have missed a birth. Its client would then be told that a database is not there in
+which others have written already (F203). A majority of the nodes stores each birth before it begins
+(P11). So the node asks all nodes, and believes it when a majority knows nothing of the name. A node
+that knows the database answers with its record, and the client is served."""
+
+from __future__ import annotations
+
+from protocol import limits
+from protocol.cluster import directory, epochs
+from protocol.cluster.known_nodes import majority
+from protocol.create import orphaned
+from protocol.ids import Peer
+from protocol.inputs import DatabaseRequest
+from protocol.state.waits import Inquiry
+from protocol.turn import Turn
+from protocol.wire.messages import LookupMiss, LookupRequest, RecordUpdate
+
+
+def begin(turn: Turn, ask: DatabaseRequest, internal: str) -> None:
+    """A client that creates nothing has named a database that this node does not know."""
+    state = turn.state
+    if sum(one.app == ask.app for one in state.inquiries.values()) >= limits.INQUIRIES:
+        turn.answer(ask.request, "busy", f"{limits.INQUIRIES} unknown names are looked up already")
+        return
+    token = f"{state.process}/{ask.request}"  # no answer to an earlier question fits it
+    deadline = turn.now + limits.REQUEST_DEADLINE
+    state.inquiries[token] = Inquiry(ask.request, ask.app, ask.name, internal, deadline)
+    on_timer(turn, token)
+
+
+def on_timer(turn: Turn, token: str) -> None:
+    """Ask those that have not answered, or give up. A node that listens may not know yet how many
+    nodes there are (P61)."""
+    state, one = turn.state, turn.state.inquiries[token]
+    few = len(epochs.live(turn, state.known)) < majority(len(state.known))
+    if turn.now >= one.deadline or (few and not state.syncing):
+        detail = f"this node knows no database {one.name!r}, but hears too few nodes to be sure"
+        turn.answer(_end(turn, token), "members-unheard", detail)
+        return
+    turn.after("inquiry", token, limits.INQUIRY_AGAIN)
+    for peer in () if state.syncing else state.known:
+        if not one.answers.get(peer):
+            turn.send(peer, LookupRequest(token, one.internal))
+
+
+def on_ask(turn: Turn, sender: Peer, message: LookupRequest) -> None:
+    state = turn.state
+    living = orphaned.living(state, message.internal)
+    for record in living:
+        turn.send(sender, RecordUpdate(record))
+    if not living and not state.syncing:
+        held = state.names.get(message.internal)
+        creation = None if held is None else held.creation
+        sure = creation is None or directory.dropped(state, creation.incarnation)
+        turn.send(sender, LookupMiss(message.token, sure))
+
+
+def on_unknown(turn: Turn, sender: Peer, message: LookupMiss) -> None:
+    """A stored birth of which no node at all has a record has never begun."""
+    one, known = turn.state.inquiries.get(message.token), turn.state.known
+    if one is None:
+        return
+    one.answers[sender] = message.sure
+    answers = [one.answers[peer] for peer in known if peer in one.answers]
+    if sum(answers) >= majority(len(known)) or len(answers) == len(known):
+        detail = f"there is no database {one.name!r}"
+        turn.answer(_end(turn, message.token), "no-such-database", detail)
+
+
+def found(turn: Turn, internal: str) -> list[int]:
+    """A record of this name has come. The caller has to ask again for the clients that are
+    returned."""
+    tokens = [token for token, one in turn.state.inquiries.items() if one.internal == internal]
+    return [_end(turn, token) for token in tokens if orphaned.living(turn.state, internal)]
+
+
+def _end(turn: Turn, token: str) -> int:
+    turn.cancel("inquiry", token)
+    return turn.state.inquiries.pop(token).request

@@ -1,0 +1,163 @@
+"""How a node answers its gateway workers.
+
+The first write to a name creates its database (R1), a query wakes it (R5), and traffic keeps it
+awake (R41)."""
+
+from __future__ import annotations
+
+from protocol import limits
+from protocol.cluster import directory
+from protocol.create import orphaned, requester
+from protocol.hibernate import stopping, voting, wake
+from protocol.ids import DatabaseName, InvalidName
+from protocol.inputs import DatabaseRequest, GateAck, Used
+from protocol.membership import join
+from protocol.replica import orphans
+from protocol.serve import lookup, routing
+from protocol.state.node import Replica
+from protocol.turn import Turn
+from protocol.wire.records import Record
+
+
+def on_ask(turn: Turn, ask: DatabaseRequest) -> None:
+    try:
+        internal = DatabaseName.internal_of(ask.app, ask.name)
+    except InvalidName as error:
+        turn.answer(ask.request, "invalid-name", str(error))
+        return
+    if ask.forwarded:
+        turn.state.forwarded.add(ask.request)
+    if not ask.creates:
+        turn.state.lookups.add(ask.request)
+    living = orphaned.living(turn.state, internal)
+    if not living and ask.forwarded:
+        turn.answer(ask.request, "not-a-member", f"this node knows of no {internal}")
+        return
+    if not living and ask.request in turn.state.lookups and internal not in turn.state.pending:
+        lookup.begin(turn, ask, internal)
+        return
+    if not living:
+        requester.ask(turn, ask.app, ask.name, ask.request)
+        return
+    record = directory.chosen(turn.state, internal)
+    if record is None:
+        where = ", ".join(f"{one.incarnation} on {', '.join(one.peers)}" for one in living)
+        turn.answer(
+            ask.request,
+            "instance-failed",
+            f"{internal} is quarantined until an operator decides: {where}",
+        )
+        return
+    replica = turn.state.replicas.get(record.incarnation)
+    if record.phase == "creating" and (replica is not None or not ask.forwarded):
+        requester.wait(turn, record, ask.request)
+    elif replica is None or _lost(replica) or (ask.elsewhere and routing.serves(turn, record)):
+        routing.ask(turn, record, ask.request)
+    elif replica.state in ("active", "idle") and replica.process == "ready":
+        voting.used(turn, replica, "a query arrived")
+        turn.answer(ask.request)
+    elif replica.state in ("active", "idle", "waking", "replacing", "hibernating", "withdrawn"):
+        _wait(turn, replica, ask.request)
+    else:
+        turn.answer(
+            ask.request, "instance-failed", f"{internal} is {replica.state}: {replica.error}"
+        )
+
+
+def resume(turn: Turn, internal: str) -> None:
+    """The name exists after all: ask again for the clients that wait for it."""
+    pending = requester.end_wait(turn, internal)
+    if pending is not None:
+        _ask_again(turn, pending.app, pending.name, pending.waiters)
+
+
+def on_record(turn: Turn, record: Record) -> None:
+    """News of a database. Clients may have waited until another node serves it: ask again for
+    them."""
+    ask_again(turn, record, lookup.found(turn, record.creation.internal))
+    quarantined = record.phase == "quarantined"
+    ask_again(
+        turn,
+        record,
+        routing.end_wait(turn, record.incarnation)
+        if quarantined
+        else routing.on_record(turn, record),
+    )
+
+
+def on_dropped(turn: Turn, record: Record, waiters: list[int]) -> None:
+    """Clients that waited for this incarnation want the name, so ask again for them (R1)."""
+    ask_again(turn, record, waiters + routing.end_wait(turn, record.incarnation))
+
+
+def ask_again(turn: Turn, record: Record, waiters: list[int]) -> None:
+    """Clients that waited for one incarnation of a name want the name: ask again for them."""
+    _ask_again(turn, record.creation.app, record.creation.name, waiters)
+
+
+def _ask_again(turn: Turn, app: str, name: str, waiters: list[int]) -> None:
+    for request in waiters:
+        on_ask(
+            turn,
+            DatabaseRequest(
+                turn.now, request, app, name, forwarded=request in turn.state.forwarded
+            ),
+        )
+
+
+def _lost(replica: Replica) -> bool:
+    """This node has lost its data, but other members have theirs (P54). Or it was replaced, and its
+    copy is about to go (P53). So its clients are sent to the members, as from a node that is
+    none."""
+    return replica.discard or (replica.lost != "" and len(replica.record.members) > 1)
+
+
+def reroute_waiters(turn: Turn, replica: Replica) -> None:
+    """Clients wait here, but this member has lost its data. If there are other members, they serve
+    these clients (F54)."""
+    if _lost(replica):
+        waiters, replica.waiters = replica.waiters, []
+        for request in waiters:
+            routing.ask(turn, replica.record, request)
+
+
+def on_synced(turn: Turn, _key: str) -> None:
+    """This node no longer listens. What its clients wait for and nobody knows is created now."""
+    requester.begin_next(turn)
+    join.on_synced(turn)
+    stopping.on_synced(turn)
+    orphans.ask(turn)
+
+
+def _wait(turn: Turn, replica: Replica, request: int) -> None:
+    if len(replica.waiters) >= limits.WAITERS:
+        turn.answer(
+            request, "busy", f"{limits.WAITERS} requests are waiting for {replica.internal} already"
+        )
+        return
+    replica.waiters.append(request)
+    if replica.state == "hibernating" and not replica.wanted:
+        wake.want(turn, replica)
+
+
+def on_used(turn: Turn, report: Used) -> None:
+    replica = turn.state.replicas.get(report.incarnation)
+    if replica is None or report.worker not in turn.state.workers:
+        return
+    replica.in_flight[report.worker] = report.in_flight
+    if report.count or report.in_flight:
+        replica.used_since_sample = True
+        voting.used(turn, replica, "a query passed the door")
+
+
+def on_gate_ack(turn: Turn, ack: GateAck) -> None:
+    """Only an acknowledgement of the current generation counts (P30, F56)."""
+    replica = turn.state.replicas.get(ack.incarnation)
+    if (
+        replica is None
+        or ack.generation != replica.generation
+        or ack.worker not in turn.state.workers
+    ):
+        return
+    replica.acks[ack.worker] = replica.in_flight[ack.worker] = ack.in_flight
+    voting.consider_vote(turn, replica)

@@ -1,0 +1,164 @@
+"""How a node serves clients of a database that it does not host.
+
+It sends them to the gateways of the members, once the database is awake. There is only one hop: a
+query that another gateway has sent is never sent on (F93). However many clients wait, there is one
+wake intent (F51), and it names the sleep that it ends (P40). A node that is no member sends only
+intents; it never mints an epoch (P8)."""
+
+from __future__ import annotations
+
+from protocol import limits
+from protocol.cluster.liveness import is_live
+from protocol.effects import Hop, Problem, Route
+from protocol.ids import Peer, derived
+from protocol.replica.endings import AWAKE
+from protocol.state.waits import Seeking
+from protocol.turn import Turn
+from protocol.wire.messages import WakeIntent
+from protocol.wire.records import Record
+
+
+def ask(turn: Turn, record: Record, request: int) -> None:
+    """A client of this node needs a database that other nodes serve."""
+    internal = record.creation.internal
+    if request in turn.state.forwarded:
+        others = ", ".join(peer for peer in record.peers if peer != turn.me)
+        replica = turn.state.replicas.get(record.incarnation)
+        gone = f"this node has nothing of {internal} any more" if turn.me in record.peers else ""
+        if replica is not None and not replica.discard and not replica.lost:
+            gone = f"the rqlited of {internal} stands still on this node"
+        served = f"{internal} is served by {others}, not by this node" if others else ""
+        turn.answer(request, "not-a-member", "; ".join(filter(None, (gone, served))))
+    elif serves(turn, record):
+        hops = gateways(turn, record)
+        turn.state.lookups.discard(request)
+        turn.act(
+            Route(request, record.incarnation, record.creation.app, record.creation.name, hops)
+        )
+    elif record.phase in ("active", "hibernating"):
+        _seek(turn, record, request)
+    else:
+        turn.answer(request, "instance-failed", f"{internal} is {record.phase}")
+
+
+def serves(turn: Turn, record: Record) -> bool:
+    """Whether the database is awake, and this node hears other members that can answer. A member
+    that serves knows that it is awake before the record says so."""
+    replica = turn.state.replicas.get(record.incarnation)
+    awake = record.phase == "active" or (replica is not None and replica.state in AWAKE)
+    return awake and bool(gateways(turn, record))
+
+
+def gateways(turn: Turn, record: Record) -> tuple[Hop, ...]:
+    """The gateways of the members that this node hears, first those that missed no heartbeat. Among
+    equals each node has an order of its own, so that the nodes without a replica do not all use the
+    same member."""
+    interval = turn.state.config.health_interval
+    ranked: dict[tuple[int, str], Hop] = {}
+    for peer in record.peers:
+        view = turn.state.peers.get(peer)
+        if peer != turn.me and view is not None and view.gateway and is_live(turn, peer):
+            missed = (turn.now - view.last_seen) // interval
+            own = derived(b"", "hop", turn.me, record.incarnation, peer)
+            ranked[missed, own] = Hop(peer, view.gateway, view.fingerprint)
+    return tuple(ranked[place] for place in sorted(ranked))
+
+
+def _members(turn: Turn, record: Record) -> str:
+    """The members, and what this node knows of their gateways. An operator needs this first
+    (R61)."""
+    members: list[str] = []
+    for peer in record.peers:
+        view = turn.state.peers.get(peer)
+        if peer == turn.me:
+            replica = turn.state.replicas.get(record.incarnation)
+            members.append(
+                f"{peer} (this node, {(replica and replica.error) or 'without its data'})"
+            )
+        elif view is None or not is_live(turn, peer):
+            members.append(f"{peer} (not heard)")
+        else:
+            members.append(
+                peer
+                if view.gateway
+                else f"{peer} (heard, but its gateway takes no queries of other nodes)"
+            )
+    return ", ".join(members)
+
+
+# Waiting until a member is awake, and heard.
+
+
+def _seek(turn: Turn, record: Record, request: int) -> None:
+    seeking = turn.state.seeking.get(record.incarnation)
+    if seeking is None:
+        deadline = turn.now + turn.state.config.wake_deadline
+        seeking = turn.state.seeking[record.incarnation] = Seeking(deadline)
+        _seek_on(turn, record, seeking)
+    if len(seeking.waiters) >= limits.WAITERS:
+        turn.answer(
+            request,
+            "busy",
+            f"{limits.WAITERS} requests are waiting for {record.creation.internal} already",
+        )
+    else:
+        seeking.waiters.append(request)
+
+
+def _seek_on(turn: Turn, record: Record, seeking: Seeking) -> None:
+    if record.phase == "hibernating":
+        seeking.epoch = record.version.epoch
+        turn.broadcast(WakeIntent(record.incarnation, seeking.epoch))
+    turn.state.timers.set(
+        "seek", record.incarnation, min(turn.now + limits.WAKE_REPEAT, seeking.deadline)
+    )
+
+
+def on_seek(turn: Turn, incarnation: str) -> None:
+    """No news came, so the intent or its result may be lost: repeat it. At the deadline, answer the
+    clients with what is known."""
+    seeking, record = turn.state.seeking[incarnation], turn.state.records[incarnation]
+    if turn.now < seeking.deadline:
+        _seek_on(turn, record, seeking)
+        return
+    seconds = turn.state.config.wake_deadline / limits.SECOND
+    asleep = record.phase == "hibernating" and bool(gateways(turn, record))
+    problem: Problem = "wake-timeout" if asleep else "members-unheard"
+    what = "said that it is awake" if asleep else "been heard"
+    detail = f"no member has {what} within {seconds:g} s; members: {_members(turn, record)}"
+    turn.decide("no member to ask", None, detail, "F51", database=record.creation.internal)
+    for request in end_wait(turn, incarnation):
+        turn.answer(request, problem, detail)
+
+
+def on_live(turn: Turn, peer: Peer) -> None:
+    """A heartbeat of a member arrived. Clients may have waited for that."""
+    for incarnation in [one for one in turn.state.seeking if peer in turn.state.records[one].peers]:
+        record = turn.state.records[incarnation]
+        if serves(turn, record):
+            for request in end_wait(turn, incarnation):
+                ask(turn, record, request)
+
+
+def on_record(turn: Turn, record: Record) -> list[int]:
+    """News of a database. Returns the clients that waited for it to wake, so that the caller asks
+    again for them; none while it continues to sleep."""
+    seeking = turn.state.seeking.get(record.incarnation)
+    if seeking is None:
+        return []
+    replica = turn.state.replicas.get(record.incarnation)
+    # To ask again would send another intent, whose answers would bring this record again (F273).
+    if record.phase == "hibernating" and (replica is None or replica.lost or replica.discard):
+        if record.version.epoch > seeking.epoch:
+            # It woke and sleeps again: the intent must name the new sleep (P40).
+            _seek_on(turn, record, seeking)
+        return []
+    return end_wait(turn, record.incarnation)
+
+
+def end_wait(turn: Turn, incarnation: str) -> list[int]:
+    """Stop waiting for this database to wake. The caller has to answer the clients that are
+    returned."""
+    turn.cancel("seek", incarnation)
+    seeking = turn.state.seeking.pop(incarnation, None)
+    return [] if seeking is None else seeking.waiters

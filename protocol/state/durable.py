@@ -1,0 +1,63 @@
+"""Which rows a node must have on its disk, computed from its state.
+
+A restarted node continues with what it knew before (F24). Handlers write each row where they change
+what it contains. This file lists all rows at once. So the simulator can compare them with the disk,
+and notices a change that a handler forgot to write.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping
+from typing import Any
+
+from protocol.state.node import NodeState, Replica
+from protocol.wire.rows import Forgotten, Joining, Moved, PreparedDrop, ReplicaPorts, Retired
+
+
+def violations(
+    state: NodeState, stored: Mapping[str, bytes], decode: Callable[[bytes], Any]
+) -> Iterator[str]:
+    """Rows that a restart would miss, and rows on the disk that have no reason. The result is
+    meaningful only while no commit is under way."""
+    wanted = dict(_rows(state))
+    for key, row in wanted.items():
+        if key not in stored:
+            yield f"{key} is not on the disk (F24)"
+        elif (
+            not isinstance(row, ReplicaPorts) and decode(stored[key]) != row
+        ):  # ports are written when they are used
+            yield f"{key} is {row}, and on the disk {decode(stored[key])} (F24)"
+    for key in stored.keys() - wanted.keys():
+        if not key.startswith("seen/"):  # the causal context, whose rows cover many births each
+            yield f"{key} is on the disk, and stands for nothing (F24)"
+
+
+def _rows(state: NodeState) -> Iterator[tuple[str, Any]]:
+    yield "identity", state.identity
+    yield from ((f"name/{internal}", held) for internal, held in state.names.items())
+    yield from ((f"record/{incarnation}", record) for incarnation, record in state.records.items())
+    yield from ((f"key/{digest}", key) for digest, key in state.keys.items())
+    yield from ((f"known/{peer}", node) for peer, node in state.nodes.items())
+    yield from ((f"retired/{peer}", Retired(peer)) for peer in state.retired)
+    yield from (
+        (f"forgotten/{incarnation}", Forgotten(incarnation)) for incarnation in state.forgotten
+    )
+    for replica in state.replicas.values():
+        yield from _of_replica(replica)
+
+
+def _of_replica(replica: Replica) -> Iterator[tuple[str, Any]]:
+    incarnation = replica.incarnation
+    yield f"promise/{incarnation}", replica.promise
+    yield (
+        f"instance/{incarnation}",
+        ReplicaPorts(incarnation, replica.internal, replica.http, replica.raft),
+    )
+    if replica.moved_from:
+        yield f"moved/{incarnation}", Moved(incarnation, replica.moved_from)
+    if replica.joining:
+        yield f"joining/{incarnation}", Joining(incarnation, replica.joining)
+    if replica.outcome is not None:
+        yield f"outcome/{incarnation}", replica.outcome
+    if replica.drop_stored:
+        yield f"withdrawn/{incarnation}", PreparedDrop(incarnation, replica.withdrawn)

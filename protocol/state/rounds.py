@@ -1,0 +1,258 @@
+"""What a coordinator has asked other nodes, and what each has answered.
+
+A decision counts, and other nodes learn of it, only after a majority has stored it durably: a
+majority of the members under a promised epoch (P6, P12), or a majority of the known nodes under an
+attempt (P11). The rounds themselves are volatile. A successor asks for an epoch, or an attempt, of
+its own.
+"""
+
+from __future__ import annotations
+
+from typing import Literal
+
+from attrs import Factory, define
+
+from protocol.effects import Mode, Problem
+from protocol.ids import Peer
+from protocol.wire.messages import (
+    CreateResponse,
+    JoinOrder,
+    PreVoteResponse,
+    Purpose,
+    ReplacementOffer,
+    ReplicaStatus,
+    Report,
+    SleepReport,
+)
+from protocol.wire.records import Attempt, Creation, Member, Record
+from protocol.wire.rows import Outcome
+
+
+@define
+class Lease:
+    """Ports that are reserved for an offer. The lease ends with the confirm, with a failure, or
+    when it expires (F2)."""
+
+    ticket: int
+    attempt: Attempt
+    internal: str
+    answer_to: Peer
+    answer: CreateResponse
+    http: int = 0
+    raft: int = 0
+
+
+@define
+class Election:
+    """What one run of an rqlited knows of its leader, and the pre-vote that it takes part in
+    (:mod:`protocol.replica.election`)."""
+
+    mode: Mode = "restart"
+    """How it has started, until it has campaigned or known a leader."""
+    listens: bool = False
+    """Raft is running in it."""
+    leader: Peer = ""
+    """The member that it follows, or itself. Empty: it knows no leader."""
+    candidate: Peer = ""
+    """The member to whose request it has responded, until that round ends."""
+    token: int = 0
+    """The candidate's number for the round."""
+    check: int = 0
+    """The token of the last :class:`protocol.effects.CheckLeader`."""
+    responses: dict[Peer, PreVoteResponse] = Factory(dict[Peer, PreVoteResponse])
+    rounds: int = 0
+    """How often it has asked since it last knew a leader."""
+    campaigned: bool = False
+
+
+@define
+class PromiseRound:
+    """A coordinator asks the members for an epoch (P2). Volatile."""
+
+    epoch: int
+    purpose: Purpose
+    left: Record | None = None
+    """The record with those members only that are left while the epoch is used, if a member has to
+    leave for it."""
+    again: bool = False
+    """The epoch before it was lost for the same purpose."""
+    granted: set[Peer] = Factory(set[Peer])
+    refused: set[Peer] = Factory(set[Peer])
+    statuses: dict[Peer, ReplicaStatus] = Factory(dict[Peer, ReplicaStatus])
+    """How each of these stands."""
+    abstaining: dict[Peer, ReplicaStatus] = Factory(dict[Peer, ReplicaStatus])
+    """The same of members that have answered this very question that their store is lost."""
+
+
+@define
+class SleepRound:
+    """A coordinator prepares one sleep under one promised epoch (P30–P34). Volatile: a successor
+    asks for an epoch of its own."""
+
+    epoch: int
+    votes: dict[Peer, bool] = Factory(dict[Peer, bool])
+    """Voter → whether its instance leads the Raft group."""
+    absent: set[Peer] = Factory(set[Peer])
+    """Members that answered this very proposal that nothing of the database is or can be there."""
+    sealing: bool = False
+    """The leader has been asked for the seal's index."""
+    committed: bool = False
+    index: int = -1
+    contents: dict[Peer, bytes] = Factory(dict[Peer, bytes])
+    """Voters that have applied everything up to ``index`` → the digest of their copy (P34)."""
+    thorough: bool = False
+    """The copies differ in their bytes, so their rows are compared too."""
+    reports: dict[Peer, SleepReport] = Factory(dict[Peer, SleepReport])
+
+
+@define
+class MembersRound:
+    """A record with changed members. A majority of the former members is asked to store it (P6)."""
+
+    record: Record
+    back: bool = False
+    """The member returns to an address where its group knew it before."""
+    stored: set[Peer] = Factory(set[Peer])
+
+
+@define
+class RebuildRound:
+    """The Raft leader's node takes in a member without a copy, one at a time (P51, P54)."""
+
+    offer: Member
+    asking: str
+    epoch: int = 0
+    members: tuple[Member, ...] = ()
+    """The members once it has joined. First, all other voters are removed from the Raft
+    configuration (P51)."""
+    leaver: Peer = ""
+    """The member whose place it takes, if there is one (R44)."""
+    applied: int = 0
+    """What the leader had applied after that."""
+    record: Record | None = None
+    """It names these members. A majority is asked to store it (P6)."""
+    stored: set[Peer] = Factory(set[Peer])
+    order: JoinOrder | None = None
+    """The order to join, once it was sent. By the end of this round the member has joined or given
+    up (P52)."""
+
+
+@define
+class ReplacementRound:
+    """The Raft leader's node looks for a newcomer, in place of a member that is gone (P50), removes
+    voters that no record names (P52), or lets a member leave."""
+
+    offers: dict[Peer, ReplacementOffer] = Factory(dict[Peer, ReplacementOffer])
+    deciding: bool = False
+    """An epoch is asked for."""
+    leaver: Peer = ""
+    """The member that leaves, because there are more than there should be."""
+    record: Record | None = None
+    """It leaves that member out. A majority of the others is asked to store it (P6)."""
+    stored: set[Peer] = Factory(set[Peer])
+
+
+@define
+class CurrentRound:
+    """This node asks the members whether the database has slept on, for clients that want its
+    newest rows (P35)."""
+
+    number: int
+    begun: int
+    """If enough of them say so, the copy is current as of this moment."""
+    workers: set[int]
+    """Those that asked before this moment."""
+    later: set[int] = Factory(set[int])
+    """Those that have asked since. They need another round."""
+    asleep: set[Peer] = Factory(set[Peer])
+    awake: set[Peer] = Factory(set[Peer])
+
+
+@define
+class Backoff:
+    """A repair brought no copy. It is not tried again before this time, unless this node hears
+    others than those (F68)."""
+
+    until: int = 0
+    heard: tuple[Peer, ...] = ()
+    pause: int = 0
+
+
+@define
+class Repair:
+    """What this node has tried for a database that has fewer copies than it should have (R44).
+    Volatile."""
+
+    offers: Backoff = Factory(Backoff)
+    """No node had room for another copy."""
+    returned: tuple[Peer, ...] = ()
+    """The members that were back without a vote at that time."""
+    wake: Backoff = Factory(Backoff)
+    """It was woken for a repair."""
+    lead: Backoff = Factory(Backoff)
+    """This node has given up the lead (R68)."""
+    asked_at: dict[Peer, int] = Factory(dict[Peer, int])
+    """Newcomer → when it last asked to be taken in, or when it was noticed."""
+    partial_since: int = 0
+    """As the Raft leader's node: since when a member that has joined has no vote. 0: all do."""
+    size: int = 0
+    """Bytes of the disk that a new copy needs, by the last look or the last order to join."""
+
+
+@define
+class Dropping:
+    """A database that operators of this node want to drop (R8). Volatile."""
+
+    deadline: int
+    asked: int = 0
+    """How often a member was asked for it."""
+    waiters: list[int] = Factory(list[int])
+
+
+@define
+class DropRound:
+    """A member asks all members to withdraw a database that an operator drops (R8). Volatile: a
+    successor asks for an epoch of its own."""
+
+    epoch: int
+    mute: set[Peer]
+    """Nodes that cannot withdraw it and need not: they are retired, or have lost their store."""
+    withdrawn: set[Peer] = Factory(set[Peer])
+    """Those that have, and whose rqlited has ended."""
+
+
+@define
+class OutcomeRound:
+    """What becomes of a birth, and ``because``, the reason. A majority of the birth's members is
+    asked to store the outcome (P12)."""
+
+    outcome: Outcome
+    because: str
+    stored: set[Peer] = Factory(set[Peer])
+
+
+@define
+class CreationRound:
+    """A coordinator makes one attempt to create a name. Volatile: a successor takes a higher
+    attempt (P10)."""
+
+    app: str
+    name: str
+    internal: str
+    attempt: Attempt
+    replication_factor: int
+    begun: int
+    tries: int = 1
+    phase: Literal["gathering", "waiting", "storing", "founding"] = "gathering"
+    requesters: set[Peer] = Factory(set[Peer])
+    answers: dict[Peer, CreateResponse] = Factory(dict[Peer, CreateResponse])
+    creation: Creation | None = None
+    named: set[Peer] = Factory(set[Peer])
+    """Nodes that this one has learned of from these answers, and has asked too (P11)."""
+    stored: dict[Peer, int] = Factory(dict[Peer, int])
+    """Who has stored the birth → the life of that store."""
+    reports: dict[Peer, Report] = Factory(dict[Peer, Report])
+    failure: Report | None = None
+    short: tuple[Problem, str] | None = None
+    """What was missing when the nodes were last asked, while some of them still listened. They are
+    asked again."""

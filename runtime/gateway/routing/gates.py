@@ -1,0 +1,202 @@
+"""Decides whether a query may go to a database's rqlited, and counts the queries under way.
+
+A database may fall asleep only when no query is in flight (P30, F41, F56). So these rules hold:
+
+- A query may be at rqlited only between :meth:`Doors.enter` and :meth:`Doors.leave`, and it enters
+  only through an open door.
+- When a door closes, the worker acknowledges it with the number of queries still in flight *for
+  that incarnation*, including those that entered in earlier generations of the door. The node votes
+  for sleep only when this number is 0. After that, no query enters until the door opens with a
+  higher generation.
+- A passage counts as given back once, even when :meth:`Doors.leave` is called again. Otherwise the
+  door would count too few queries, and its database could sleep while some are under way (F107).
+- A message about a door with a lower generation than the known one is out of date. It changes
+  nothing and is not acknowledged.
+- Nothing enters at an rqlited that stands still while other members serve the database (F160).
+- Nothing enters without a lease (the worker has not heard its node for ``lease_s``) or after
+  :meth:`Doors.shut`. So no door stays open when the node that would close it is gone.
+
+The class is synchronous and starts no task, so no query can enter between a check and the action
+that follows it. Its clock is an argument.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from attrs import define, field
+
+from runtime.gateway.frames import Gate, GateAck, Used
+
+REPORT_S: Final = 1.0
+"""Shortest time between two reports of use of one database (R41)."""
+
+
+@define(eq=False)
+class Permit:
+    """Permission for one query to be at ``url``. Give it back when rqlited is done with the
+    query."""
+
+    incarnation: str
+    url: str = field(repr=False)
+    given_back: bool = False
+
+
+@define
+class _Counts:
+    """The queries of one incarnation, over all generations of its door."""
+
+    in_flight: int = 0
+    unreported: int = 0
+    """Queries that have entered since the last report to the node."""
+    reported_in_flight: int = 0
+    """What the last report gave as in flight."""
+    reported_at: float = float("-inf")
+
+
+@define
+class Gates:
+    """The doors of one worker."""
+
+    worker: int
+    lease_s: float
+    send: Callable[[GateAck | Used], None]
+    """Takes each frame for the node, in order."""
+    clock: Callable[[], float]
+    """Monotonic seconds that go on while the process is stopped. A worker that was paused for a
+    minute must find that its lease is over *before* it reads its channel."""
+    still: set[str] = field(factory=set[str])
+    """The URLs of rqlited processes that stand still while other members serve their databases
+    (:mod:`runtime.gateway.routing.liveness`)."""
+    _routes: dict[str, Gate] = field(factory=dict[str, Gate], init=False)
+    """Incarnation → the newest known state of its door."""
+    _named: dict[tuple[str, str], str] = field(factory=dict[tuple[str, str], str], init=False)
+    """(app, name) → the incarnation that gets the queries for this name."""
+    _counts: dict[str, _Counts] = field(factory=dict[str, _Counts], init=False)
+    _leased_until: float = field(init=False)
+    _shut: bool = field(default=False, init=False)
+    in_flight: int = field(default=0, init=False)
+    """Queries in flight, of all databases."""
+    stopping: bool = field(default=False, init=False)
+    """This worker is about to stop. Queries still enter, but new ones should go elsewhere."""
+
+    def __attrs_post_init__(self) -> None:
+        self._leased_until = self.clock() + self.lease_s
+
+    def renew(self) -> None:
+        """The worker has heard its node: extend the lease."""
+        self._leased_until = self.clock() + self.lease_s
+
+    def shut(self) -> None:
+        """Let no query in any more, for good."""
+        self._shut = True
+
+    @property
+    def serving(self) -> bool:
+        """Whether any query may enter at all."""
+        return not self._shut and self.clock() < self._leased_until
+
+    def tell(self, door: Gate) -> bool:
+        """Take in the node's message about a door, and acknowledge it. Returns True when the door
+        is now open."""
+        known = self._routes.get(door.incarnation)
+        if known is not None and door.generation < known.generation:
+            return False
+        self._routes[door.incarnation] = door
+        if door.open:
+            self._named[door.app, door.name] = door.incarnation
+        counts = self._counts.setdefault(door.incarnation, _Counts())
+        self.send(GateAck(self.worker, door.incarnation, door.generation, counts.in_flight))
+        return door.open
+
+    def forget(self, incarnation: str) -> None:
+        """Remove the door of a database. Its queries that are still in flight stay counted."""
+        door = self._routes.pop(incarnation, None)
+        if door is not None and self._named.get((door.app, door.name)) == incarnation:
+            del self._named[door.app, door.name]
+        self._drop_if_idle(incarnation)
+
+    def enter(self, app: str, name: str) -> Permit | None:
+        """Count a query in when the door is open; None means that it has to wait.
+
+        The first query after a quiet second is reported at once, before any later acknowledgement
+        of a closed door. So a busy database never sleeps (F40)."""
+        incarnation = self._named.get((app, name))
+        if incarnation is None:
+            return None
+        door = self._routes[incarnation]
+        now = self.clock()
+        if not door.open or door.url in self.still or self._shut or now >= self._leased_until:
+            return None
+        counts = self._counts[incarnation]
+        counts.in_flight += 1
+        counts.unreported += 1
+        self.in_flight += 1
+        if now - counts.reported_at >= REPORT_S:
+            self._report(incarnation, counts, now)
+        return Permit(incarnation, door.url)
+
+    def again(self, passage: Permit) -> Permit:
+        """Another passage for work that may outlive the query which began it. The door may be
+        closed by now: its database waits for that query anyway."""
+        assert not passage.given_back
+        self._counts[passage.incarnation].in_flight += 1
+        self.in_flight += 1
+        return Permit(passage.incarnation, passage.url)
+
+    def in_flight_of(self, app: str) -> int:
+        """Queries in flight at the doors of this application."""
+        doors = self._routes.values()
+        return sum(self._counts[door.incarnation].in_flight for door in doors if door.app == app)
+
+    def of(self, passage: Permit) -> Gate | None:
+        """The door that this passage came through, as it is now."""
+        return self._routes.get(passage.incarnation)
+
+    def at(self, url: str) -> Gate | None:
+        """The door to the rqlited at this address."""
+        return next((door for door in self._routes.values() if door.url == url), None)
+
+    def stands_still(self, app: str, name: str) -> bool:
+        """Whether the rqlited of this database stands still while other members serve it."""
+        incarnation = self._named.get((app, name))
+        return incarnation is not None and self._routes[incarnation].url in self.still
+
+    def is_open(self, app: str, name: str) -> bool:
+        """Whether a query would get a passage now."""
+        incarnation = self._named.get((app, name))
+        return incarnation is not None and self._routes[incarnation].open and self.serving
+
+    def leave(self, passage: Permit) -> None:
+        """Count a query out: rqlited has answered it, or can do nothing more for it. A second call
+        for the same passage changes nothing."""
+        if passage.given_back:
+            return
+        passage.given_back = True
+        counts = self._counts[passage.incarnation]
+        counts.in_flight -= 1
+        self.in_flight -= 1
+        door = self._routes.get(passage.incarnation)
+        if door is None:
+            self._drop_if_idle(passage.incarnation)
+        elif not door.open and counts.in_flight == 0:
+            self.send(GateAck(self.worker, passage.incarnation, door.generation, 0))
+
+    def report(self) -> None:
+        """Report new traffic to the node. Call this about once a second; a quiet database costs no
+        frame."""
+        now = self.clock()
+        for incarnation, counts in self._counts.items():
+            changed = counts.unreported or counts.in_flight != counts.reported_in_flight
+            if changed and now - counts.reported_at >= REPORT_S:
+                self._report(incarnation, counts, now)
+
+    def _report(self, incarnation: str, counts: _Counts, now: float) -> None:
+        self.send(Used(self.worker, incarnation, counts.unreported, counts.in_flight))
+        counts.unreported, counts.reported_in_flight, counts.reported_at = 0, counts.in_flight, now
+
+    def _drop_if_idle(self, incarnation: str) -> None:
+        counts = self._counts.get(incarnation)
+        if counts is not None and counts.in_flight == 0:
+            del self._counts[incarnation]

@@ -1,0 +1,158 @@
+"""A process that reads what strangers send, as a gateway worker sees it.
+
+Its standard input is a socket. Both sides send messages on it, each after its length: four bytes,
+big-endian. The process ends when the worker closes the socket, or has ended itself.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import signal
+import socket
+import sys
+from typing import Final
+
+from attrs import define
+
+from runtime.gateway.sandbox.framing import LENGTH, READY, framed
+from runtime.machine import priority
+
+_ITS_FAULT: Final = frozenset(
+    {1, -signal.SIGXCPU, -signal.SIGSEGV, -signal.SIGBUS, -signal.SIGABRT}
+)
+"""Exit codes that say that the message itself has ended the process. 1: an exception, such as for
+want of memory."""
+STARTS_S: Final = 30.0
+"""How long a process may take until it is ready. On an idle machine it takes a fifth of a
+second."""
+_LEAVES_S: Final = 1.0
+"""How long it may take until a process that has closed its socket is gone."""
+_CHUNK: Final = 1 << 16
+_BUFFER: Final = 4 << 20
+"""Bytes on their way to one side. The system may allow less."""
+
+
+class Ended(Exception):
+    """The process ended, or was silent for too long, before it answered."""
+
+
+async def spawn(theirs: socket.socket, module: str, *arguments: str) -> asyncio.subprocess.Process:
+    """Start the program of this module, with this socket, which is closed here. It works for
+    one application at a time, so it gets the processor no sooner than the databases of others.
+    Raises OSError."""
+    try:
+        process = await asyncio.create_subprocess_exec(
+            sys.executable,
+            "-m",
+            module,
+            *arguments,
+            stdin=theirs.fileno(),
+            stdout=asyncio.subprocess.DEVNULL,
+            stderr=asyncio.subprocess.DEVNULL,
+            start_new_session=True,  # Ctrl-C is the node's
+        )
+    finally:
+        theirs.close()
+    priority.step_back(process.pid, priority.RQLITED)
+    return process
+
+
+def pair() -> tuple[socket.socket, socket.socket]:
+    """The two ends of a connection with a process: ours and its own."""
+    ours, theirs = socket.socketpair()
+    for end in (ours, theirs):  # each time it is full, one side has to wait for the other
+        end.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, _BUFFER)
+    ours.setblocking(False)
+    return ours, theirs
+
+
+@define(eq=False)
+class Channel:
+    """The socket to a process, with one question on it at a time."""
+
+    reader: asyncio.StreamReader
+    writer: asyncio.StreamWriter
+
+    @classmethod
+    async def over(cls, ours: socket.socket) -> Channel:
+        """Use this socket, which belongs to the channel from now on."""
+        return cls(*await asyncio.open_connection(sock=ours, limit=_BUFFER))
+
+    async def ask(self, *messages: bytes, most: int, within: float | None) -> bytes:
+        """The answer to one or more messages: at most ``most`` bytes, within so many seconds
+        (None: the caller limits the time). Raises :class:`Ended`. The process must not be used
+        after that."""
+        for message in messages:
+            self.tell(message)
+        return await self.answer(most, within)
+
+    def tell(self, message: bytes) -> None:
+        """Send a message, and wait for nothing."""
+        self.writer.writelines(framed(message))
+
+    async def answer(self, most: int, within: float | None) -> bytes:
+        """The next message of the process. See :meth:`ask`."""
+        try:
+            async with asyncio.timeout(within):
+                await self.writer.drain()
+                (size,) = LENGTH.unpack(await self.reader.readexactly(LENGTH.size))
+                if size > most:
+                    raise Ended
+                return await self.reader.readexactly(size)
+        except (OSError, asyncio.IncompleteReadError) as error:  # a TimeoutError is an OSError
+            raise Ended from error
+
+    async def ended(self) -> None:
+        """Wait until the process has closed its side, which it does at its end."""
+        with contextlib.suppress(OSError):
+            while await self.reader.read(_CHUNK):
+                pass
+
+    def close(self) -> None:
+        """Close this side."""
+        self.writer.close()
+
+
+@define(eq=False)
+class Child:
+    """One process that answers questions."""
+
+    process: asyncio.subprocess.Process
+    channel: Channel
+
+    @classmethod
+    async def start(cls, module: str, *arguments: str) -> Child:
+        """Start the program of this module, and wait until it is confined. Raises OSError."""
+        ours, theirs = pair()
+        channel = await Channel.over(ours)
+        try:
+            process = await spawn(theirs, module, *arguments)
+        except BaseException:
+            channel.close()
+            raise
+        child = cls(process, channel)
+        try:
+            await child.channel.answer(len(READY), STARTS_S)
+        except Ended:
+            await child.end()
+            raise OSError(0, f"it ended before it was ready ({process.returncode})") from None
+        except BaseException:
+            await child.end()
+            raise
+        return child
+
+    async def broke(self) -> bool:
+        """After :class:`Ended`: whether the last message itself has ended the process, and nothing
+        from outside."""
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(_LEAVES_S):
+                return await self.process.wait() in _ITS_FAULT
+        return False
+
+    async def end(self) -> None:
+        """End the process, if it still runs."""
+        self.channel.close()
+        with contextlib.suppress(ProcessLookupError):
+            self.process.kill()
+        await self.process.wait()

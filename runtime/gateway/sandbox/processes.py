@@ -1,0 +1,194 @@
+"""Processes of which each serves one application, for one worker.
+
+They are made by :mod:`runtime.gateway.sandbox.forking`. One is kept for a while after its work,
+since a new one takes some milliseconds. The process that makes the others is started for the first
+of them, and again whenever it has ended.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import socket
+from collections.abc import AsyncGenerator, Sequence
+from contextlib import asynccontextmanager
+from itertools import count
+from typing import Final
+
+from attrs import define, field
+
+from runtime.gateway.sandbox.child import STARTS_S, Channel, pair, spawn
+from runtime.gateway.sandbox.forking import NUMBER
+from runtime.gateway.sandbox.framing import READY
+
+IDLE_S: Final = 30.0
+"""How long a process waits for more work."""
+
+
+@define(eq=False)
+class _Source:
+    """The process that makes the others."""
+
+    process: asyncio.subprocess.Process
+    control: socket.socket
+    _numbers: count[int] = field(factory=count, init=False)
+
+    @classmethod
+    async def start(cls, module: str, arguments: Sequence[str]) -> _Source:
+        """Raises OSError."""
+        ours, theirs = pair()
+        try:
+            process = await spawn(theirs, module, *arguments)
+        except BaseException:
+            ours.close()
+            raise
+        source = cls(process, ours)
+        try:
+            async with asyncio.timeout(STARTS_S):
+                heard = await asyncio.get_running_loop().sock_recv(source.control, len(READY))
+            if heard != READY:
+                raise OSError(0, "it ended before it was ready")
+        except BaseException:
+            await source.end()
+            raise
+        return source
+
+    async def make(self, app: str) -> Confined:
+        """A new process for this application. Raises OSError."""
+        ours, theirs = pair()
+        number = next(self._numbers) % 2**32
+        try:
+            socket.send_fds(self.control, [NUMBER.pack(number)], [theirs.fileno()])
+        except OSError:
+            ours.close()
+            raise
+        finally:
+            theirs.close()
+        return Confined(app, self, number, ours.dup(), await Channel.over(ours))
+
+    def kill(self, number: int) -> None:
+        """Kill one of the others."""
+        with contextlib.suppress(OSError):  # this one has ended, and all others with it
+            self.control.send(NUMBER.pack(number))
+
+    async def end(self) -> None:
+        """End it, and so all others."""
+        self.control.close()
+        with contextlib.suppress(ProcessLookupError):
+            self.process.kill()
+        await self.process.wait()
+
+
+@define(eq=False)
+class Confined:
+    """A process that serves one application."""
+
+    app: str
+    source: _Source
+    number: int
+    files: socket.socket
+    """The socket of the channel again, for open files."""
+    channel: Channel
+    rests: asyncio.TimerHandle | None = None
+    """Ends it when no more work comes."""
+
+    def give(self, files: Sequence[int]) -> None:
+        """Give it these open files. Raises OSError."""
+        socket.send_fds(self.files, [b"f"], files)
+
+    def kill(self) -> None:
+        self.source.kill(self.number)
+        self.files.close()
+
+
+@define(eq=False)
+class Processes:
+    """The processes of one kind. ``module`` is what they run, with these ``arguments``. ``kept``:
+    the most that wait for work."""
+
+    module: str
+    arguments: tuple[str, ...]
+    kept: int
+    _source: asyncio.Task[_Source] | None = field(default=None, init=False)
+    idle: list[Confined] = field(factory=list[Confined], init=False)
+    """The last one has rested for the shortest time."""
+
+    @asynccontextmanager
+    async def one(self, app: str) -> AsyncGenerator[Confined]:
+        """A process for this application, as long as the block runs. If it fails or is cancelled,
+        the process is killed, whatever it is doing. Raises OSError."""
+        process = await self.take(app)
+        try:
+            yield process
+        except BaseException:
+            await self.kill(process)
+            raise
+        self.keep(process)
+
+    async def take(self, app: str) -> Confined:
+        """A process for this application: one that rests, or a new one. Raises OSError."""
+        for one in reversed(self.idle):
+            if one.app == app and not one.channel.reader.at_eof():
+                self.idle.remove(one)
+                if one.rests is not None:
+                    one.rests.cancel()
+                return one
+        return await self._made(app)
+
+    def keep(self, one: Confined) -> None:
+        """It has done its work."""
+        one.rests = asyncio.get_running_loop().call_later(IDLE_S, self._dismiss, one)
+        self.idle.append(one)
+        if len(self.idle) > self.kept:
+            self._dismiss(self.idle[0])
+
+    @staticmethod
+    async def kill(one: Confined) -> None:
+        """End it, whatever it is doing. Returns when it has ended."""
+        one.kill()
+        await one.channel.ended()
+        one.channel.close()
+
+    @staticmethod
+    def discard(one: Confined) -> None:
+        """End it, whatever it is doing, without waiting."""
+        one.kill()
+        one.channel.close()
+
+    def _dismiss(self, one: Confined) -> None:
+        self.idle.remove(one)
+        if one.rests is not None:
+            one.rests.cancel()
+        self.discard(one)
+
+    async def prepare(self) -> None:
+        """Start the process that makes the others."""
+        with contextlib.suppress(OSError):  # the first one that is needed tries again
+            await asyncio.shield(self._started())
+
+    def _started(self) -> asyncio.Task[_Source]:
+        if self._source is None:
+            self._source = asyncio.create_task(_Source.start(self.module, self.arguments))
+        return self._source
+
+    async def _made(self, app: str, again: bool = True) -> Confined:
+        """A new process. Raises OSError."""
+        source = self._started()
+        try:
+            return await (await asyncio.shield(source)).make(app)
+        except OSError:  # it was killed, since it never ends by itself
+            if self._source is source:
+                self._source = None
+                if source.exception() is None:
+                    await source.result().end()
+            if not again:
+                raise
+        return await self._made(app, again=False)
+
+    async def end(self) -> None:
+        """The worker ends: end all processes."""
+        while self.idle:
+            self._dismiss(self.idle[0])
+        if self._source is not None:
+            with contextlib.suppress(OSError):
+                await (await self._source).end()

@@ -1,0 +1,122 @@
+"""Keeps the logs of a database short while it stays awake.
+
+rqlited takes no snapshot by itself, since it would take one also during a long read. This watch
+asks for one when no long read is under way (P36).
+
+While a database serves, its write-ahead log and Raft's log grow. A snapshot folds the first into
+the database file and shortens the second, so that less has to be replayed after a crash. It has to
+wait for readers of a state that it wants to fold in, and all writes wait with it. Short reads do
+not matter, but a report of half a minute does. So each look waits a while for a moment without one.
+
+A snapshot also makes the result of each statement on this copy final. If SQLite has refused one
+since the last snapshot, that may have happened only on this member. Then the log may become longer,
+so that it can repair the copy when the copies are compared (P38).
+
+If long reads follow each other without a gap until the log is very long, the process is ended. The
+other members serve meanwhile, and its reads are tried again. At its next start it takes the
+snapshot before it is ready."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from typing import Final
+
+import structlog
+import trio
+
+from runtime.machine.directories import Instance
+from runtime.rqlited.process_life import LONGER
+from runtime.rqlited.readers import Readers, readers
+from runtime.rqlited.running import Run
+from runtime.rqlited.snapshot_files import snapshot_index
+from runtime.rqlited.supervisor import Supervisor
+
+LOOK_S: Final = 5.0
+ENTRIES_EVERY: Final = 12
+"""Every so many looks rqlited is asked for its applied index. It walks through its directory to
+answer that."""
+LONG_ENTRIES: Final = 8_192
+"""Log entries since the last snapshot. Strong reads make some too, although they write nothing."""
+TOO_LONG: Final = 16
+"""At this multiple of a long log the reads give way to the snapshot."""
+PATIENCE_S: Final = 4.0
+"""Seconds that each look waits for a moment without a long read."""
+SNAPSHOT_S: Final = 8.0
+_AGAIN_S: Final = 0.02
+
+log = structlog.stdlib.get_logger("rqlited")
+
+
+class LogWatch:
+    """Watches all processes of a supervisor. ``unpinned``: waits for a moment in which no session
+    reads an old state of the database at a path, and says whether there was one."""
+
+    def __init__(
+        self,
+        supervisor: Supervisor,
+        unpinned: Callable[[str], Awaitable[bool]] | None = None,
+    ) -> None:
+        self._supervisor = supervisor
+        self._unpinned = unpinned
+        self._looks = 0
+
+    async def run(self) -> None:
+        """Watch until cancelled."""
+        while True:
+            await trio.sleep(LOOK_S)
+            await self.look()
+
+    async def look(self) -> None:
+        """Look once at all processes."""
+        self._looks += 1
+        async with trio.open_nursery() as nursery:
+            for run in self._supervisor.running():
+                if run.ready and not run.snapping.locked():
+                    nursery.start_soon(self._shorten, run, self._looks % ENTRIES_EVERY == 0)
+
+    async def _shorten(self, run: Run, count: bool) -> None:
+        place, long = run.place, self._supervisor.long_log
+        size = run.unfolded
+        if size < long and not (count and await _many_entries(run)):
+            return
+        if size < LONGER * long and run.spec.replicated and not await run.faultless(PATIENCE_S):
+            return
+        if await _moment(place):
+            # Sessions hold no lock, so the snapshot cannot fail because of them. They lose their
+            # state, which they accept only when the log is very long.
+            if self._unpinned is not None and size < TOO_LONG * long:
+                if not await self._unpinned(str(place.database)):
+                    return
+            taken = await self._supervisor.snapshot(place.incarnation, SNAPSHOT_S)
+            if not taken.ok:
+                log.warning(
+                    "snapshot failed", database=place.name, because=taken.error, invariant="P36"
+                )
+        elif size >= TOO_LONG * long:
+            run.give_up(
+                "crashed",
+                f"its log has {size >> 20} MiB, and long reads left no moment for a snapshot",
+            )
+
+
+async def _many_entries(run: Run) -> bool:
+    seen = await run.probe(strong=False, within=PATIENCE_S)
+    return seen.ok and seen.applied_index - snapshot_index(run.place) >= LONG_ENTRIES
+
+
+async def _moment(place: Instance) -> bool:
+    """Wait until nobody reads, or until all present readers have begun after this look did. While
+    nothing is written the second case cannot be recognised, but then there is no hurry either."""
+    first: Readers | None = None
+    with trio.move_on_after(PATIENCE_S):
+        while True:
+            try:
+                now = readers(place)
+            except OSError:
+                return False  # it is ending, or has only just begun
+            first = first or now
+            written = now.newest != first.newest
+            if now.oldest is None or (written and now.oldest >= first.newest):
+                return True
+            await trio.sleep(_AGAIN_S)
+    return False

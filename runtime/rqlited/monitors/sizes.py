@@ -1,0 +1,181 @@
+"""Watches how much databases and applications hold, and tells the gateway which are full.
+
+A database that runs is looked at only when its write-ahead log has changed, and one that sleeps
+once. So the limits cost nothing for each query. In return, what is written between two looks can
+exceed them."""
+
+from __future__ import annotations
+
+import contextlib
+from collections import Counter
+from collections.abc import Callable, Mapping
+from itertools import islice
+from typing import Final
+
+import trio
+
+from protocol.state.node import Replica
+from runtime.machine.directories import Directories
+from runtime.machine.quota import NOTHING, TRIGGERED, Full, Quota
+from runtime.rqlited.running import Run
+from runtime.rqlited.size import size
+from runtime.rqlited.supervisor import Supervisor
+
+LOOK_S: Final = 0.25
+LEAST: Final = 128 << 10
+"""Bytes that an empty database takes on the disk, with Raft's log. So many empty ones count too."""
+FREE: Final = 4
+"""Only its own database can use a free page again. So for its application, a file counts at least
+with this fraction of its size (F316)."""
+ASLEEP: Final = 500
+"""How many sleeping databases are looked at in one look. After a start none is known."""
+TOLD: Final = 10_000
+"""How many full databases the gateway is told of, so that a message to it stays small."""
+ANSWER_S: Final = 1.0
+
+
+class SizeWatch:
+    """Watches all databases that have a copy here. ``hosted``: these, by incarnation. ``on_full``
+    is called whenever somebody becomes full, or has room again."""
+
+    def __init__(
+        self,
+        supervisor: Supervisor,
+        directories: Directories,
+        hosted: Mapping[str, Replica],
+        databases: Quota,
+        applications: Quota,
+        on_full: Callable[[Full], None],
+    ) -> None:
+        self._supervisor = supervisor
+        self._directories = directories
+        self._hosted = hosted
+        self._databases = databases
+        self._applications = applications
+        self._on_full = on_full
+        self._logs: dict[str, tuple[int, int]] = {}
+        """The write-ahead logs of those that ran at the last look: size, and time of the last
+        write."""
+        self._triggers: set[str] = set()
+        """Databases that had triggers when they were last asked."""
+        self.sizes: dict[str, int] = {}
+        """Incarnation → bytes. What was written last comes last."""
+        self._large: dict[str, int] = {}
+        """The part of ``sizes`` that is at the limit of a database."""
+        self._apps: dict[str, str] = {}
+        """Incarnation → application."""
+        self._counts: dict[str, int] = {}
+        """Incarnation → bytes for which it counts in its application."""
+        self._held = Counter[str]()
+        """Application → bytes of all its databases."""
+        self.total = 0
+        """The sum of ``sizes``."""
+        self.full = Full()
+
+    async def run(self) -> None:
+        """Watch until cancelled."""
+        while True:
+            await self.look()
+            await trio.sleep(LOOK_S)
+
+    async def look(self) -> None:
+        """Look once at all databases."""
+        running = {
+            run.spec.incarnation: run
+            for run in self._supervisor.running()
+            if run.spec.incarnation in self._hosted
+        }
+        self._measure_running(running)
+        await self._measure_sleeping(running)
+        databases = _last(self._databases.full(self._large))
+        applications = _last(self._applications.full(self._held))
+        for key in await self._with_triggers(running, databases, applications):
+            databases[key] = NOTHING
+        full = Full(databases, applications)
+        if full != self.full:
+            self.full = full
+            self._on_full(full)
+
+    def _measure_running(self, running: Mapping[str, Run]) -> None:
+        for key, run in running.items():
+            with contextlib.suppress(OSError):  # it has only just begun, or changes: look again
+                log = run.place.log.stat()
+                written = (log.st_size, log.st_mtime_ns)
+                if written != self._logs.get(key):
+                    self._note(key, size(run.place))
+                    self._logs[key] = written
+
+    async def _measure_sleeping(self, running: Mapping[str, Run]) -> None:
+        changed = [*(self._logs.keys() - running.keys())]  # those that have ended
+        if len(self.sizes) != len(self._hosted):
+            for key in self.sizes.keys() - self._hosted.keys():
+                self._forget(key)
+            new = (key for key in self._hosted if key not in self.sizes and key not in running)
+            changed += islice(new, ASLEEP)
+        for key in changed:
+            self._logs.pop(key, None)
+            if (one := self._hosted.get(key)) is None:
+                continue
+            place = self._directories.instance(one.internal, key)
+            try:
+                found = await trio.to_thread.run_sync(size, place)
+            except OSError:  # it has no copy yet, or its process was killed
+                found = self.sizes.get(key, 0)
+            if key in self._hosted:
+                self._note(key, found)
+
+    def _note(self, key: str, count: int) -> None:
+        self._forget(key)
+        self.sizes[key] = count
+        self.total += count
+        if 0 < self._databases.most(key) <= count:
+            self._large[key] = count
+        app = self._apps[key] = self._hosted[key].record.creation.app
+        self._counts[key] = max(LEAST, count, self._file(key) // FREE)
+        self._held[app] += self._counts[key]
+
+    def _file(self, key: str) -> int:
+        try:
+            return (
+                self._directories.instance(self._hosted[key].internal, key).database.stat().st_size
+            )
+        except OSError:
+            return 0
+
+    def _forget(self, key: str) -> None:
+        if key in self.sizes:
+            self.total -= self.sizes.pop(key)
+            self._large.pop(key, None)
+            self._held[self._apps.pop(key)] -= self._counts.pop(key)
+
+    async def _with_triggers(
+        self,
+        running: Mapping[str, Run],
+        databases: Mapping[str, int],
+        applications: Mapping[str, int],
+    ) -> list[str]:
+        """The databases in which deletes must not write anything any more, and triggers would."""
+        self._triggers = {key for key in self._triggers if key in self._hosted}
+        growing = [
+            key
+            for key in {*running, *self._triggers}
+            if key in self._hosted
+            if databases.get(key) == TRIGGERED
+            or applications.get(self._hosted[key].record.creation.app) == TRIGGERED
+        ]
+        async with trio.open_nursery() as nursery:
+            for key in growing:
+                if key in running:
+                    nursery.start_soon(self._ask_for_triggers, key, running[key])
+        return [key for key in growing if key in self._triggers]
+
+    async def _ask_for_triggers(self, key: str, run: Run) -> None:
+        if await run.has_triggers(ANSWER_S):
+            self._triggers.add(key)
+        else:
+            self._triggers.discard(key)
+
+
+def _last(full: dict[str, int]) -> dict[str, int]:
+    """Those that were written last, if there are more than the gateway is told of."""
+    return full if len(full) <= TOLD else dict([*full.items()][-TOLD:])

@@ -1,0 +1,120 @@
+"""Second lines of defence in the engine, each with a switch.
+
+No scenario gets to them. Some stand behind other safeguards (P3, P5, P15, P32, P62). Some guard
+against what the simulator does not model: there a disk is lost whole and never one replica alone
+(F54), and nobody retires a node (P12). Others need one message or disk to be lost at one very
+moment (P11, P61). A test of the engine alone notices each of them
+(``tests/protocol/test_ablations.py``).
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from attrs import evolve
+
+from protocol.cluster import (
+    directory,
+    directory_sync,
+    known_nodes,
+    promises,
+    replica_status,
+    rollback,
+)
+from protocol.create import coordinator, orphaned
+from protocol.hibernate import voting, wake
+from protocol.ids import Peer
+from protocol.serve import requests, sealed
+from protocol.turn import Turn
+from protocol.wire.messages import CreateRequest, ReplicaStatusRequest, SyncDone
+from sim.ablations.ablation import Ablation
+from sim.ablations.creation import as_asked
+from sim.ablations.dropping import DROPPING_BENEATH
+from sim.ablations.rebuilding import REBUILDING_BENEATH
+from sim.ablations.switches import (
+    always,
+    commit_with_any_promise,
+    handled_by,
+    later_phase,
+    never,
+    never_send,
+    nothing,
+    of_any_closing,
+    replaced,
+    version_below,
+    version_in,
+)
+
+
+def only_tell(turn: Turn, sender: Peer, message: ReplicaStatusRequest) -> None:
+    replica_status.send(turn, sender, message.incarnation)
+
+
+def done_after_one_round(turn: Turn, sender: Peer, done: SyncDone) -> None:
+    directory_sync.on_sync_done(turn, sender, evolve(done, rest=None))
+
+
+BENEATH: Final[tuple[Ablation, ...]] = (
+    *REBUILDING_BENEATH,
+    *DROPPING_BENEATH,
+    Ablation(
+        "P10",
+        "a drop that was overtaken by a request costs an answer",
+        never_send(CreateRequest),
+    ),
+    Ablation("P33", "who runs without a quorum calls nobody", replaced(wake, "insist", nothing)),
+    Ablation("P5", "a spent epoch is written in", replaced(promises, "next_version", version_in)),
+    Ablation("P5", "an epoch below the record's is written in", version_below),
+    Ablation("P3", "nobody spends an epoch", replaced(promises, "spend", nothing)),
+    Ablation(
+        "P11",
+        "a birth is stored beside a living database",
+        replaced(coordinator, "living_other", nothing),
+    ),
+    Ablation(
+        "P11", "what a lost store has promised counts", replaced(known_nodes, "counts", always)
+    ),
+    Ablation(
+        "P11", "who lost its disk uses an attempt again", replaced(coordinator, "_unused", as_asked)
+    ),
+    Ablation(
+        "P12",
+        "a birth whose members are retired keeps its name",
+        replaced(orphaned, "forsaken", never),
+    ),
+    Ablation(
+        "P61",
+        "who was answered is not taken to have joined",
+        replaced(known_nodes, "may_join", nothing),
+    ),
+    Ablation(
+        "P61",
+        "the first round counts as the whole directory",
+        handled_by(SyncDone, done_after_one_round),
+    ),
+    Ablation(
+        "P32",
+        "a coordinator that has promised above commits",
+        replaced(voting, "commit", commit_with_any_promise),
+    ),
+    Ablation("P34", "an acknowledgement of an earlier closing counts", of_any_closing),
+    Ablation(
+        "F392",
+        "a second start says that nothing was written since the seal",
+        replaced(sealed, "revoke", sealed.suspend),
+    ),
+    Ablation("P15", "a later record ends a quarantine", replaced(directory, "join", later_phase)),
+    Ablation(
+        "F54",
+        "who waits at a member without its data is refused",
+        replaced(requests, "reroute_waiters", nothing),
+    ),
+    Ablation(
+        "P62", "a record of its own betrays no rollback", replaced(rollback, "on_record", never)
+    ),
+    Ablation(
+        "F112",
+        "a member that had no data once is never reckoned with again",
+        handled_by(ReplicaStatusRequest, only_tell),
+    ),
+)

@@ -1,0 +1,21 @@
+"""Replacements for the safeguards of a birth while these are switched off.
+
+The others are in ``sim.ablations.switches``, which says what a switch is.
+"""
+
+from __future__ import annotations
+
+from protocol.ids import Peer
+from protocol.turn import Turn
+from protocol.wire.messages import Counted
+from protocol.wire.records import Attempt
+
+
+def count_nobody(_turn: Turn, _named: tuple[Counted, ...]) -> tuple[Peer, ...]:
+    """Ignore the nodes that an answer names."""
+    return ()
+
+
+def as_asked(_turn: Turn, _internal: str, attempt: Attempt) -> Attempt:
+    """Use the attempt again, even if a birth was made with it before."""
+    return attempt

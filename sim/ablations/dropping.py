@@ -1,0 +1,155 @@
+"""Safeguards for the drop of a database, each with a switch."""
+
+from __future__ import annotations
+
+from typing import Final
+from unittest.mock import patch
+
+from attrs import evolve
+
+from protocol import limits
+from protocol.cluster import epochs
+from protocol.drop import dropping
+from protocol.replica import orphans
+from protocol.state.node import Replica
+from protocol.state.rounds import PromiseRound
+from protocol.turn import Turn
+from protocol.wire.messages import DropRequest, PrepareDrop
+from sim.ablations.ablation import Ablation
+from sim.ablations.switches import MESSAGES, always, never, replaced
+
+
+def nobody(*_: object) -> set[str]:
+    return set()
+
+
+def of_no_use(*_: object) -> str:
+    return "nothing here needs it"
+
+
+def whenever_it_comes(turn: Turn, sender: str, message: DropRequest) -> None:
+    dropping.on_ask(turn, sender, DropRequest(message.incarnation, turn.now + limits.DROP_FRESH))
+
+
+def however_late(turn: Turn, sender: str, message: PrepareDrop) -> None:
+    dropping.on_prepare(turn, sender, evolve(message, until=turn.now + limits.DROP_FRESH))
+
+
+def ever_absent(turn: Turn, _asked: PromiseRound) -> set[str]:
+    return turn.state.retired.union(*(one.absent for one in turn.state.replicas.values()))
+
+
+def has_withdrawn(replica: Replica) -> bool:
+    return replica.withdrawn > 0
+
+
+def only_granted(asked: PromiseRound) -> set[str]:
+    return asked.granted
+
+
+def all_that_answered(turn: Turn, asked: PromiseRound) -> set[str]:
+    return turn.state.retired | asked.refused
+
+
+def no_time(_turn: Turn) -> int:
+    return 0
+
+
+DROPPING: Final[tuple[Ablation, ...]] = (
+    Ablation(
+        "F164",
+        "a drop does not wait until the last leader has lost its lease",
+        replaced(dropping, "_lease_wait", no_time),
+        ("drop_apart", "drop_apart_long_lease"),
+    ),
+    Ablation(
+        "F165",
+        "a drop that came to nothing takes effect later",
+        replaced(epochs, "spared", never),
+        ("drop_half_way",),
+    ),
+    Ablation(
+        "F165",
+        "nobody looks after a drop whose coordinator is gone",
+        replaced(epochs, "_withdrawn", nobody),
+        ("drop_carried_on",),
+    ),
+    Ablation(
+        "F264",
+        "a drop begins although its operator has long given up",
+        lambda: patch.dict(MESSAGES, {DropRequest: whenever_it_comes}),
+        ("drop_comes_late",),
+    ),
+    Ablation(
+        "F335",
+        "a member withdraws a database long after its drop has failed",
+        lambda: patch.dict(MESSAGES, {PrepareDrop: however_late}),
+        ("withdrawal_comes_late",),
+    ),
+    Ablation(
+        "F336",
+        "a member that once had no copy is not asked how a drop has ended",
+        replaced(epochs, "mute", ever_absent),
+        ("drop_with_a_full_disk",),
+    ),
+    Ablation(
+        "F339",
+        "a withdrawal is stored before its rqlited has ended",
+        replaced(Replica, "drop_stored", property(has_withdrawn)),
+        ("killed_while_it_withdraws",),
+    ),
+    Ablation(
+        "F343",
+        "a member that refuses an epoch counts as one that may have withdrawn the database",
+        lambda: patch.multiple(epochs, _bound=only_granted, mute=all_that_answered),
+        ("drop_settled_despite_a_refusal",),
+    ),
+    Ablation(
+        "F344",
+        "members that serve on leave a failed drop open",
+        replaced(dropping, "watch", never),
+        ("drop_fails_then_a_member_dies",),
+    ),
+    Ablation(
+        "F345",
+        "a list that has never counted spares a dropped database",
+        replaced(epochs, "_just_changed", never),
+        ("drop_while_it_grows",),
+    ),
+    Ablation(
+        "F328",
+        "an only member that has lost its store never agrees to a drop",
+        replaced(dropping, "_drop_alone", never),
+        ("only_member_wiped_is_dropped",),
+    ),
+)
+
+
+DROPPING_BENEATH: Final[tuple[Ablation, ...]] = (
+    Ablation(
+        "F80",
+        "data goes to the trash that no node knows",
+        replaced(orphans, "_useless", of_no_use),
+    ),
+    Ablation(
+        "F340",
+        "members without a vote drop what the others still serve",
+        replaced(epochs, "none_could_serve", always),
+    ),
+    Ablation(
+        "F346",
+        "a member that runs without a vote counts as a voter",
+        replaced(epochs, "voteless", nobody),
+    ),
+    Ablation(
+        "F325",
+        "data of a dropped database waits for the next look",
+        replaced(orphans, "on_dropped", never),
+    ),
+    Ablation(
+        "F328",
+        "a member without its store believes an old record",
+        replaced(dropping, "_unmerged", nobody),
+    ),
+)
+"""No scenario has data that nobody knows, disks of a size, or most nodes with an old record."""

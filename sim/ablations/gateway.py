@@ -1,0 +1,54 @@
+"""Safeguards of the gateway's query path, each with a switch.
+
+These switches change the model of the gateway, not the engine. They show that the design needs each
+rule, and that the checks notice its absence. The real gateway's tests cover its own code.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from sim import timings
+from sim.ablations.ablation import Ablation
+from sim.ablations.switches import always, never, replaced
+from sim.rqlite.entries import Batch
+from sim.world.sessions import Writer
+from sim.world.worker import Worker
+
+
+def assume_not_applied(writer: Writer, _batch: Batch, _deadline: int) -> None:
+    writer.reject("error")
+
+
+GATEWAY: Final[tuple[Ablation, ...]] = (
+    Ablation(
+        "F86",
+        "a batch of an earlier epoch is not fenced",
+        replaced(Batch, "fenced", never),
+        ("stale_writer_is_fenced",),
+    ),
+    Ablation(
+        "F86",
+        "a writer does not wait for its local copy",
+        replaced(Writer, "_copy_shows", always),
+        ("follower_stands_in",),
+    ),
+    Ablation(
+        "F86",
+        "writes with an unknown outcome are run again",
+        replaced(Writer, "_resolve", assume_not_applied),
+        ("batch_in_doubt",),
+    ),
+    Ablation(
+        "F61",
+        "no follower stands in for the leader's gateway",
+        replaced(timings, "STAND_IN_AFTER", timings.QUERY_TIMEOUT),
+        ("follower_stands_in",),
+    ),
+    Ablation(
+        "F93",
+        "the search for the leader waits at a closed door",
+        replaced(Worker, "_may_wait", always),
+        ("former_leader_does_not_start",),
+    ),
+)

@@ -1,0 +1,81 @@
+"""Safeguards of a seal, each with a switch."""
+
+from __future__ import annotations
+
+from typing import Final
+from unittest.mock import patch
+
+from protocol.hibernate import seal, voting
+from protocol.inputs import Probed, StartProgressed
+from protocol.state.node import Replica
+from protocol.state.rounds import SleepRound
+from protocol.turn import Turn
+from protocol.wire.messages import SealResponse
+from sim.ablations.ablation import Ablation
+from sim.ablations.switches import INPUTS, Switch, always, nothing, replaced
+from sim.world import resting
+
+
+def seal_whatever_it_holds(turn: Turn, replica: Replica, attempt: SleepRound) -> None:
+    voting.commit(turn, replica, attempt.index)
+
+
+def seal_at_once(turn: Turn, replica: Replica, _sample: Probed) -> None:
+    index = replica.leaving.index
+    answer = SealResponse(replica.incarnation, replica.vote, index, b"alike", replica.thorough)
+    turn.send(replica.promise.holder, answer)
+
+
+def has_voted(replica: Replica) -> bool:
+    return replica.vote > 0
+
+
+def ignore_progress() -> Switch:
+    return patch.dict(INPUTS, {StartProgressed: nothing})
+
+
+SEALING: Final[tuple[Ablation, ...]] = (
+    Ablation(
+        "P34",
+        "the commit does not wait for the followers",
+        replaced(seal, "on_reach_sample", seal_at_once),
+        ("sealed_sleep",),
+    ),
+    Ablation(
+        "P38",
+        "a copy that differs is sealed with the others",
+        replaced(seal, "_compare", seal_whatever_it_holds),
+        ("statement_refused_on_one_member", "copy_set_aside"),
+    ),
+    Ablation(
+        "F334",
+        "a member answers the question of an earlier sleep in the next one",
+        replaced(seal, "_compares", has_voted),
+        ("asked_in_an_earlier_sleep",),
+    ),
+    Ablation("F391", "a start that makes progress is ended", ignore_progress, ("slow_wake",)),
+    Ablation(
+        "F392",
+        "a member says that it restores its snapshot until its node has seen it ready",
+        replaced(resting, "outside_raft", always),
+        ("read_until_a_write_is_possible",),
+    ),
+    Ablation(
+        "F390",
+        "the seal is stored beside a file that was not synced",
+        replaced(resting, "sync", nothing),
+        ("cold_read_after_restart",),
+    ),
+    Ablation(
+        "F390",
+        "the file of an earlier seal is read",
+        replaced(resting, "same_seal", always),
+        ("cold_read_of_other_files",),
+    ),
+    Ablation(
+        "F390",
+        "a file that has changed since its seal is read",
+        replaced(resting, "same_stamp", always),
+        ("cold_read_of_other_files",),
+    ),
+)

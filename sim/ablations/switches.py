@@ -1,0 +1,435 @@
+"""Functions that replace the engine's safeguards while these are switched off.
+
+A switch takes away exactly what keeps a law in the engine, and gives it back at the end.
+``sim.ablations.table`` says which law each of them belongs to.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Generator
+from contextlib import AbstractContextManager, contextmanager
+from typing import Any, Final
+from unittest.mock import patch
+
+from attrs import evolve
+
+from protocol import ids, limits, node
+from protocol.cluster import epochs, promises
+from protocol.cluster.liveness import majority
+from protocol.create import coordinator, offers
+from protocol.effects import Forget
+from protocol.hibernate import stopping, voting, wake
+from protocol.inputs import (
+    Probed,
+    ProcessExited,
+    ProcessReady,
+    ReadSealed,
+    SealedAck,
+    Snapshotted,
+    Tick,
+)
+from protocol.replica import boot, outcomes, process
+from protocol.replica.transitions import fire
+from protocol.serve import routing, sealed
+from protocol.state.leaving import Leaving
+from protocol.state.node import NodeState, Replica
+from protocol.state.waits import Seeking
+from protocol.timers import Name, Timers
+from protocol.turn import Turn
+from protocol.wire.messages import (
+    CreateConfirm,
+    CreateRequest,
+    CreateSuperseded,
+    Message,
+    PromiseRequest,
+    Purpose,
+    SleepReport,
+    SleepVote,
+    StoreCreation,
+    WakeIntent,
+)
+from protocol.wire.records import ApiKey, Attempt, Record, Version, join
+from protocol.wire.rows import EpochPromise, NamePromise
+
+Switch = AbstractContextManager[Any]
+
+MESSAGES: Final[dict[type, Any]] = node._MESSAGES  # pyright: ignore[reportPrivateUsage]
+INPUTS: Final[dict[type, Any]] = node._INPUTS  # pyright: ignore[reportPrivateUsage]
+TIMERS: Final[dict[str, Any]] = node._TIMERS  # pyright: ignore[reportPrivateUsage]
+
+
+def all_members(replica: Replica) -> tuple[str, ...]:
+    return tuple(peer for peer in replica.record.peers if peer not in replica.absent)
+
+
+def replaced(owner: Any, name: str, value: Any) -> Callable[[], Switch]:
+    return lambda: patch.object(owner, name, value)
+
+
+def handled_by(message: type, handler: Callable[..., None]) -> Callable[[], Switch]:
+    return lambda: patch.dict(MESSAGES, {message: handler})
+
+
+def given_to(kind: type, handler: Callable[..., None]) -> Callable[[], Switch]:
+    return lambda: patch.dict(INPUTS, {kind: handler})
+
+
+def write_nothing(prefix: str) -> Callable[[], Switch]:
+    write = Turn.write
+
+    def forgetful(turn: Turn, key: str, row: Any) -> bytes:
+        return b"" if key.startswith(prefix) else write(turn, key, row)
+
+    return replaced(Turn, "write", forgetful)
+
+
+@contextmanager
+def look_before_expiring() -> Generator[None]:
+    step, expired = node.Node.step, Timers.expired
+    ticking: list[bool] = []
+
+    def lazy(engine: node.Node, given: Any) -> Any:
+        ticking.append(type(given) is Tick)
+        return step(engine, given)
+
+    def expired_by_tick(timers: Timers, now: int) -> Name | None:
+        return expired(timers, now) if ticking[-1] else None
+
+    with (
+        patch.object(Timers, "expired", expired_by_tick),
+        patch.object(node.Node, "step", lazy),
+    ):
+        yield
+
+
+def deny_without_promise(turn: Turn, sender: str, message: CreateRequest) -> None:
+    """Answer as if no attempt had ever been promised the name, and promise it to none."""
+    internal = ids.DatabaseName.internal_of(message.app, message.name)
+    held = turn.state.names.pop(internal, None)
+    coordinator.on_request(turn, sender, message)
+    offers.on_request(turn, sender, message)
+    turn.state.names.pop(internal, None)
+    if held is not None:
+        turn.state.names[internal] = held
+
+
+def store_any_creation(turn: Turn, sender: str, message: StoreCreation) -> None:
+    """Store a birth for any attempt, whatever was promised to others."""
+    turn.state.names[message.creation.internal] = NamePromise(
+        message.creation.internal, message.attempt
+    )
+    offers.on_store(turn, sender, message)
+
+
+def coordinator_writes() -> Switch:
+    broadcast = Turn.broadcast
+
+    def signed(turn: Turn, message: Message) -> None:
+        if isinstance(message, CreateConfirm):
+            version = message.record.version._replace(writer=turn.state.store)
+            message = CreateConfirm(evolve(message.record, version=version), message.attempt)
+        broadcast(turn, message)
+
+    return patch.object(Turn, "broadcast", signed)
+
+
+def resume_unacknowledged() -> Switch:
+    resume = boot._resume  # pyright: ignore[reportPrivateUsage]
+
+    def careless(turn: Turn, records: list[Record], *rest: Any) -> None:
+        resume(
+            turn,
+            [record.at(record.version._replace(sequence=9), "active") for record in records],
+            *rest,
+        )
+
+    return patch.object(boot, "_resume", careless)
+
+
+def any_counter() -> Switch:
+    sample = voting.on_vote_sample
+
+    def trusting(turn: Turn, replica: Replica, probed: Probed) -> None:
+        replica.counter = probed.counter
+        sample(turn, replica, probed)
+
+    return patch.object(voting, "on_vote_sample", trusting)
+
+
+def overhear_vetoes(turn: Turn, sender: str, message: SleepVote) -> None:
+    if message.granted or message.absent:
+        voting.on_vote(turn, sender, message)
+
+
+def commit_by_majority(turn: Turn, incarnation: str) -> None:
+    replica = turn.state.replicas.get(incarnation)
+    if replica is not None and replica.sleep is not None and not replica.sleep.committed:
+        if len(replica.sleep.votes) >= majority(len(replica.record.members)):
+            stopping.commit(turn, replica, -1)
+        else:
+            voting.abort(turn, replica, "not enough votes in time")
+
+
+@contextmanager
+def veto_forbids_nothing() -> Generator[None]:
+    with (
+        patch.dict(MESSAGES, {SleepVote: overhear_vetoes}),
+        patch.dict(TIMERS, {"votes": commit_by_majority}),
+    ):
+        yield
+
+
+def seal_any_stop(turn: Turn, sender: str, message: SleepReport) -> None:
+    replica = turn.state.replicas.get(message.incarnation)
+    if replica is not None and replica.sleep is not None:
+        replica.sleep.index = max(replica.sleep.index, 0)
+        message = evolve(message, clean=True, applied=replica.sleep.index)
+    stopping.on_sleep_report(turn, sender, message)
+
+
+@contextmanager
+def read_any_copy() -> Generator[None]:
+    """Let workers read any copy that a stop has left, sealed or not."""
+    keep = sealed.keep
+
+    def keep_any(turn: Turn, replica: Replica, _clean: bool) -> None:
+        keep(turn, replica, True)
+
+    def kept(replica: Replica) -> bool:
+        return replica.readers.epoch > 0
+
+    with patch.object(sealed, "keep", keep_any), patch.object(sealed, "readable", kept):
+        yield
+
+
+def unknown_is_new() -> Switch:
+    """A node process that started after a seal takes the copy to be as old as the process
+    itself."""
+
+    def hopeful(turn: Turn, asked: ReadSealed) -> None:
+        for replica in turn.state.replicas.values():
+            seal = replica.record.seal
+            if seal is not None and not replica.run and not replica.readers.epoch:
+                replica.readers.keep(seal.epoch, seal.applied, turn.now)
+        sealed.on_read(turn, asked)
+
+    return patch.dict(INPUTS, {ReadSealed: hopeful})
+
+
+def of_any_closing() -> Switch:
+    def credulous(turn: Turn, ack: SealedAck) -> None:
+        replica = turn.state.replicas.get(ack.incarnation)
+        outcomes.on_sealed_ack(
+            turn, ack if replica is None else evolve(ack, generation=replica.readers.generation)
+        )
+
+    return patch.dict(INPUTS, {SealedAck: credulous})
+
+
+def end_any_sleep(turn: Turn, sender: str, message: WakeIntent) -> None:
+    replica = turn.state.replicas.get(message.incarnation)
+    if replica is not None:
+        message = WakeIntent(message.incarnation, replica.sleep_epoch)
+    wake.on_intent(turn, sender, message)
+
+
+def blind_to_direct_clients() -> Switch:
+    sample = voting.on_idle_sample
+
+    def blind(turn: Turn, replica: Replica, probed: Probed) -> None:
+        replica.used_since_sample = True
+        sample(turn, replica, probed)
+
+    return patch.object(voting, "on_idle_sample", blind)
+
+
+def one_intent_each(turn: Turn, record: Record, request: int) -> None:
+    seeking = turn.state.seeking.setdefault(
+        record.incarnation, Seeking(turn.now + limits.WAKE_DEADLINE)
+    )
+    seeking.waiters.append(request)
+    routing._seek_on(turn, record, seeking)  # pyright: ignore[reportPrivateUsage]
+
+
+def not_forwarded(_state: NodeState) -> set[int]:
+    return set()
+
+
+def believe_nobody(*_: object) -> Forget:
+    return Forget("")
+
+
+def launch_at_once() -> Switch:
+    seek = epochs.seek_epoch
+
+    def hasty(turn: Turn, replica: Replica, purpose: Purpose) -> None:
+        if purpose == "address":
+            process.launch(turn, replica, "restart")
+        else:
+            seek(turn, replica, purpose)
+
+    return patch.object(epochs, "seek_epoch", hasty)
+
+
+def at_one_moment() -> Switch:
+    """Nodes that have not yet recorded that the database is awake all try again after the same
+    time, whatever their rank."""
+
+    def alike(_turn: Turn, _hosted: Replica) -> int:
+        return 2 * limits.PROMISE_WINDOW
+
+    return patch.object(wake, "_again", alike)
+
+
+def promise_lower() -> Switch:
+    """Promise an epoch below the promised one, as if there were no promise."""
+    promise = promises.promise
+
+    def forgetful(turn: Turn, replica: Replica, epoch: int, to: str) -> bool:
+        return epoch < replica.promise.epoch or promise(turn, replica, epoch, to)
+
+    return patch.object(promises, "promise", forgetful)
+
+
+def promise_to_anybody() -> Switch:
+    """Promise the same epoch to every node that asks for it, but never a lower one."""
+    promise = promises.promise
+
+    def generous(turn: Turn, replica: Replica, epoch: int, to: str) -> bool:
+        given = epoch == replica.promise.epoch and replica.promise.holder != promises.NOBODY
+        return given or promise(turn, replica, epoch, to)
+
+    return patch.object(promises, "promise", generous)
+
+
+def commit_with_any_promise(
+    turn: Turn, replica: Replica, index: int, *, conflict: bool = False
+) -> None:
+    stopping.commit(turn, replica, index, conflict)
+
+
+def follow_at_once(turn: Turn, replica: Replica) -> None:
+    epoch = replica.record.version.epoch
+    if fire(turn, replica, "slept"):
+        replica.leaving = Leaving("stopping", epoch)
+
+
+def version_below() -> Switch:
+    following = promises.next_version
+
+    def old(turn: Turn, replica: Replica, epoch: int) -> Version | None:
+        if replica.promise == EpochPromise(replica.incarnation, epoch, turn.me):
+            return replica.record.version._replace(epoch=epoch)
+        return following(turn, replica, epoch)
+
+    return patch.object(promises, "next_version", old)
+
+
+def version_in(_turn: Turn, replica: Replica, epoch: int) -> Version:
+    return replica.record.version._replace(epoch=epoch)
+
+
+def drained(_turn: Turn, replica: Replica) -> bool:
+    return not replica.open
+
+
+def hung_is_failed() -> Switch:
+    exit_of = wake.on_exit
+
+    def unforgiving(turn: Turn, replica: Replica, exited: ProcessExited, _asked: bool) -> None:
+        exit_of(turn, replica, exited, False)
+
+    return patch.object(wake, "on_exit", unforgiving)
+
+
+def of_any_run(
+    turn: Turn, outcome: ProcessReady | ProcessExited | Probed | Snapshotted
+) -> Replica | None:
+    return turn.state.replicas.get(outcome.incarnation)
+
+
+def later_phase(left: Record, right: Record) -> Record:
+    joined = join(left, right)
+    return evolve(joined, phase=max(left, right, key=lambda one: one.version).phase)
+
+
+def one_underscore(name: ids.DatabaseName) -> str:
+    return f"{name.app}_{name.name}"
+
+
+def always(*_: object) -> bool:
+    return True
+
+
+def never(*_: object) -> bool:
+    return False
+
+
+def zero(*_: object) -> int:
+    return 0
+
+
+def nothing(*_: object) -> None:
+    return None
+
+
+def all_of(of: int) -> int:
+    return of
+
+
+def no_timer(kind: str) -> Callable[[], Switch]:
+    return lambda: patch.dict(TIMERS, {kind: nothing})
+
+
+def never_send(*kinds: type) -> Callable[[], Switch]:
+    send = Turn.send
+
+    def silent(turn: Turn, to: str, message: Message) -> None:
+        if not isinstance(message, kinds):
+            send(turn, to, message)
+
+    return replaced(Turn, "send", silent)
+
+
+def under_any_members() -> Switch:
+    ask = MESSAGES[PromiseRequest]
+
+    def forgiving(turn: Turn, sender: str, message: PromiseRequest) -> None:
+        replica = turn.state.replicas.get(message.incarnation)
+        ask(
+            turn,
+            sender,
+            evolve(message, stamp=replica.record.stamp) if replica is not None else message,
+        )
+
+    return patch.dict(MESSAGES, {PromiseRequest: forgiving})
+
+
+def wait_for_nobody() -> Switch:
+    consider = voting._consider_commit  # pyright: ignore[reportPrivateUsage]
+
+    def hasty(turn: Turn, replica: Replica) -> None:
+        assert replica.sleep is not None
+        replica.sleep.absent.update(replica.record.peers)
+        consider(turn, replica)
+
+    return patch.object(voting, "_consider_commit", hasty)
+
+
+ALWAYS: Final = property(always)
+
+
+def last_wins(_known: ApiKey, heard: ApiKey) -> ApiKey:
+    return heard
+
+
+def no_bytes(*_: object) -> bytes:
+    return b""
+
+
+def give_way_to_nobody(attempt: Attempt, app: str, name: str, _higher: int) -> CreateSuperseded:
+    return CreateSuperseded(attempt, app, name, 0)
+
+
+def acknowledge_only(turn: Turn, replica: Replica) -> None:
+    fire(turn, replica, "acknowledged")

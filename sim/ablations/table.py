@@ -1,0 +1,471 @@
+"""The table of the engine's safeguards, each with a switch.
+
+Both the tests of ablations and ``explore --without`` use it to show that a safeguard matters, so
+both switch off the same thing. Production code has no switches: a switch here replaces a function
+of the engine for as long as its context lasts.
+
+A switch takes away only what keeps the law in the engine. A test, a scenario or the explorer has to
+find out what then goes wrong.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Generator
+from contextlib import ExitStack, contextmanager
+from typing import Final
+from unittest.mock import patch
+
+from protocol import ids, limits
+from protocol.cluster import (
+    digest,
+    directory,
+    directory_sync,
+    epochs,
+    keys,
+    known_nodes,
+    liveness,
+    replica_status,
+)
+from protocol.create import coordinator, decision
+from protocol.hibernate import stopping, voting
+from protocol.membership import join
+from protocol.replica import endings, outcomes, process, reconcile
+from protocol.replica.transitions import Subject
+from protocol.serve import current, gates, routing, sealed
+from protocol.state.clocks import Context
+from protocol.state.node import NodeState, Replica
+from protocol.turn import Turn
+from protocol.wire.messages import (
+    CreateRequest,
+    RecordUpdate,
+    ReplicaStatus,
+    SleepReport,
+    StoreCreation,
+    WakeIntent,
+)
+from sim.ablations import switches as off
+from sim.ablations.ablation import Ablation, Twin
+from sim.ablations.creation import count_nobody
+from sim.ablations.dropping import DROPPING
+from sim.ablations.election import ELECTION
+from sim.ablations.gateway import GATEWAY
+from sim.ablations.overload import OVERLOAD
+from sim.ablations.rebuilding import REBUILDING, REPLACEMENT
+from sim.ablations.sealing import SEALING
+from sim.rqlite.host import Ports
+from sim.world.execute import Executor
+
+
+@contextmanager
+def without(*safeguards: Ablation) -> Generator[None]:
+    """Run the engine without these safeguards. They are back afterwards."""
+    with ExitStack() as stack:
+        for ablation in safeguards:
+            stack.enter_context(ablation.switch())
+        yield
+
+
+def forget_sleep(_turn: Turn, replica: Replica) -> None:
+    """End the round, but not its deadlines."""
+    replica.sleep = None
+
+
+def of(invariant: str) -> tuple[Ablation, ...]:
+    """All safeguards that keep this law."""
+    return tuple(one for one in ABLATIONS if one.invariant == invariant)
+
+
+ABLATIONS: Final[tuple[Ablation, ...]] = (
+    Ablation(
+        "P1",
+        "a second coordinator is promised the same epoch",
+        off.promise_to_anybody,
+        ("two_coordinators_one_epoch",),
+    ),
+    Ablation("P1", "a promise is not durable", off.write_nothing("promise/"), ("node_killed",)),
+    Ablation(
+        "P1",
+        "a promise under older members counts",
+        off.under_any_members,
+        ("old_members_ask",),
+        # Members change only under an epoch that a majority has promised. So a coordinator that
+        # missed the change asks for an epoch that is spent.
+        twin=Twin("a lower epoch is promised as well", off.promise_lower),
+    ),
+    Ablation(
+        "P4",
+        "an intent out of an old directory is not answered",
+        off.never_send(RecordUpdate, ReplicaStatus),
+        ("wake_with_wiped_member", "commit_then_death"),
+    ),
+    Ablation(
+        "P4",
+        "what is stale is not answered",
+        off.replaced(replica_status, "tell", off.nothing),
+        ("commit_then_death", "wake_with_wiped_member"),
+    ),
+    Ablation(
+        "P2", "all try again at one moment", off.at_one_moment, ("both_tell_that_it_is_awake",)
+    ),
+    Ablation(
+        "P5",
+        "each coordinator signs the birth that it carries on",
+        off.coordinator_writes,
+        ("birth_carried_on",),
+    ),
+    Ablation(
+        "P6",
+        "members count before a majority has stored them",
+        off.replaced(process, "enough", off.always),
+        ("moves_while_cut_off",),
+    ),
+    Ablation(
+        "P7",
+        "messages are looked at before deadlines",
+        off.look_before_expiring,
+        ("deadline_passes_in_the_pause",),
+    ),
+    Ablation(
+        "P10",
+        "a denial promises nothing",
+        lambda: patch.dict(
+            off.MESSAGES,
+            {CreateRequest: off.deny_without_promise, StoreCreation: off.store_any_creation},
+        ),
+        ("outbid_creation", "late_confirm"),
+    ),
+    Ablation(
+        "P10",
+        "who still listens is not asked again",
+        off.replaced(coordinator, "_fall_short", coordinator._fail),  # pyright: ignore[reportPrivateUsage]
+        ("asked_while_joining",),
+    ),
+    Ablation(
+        "P11",
+        "the founder starts before its birth is durable",
+        off.write_nothing("name/"),
+        ("birth_remembered",),
+    ),
+    Ablation(
+        "P11",
+        "a coordinator counts whom it knows, not whom those know that answer",
+        off.replaced(known_nodes, "count_too", count_nobody),
+        ("joined_while_cut_off",),
+    ),
+    Ablation(
+        "P12",
+        "an unacknowledged birth is resumed",
+        off.resume_unacknowledged,
+        ("moved_and_then_a_member_is_lost",),
+    ),
+    Ablation(
+        "P12",
+        "a birth's outcome is told before a majority has stored it",
+        off.replaced(decision, "enough", off.always),
+        ("dropped_and_finished",),
+    ),
+    Ablation(
+        "P12",
+        "what was decided of a birth is decided anew",
+        off.replaced(decision, "stored_before", off.nothing),
+        ("dropped_and_finished",),
+    ),
+    Ablation(
+        "P13",
+        "every chosen member is waited for",
+        off.replaced(coordinator, "majority", off.all_of),
+        ("create_coordinator_dies", "stale_directory_first_access"),
+    ),
+    Ablation(
+        "P15",
+        "two databases of one name both go on",
+        off.replaced(directory, "_part", off.nothing),
+        ("two_of_one_name",),
+    ),
+    Ablation(
+        "P15",
+        "who was heard of first is the database",
+        off.replaced(directory, "by_creation", off.zero),
+        ("two_of_one_name",),
+    ),
+    Ablation(
+        "P23",
+        "what was told last of a key counts",
+        off.replaced(keys, "join_keys", off.last_wins),
+        ("key_revoked_apart",),
+    ),
+    Ablation("P23", "a key is not durable", off.write_nothing("key/"), ("key_known_everywhere",)),
+    Ablation(
+        "F87",
+        "a revocation whose news was lost is never told again",
+        off.replaced(digest, "key_leaves", off.no_bytes),
+        ("key_revoked_unheard",),
+    ),
+    Ablation(
+        "F87",
+        "a worker that joins is told of no keys",
+        off.replaced(keys, "notify_worker", off.nothing),
+        ("key_known_everywhere", "key_revoked_unheard"),
+    ),
+    Ablation(
+        "P20",
+        "the context is forgotten",
+        off.replaced(Context, "__contains__", off.never),
+        ("node_killed",),
+    ),
+    Ablation(
+        "P10",
+        "who gives way does not say which attempt to beat",
+        off.replaced(coordinator, "CreateSuperseded", off.give_way_to_nobody),
+        ("outbid_creation",),
+    ),
+    Ablation(
+        "P13",
+        "a replica that cannot serve when its birth is finished waits for ever",
+        off.replaced(reconcile, "_born", off.acknowledge_only),
+        ("born_without_quorum", "concurrent_create"),
+    ),
+    Ablation(
+        "P30",
+        "the vote does not wait for the workers",
+        off.replaced(gates, "drained", off.drained),
+        ("close_not_heard",),
+    ),
+    Ablation(
+        "P31",
+        "the last look at the counters is left out",
+        off.any_counter,
+        ("direct_at_the_last_moment",),
+    ),
+    Ablation(
+        "P31",
+        "a veto forbids nothing, and a majority is enough",
+        off.veto_forbids_nothing,
+        ("paused_coordinator",),
+    ),
+    Ablation("P31", "who is heard is not waited for", off.wait_for_nobody, ("heard_and_silent",)),
+    Ablation(
+        "P32",
+        "any commit is obeyed",
+        off.replaced(Subject, "vote_is_highest_promise", off.ALWAYS),
+        ("late_commit_to_the_idle",),
+    ),
+    Ablation(
+        "P33",
+        "who follows a sleep does not drain",
+        off.replaced(voting, "follow", off.follow_at_once),
+        ("followed_while_in_use",),
+    ),
+    Ablation(
+        "P33",
+        "who stopped for a sleep without a record sleeps on",
+        off.no_timer("doubt"),
+        ("commit_then_death",),
+    ),
+    Ablation(
+        "F113",
+        "who serves on while the others obey a commit calls nobody",
+        off.replaced(stopping, "_serve_on", off.nothing),
+        ("asked_after_its_vote",),
+    ),
+    Ablation(
+        "P33",
+        "who wakes without a quorum asks nobody",
+        off.no_timer("quorum"),
+        ("wakes_without_quorum",),
+    ),
+    Ablation(
+        "P34",
+        "any stop counts for the seal",
+        off.handled_by(SleepReport, off.seal_any_stop),
+        ("unclean_stop",),
+    ),
+    Ablation(
+        "P34",
+        "a start does not wait for readers of the copy",
+        off.replaced(sealed, "revoked", off.always),
+        ("stale_read_while_waking", "reader_in_a_stopped_worker"),
+    ),
+    Ablation("P34", "a copy without a seal is read", off.read_any_copy, ("stale_read_unsealed",)),
+    Ablation(
+        "P35",
+        "a member that has promised a newer epoch says that the database sleeps on",
+        off.replaced(current, "_sleeps_on", off.always),
+        ("cold_read_apart",),
+    ),
+    Ablation(
+        "P35",
+        "a copy is called current before a majority has said so",
+        off.replaced(current, "enough", off.always),
+        ("cold_read_apart",),
+    ),
+    Ablation(
+        "F53", "an age that is not known is taken to be none", off.unknown_is_new, ("age_unknown",)
+    ),
+    Ablation(
+        "P40",
+        "an intent ends any sleep",
+        off.handled_by(WakeIntent, off.end_any_sleep),
+        ("old_intent",),
+    ),
+    Ablation(
+        "P41",
+        "a start does not wait for the exit",
+        off.replaced(Subject, "exit_observed", off.ALWAYS),
+        ("query_after_sigterm",),
+    ),
+    Ablation(
+        "P42",
+        "a changed address needs no promise",
+        off.launch_at_once,
+        ("port_taken", "taken_port"),
+    ),
+    Ablation(
+        "P42",
+        "a member moves before the database is born",
+        off.replaced(process, "_unborn", off.never),
+        ("moves_before_birth",),
+    ),
+    Ablation(
+        "P42",
+        "any number of members may move at once",
+        off.replaced(epochs, "_others_serve", off.always),
+        ("two_ports_taken",),
+    ),
+    Ablation(
+        "P36",
+        "a snapshot that failed is followed by one like any other",
+        off.replaced(Executor, "distrust", off.nothing),
+        ("report_across_a_snapshot",),
+    ),
+    *SEALING,
+    Ablation(
+        "P38",
+        "a copy that its log does not mend is used on",
+        off.replaced(join, "set_aside", off.nothing),
+        ("copy_set_aside",),
+    ),
+    *REBUILDING,
+    *REPLACEMENT,
+    *OVERLOAD,
+    *GATEWAY,
+    *ELECTION,
+    *DROPPING,
+    Ablation(
+        "F156",
+        "a member that has not joined yet is waited for",
+        off.replaced(epochs, "present", off.all_members),
+        ("born_short_coordinator_dies",),
+    ),
+    Ablation(
+        "F360",
+        "no two databases get the same Raft port",
+        off.replaced(Ports, "share", off.never),
+        ("raft_range_full",),
+    ),
+    Ablation(
+        "P42",
+        "who moved and cannot tell its group never goes back",
+        off.replaced(process, "_turn_back", off.nothing),
+        ("back_where_it_was_known", "moved_and_then_a_member_is_lost"),
+    ),
+    Ablation(
+        "P54",
+        "a member without a copy is waited for",
+        off.replaced(voting, "on_absent", off.nothing),
+        ("wake_with_wiped_member",),
+    ),
+    Ablation(
+        "P61",
+        "a node listens to nobody before it creates",
+        off.replaced(directory_sync, "enough", off.always),
+        ("two_fresh_joiners",),
+    ),
+    Ablation(
+        "F2",
+        "leases do not end",
+        lambda: patch.dict(off.TIMERS, {"lease": off.nothing}),
+        ("offers_end",),
+    ),
+    Ablation(
+        "F6",
+        "nothing counts against max_databases",
+        off.replaced(NodeState, "load", off.zero),
+        ("full_node",),
+    ),
+    Ablation(
+        "F28",
+        "a birth that an answer tells of is only noted",
+        off.replaced(coordinator, "_take_in", directory.merge),
+        ("chosen_and_told_by_an_answer",),
+    ),
+    Ablation(
+        "F40", "direct clients are not noticed", off.blind_to_direct_clients, ("direct_traffic",)
+    ),
+    Ablation(
+        "F45",
+        "outcomes of older runs count",
+        off.replaced(outcomes, "_current", off.of_any_run),
+        ("late_repeats",),
+    ),
+    Ablation(
+        "F46",
+        "a failed start is not retried",
+        off.replaced(process, "again_later", off.nothing),
+        ("wake_fails",),
+    ),
+    Ablation(
+        "F46",
+        "a start that hung waits as one that failed does",
+        off.hung_is_failed,
+        ("two_take_turns",),
+    ),
+    Ablation(
+        "F51",
+        "each who waits outside sends an intent",
+        off.replaced(routing, "_seek", off.one_intent_each),
+        ("from_outside",),
+    ),
+    Ablation(
+        "F51",
+        "a lost intent is not repeated",
+        off.replaced(limits, "WAKE_REPEAT", limits.WAKE_DEADLINE),
+        ("lost_intent",),
+    ),
+    Ablation(
+        "F93",
+        "a forwarded query is sent on",
+        off.replaced(NodeState, "forwarded", property(off.not_forwarded, off.nothing)),
+        ("sent_to_a_wiped_member",),
+    ),
+    Ablation(
+        "F93",
+        "members that are not heard are named",
+        off.replaced(routing, "hears", off.always),
+        ("only_member_dead",),
+    ),
+    Ablation(
+        "F93",
+        "a changed certificate is not told",
+        off.replaced(liveness, "Believe", off.believe_nobody),
+        ("late_joiner",),
+    ),
+    Ablation(
+        "F110",
+        "a member whose data another major wrote is waited for",
+        off.replaced(join, "FOREIGN", "nothing is"),
+        ("foreign_directory",),
+    ),
+    Ablation(
+        "R3",
+        "underscores are not doubled",
+        off.replaced(ids.DatabaseName, "internal", property(off.one_underscore)),
+        ("slow_network_between_two_replicas",),
+    ),
+    Ablation(
+        "F111",
+        "a deadline outlives its sleep",
+        off.replaced(endings, "end_sleep", forget_sleep),
+        ("sleep_and_wake",),
+    ),
+)

@@ -1,0 +1,209 @@
+"""Checks the laws that one node's step can break in an explored world.
+
+These are all of ``protocol.invariants``, P20 (a dropped incarnation never comes back), P31 (what a
+commit needs) and P32 (a member that stops has voted, in this very process, and has promised nothing
+newer). What several nodes break together is found by ``sim.explore.past``, from the events that are
+reported here.
+
+The laws are written again from their text, and only use what is visible before and after a step.
+They share no code with the safeguards that keep them in the engine, because the explorer switches
+those off.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Literal, NamedTuple
+
+from protocol import effects as fx
+from protocol import inputs as ip
+from protocol.cluster import liveness
+from protocol.ids import Dot, dot_of
+from protocol.invariants import violations
+from protocol.state.node import NodeState, Replica
+from protocol.turn import Turn
+from protocol.wire.messages import (
+    CreateConfirm,
+    Dropped,
+    Message,
+    RecordUpdate,
+    SleepVote,
+    StoreCreation,
+)
+from protocol.wire.records import Attempt, Record
+from sim.violation import Violation
+
+
+class Event(NamedTuple):
+    """Something that concerns more than one node. ``epoch``, ``applied`` and ``attempt`` have a
+    meaning only for some kinds."""
+
+    what: Literal[
+        "veto", "commit", "wrote", "proposed", "chosen", "acknowledged", "sealed", "dropped", "left"
+    ]
+    incarnation: str
+    epoch: int = 0
+    applied: int = -1
+    name: str = ""
+    attempt: Attempt = Attempt(0, "")
+
+
+class Seen(NamedTuple):
+    """What a hosted database was like before a step."""
+
+    state: str
+    vote: int
+    promised: int
+    closing: int
+    epoch: int
+    committed: bool
+
+
+class Glance(NamedTuple):
+    """What a node was like before a step."""
+
+    replicas: dict[str, Seen]
+    records: dict[str, Record]
+    gone: frozenset[Dot]
+
+
+def glance(state: NodeState) -> Glance:
+    replicas = {
+        one.incarnation: Seen(
+            one.state,
+            one.vote,
+            one.promise.epoch,
+            one.closing,
+            one.sleep.epoch if one.sleep else 0,
+            bool(one.sleep and one.sleep.committed),
+        )
+        for one in state.replicas.values()
+    }
+    return Glance(replicas, dict(state.records), _gone(state))
+
+
+def _gone(state: NodeState) -> frozenset[Dot]:
+    """Births that this node has seen and has no record of."""
+    living = {record.creation.dot for record in state.records.values()}
+    seen = set[Dot]()
+    for row in state.context.rows():
+        runs = ((1, row.upto), *zip(row.beyond[::2], row.beyond[1::2], strict=True))
+        seen |= {Dot(row.store, n) for first, last in runs for n in range(first, last + 1)}
+    return frozenset(seen - living)
+
+
+def watch(before: Glance, given: ip.Input, state: NodeState, effects: fx.Effects) -> list[Event]:
+    """The events of a step. Raises Violation if the step breaks a law by itself."""
+    me = state.config.peer
+    for sentence in violations(state):
+        raise Violation("invariant", f"{me}: {sentence}")
+    _nothing_back(before, state)
+    events: list[Event] = []
+    for replica in state.replicas.values():
+        was = before.replicas.get(replica.incarnation)
+        if was is not None:
+            events += _sleep(was, given, replica, state)
+    # A booting node reads its old rows: that is no news.
+    for incarnation, record in () if isinstance(given, ip.Boot) else state.records.items():
+        events += _written(before.records.get(incarnation), record, state)
+    for asked in [
+        send.message for send in effects.sends if isinstance(send.message, StoreCreation)
+    ]:
+        creation = asked.creation
+        events.append(
+            Event("proposed", creation.incarnation, name=creation.internal, attempt=asked.attempt)
+        )
+    for news in effects.broadcasts:
+        events += _birth_events(news)
+    return events
+
+
+def _birth_events(news: Message) -> list[Event]:
+    """The events in a broadcast about a birth. They are taken from the message, because any node
+    that carries the birth on writes the same records, so a stored record does not show its
+    writer."""
+    match news:
+        case Dropped():
+            return [Event("dropped", news.incarnation)]
+        case CreateConfirm(record):
+            return [Event("chosen", record.incarnation, 1, name=record.creation.internal)]
+        case RecordUpdate(record) if record.version.epoch == 1 and record.phase == "active":
+            return [Event("acknowledged", record.incarnation, 1, name=record.creation.internal)]
+        case _:
+            return []
+
+
+def _nothing_back(before: Glance, state: NodeState) -> None:
+    for incarnation in state.records:
+        if incarnation not in before.records and dot_of(incarnation) in before.gone:
+            raise Violation(
+                "P20", f"{state.config.peer} had seen {incarnation} dropped, and it is back"
+            )
+
+
+def _sleep(was: Seen, given: ip.Input, replica: Replica, state: NodeState) -> list[Event]:
+    me, epoch = state.config.peer, replica.sleep.epoch if replica.sleep else was.epoch
+    events: list[Event] = []
+    message: Any = given.message if isinstance(given, ip.Received) else None
+    if (
+        isinstance(message, SleepVote)
+        and not message.granted
+        and message.incarnation == replica.incarnation
+    ):
+        if message.epoch == was.epoch and not was.committed:
+            events.append(Event("veto", replica.incarnation, message.epoch))
+    commits = replica.sleep is not None and replica.sleep.committed and not was.committed
+    if was.closing and not replica.closing and replica.state != "hibernating" and not commits:
+        # If a commit happened in the same step, it came first: a coordinator's own veto ends its
+        # round at once.
+        events.append(Event("veto", replica.incarnation, was.closing))
+    if replica.sleep is not None and commits:
+        votes, members = replica.sleep.votes, replica.record.peers
+        turn = Turn(state, None, given.now)
+        silent = replica.sleep.absent | votes.keys()
+        unheard = [peer for peer in members if peer not in silent and liveness.is_live(turn, peer)]
+        if 2 * len(votes) <= len(members) or not any(votes.values()) or unheard:
+            raise Violation(
+                "P31",
+                f"{me} commits the sleep of epoch {epoch} with the votes of {sorted(votes)} only",
+            )
+        events.append(Event("commit", replica.incarnation, epoch))
+    obeys = replica.stopping and was.state == "idle" and replica.state == "hibernating"
+    if (
+        obeys and replica.record.version.epoch < replica.stopping
+    ):  # it stops because of a commit, not of a record
+        if was.vote != replica.stopping:
+            because = (
+                f"this process had voted for {was.vote}"
+                if was.vote
+                else "this process had not voted for it"
+            )
+            raise Violation(
+                "P32", f"{me} stops on the commit of epoch {replica.stopping}: {because}"
+            )
+        if replica.promise.epoch != replica.stopping:
+            raise Violation(
+                "P32",
+                f"{me} stops in epoch {replica.stopping} and has promised {replica.promise.epoch}",
+            )
+    return events
+
+
+def _written(was: Record | None, record: Record, state: NodeState) -> list[Event]:
+    """The events of a record that this node itself has changed since its birth."""
+    if (
+        was == record
+        or record.version.writer != state.store
+        or (was and was.version == record.version)
+    ):
+        return []
+    incarnation, epoch = record.incarnation, record.version.epoch
+    if epoch == 1:
+        return []
+    events: list[Event] = [Event("wrote", incarnation, epoch)]
+    left = [one.peer for one in (was.joined if was else ()) if record.member(one.peer) is None]
+    events += [Event("left", incarnation, epoch, name=peer) for peer in left]
+    if record.phase == "active":
+        events.append(Event("acknowledged", incarnation, epoch, name=record.creation.internal))
+    if record.seal is not None and record.seal.epoch == epoch:
+        events.append(Event("sealed", incarnation, epoch, record.seal.applied))
+    return events
