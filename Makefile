@@ -25,8 +25,8 @@ PYTEST := TORPOR_REQUIRE_RQLITED=1 $(PY) -m pytest --numprocesses $(WORKERS) --d
 
 # Text ends where code does. Whatever is generated has its own form.
 MDFORMAT := $(PY) -m mdformat --wrap 100 --compact-tables
-GENERATED := $(addprefix specs/,files.md lifecycle.md messages.md settings.md)
-PAGES = $(filter-out $(GENERATED),$(wildcard *.md specs/*.md specs/decisions/*.md))
+GENERATED := $(addprefix specs/,design/state-machines.md reference/messages.md reference/settings.md)
+PAGES = $(filter-out $(GENERATED),$(wildcard *.md specs/*.md specs/*/*.md specs/design/decisions/*.md))
 
 ifdef ONCE
 export ONCE

@@ -1,5 +1,5 @@
 # A node of Torpor. Every setting is here with its default; a key that is left out keeps it. What each one accepts is in
-# specs/settings.md. Durations: 500ms, 60s, 5m, 2h, or 0 where it says so. Sizes: 64KiB, 1MiB.
+# specs/reference/settings.md. Durations: 500ms, 60s, 5m, 2h, or 0 where it says so. Sizes: 64KiB, 1MiB.
 #
 #   torpor start --config configs/node.yaml --check     says whether this file is right, and touches nothing
 #   torpor init --config configs/node.yaml              founds a new cluster, once

@@ -173,12 +173,10 @@ def test_commands_that_a_page_shows_exist(page: Path) -> None:
     assert not missing, f"{page.name} shows commands that do not exist: {missing}"
 
 
-def test_the_map_of_the_files_is_fresh() -> None:
-    assert shown.FILES.read_text("utf-8") == shown.files(), "make pages writes it"
-
-
 def test_laws_that_end_a_simulated_run_are_on_the_page_of_invariants() -> None:
-    page = set(shown.NUMBER.findall((ROOT / "specs" / "invariants.md").read_text("utf-8")))
+    page = set(
+        shown.NUMBER.findall((ROOT / "specs" / "design" / "invariants.md").read_text("utf-8"))
+    )
     code = "".join(path.read_text("utf-8") for path in (ROOT / "sim").rglob("*.py"))
     raised = set(re.findall(r'Violation\(\s*"([RPF]\d+)"', code))
     checks = set(
@@ -189,12 +187,12 @@ def test_laws_that_end_a_simulated_run_are_on_the_page_of_invariants() -> None:
     )
     assert raised, "the simulator raises no violation: has the class another name?"
     assert raised | checks <= page, (
-        f"specs/invariants.md does not tell of {sorted((raised | checks) - page)}"
+        f"specs/design/invariants.md does not tell of {sorted((raised | checks) - page)}"
     )
 
 
 def test_decisions_are_numbered_listed_and_complete() -> None:
-    folder = ROOT / "specs" / "decisions"
+    folder = ROOT / "specs" / "design" / "decisions"
     records = sorted(path for path in folder.glob("*.md") if path.name != "README.md")
     assert [int(path.name[:4]) for path in records] == list(range(1, len(records) + 1))
     index = (folder / "README.md").read_text("utf-8")
@@ -246,7 +244,7 @@ def test_nothing_points_to_the_machine_it_was_written_on() -> None:
 
 
 def test_each_problem_of_the_gateway_is_in_the_page_for_clients() -> None:
-    page = (ROOT / "specs/http.md").read_text("utf-8").partition("\n## Problems\n")[2]
+    page = (ROOT / "specs/reference/http.md").read_text("utf-8").partition("\n## Problems\n")[2]
     rows = re.findall(r"^\| `([a-z-]+)` \| (\d+) \| (.+) \|$", page, re.MULTILINE)
     listed = {kind: (int(status), title) for kind, status, title in rows}
     assert listed == {kind: status_and_title(kind) for kind in TYPES}
@@ -254,7 +252,7 @@ def test_each_problem_of_the_gateway_is_in_the_page_for_clients() -> None:
 
 def test_each_bound_of_the_gateway_is_in_the_page_for_clients() -> None:
     page = (
-        (ROOT / "specs/http.md")
+        (ROOT / "specs/reference/http.md")
         .read_text("utf-8")
         .partition("\n## Bounds\n")[2]
         .partition("\n## ")[0]

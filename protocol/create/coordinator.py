@@ -9,8 +9,8 @@ every other node.
 Nodes may join meanwhile, and the coordinator may know too few of them. So each answer names the
 nodes that its sender counts, and the coordinator counts and asks them too before the answer counts.
 Then any two majorities have a node in common, or a node of one has learnt of the other, since a
-joining node takes over what a majority has promised (``specs/laws.md``, P11). An answer that a
-store gave before it was lost does not count (P62)."""
+joining node takes over what a majority has promised (``specs/design/protocol.md``, P11). An answer
+that a store gave before it was lost does not count (P62)."""
 
 from __future__ import annotations
 

@@ -36,7 +36,7 @@ def _wrapped(text: str, indent: str = "") -> str:
 
 
 def lifecycle() -> str:
-    """``specs/lifecycle.md``: the chart as a diagram and as the compiled table."""
+    """``specs/design/state-machines.md``: the chart as a diagram and as the compiled table."""
     diagram = ["stateDiagram-v2", "    [*] --> creating"]
     edges: dict[tuple[str, str], list[str]] = {}
     for row in TABLE.rows:
@@ -86,7 +86,7 @@ def lifecycle() -> str:
 
 
 def messages() -> str:
-    """``specs/messages.md``: every message with its fields, in wire order."""
+    """``specs/reference/messages.md``: every message with its fields, in wire order."""
     lines = [
         f"<!-- {NOTICE} -->",
         "# Messages",
@@ -165,7 +165,7 @@ def _cddl_rules() -> Iterator[str]:
 
 
 def cddl() -> str:
-    """``specs/messages.cddl``: the format of the codec, as a grammar against which other
+    """``specs/reference/messages.cddl``: the format of the codec, as a grammar against which other
     implementations can be checked."""
     return "\n".join(
         [
@@ -179,9 +179,9 @@ def cddl() -> str:
 
 
 PAGES = {
-    "specs/lifecycle.md": lifecycle,
-    "specs/messages.md": messages,
-    "specs/messages.cddl": cddl,
+    "specs/design/state-machines.md": lifecycle,
+    "specs/reference/messages.md": messages,
+    "specs/reference/messages.cddl": cddl,
 }
 
 

@@ -2,10 +2,10 @@
 
 On the wire a message is ``[VERSION, tag, [field, …]]``. Nested values are arrays of their fields,
 and an absent value is null. Positional arrays take two thirds of the bytes and time of maps
-(specs/decisions). Decoding trusts nothing: it checks every length, type and literal, and raises
-:class:`CodecError` for everything that is not a message, whatever the bytes (F82, F92).
-``specs/messages.cddl`` is generated from the same classes that are encoded here, and a test
-validates one against the other.
+(specs/design/decisions). Decoding trusts nothing: it checks every length, type and literal, and
+raises :class:`CodecError` for everything that is not a message, whatever the bytes (F82, F92).
+``specs/reference/messages.cddl`` is generated from the same classes that are encoded here, and a
+test validates one against the other.
 """
 
 from __future__ import annotations

@@ -1,5 +1,5 @@
-"""The node's settings: their sections, what a value may be, and the page ``specs/settings.md``
-(``python -m runtime.settings``).
+"""The node's settings: their sections, what a value may be, and the page
+``specs/reference/settings.md`` (``python -m runtime.settings``).
 
 Read ``sections`` first.
 """

@@ -1,7 +1,7 @@
 """The sections of a configuration, each setting with its kind, its default and what it is for
 (R10–R13). The law kept here: these classes are the reference, for the reader and for the machine:
-``specs/settings.md`` is generated from them, and a test holds ``configs/node.yaml`` equal to their
-defaults. Times are seconds, sizes bytes.
+``specs/reference/settings.md`` is generated from them, and a test holds ``configs/node.yaml`` equal
+to their defaults. Times are seconds, sizes bytes.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """What a load needs of each node, and what an operator has to change for it.
 
 Waits, processes and the use of the processor come from a trial. Memory and disk are sums of what
-was measured on real nodes (specs/planning.md).
+was measured on real nodes (specs/guide/capacity.md).
 """
 
 from __future__ import annotations

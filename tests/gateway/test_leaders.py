@@ -1,6 +1,6 @@
 """What is retried when rqlited has no leader or loses it, and what must not be.
 
-A proxy in front of a real rqlited gives the errors that ``specs/rqlite.md`` has measured.
+A proxy in front of a real rqlited gives the errors that ``specs/design/rqlite.md`` has measured.
 """
 
 from __future__ import annotations

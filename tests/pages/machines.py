@@ -1,4 +1,4 @@
-"""The three machines of specs/operation.md, each with a directory and a loopback address, on which
+"""The three machines of specs/guide/operating.md, each with a directory and a loopback address, on which
 the commands of the pages run as somebody would paste them."""
 
 from __future__ import annotations

@@ -61,7 +61,7 @@ def test_F143_the_settings_of_a_page_are_accepted_alone_and_together(tmp_path: P
 
 @pytest.fixture
 def rule(monkeypatch: pytest.MonkeyPatch) -> Any:
-    """The rule that specs/README.md adds as an example, as a switch."""
+    """The rule that specs/design/README.md adds as an example, as a switch."""
     before = Subject.nothing_in_flight.fget
     assert before is not None
 

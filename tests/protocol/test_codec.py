@@ -80,7 +80,7 @@ def test_messages_are_bounded_both_ways() -> None:
 
 
 class Grammar:
-    """A reader of the part of CDDL that ``specs/messages.cddl`` uses, written apart from what
+    """A reader of the part of CDDL that ``specs/reference/messages.cddl`` uses, written apart from what
     generates it: rules, named array entries, ``*`` repetition, choices, literals and the prelude's
     types."""
 
@@ -138,7 +138,7 @@ class Grammar:
         return [*parts, text[start:].strip()]
 
 
-GRAMMAR = Grammar((Path(__file__).parents[2] / "specs" / "messages.cddl").read_text())
+GRAMMAR = Grammar((Path(__file__).parents[2] / "specs" / "reference" / "messages.cddl").read_text())
 
 
 @given(ANY_MESSAGE)

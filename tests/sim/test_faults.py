@@ -87,7 +87,7 @@ def test_each_fault_is_told_and_changes_the_run(verb: str, target: str) -> None:
 
 
 def test_each_fault_and_each_expectation_is_explained() -> None:
-    page = (ROOT / "specs" / "simulator.md").read_text("utf-8")
+    page = (ROOT / "specs" / "design" / "simulator.md").read_text("utf-8")
     faults, expectations = page.partition("## Expectations")[::2]
     named = set(re.findall(r"`(\w+): (\w+)`", faults))
     assert {(verb, target) for verb, target in EACH if verb != "repeat"} <= named

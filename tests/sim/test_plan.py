@@ -14,7 +14,7 @@ from sim.plan import needs, trial
 from sim.scenario.scenario import Machines
 
 SMALL = "--databases 20 --awake 50% --queries 50/s --visit 10s --sleep-after 10s"
-"""The load that specs/planning.md compares with real nodes."""
+"""The load that specs/guide/capacity.md compares with real nodes."""
 
 
 @pytest.fixture

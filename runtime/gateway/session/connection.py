@@ -1,8 +1,8 @@
 """One SQLite connection to a replica's files, and one statement on it.
 
-A statement does what it does in SQLite, with these exceptions (``specs/sql.md``): it reaches
-nothing outside its database, it cannot write Torpor's own tables, and a definition has to be one
-that rqlited can store.
+A statement does what it does in SQLite, with these exceptions (``specs/reference/sql.md``): it
+reaches nothing outside its database, it cannot write Torpor's own tables, and a definition has to
+be one that rqlited can store.
 """
 
 from __future__ import annotations
