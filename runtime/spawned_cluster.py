@@ -11,7 +11,7 @@ from typing import Any, Final
 
 import trio
 
-from runtime.node.ask import ask as ask_node
+from runtime.node.rpc import request as ask_node
 from runtime.spawned import (
     NodeDidNotStart,
     PortBlock,
@@ -87,7 +87,7 @@ async def formed(nodes: Sequence[SpawnedNode]) -> None:
 
 async def _in_step(node: SpawnedNode, size: int) -> bool:
     status = await ask(node, "status")
-    return not status["listening"] and sum(peer["eligible"] for peer in status["peers"]) == size
+    return not status["syncing"] and sum(peer["eligible"] for peer in status["peers"]) == size
 
 
 async def ask(node: SpawnedNode, do: str, **arguments: str) -> Any:

@@ -12,7 +12,7 @@ groups:
           summary: >-
             {{ $labels.instance }} does not answer. Start its node again.
       - alert: TorporNodeUnheard
-        expr: min by (job) (torpor_peers_known - torpor_peers_heard) > 0
+        expr: min by (job) (torpor_peers_known - torpor_peers_live) > 0
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -20,7 +20,7 @@ groups:
             A node has been silent for ten minutes. `torpor nodes` names it. Start it again, or
             retire it if it is gone for good.
       - alert: TorporNoMajority
-        expr: 2 * torpor_peers_heard <= torpor_peers_known
+        expr: 2 * torpor_peers_live <= torpor_peers_known
         for: 3m
         labels: {severity: critical}
         annotations:

@@ -23,20 +23,20 @@ from protocol.wire.records import ApiKey, Member, Record, Scope, Seal, enough
 
 @frozen
 class PeerStatus:
-    """One known node, as this node sees it. ``silent`` is the time since its last heartbeat in
-    microseconds, or None when this process has never heard it. ``databases``: of how many it is a
-    member. ``decommissioning``: an operator takes it out of service. ``awaited``: it was stopped on
-    purpose, and nobody replaces it for so many microseconds."""
+    """One known node, as this node sees it. ``last_seen``: µs since its last heartbeat, or None if
+    this process has received none. ``databases``: of how many it is a
+    member. ``decommissioning``: an operator takes it out of service. ``maintenance``: it was
+    stopped on purpose, and nobody replaces it for so many microseconds."""
 
     peer: Peer
     me: bool
-    heard: bool
-    silent: int | None
+    live: bool
+    last_seen: int | None
     eligible: bool
     gateway: str
     databases: int
     decommissioning: bool
-    awaited: int
+    maintenance: int
     zone: str
 
 
@@ -146,13 +146,13 @@ def _peer(turn: Turn, peer: Peer, databases: int) -> PeerStatus:
     return PeerStatus(
         peer=peer,
         me=me,
-        heard=is_live(turn, peer),
-        silent=0 if me else None if view is None else turn.now - view.last_seen,
+        live=is_live(turn, peer),
+        last_seen=0 if me else None if view is None else turn.now - view.last_seen,
         eligible=eligible(turn, peer),
         gateway=turn.state.config.gateway if me else "" if view is None else view.gateway,
         databases=databases,
         decommissioning=maintenance.is_decommissioning(turn, peer),
-        awaited=max(0, turn.state.away.get(peer, 0) - turn.now),
+        maintenance=max(0, turn.state.away.get(peer, 0) - turn.now),
         zone=placement.zone(turn.state, peer),
     )
 

@@ -216,7 +216,7 @@ async def _join(
 
     async def merged() -> bool:
         status = await ask(node, "status")
-        return not status["listening"] and status["databases"] >= databases
+        return not status["syncing"] and status["databases"] >= databases
 
     # Until it is connected it loads libp2p, which does not depend on the databases.
     await eventually(connected, WITHIN, "the new node has no connection", _POLL_S)

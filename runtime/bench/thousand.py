@@ -165,7 +165,7 @@ async def _heartbeats(ours: Measured, found: Found, databases: int) -> None:
     async def all_heard() -> bool:
         sent = [status["heartbeat"] for status in await ours.asked("status")]
         found.heartbeats[databases] = max(one["bytes"] for one in sent)
-        return all(one["heard"] == NODES for one in sent)
+        return all(one["live"] == NODES for one in sent)
 
     await eventually(all_heard, ASLEEP_WITHIN, "not every heartbeat names all nodes as heard", 0.1)
 
@@ -209,7 +209,7 @@ async def _restart(
         serves = time.perf_counter() - began
 
         async def heard(node: SpawnedNode = node) -> bool:
-            return not (await ask(node, "status"))["listening"]
+            return not (await ask(node, "status"))["syncing"]
 
         await eventually(heard, ASLEEP_WITHIN, "a node that was started anew still listens", _LOOK)
         starts.append((serves, time.perf_counter() - began))

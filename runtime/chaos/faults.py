@@ -17,7 +17,7 @@ from attrs import evolve
 from runtime.chaos.journal import Journal
 from runtime.chaos.machines import Machine, send
 from runtime.chaos.schedule import Fault, Kind, What
-from runtime.node.ask import Refused, Unreachable
+from runtime.node.rpc import Rejected, Unreachable
 from runtime.spawned import PortBlock
 from runtime.spawned_cluster import ask
 
@@ -196,7 +196,7 @@ class Faults:
             for gone, left in product(machines, repeat=2):
                 if gone.gone and not left.gone and left.node is not None:
                     await ask(left.node, "retire", peer=gone.peer)
-        except (Refused, Unreachable):
+        except (Rejected, Unreachable):
             return False
         return True
 

@@ -16,7 +16,7 @@ from runtime.chaos.clients import APP, Database
 from runtime.chaos.faults import RQLITED, until
 from runtime.chaos.journal import Journal
 from runtime.chaos.machines import Machine
-from runtime.node.ask import Refused, Unreachable
+from runtime.node.rpc import Rejected, Unreachable
 from runtime.spawned_cluster import ask
 
 REPLICAS: Final = 3
@@ -70,7 +70,7 @@ async def whole(machines: Mapping[int, Machine], databases: Sequence[Database]) 
     try:
         found = await ask(nodes[0], "databases", app=APP)
         lacking = [(await ask(node, "status"))["lacking"] for node in nodes]
-    except (Refused, Unreachable):
+    except (Rejected, Unreachable):
         return False
     peers = {one.peer for one in left}
     members: dict[str, list[Any]] = {one["name"]: one["members"] for one in found}

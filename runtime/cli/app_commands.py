@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 import click
 
-from runtime.cli.asker import Asker, asker, json_too, new_table
+from runtime.cli.admin import Admin, json_too, new_table, pass_admin
 from runtime.settings.file import Place, Value
 from runtime.settings.kinds import Unfit, size, written_size
 
@@ -62,23 +62,23 @@ def app() -> None:
     help="How many of its requests each gateway worker accepts in a second; or none.",
 )
 @json_too
-@asker
-def set_(it: Asker, name: str, **wanted: int | None) -> None:
+@pass_admin
+def set_(admin: Admin, name: str, **wanted: int | None) -> None:
     """Change the limits of one application. Those that are not named stay. Its databases keep all
     their rows. After an hour, a lower size may delete its dropped ones early."""
     chosen = {limit: str(value) for limit, value in wanted.items() if value is not None}
     if not chosen:
         raise click.UsageError("nothing to change: name --max-size, --max-databases or --max-rate")
-    answer = it.ask("app set", app=name, **chosen)
-    it.show(answer, answer["detail"])
+    answer = admin.request("app set", app=name, **chosen)
+    admin.show(answer, answer["detail"])
 
 
 @app.command("list")
 @json_too
-@asker
-def list_apps(it: Asker) -> None:
+@pass_admin
+def list_apps(admin: Admin) -> None:
     """List the applications that have databases or limits."""
-    answer = it.ask("apps")
+    answer = admin.request("apps")
     table = new_table("application", "databases", "max databases", "max size", "max rate")
     for one in answer:
         table.add_row(
@@ -88,7 +88,7 @@ def list_apps(it: Asker) -> None:
             _limit(one["max_size"], written_size, unset="default"),
             _limit(one["max_rate"], "{}/s".format),
         )
-    it.show(answer, table)
+    admin.show(answer, table)
 
 
 def _limit(value: int | None, written: Callable[[int], str], unset: str = "none") -> str:

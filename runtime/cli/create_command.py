@@ -6,7 +6,7 @@ from pathlib import Path
 
 import click
 
-from runtime.cli.asker import Asker, asker
+from runtime.cli.admin import Admin, pass_admin
 from runtime.cli.target import failed, options, target
 from runtime.client import TorporError
 
@@ -14,16 +14,16 @@ from runtime.client import TorporError
 @click.command()
 @click.argument("database", metavar="APP/NAME")
 @options
-@asker
+@pass_admin
 def create(
-    it: Asker, database: str, url: str | None, key: str | None, key_file: Path | None
+    admin: Admin, database: str, url: str | None, key: str | None, key_file: Path | None
 ) -> None:
     """Create an empty database, unless it exists. With `database.create: explicit` this needs a key
     of scope admin."""
-    where = target(database, it.data_dir, url, key, key_file)
+    where = target(database, admin.data_dir, url, key, key_file)
     try:
         with where.client() as client:
             client.database(where.database).create()
     except TorporError as error:
         raise failed(error) from None
-    it.show({"app": where.app, "name": where.database}, f"{database}: ready")
+    admin.show({"app": where.app, "name": where.database}, f"{database}: ready")

@@ -18,7 +18,7 @@ import click
 from rich.console import Console
 
 from protocol.ids import DatabaseName, InvalidName
-from runtime.cli.asker import Asker, Unreachable, json_too
+from runtime.cli.admin import Admin, Unreachable, json_too
 from runtime.cli.results import MODES
 from runtime.cli.session import Quit, Session
 from runtime.cli.statements import joined, statements
@@ -33,8 +33,8 @@ _TRASHED_WITHIN_S: Final = 2.0
 
 
 def _data_dir(context: click.Context) -> Path:
-    it: Asker = context.obj
-    return it.data_dir
+    admin: Admin = context.obj
+    return admin.data_dir
 
 
 @click.command("sql")
@@ -95,7 +95,7 @@ def _read(session: Session, lines: Iterable[str]) -> None:
         # Each command of its own is a whole statement, even without a semicolon.
         for each in [lines] if lines is sys.stdin else [[command] for command in lines]:
             for statement in joined(statements(each), lambda: session.connection.in_transaction):
-                session.carry_out(statement)
+                session.run(statement)
     except Quit:
         pass
     if session.connection.in_transaction:
@@ -142,9 +142,9 @@ def settings(
                 current = one.configure(foreign_keys=foreign_keys == "on")
     except TorporError as error:
         raise failed(error) from None
-    it: Asker = context.obj
+    admin: Admin = context.obj
     shown = "on" if current.foreign_keys else "off"
-    it.show({"foreign_keys": current.foreign_keys}, f"{database}: foreign keys are {shown}")
+    admin.show({"foreign_keys": current.foreign_keys}, f"{database}: foreign keys are {shown}")
 
 
 @click.command("export")
@@ -220,11 +220,11 @@ def _members(copy: Instance) -> list[str]:
     return copy.members.read_text().split() if copy.members.exists() else []
 
 
-def _chosen(it: Asker, copies: list[Instance], number: int | None) -> Instance:
+def _chosen(admin: Admin, copies: list[Instance], number: int | None) -> Instance:
     """An old copy, or that of another database of this name, never comes back unasked (F263)."""
     if number is not None and number <= len(copies):
         return copies[number - 1]
-    doubts = [_doubt(it, copy) for copy in copies]
+    doubts = [_doubt(admin, copy) for copy in copies]
     if number is None and doubts == [""]:
         return copies[0]
     lines = [
@@ -234,14 +234,14 @@ def _chosen(it: Asker, copies: list[Instance], number: int | None) -> Instance:
     raise Failed("\n".join(["say which copy you want, or try another node:", *lines]))
 
 
-def _doubt(it: Asker, copy: Instance) -> str:
+def _doubt(admin: Admin, copy: Instance) -> str:
     """Why this copy may not be the newest one of its database. Only Raft's logs can tell: a member
     that stood still believes that it leads, or that the database sleeps."""
     from runtime.rqlited.raft_log import end_of
 
     try:
-        nodes = it.ask("nodes")
-        ends = it.ask("log ends", internal=copy.name, incarnation=copy.incarnation)
+        nodes = admin.request("nodes")
+        ends = admin.request("log ends", internal=copy.name, incarnation=copy.incarnation)
     except Unreachable:
         return "; it may lack writes: this node does not run, so it cannot ask the others"
     own = [*end_of(copy)]

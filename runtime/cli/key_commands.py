@@ -8,7 +8,7 @@ from datetime import UTC, datetime
 import click
 
 from protocol.wire.records import SCOPES
-from runtime.cli.asker import Asker, asker, json_too, new_table, seconds_of
+from runtime.cli.admin import Admin, json_too, new_table, pass_admin, seconds_of
 from runtime.gateway.callers.key_ring import id_of, new_key
 
 
@@ -37,12 +37,12 @@ def key() -> None:
 @click.option("--expires", metavar="30d", callback=_ends, help="Else it does not.")
 @click.option("--name", default="", help="What it is called in torpor key list.")
 @json_too
-@asker
-def create(it: Asker, app: str, databases: str, scope: str, expires: int, name: str) -> None:
+@pass_admin
+def create(admin: Admin, app: str, databases: str, scope: str, expires: int, name: str) -> None:
     """Create a key and show it. It is shown only once, since the nodes store only its SHA-256."""
     text, digest = new_key()
     key_id = id_of(text)
-    reply = it.ask(
+    reply = admin.request(
         "key create",
         id=key_id,
         sha256=digest,
@@ -61,19 +61,19 @@ def create(it: Asker, app: str, databases: str, scope: str, expires: int, name: 
         "expires": expires,
         "name": name,
     } | reply
-    it.show(answer, text)
-    if not it.as_json:
+    admin.show(answer, text)
+    if not admin.as_json:
         click.echo(f"{reply['detail']}; it is not shown again", err=True)
 
 
 @key.command("list")
 @click.option("--app", help="Only this application's.")
 @json_too
-@asker
-def list_keys(it: Asker, app: str | None) -> None:
+@pass_admin
+def list_keys(admin: Admin, app: str | None) -> None:
     """List all keys of the cluster, including revoked and expired ones. Keys in the settings of a
     node are not listed."""
-    answer = it.ask("keys", app=app)
+    answer = admin.request("keys", app=app)
     table = new_table("id", "application", "databases", "scope", "name", "state", "expires")
     for one in answer:
         over = one["expires"] and one["expires"] <= time.time()
@@ -86,14 +86,14 @@ def list_keys(it: Asker, app: str | None) -> None:
         table.add_row(
             one["id"], one["app"], one["databases"], one["scope"], one["name"] or "-", state, ends
         )
-    it.show(answer, table)
+    admin.show(answer, table)
 
 
 @key.command()
 @click.argument("key_id", metavar="ID")
 @json_too
-@asker
-def revoke(it: Asker, key_id: str) -> None:
+@pass_admin
+def revoke(admin: Admin, key_id: str) -> None:
     """Refuse this key from now on, on every node, for good."""
-    answer = it.ask("key revoke", id=key_id)
-    it.show(answer, answer["detail"])
+    answer = admin.request("key revoke", id=key_id)
+    admin.show(answer, answer["detail"])

@@ -10,7 +10,7 @@ import time
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
-from runtime.cli.asker import Asker, NodeRefused
+from runtime.cli.admin import Admin, NodeRejected
 
 _CATCHES_UP_S: Final = 2.0
 """A follower has the leader's last entries within this time, if the database runs."""
@@ -18,17 +18,17 @@ _LOOK_S: Final = 0.1
 _NOTHING: Final = [0, 0]
 
 
-def only_on(it: Asker, name: str) -> Iterator[str]:
-    """Each as APP/NAME. Raises :class:`NodeRefused` if the node does not answer: it may only stand
+def only_on(admin: Admin, name: str) -> Iterator[str]:
+    """Each as APP/NAME. Raises :class:`NodeRejected` if the node does not answer: it may only stand
     still for a moment."""
-    peer = it.ask("peer", peer=name)
-    for view in it.ask("databases"):
+    peer = admin.request("peer", peer=name)
+    for view in admin.request("databases"):
         members = {one["peer"] for one in view["members"]}
         if peer not in members or view["phase"] == "creating":
             continue
-        ends = _ends(it, view)
+        ends = _ends(admin, view)
         if peer not in ends:
-            raise NodeRefused(
+            raise NodeRejected(
                 f"{name} is not retired: it does not say which writes it has. Try again; if it is "
                 "gone for good, leave out --force"
             )
@@ -40,8 +40,8 @@ def only_on(it: Asker, name: str) -> Iterator[str]:
                 yield f"{view['app']}/{view['name']}"
                 break
             time.sleep(_LOOK_S)
-            ends = _ends(it, view)
+            ends = _ends(admin, view)
 
 
-def _ends(it: Asker, view: Mapping[str, Any]) -> dict[str, list[int]]:
-    return it.ask("log ends", internal=view["internal"], incarnation=view["incarnation"])
+def _ends(admin: Admin, view: Mapping[str, Any]) -> dict[str, list[int]]:
+    return admin.request("log ends", internal=view["internal"], incarnation=view["incarnation"])

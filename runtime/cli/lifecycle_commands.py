@@ -10,11 +10,11 @@ from typing import Final
 import click
 from rich.table import Table
 
-from runtime.cli.asker import Asker, asker, json_too, name_of, new_table, seconds_of
+from runtime.cli.admin import Admin, json_too, name_of, new_table, pass_admin, seconds_of
 from runtime.cli.simulator_commands import timeline
 from runtime.node_names import with_names
 
-_COUNTED: Final = ("size", "queries", "wakes", "last_used", "copies")
+_COUNTED: Final = ("size", "queries", "wakes", "last_used", "replicas")
 
 
 @click.command()
@@ -28,13 +28,13 @@ _COUNTED: Final = ("size", "queries", "wakes", "last_used", "copies")
 )
 @click.option("--limit", type=click.IntRange(1), help="Only so many. Default: all.")
 @json_too
-@asker
-def databases(it: Asker, sort: str | None, limit: int | None, **which: str | None) -> None:
+@pass_admin
+def databases(admin: Admin, sort: str | None, limit: int | None, **which: str | None) -> None:
     """List all databases, with their use and with their copies on nodes that are heard."""
     if limit is not None and sort is None:
         which["limit"] = str(limit + 1)  # one more shows whether there is a next page
-    known, names = it.ask("databases", **which), it.ask("names")
-    counts = {row["incarnation"]: row for row in it.ask("uses", **which)}
+    known, names = admin.request("databases", **which), admin.request("names")
+    counts = {row["incarnation"]: row for row in admin.request("uses", **which)}
     answer = [
         one | {key: row[key] for key in _COUNTED}
         for one in known
@@ -49,7 +49,7 @@ def databases(it: Asker, sort: str | None, limit: int | None, **which: str | Non
         shown += [one for one in answer[limit:] if one["internal"] == last["internal"]]
         more.append(f"next page: --cursor {last['app']}/{last['name']}")
     table = new_table(
-        "database", "phase", "size", "queries", "wakes", "last used", "copies", "members"
+        "database", "phase", "size", "queries", "wakes", "last used", "replicas", "members"
     )
     for one in shown:
         table.add_row(
@@ -59,10 +59,10 @@ def databases(it: Asker, sort: str | None, limit: int | None, **which: str | Non
             f"{one['queries']:,}",
             f"{one['wakes']:,}",
             _when(one["last_used"]),
-            f"{one['copies']}/{one['replication_factor']}",
+            f"{one['replicas']}/{one['replication_factor']}",
             " ".join(sorted(names.get(member["peer"], "(retired)") for member in one["members"])),
         )
-    it.show(shown, table, *more)
+    admin.show(shown, table, *more)
 
 
 @click.command()
@@ -77,19 +77,19 @@ def databases(it: Asker, sort: str | None, limit: int | None, **which: str | Non
     help="For --html: a node's data/recorder, once for each node. Default: this node's.",
 )
 @json_too
-@asker
-def inspect(it: Asker, database: str, html: Path | None, recordings: tuple[Path, ...]) -> None:
+@pass_admin
+def inspect(admin: Admin, database: str, html: Path | None, recordings: tuple[Path, ...]) -> None:
     """Show one database: its members, phase, epoch and seal, and the reasons for its state.
 
     With --html: what nodes have recorded about it, or about all databases. No node has to run."""
     if html is not None:
-        timeline(it, html, database, recordings)
+        timeline(admin, html, database, recordings)
     if recordings or not database:
         raise click.UsageError(
             "--recording needs --html FILE" if recordings else "give APP/NAME, or --html FILE"
         )
-    answer = it.ask("inspect", **name_of(database))
-    names = it.ask("names")
+    answer = admin.request("inspect", **name_of(database))
+    names = admin.request("names")
     shown: list[Table | str] = []
     for one in answer:
         lines = new_table("", "")
@@ -129,41 +129,43 @@ def inspect(it: Asker, database: str, html: Path | None, recordings: tuple[Path,
                 f"{member['host']}:{member['raft']}",
                 f"join {member['join']}",
             )
-        why = new_table("ago", "what", "because", "law")
+        why = new_table("ago", "what", "because", "invariant")
         for decision in one["decisions"]:
             why.add_row(
                 f"{decision['ago_s']:.1f} s",
                 decision["event"],
                 with_names(decision["because"], names),
-                decision["law"],
+                decision["invariant"],
             )
         shown += [lines, members, why]
-    it.show(answer, *shown)
+    admin.show(answer, *shown)
 
 
 @click.command("sleep")
 @click.argument("database", metavar="APP/NAME", required=False)
 @click.option("--all", "every", is_flag=True, help="All databases that this node knows.")
 @json_too
-@asker
-def sleep_(it: Asker, database: str | None, *, every: bool) -> None:
+@pass_admin
+def sleep_(admin: Admin, database: str | None, *, every: bool) -> None:
     """Let a database fall asleep now, on all its nodes. The next query wakes it."""
     if every == (database is not None):
         raise click.UsageError("give either APP/NAME or --all")
     answer = (
-        it.ask("sleep", all="all") if database is None else it.ask("sleep", **name_of(database))
+        admin.request("sleep", all="all")
+        if database is None
+        else admin.request("sleep", **name_of(database))
     )
-    it.show(answer, answer["detail"])
+    admin.show(answer, answer["detail"])
 
 
 @click.command()
 @click.argument("database", metavar="APP/NAME")
 @json_too
-@asker
-def wake(it: Asker, database: str) -> None:
+@pass_admin
+def wake(admin: Admin, database: str) -> None:
     """Wake a database, so that its next client does not wait."""
-    answer = it.ask("wake", **name_of(database))
-    it.show(answer, answer["detail"])
+    answer = admin.request("wake", **name_of(database))
+    admin.show(answer, answer["detail"])
 
 
 def _rest(_context: click.Context, _parameter: click.Parameter, text: str | None) -> int | None:
@@ -193,15 +195,15 @@ def _rest(_context: click.Context, _parameter: click.Parameter, text: str | None
     help="On how many nodes it is kept. Its clients go on while copies are made or removed.",
 )
 @json_too
-@asker
-def set_(it: Asker, database: str, sleep_after: int | None, replicas: int | None) -> None:
+@pass_admin
+def set_(admin: Admin, database: str, sleep_after: int | None, replicas: int | None) -> None:
     """Change when a database falls asleep, or how many replicas it has."""
     wanted = {"sleep_after": sleep_after, "replicas": replicas}
     chosen = {name: str(value) for name, value in wanted.items() if value is not None}
     if not chosen:
         raise click.UsageError("nothing to change: name --sleep-after or --replicas")
-    answer = it.ask("set", **chosen, **name_of(database))
-    it.show(answer, answer["detail"])
+    answer = admin.request("set", **chosen, **name_of(database))
+    admin.show(answer, answer["detail"])
 
 
 @click.command("drop")
@@ -214,11 +216,11 @@ def set_(it: Asker, database: str, sleep_after: int | None, replicas: int | None
     help="Do not ask.",
 )
 @json_too
-@asker
-def drop_(it: Asker, database: str, incarnation: str) -> None:
+@pass_admin
+def drop_(admin: Admin, database: str, incarnation: str) -> None:
     """Drop a database on all its nodes. Its name is free at once."""
-    answer = it.ask("drop", incarnation=incarnation, **name_of(database))
-    it.show(answer, f"{database}: {answer['detail']}")
+    answer = admin.request("drop", incarnation=incarnation, **name_of(database))
+    admin.show(answer, f"{database}: {answer['detail']}")
 
 
 def _rests(after: int) -> str:

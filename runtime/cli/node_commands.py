@@ -8,7 +8,7 @@ from typing import Final
 import click
 
 from runtime.cli import last_copies
-from runtime.cli.asker import Asker, NodeRefused, asker, json_too, new_table
+from runtime.cli.admin import Admin, NodeRejected, json_too, new_table, pass_admin
 from runtime.node_names import with_names
 
 _NAMED: Final = 5
@@ -17,12 +17,12 @@ _NAMED: Final = 5
 
 @click.command()
 @json_too
-@asker
-def status(it: Asker) -> None:
+@pass_admin
+def status(admin: Admin) -> None:
     """Show the state of this node: what it hosts, which nodes it hears, and what is wrong
     here or on those nodes."""
-    answer = it.ask("status") | {"problems_elsewhere": it.ask("problems elsewhere")}
-    heard = sum(peer["heard"] for peer in answer["peers"])
+    answer = admin.request("status") | {"problems_elsewhere": admin.request("problems elsewhere")}
+    heard = sum(peer["live"] for peer in answer["peers"])
     lines = new_table("", "")
     for name, text in (
         ("node", f"{answer['name']} ({answer['peer']})"),
@@ -37,7 +37,7 @@ def status(it: Asker) -> None:
         ("for rqlite's clients", answer["rqlite"] or "(gateway.rqlite_listen is not set)"),
         ("console", answer["console"] or "(console.listen is not set)"),
         ("reached at", ", ".join(answer["addresses"]) or "(by nobody: no other node is known)"),
-        ("state", "listening" if answer["listening"] else "serving"),
+        ("state", "syncing" if answer["syncing"] else "serving"),
         ("nodes", f"{heard} of {len(answer['peers'])} known are heard"),
         ("databases", f"{answer['databases']} known, {answer['replicas']} here"),
         ("awake here", f"{answer['awake']} of at most {answer['max_databases']}"),
@@ -47,15 +47,15 @@ def status(it: Asker) -> None:
         lines.add_row(name, text)
     names = {peer["peer"]: peer["name"] for peer in answer["peers"]}
     problems = (*answer["problems"], *answer["problems_elsewhere"])
-    it.show(answer, lines, *(f"! {with_names(text, names)}" for text in problems))
+    admin.show(answer, lines, *(f"! {with_names(text, names)}" for text in problems))
 
 
 @click.command()
 @json_too
-@asker
-def nodes(it: Asker) -> None:
+@pass_admin
+def nodes(admin: Admin) -> None:
     """Show the known nodes, and which of them are heard."""
-    answer = it.ask("nodes")
+    answer = admin.request("nodes")
     table = new_table(
         "node", "heard", "silent", "may coordinate", "databases", "gateway for other nodes"
     )
@@ -64,28 +64,28 @@ def nodes(it: Asker) -> None:
             "this node"
             if peer["me"]
             else "never heard"
-            if peer["silent_s"] is None
-            else f"{peer['silent_s']:.1f} s"
+            if peer["last_seen_s"] is None
+            else f"{peer['last_seen_s']:.1f} s"
         )
         table.add_row(
             peer["name"] + (f" (zone {peer['zone']})" if peer["zone"] else ""),
-            _yes(peer["heard"]),
+            _yes(peer["live"]),
             silent,
             _yes(peer["eligible"]),
-            f"{peer['databases']}{', drains' if peer['draining'] else ''}",
+            f"{peer['databases']}{', drains' if peer['decommissioning'] else ''}",
             peer["gateway"],
         )
-    it.show(answer, table)
+    admin.show(answer, table)
 
 
 @click.command()
 @json_too
-@asker
-def console(it: Asker) -> None:
+@pass_admin
+def console(admin: Admin) -> None:
     """Print the link to this node's console. Whoever has it may press its buttons, until the node
     is started again."""
-    answer = it.ask("console")
-    it.show(answer, answer["link"])
+    answer = admin.request("console")
+    admin.show(answer, answer["link"])
 
 
 @click.group()
@@ -99,8 +99,8 @@ def node() -> None:
 @click.option("--force", is_flag=True, help="Even if it runs, and has copies of databases.")
 @click.option("--lose-writes", is_flag=True, help="Even if no other node has its last writes.")
 @json_too
-@asker
-def retire(it: Asker, peer: str, *, yes: bool, force: bool, lose_writes: bool) -> None:
+@pass_admin
+def retire(admin: Admin, peer: str, *, yes: bool, force: bool, lose_writes: bool) -> None:
     """Stop counting a node, for good, because its machine will not come back (P64).
 
     PEER is its name, as `torpor nodes` shows it, or its peer id."""
@@ -108,18 +108,20 @@ def retire(it: Asker, peer: str, *, yes: bool, force: bool, lose_writes: bool) -
         question = f"{peer} will never be heard again under its id, and its copies are given up."
         click.confirm(f"{question} Retire it?", abort=True)
     if force and not lose_writes:
-        _keep_last_writes(it, peer)
-    answer = it.ask("retire", peer=peer, force="all" if lose_writes else "yes" if force else None)
-    it.show(answer, answer["detail"])
+        _keep_last_writes(admin, peer)
+    answer = admin.request(
+        "retire", peer=peer, force="all" if lose_writes else "yes" if force else None
+    )
+    admin.show(answer, answer["detail"])
 
 
-def _keep_last_writes(it: Asker, name: str) -> None:
-    if first := list(islice(last_copies.only_on(it, name), _NAMED)):
-        raise NodeRefused(
+def _keep_last_writes(admin: Admin, name: str) -> None:
+    if first := list(islice(last_copies.only_on(admin, name), _NAMED)):
+        raise NodeRejected(
             f"{name} is not retired: it may have writes that no other member has, of "
             f"{', '.join(first)}{' and perhaps more' if len(first) == _NAMED else ''}. Retire "
             f"another node, or first run there: torpor recover {first[0]}; if that is not needed: "
-            f"torpor node drain {name}. If none of this is possible, --lose-writes retires it; "
+            f"torpor node decommission {name}. Failing that, --lose-writes retires it; "
             "keep its data directory then, since torpor import can read the copies there"
         )
 
@@ -128,13 +130,13 @@ def _keep_last_writes(it: Asker, name: str) -> None:
 @click.argument("peer", required=False)
 @click.option("--undo", is_flag=True, help="It stays, with the databases that it still has.")
 @json_too
-@asker
-def drain(it: Asker, peer: str | None, *, undo: bool) -> None:
+@pass_admin
+def decommission(admin: Admin, peer: str | None, *, undo: bool) -> None:
     """Move all databases of a node to others, while it serves on. Without PEER: of this node.
 
     When it has none left, it can be stopped and retired."""
-    answer = it.ask("drain", peer=peer, keep="yes" if undo else None)
-    it.show(answer, answer["detail"])
+    answer = admin.request("decommission", peer=peer, keep="yes" if undo else None)
+    admin.show(answer, answer["detail"])
 
 
 @click.group()
@@ -144,11 +146,11 @@ def gateway() -> None:
 
 @gateway.command()
 @json_too
-@asker
-def restart(it: Asker) -> None:
+@pass_admin
+def restart(admin: Admin) -> None:
     """Replace the workers by new ones, one after another, without losing a request."""
-    answer = it.ask("restart-gateway")
-    it.show(
+    answer = admin.request("restart-gateway")
+    admin.show(
         answer,
         f"{answer['workers']} of {answer['workers']} workers are new; those before "
         "them end what they have begun",

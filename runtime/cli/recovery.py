@@ -15,7 +15,7 @@ from typing import Any, Final
 
 import click
 
-from runtime.cli.asker import Asker, asker
+from runtime.cli.admin import Admin, pass_admin
 from runtime.cli.database_commands import restore
 from runtime.cli.importing import sending
 from runtime.cli.target import Failed, Target, failed, options, target
@@ -35,9 +35,9 @@ _SERVES: Final = "most of its copies are there, so it can serve; if not, see tor
 @click.option("--yes", is_flag=True, help="Do not ask.")
 @click.option("--abandon", is_flag=True, help="Give up a recovery, and let clients use the name.")
 @options
-@asker
+@pass_admin
 def recover(
-    it: Asker,
+    admin: Admin,
     database: str,
     *,
     yes: bool,
@@ -49,17 +49,17 @@ def recover(
     """Bring a database back after most of its machines were lost for good, from the copy of the
     local node. Retire those machines first. The key needs the scope admin."""
     if abandon:
-        it.ask("recovery end", database=database)
+        admin.request("recovery end", database=database)
         click.echo(f"{database} is open; what is in the trash, `torpor undrop` brings back")
         return
-    where = target(database, it.data_dir, url, key, key_file)
+    where = target(database, admin.data_dir, url, key, key_file)
     _check_key(where)
     named = {"app": where.app, "name": where.database}
-    begun = it.ask("recovery", database=database)
-    view = begun or it.ask("inspect", **named)[0]
+    begun = admin.request("recovery", database=database)
+    view = begun or admin.request("inspect", **named)[0]
 
     def check() -> None:
-        if begun is None and (because := _not_lost(it, where, view)):
+        if begun is None and (because := _not_lost(admin, where, view)):
             raise Failed(f"{database} is not recovered: {because}")
 
     check()
@@ -67,24 +67,26 @@ def recover(
         question = "Writes that only the lost machines had are gone. Go on with what this one has?"
         click.confirm(question, abort=True)
         check()  # it may have healed meanwhile, or another command has recovered it
-    recovery = it.ask("recovery begin", incarnation=view["incarnation"], **named)
+    recovery = admin.request("recovery begin", incarnation=view["incarnation"], **named)
 
     def importing() -> None:
-        it.ask("recovery imports", database=database)
-        it.ask("set", **{key: str(recovery[key]) for key in ("sleep_after", "replicas")}, **named)
+        admin.request("recovery imports", database=database)
+        admin.request(
+            "set", **{key: str(recovery[key]) for key in ("sleep_after", "replicas")}, **named
+        )
 
     try:
-        copy = _in_trash(it, where, recovery["incarnation"])
+        copy = _in_trash(admin, where, recovery["incarnation"])
         restore(where, copy, replace=recovery["importing"], begun=importing, keys=RECOVERY)
     except Failed as failure:
-        if it.ask("recovery", database=database) is None:
+        if admin.request("recovery", database=database) is None:
             raise Failed(f"another command has ended the recovery of {database}") from None
         raise type(failure)(
             f"{failure.message.removesuffix(sending.REPLACE)}\n{database} stays closed, and the "
             "same command goes on. Or --abandon gives clients the database as it is, and "
             "`torpor undrop --file` gives you the rows that it had."
         ) from None
-    it.ask("recovery end", database=database)
+    admin.request("recovery end", database=database)
     click.echo(f"{database}: back again, with what this machine had")
 
 
@@ -98,15 +100,15 @@ def _check_key(where: Target) -> None:
             raise failed(error) from None
 
 
-def _not_lost(it: Asker, where: Target, view: Mapping[str, Any]) -> str:
+def _not_lost(admin: Admin, where: Target, view: Mapping[str, Any]) -> str:
     """Why a database cannot be recovered here, or need not be. Empty: it can."""
     named = {"app": where.app, "name": where.database}
-    nodes = {one["peer"]: one for one in it.ask("nodes")}
-    copies = it.ask("copies", **named)["members"]
+    nodes = {one["peer"]: one for one in admin.request("nodes")}
+    copies = admin.request("replicas", **named)["members"]
     lacking = {one["peer"] for one in copies if one["lacking"] or one["forgotten"]}
     forgotten = [one["name"] for one in copies if one["forgotten"]]
     members = [one["peer"] for one in view["members"] if one["raft"]]
-    ends = it.ask("log ends", internal=where.internal, incarnation=view["incarnation"])
+    ends = admin.request("log ends", internal=where.internal, incarnation=view["incarnation"])
     lacking |= {peer for peer in members if peer in ends and not any(ends[peer])}  # F330
     left = [nodes[peer] for peer in members if peer in nodes and peer not in lacking]
     silent = [one["name"] for one in left if one["peer"] not in ends]
@@ -139,19 +141,19 @@ def _not_lost(it: Asker, where: Target, view: Mapping[str, Any]) -> str:
         )
     best = max(having, key=lambda one: (ends[one["peer"]], one["me"]))
     me = next((one["peer"] for one in having if one["me"]), "")
-    if not best["me"] and not (me and _catches_up(it, where, view, me, ends[best["peer"]])):
+    if not best["me"] and not (me and _catches_up(admin, where, view, me, ends[best["peer"]])):
         own = "an older" if me else "no"
         return f"this node has {own} copy; run the command on {best['name']}"
     return ""
 
 
 def _catches_up(
-    it: Asker, where: Target, view: Mapping[str, Any], peer: str, end: list[int]
+    admin: Admin, where: Target, view: Mapping[str, Any], peer: str, end: list[int]
 ) -> bool:
     """While clients write, another node is ahead at every look. Once the name is closed, the node
     compares again."""
     time.sleep(_CATCHES_UP_S)
-    ends = it.ask("log ends", internal=where.internal, incarnation=view["incarnation"])
+    ends = admin.request("log ends", internal=where.internal, incarnation=view["incarnation"])
     return ends.get(peer, []) >= end
 
 
@@ -165,9 +167,9 @@ def _answers(where: Target) -> bool:
     return True
 
 
-def _in_trash(it: Asker, where: Target, incarnation: str) -> Instance:
+def _in_trash(admin: Admin, where: Target, incarnation: str) -> Instance:
     """The newest copy of just this database. The trash may have others of its name."""
-    directories, until = Directories(it.data_dir), time.monotonic() + _STOPPED_WITHIN_S
+    directories, until = Directories(admin.data_dir), time.monotonic() + _STOPPED_WITHIN_S
     while directories.instance(where.internal, incarnation).path.exists():
         if time.monotonic() > until:
             raise Failed("its copy is not in the trash yet")

@@ -53,7 +53,7 @@ class Session:
     timing: bool = False
     """Whether to show how long each statement takes."""
 
-    def carry_out(self, text: str) -> None:
+    def run(self, text: str) -> None:
         """Carry out a statement, or one of the shell's own commands. Raises
         :class:`~runtime.cli.target.Failed` and :class:`Quit`."""
         try:

@@ -13,7 +13,7 @@ from typing import NoReturn
 
 import click
 
-from runtime.cli.asker import Asker, NodeRefused, Unreachable, asker
+from runtime.cli.admin import Admin, NodeRejected, Unreachable, pass_admin
 
 
 def _hand_over(*arguments: str) -> NoReturn:
@@ -23,17 +23,17 @@ def _hand_over(*arguments: str) -> NoReturn:
 
 @click.command(add_help_option=False, context_settings={"ignore_unknown_options": True})
 @click.argument("options", nargs=-1, type=click.UNPROCESSED)
-@asker
-def plan(it: Asker, options: tuple[str, ...]) -> None:
+@pass_admin
+def plan(admin: Admin, options: tuple[str, ...]) -> None:
     """Find out what machines a load needs."""
-    _hand_over("plan", *options, *(["--json"] if it.as_json else []))
+    _hand_over("plan", *options, *(["--json"] if admin.as_json else []))
 
 
-def timeline(it: Asker, html: Path, database: str, recordings: tuple[Path, ...]) -> NoReturn:
+def timeline(admin: Admin, html: Path, database: str, recordings: tuple[Path, ...]) -> NoReturn:
     """A recording knows nodes by their peer ids. If a node runs here, it says their names."""
     names: list[str] = []
-    with suppress(Unreachable, NodeRefused):
-        for node in it.ask("nodes"):
+    with suppress(Unreachable, NodeRejected):
+        for node in admin.request("nodes"):
             names += ["--name", node["peer"], node["name"]]
-    places = map(str, recordings or [it.data_dir])
+    places = map(str, recordings or [admin.data_dir])
     _hand_over("timeline", f"--html={html}", f"--database={database}", *names, "--", *places)

@@ -10,7 +10,7 @@ from typing import Any, NoReturn
 
 import click
 
-from runtime.cli.asker import HOME
+from runtime.cli.admin import HOME
 
 
 @click.command()

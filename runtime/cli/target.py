@@ -15,7 +15,7 @@ from attrs import frozen
 
 from protocol.ids import DatabaseName, InvalidName
 from runtime.client import Client, Forbidden, TorporError, Unauthorized, Unreachable
-from runtime.node import ask
+from runtime.node import rpc
 
 F = TypeVar("F")
 LATE_S: Final = 600.0
@@ -28,7 +28,7 @@ class Failed(click.ClickException):
     exit_code = 1
 
 
-class Unasked(Failed):
+class GatewayUnreachable(Failed):
     """No gateway could be asked, or not with this key. The command prints one line, and its exit
     code is 2."""
 
@@ -53,7 +53,7 @@ class Target:
         try:
             return Client(self.app, [self.url], self.key, timeout=timeout)
         except ValueError as error:
-            raise Unasked(str(error)) from None
+            raise GatewayUnreachable(str(error)) from None
 
 
 def options(command: Any) -> Any:
@@ -88,27 +88,29 @@ def target(
     if key_file is not None:
         key = _read(key_file)
     if not key:
-        raise Unasked("no key: set TORPOR_KEY, or give --key-file")
+        raise GatewayUnreachable("no key: set TORPOR_KEY, or give --key-file")
     return Target(app, name, url or _local(data_dir), key)
 
 
 def _read(path: Path) -> str:
     try:
         if path.stat().st_mode & (stat.S_IRWXG | stat.S_IRWXO):
-            raise Unasked(f"{path} may be read by others: chmod 600 {path}")
+            raise GatewayUnreachable(f"{path} may be read by others: chmod 600 {path}")
         return path.read_text("utf-8").strip()
     except OSError as error:
-        raise Unasked(f"{path}: {error.strerror}") from None
+        raise GatewayUnreachable(f"{path}: {error.strerror}") from None
 
 
 def _local(data_dir: Path) -> str:
     try:
-        return ask.ask(data_dir, "status")["gateway"]
-    except (ask.Refused, ask.Unreachable) as error:
-        raise Unasked(f"{error}; or name a gateway: --url http://host:port") from None
+        return rpc.request(data_dir, "status")["gateway"]
+    except (rpc.Rejected, rpc.Unreachable) as error:
+        raise GatewayUnreachable(f"{error}; or name a gateway: --url http://host:port") from None
 
 
 def failed(error: TorporError) -> Failed:
     """The message for the user when a call has failed."""
-    kind = Unasked if isinstance(error, Unreachable | Unauthorized | Forbidden) else Failed
+    kind = (
+        GatewayUnreachable if isinstance(error, Unreachable | Unauthorized | Forbidden) else Failed
+    )
     return kind(str(error))

@@ -144,7 +144,7 @@ def talk(session: Session, prompt: PromptSession[str], words: Words) -> None:
             words.names = words.names or session.names()
             text = prompt.prompt(f"{session.target.app}/{session.target.database}> ")
             for statement in statements([text]):
-                session.carry_out(statement)
+                session.run(statement)
                 if statement.split(maxsplit=1)[0].upper() in ("CREATE", "DROP", "ALTER"):
                     words.names = ()
         except Failed as error:

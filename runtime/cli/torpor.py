@@ -16,7 +16,7 @@ from typing import Final
 import click
 
 from runtime import __version__
-from runtime.cli.asker import FIRST_NODE, Asker, Unreachable
+from runtime.cli.admin import FIRST_NODE, Admin, Unreachable
 
 SECTIONS: Final = {
     "Run": {
@@ -99,7 +99,7 @@ def main(
 ) -> None:
     """Ask the node of this machine. Without --data-dir or --config, this is the node in ./data, or
     else the first one of `torpor up`."""
-    context.obj = Asker((data_dir or _data_dir(config)).absolute(), as_json=as_json)
+    context.obj = Admin((data_dir or _data_dir(config)).absolute(), as_json=as_json)
 
 
 def _data_dir(config: Path | None) -> Path:

@@ -13,7 +13,7 @@ from typing import BinaryIO, Final, cast
 
 import httpx
 
-from runtime.cli.target import Failed, Target, Unasked, failed
+from runtime.cli.target import Failed, GatewayUnreachable, Target, failed
 from runtime.client import calls
 from runtime.client.errors import error_of
 from runtime.client.policy import Answered, problem_of
@@ -62,5 +62,5 @@ def _fetch(target: Target, into: BinaryIO) -> int:
                 into.write(piece)
                 size += len(piece)
     except httpx.RequestError as error:
-        raise (Failed if size else Unasked)(f"{target.url}: {error}") from None
+        raise (Failed if size else GatewayUnreachable)(f"{target.url}: {error}") from None
     return size

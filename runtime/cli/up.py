@@ -24,7 +24,7 @@ import trio
 from runtime.gateway.callers.key_ring import digest_of, new_key
 from runtime.machine.directories import write_whole
 from runtime.machine.ports import can_bind
-from runtime.node.ask import Refused, Unreachable
+from runtime.node.rpc import Rejected, Unreachable
 from runtime.settings.load import SettingsError, load
 from runtime.spawned import (
     NodeDidNotStart,
@@ -62,7 +62,7 @@ def run(directory: Path | None, nodes: int | None, say: Callable[[str], None]) -
             await _serve(place, _count(place, nodes), say, stays=directory is not None)
         except NodeDidNotStart as error:
             failed.append(error)
-        except (OSError, SettingsError, Refused, Unreachable) as error:
+        except (OSError, SettingsError, Rejected, Unreachable) as error:
             failed.append(NodeDidNotStart(str(error)))
 
     try:
@@ -181,6 +181,6 @@ async def _greet(
     say(f"  export TORPOR_URL={url} TORPOR_KEY={key or '(make one: torpor key create)'}")
     say(f"  torpor sql {APP}/first")
     say(f"\nTry each request in a browser: {url}/docs")
-    with suppress(Refused):  # somebody has switched it off
+    with suppress(Rejected):  # somebody has switched it off
         say(f"Watch your databases:          {(await ask(nodes[0], 'console'))['link']}")
     say("Ctrl-C ends it." + (" The next `torpor up` goes on with the same data." * stays))

@@ -17,7 +17,7 @@ import uvloop
 from uvicorn.server import ServerState
 
 from runtime.console.app import Console
-from runtime.console.asking import ask_node
+from runtime.console.cache import request_node
 from runtime.gateway.edge.connection import Connection, Keeper
 from runtime.gateway.edge.listening import Listening
 from runtime.gateway.edge.server import Server, configured
@@ -31,7 +31,7 @@ PATIENCE_S: Final = 10.0
 async def serve(listener: socket.socket, data_dir: Path, host: str) -> None:
     asyncio.get_running_loop().add_reader(sys.stdin.fileno(), os._exit, 0)
     listener.setblocking(False)
-    app = Console(data_dir, (await ask_node(data_dir, "console"))["key"], host).application()
+    app = Console(data_dir, (await request_node(data_dir, "console"))["key"], host).application()
     http = configured(app)
 
     def listen(state: ServerState) -> list[Listening]:

@@ -32,8 +32,8 @@ from starlette.responses import Response
 from starlette.routing import Route
 
 from runtime.console import metrics
-from runtime.console.asking import Shared, ask_node
-from runtime.node.ask import Refused, Unreachable
+from runtime.console.cache import Shared, request_node
+from runtime.node.rpc import Rejected, Unreachable
 from runtime.node_names import with_names
 from runtime.settings.kinds import Address
 
@@ -56,7 +56,7 @@ _HEADERS: Final = {"Content-Security-Policy": "default-src 'self'; frame-ancesto
 class Order(msgspec.Struct, forbid_unknown_fields=True):
     """A button was pressed. The fields are those of :mod:`runtime.node.control`."""
 
-    do: Literal["sleep", "wake", "drop", "drain"]
+    do: Literal["sleep", "wake", "drop", "decommission"]
     app: str = ""
     name: str = ""
     incarnation: str = ""
@@ -87,7 +87,7 @@ class Console:
                 Route("/api/orders", self.order, methods=["POST"]),
                 *(Route(path, self.file) for path in self._files),
             ],
-            exception_handlers=dict.fromkeys((HTTPException, Refused, Unreachable), _failure),
+            exception_handlers=dict.fromkeys((HTTPException, Rejected, Unreachable), _failure),
         )
 
     async def file(self, request: Request) -> Response:
@@ -98,7 +98,7 @@ class Console:
         return Response(await self._metrics.get(), media_type=metrics.CONTENT_TYPE)
 
     async def _make_metrics(self) -> bytes:
-        return metrics.exposition(await ask_node(self._data_dir, "figures"))
+        return metrics.exposition(await request_node(self._data_dir, "figures"))
 
     async def cluster(self, request: Request) -> Response:
         """``prefix``, ``cursor`` and ``limit`` choose a page of ``databases``, by APP/NAME.
@@ -113,9 +113,9 @@ class Console:
 
     async def _make_cluster(self) -> tuple[dict[str, Any], bytes]:
         cluster, rows = await asyncio.gather(
-            ask_node(self._data_dir, "overview"), ask_node(self._data_dir, "uses")
+            request_node(self._data_dir, "overview"), request_node(self._data_dir, "uses")
         )
-        status = await ask_node(self._data_dir, "status")
+        status = await request_node(self._data_dir, "status")
         names = {peer["peer"]: peer["name"] for peer in status["peers"]}
         cluster |= {"databases": rows, "totals": _totals(rows)}
         cluster["machines"] = [
@@ -142,8 +142,8 @@ class Console:
             raise HTTPException(429, "too many ask about single databases: try again in a moment")
         async with self._places, self._one_database:
             try:
-                return _json(await ask_node(self._data_dir, "copies", **which))
-            except Refused as refused:
+                return _json(await request_node(self._data_dir, "replicas", **which))
+            except Rejected as refused:
                 raise HTTPException(404, str(refused)) from None
             finally:
                 await asyncio.sleep(BETWEEN_S)
@@ -158,7 +158,7 @@ class Console:
             order = msgspec.json.decode(await request.body(), type=Order)
         except (msgspec.MsgspecError, UnicodeDecodeError) as error:
             raise HTTPException(400, f"the order is not understood: {error}") from None
-        return _json(await ask_node(self._data_dir, **msgspec.structs.asdict(order)))
+        return _json(await request_node(self._data_dir, **msgspec.structs.asdict(order)))
 
     def _check_host(self, request: Request) -> None:
         """Starlette's own ``url`` takes our address in place of a name that it cannot read."""
@@ -178,7 +178,7 @@ def _totals(rows: list[dict[str, Any]]) -> dict[str, int]:
         "stored": sum(sizes),
         "largest": max(sizes, default=0),
         "awake": sum(row["phase"] == "active" for row in rows),
-        "stuck": sum(row["health"] == "stuck" for row in rows),
+        "unavailable": sum(row["health"] == "unavailable" for row in rows),
     }
 
 
@@ -202,4 +202,4 @@ def _json(value: object, status: int = 200) -> Response:
 async def _failure(_request: Request, error: Exception) -> Response:
     if isinstance(error, HTTPException):
         return _json({"detail": error.detail}, error.status_code)
-    return _json({"detail": str(error)}, 409 if isinstance(error, Refused) else 503)
+    return _json({"detail": str(error)}, 409 if isinstance(error, Rejected) else 503)

@@ -60,7 +60,7 @@ class Instance:
 
     @property
     def seal(self) -> Path:
-        """Which file the last clean stop left; see :mod:`runtime.node.resting`."""
+        """Which file the last clean stop left; see :mod:`runtime.node.sealed_files`."""
         return self.path / "seal.json"
 
     @property

@@ -19,10 +19,10 @@ from protocol.report import advice
 from protocol.state.catalog import size_of
 from protocol.wire.records import Member, Record
 from runtime.machine.directories import Directories
-from runtime.monitoring import health, notes, plain
+from runtime.monitoring import health, state_files, status
 from runtime.monitoring.health import Consumption
-from runtime.monitoring.others import Question
 from runtime.monitoring.pace import Pace
+from runtime.monitoring.peer_query import PeerQuery
 from runtime.monitoring.raft_ports import RaftPorts
 from runtime.monitoring.usage import HOURS, STEP, STEPS, Usage, Use
 from runtime.node_names import NAME, Names, with_names
@@ -91,16 +91,16 @@ class Monitor:
         self._directory = directory = consumption.data_dir
         me = state.config.peer
         self.sizes = sizes
-        given = notes.read(directory / NAMES, dict[str, str]) | {me: name}
+        given = state_files.read(directory / NAMES, dict[str, str]) | {me: name}
         self.names = Names(lambda: state.known, given)
-        self.usage = Usage(engine, notes.read(directory / USAGE, dict[str, Use]), time.time)
-        self._name = Question(network, me, "name", str, lambda _: name)
-        self._host = Question(network, me, "host", str, lambda _: state.config.host)
-        self._report = Question(network, me, "report", Report, self._own_report)
-        self._count = Question(network, me, "counts", Counts, self._own_counts)
-        self._problems = Question(network, me, "problems", list[str], self._own_problems)
-        self._copy = Question(network, me, "copy", Copy, self._own_copy)
-        self._log_end = Question(network, me, "log end", tuple[int, int], self._own_log_end)
+        self.usage = Usage(engine, state_files.read(directory / USAGE, dict[str, Use]), time.time)
+        self._name = PeerQuery(network, me, "name", str, lambda _: name)
+        self._host = PeerQuery(network, me, "host", str, lambda _: state.config.host)
+        self._report = PeerQuery(network, me, "report", Report, self._own_report)
+        self._count = PeerQuery(network, me, "counts", Counts, self._own_counts)
+        self._problems = PeerQuery(network, me, "problems", list[str], self._own_problems)
+        self._copy = PeerQuery(network, me, "copy", Copy, self._own_copy)
+        self._log_end = PeerQuery(network, me, "log end", tuple[int, int], self._own_log_end)
         self._reports: dict[str, Report] = {}
         """The last one of each node, so that counts do not shrink while a node is away."""
         self._counts: dict[str, Counts] = {}
@@ -135,7 +135,7 @@ class Monitor:
                 del counts[incarnation]
 
     async def _save(self) -> None:
-        await notes.write(self._directory / USAGE, self.usage.databases)
+        await state_files.write(self._directory / USAGE, self.usage.databases)
 
     async def _sample(self) -> None:
         while True:
@@ -162,11 +162,11 @@ class Monitor:
                 for peer, view in self._state.peers.items()
                 if peer in heard and asked.get(peer) != view.process
             }
-            for peer, name in (await self._name.ask(new)).items():
+            for peer, name in (await self._name.send(new)).items():
                 asked[peer] = new[peer]
                 if NAME.fullmatch(name) and self.names.given.get(peer) != name:
                     self.names.given[peer] = name
-                    await notes.write(self._directory / NAMES, self.names.given)
+                    await state_files.write(self._directory / NAMES, self.names.given)
 
     def _fellows(self) -> list[Member]:
         state = self._state
@@ -175,14 +175,14 @@ class Monitor:
 
     async def _is_at(self, member: Member) -> bool:
         """A node at a new address says so in its own status (F333)."""
-        return member.host in (await self._host.ask(self.heard() & {member.peer})).values()
+        return member.host in (await self._host.send(self.heard() & {member.peer})).values()
 
     def heard(self) -> set[str]:
         return health.heard(self._state, self._clock())
 
     async def answers(self, peer: str) -> bool:
         """Whether this node answers just now. It counts as heard for some time after its end."""
-        return peer in await self._name.ask(self.heard() & {peer})
+        return peer in await self._name.send(self.heard() & {peer})
 
     def figures(self) -> dict[str, Any]:
         """The values of the metrics. Only this node is asked."""
@@ -196,7 +196,7 @@ class Monitor:
     async def overview(self) -> dict[str, Any]:
         """The machines, and the recent past."""
         heard = self.heard()
-        fresh = await self._report.ask(heard)
+        fresh = await self._report.send(heard)
         reports = self._reports | fresh
         self._reports = {peer: reports[peer] for peer in self._state.known if peer in reports}
         steps = range(self.usage.step - STEPS, self.usage.step)
@@ -218,7 +218,7 @@ class Monitor:
         a listing only once: it is not asked again before the ``first`` page of the next one."""
         heard = self.heard()
         asked = heard if first else heard - self._mute
-        answers = await self._count.ask(asked, " ".join(one.incarnation for one in records))
+        answers = await self._count.send(asked, " ".join(one.incarnation for one in records))
         self._mute = heard - answers.keys()
         for peer, counts in answers.items():
             kept = self._counts.setdefault(peer, {})
@@ -230,7 +230,7 @@ class Monitor:
     async def problems_elsewhere(self) -> list[str]:
         """What only other nodes know to be wrong, each with the peer that says so."""
         others = self.heard() - {self._state.config.peer}
-        return self._elsewhere(others, await self._problems.ask(others))
+        return self._elsewhere(others, await self._problems.send(others))
 
     def _elsewhere(self, heard: set[str], said: Mapping[str, list[str]]) -> list[str]:
         """A node counts as heard for some time after its last heartbeat. That it is well is known
@@ -257,7 +257,7 @@ class Monitor:
             "incarnation": creation.incarnation,
             "phase": record.phase,
             "health": verdict,
-            "copies": copies,
+            "replicas": copies,
             "wanted": record.wanted,
             "size": max(sizes) or None,
             "queries": sum(queries),
@@ -267,7 +267,7 @@ class Monitor:
 
     async def copies(self, record: Record) -> dict[str, Any]:
         """The seal of a database, and what each member says of its copy, if it answers."""
-        said = await self._copy.ask(self.heard().intersection(record.peers), record.incarnation)
+        said = await self._copy.send(self.heard().intersection(record.peers), record.incarnation)
         names = self.names.shown()
         return {
             "phase": record.phase,
@@ -281,7 +281,7 @@ class Monitor:
 
     async def log_ends(self, internal: str, incarnation: str) -> dict[str, tuple[int, int]]:
         """How far the copy of each node has come, also in its trash, if it answers (F263, F301)."""
-        return await self._log_end.ask(self.heard(), f"{internal}/{incarnation}")
+        return await self._log_end.send(self.heard(), f"{internal}/{incarnation}")
 
     async def _own_log_end(self, subject: str) -> tuple[int, int]:
         internal, _, incarnation = subject.partition("/")
@@ -317,7 +317,7 @@ class Monitor:
 
     def _own_problems(self, _subject: str = "") -> list[str]:
         troubles = advice.troubles(self._state, self._clock())
-        found = plain.found_by_watches(self._about())
+        found = status.found_by_watches(self._about())
         return [*found, *self.raft_ports.problems(), *troubles][:PROBLEMS]
 
     def _own_copy(self, incarnation: str) -> Copy:

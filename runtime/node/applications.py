@@ -20,9 +20,9 @@ import trio
 from protocol.ids import DatabaseName, InvalidName
 from protocol.state.node import NodeState
 from runtime.machine.quota import AppLimits
-from runtime.monitoring import notes
-from runtime.monitoring.others import Question
-from runtime.node.ask import Refused
+from runtime.monitoring import state_files
+from runtime.monitoring.peer_query import PeerQuery
+from runtime.node.rpc import Rejected
 from runtime.transport.network import Network
 
 FILE: Final = "applications.json"
@@ -72,7 +72,7 @@ class Applications:
         self._heard = heard
         self._size = size
         self._tell = tell
-        self._file = notes.Durable(data_dir / FILE)
+        self._file = state_files.Durable(data_dir / FILE)
         self._table: Table = {}
         self._damaged = False
         self._mended_at = 0
@@ -83,7 +83,7 @@ class Applications:
         self._unsent: dict[str, tuple[str, set[str]]] = {}
         """Peer → its process, and the applications whose limits this one may lack."""
         self._let_through: dict[tuple[str, str], float] = {}
-        self._news = Question(network, state.config.peer, "limits", bool, self._on_news)
+        self._news = PeerQuery(network, state.config.peer, "limits", bool, self._on_news)
         self._tell_gateway()
 
     # What holds for an application.
@@ -140,7 +140,7 @@ class Applications:
         ]
 
     async def change(self, request: Mapping[str, Any]) -> str:
-        """Change the limits that the request names, and say so. Raises :class:`Refused`."""
+        """Change the limits that the request names, and say so. Raises :class:`Rejected`."""
         app = str(request.get("app"))
         given: dict[Limit, str] = {
             limit: str(request[limit]) for limit in LIMITS if limit in request
@@ -148,11 +148,11 @@ class Applications:
         try:
             DatabaseName(app, "any")
         except InvalidName as invalid:
-            raise Refused(str(invalid)) from None
+            raise Rejected(str(invalid)) from None
         if not given or not all(re.fullmatch(r"-1|[0-9]{1,18}", one) for one in given.values()):
-            raise Refused("a limit is a whole number, 0 for none, or -1 for that of the settings")
+            raise Rejected("a limit is a whole number, 0 for none, or -1 for that of the settings")
         if app not in self._table and len(self._table) >= MOST:
-            raise Refused(f"{MOST} applications have had limits: no further one can get any")
+            raise Rejected(f"{MOST} applications have had limits: no further one can get any")
         now = time.time_ns()
         said: dict[Limit, Said] = {
             limit: Said(max(now, self._said(app, limit).at + 1), int(value))
@@ -164,7 +164,7 @@ class Applications:
         because = await self._file.store(self._table)
         await self.spread()
         if because:
-            raise Refused(f"the limits hold now, but this node could not store them: {because}")
+            raise Rejected(f"the limits hold now, but this node could not store them: {because}")
         return f"the limits of {app} are set{self._remarks(app)}"
 
     def _remarks(self, app: str) -> str:
@@ -195,7 +195,7 @@ class Applications:
 
     async def _send(self, peer: str, unsent: set[str]) -> None:
         while page := {app: dict(self._table[app]) for app in islice(unsent, PAGE)}:
-            if not await self._news.ask([peer], msgspec.json.encode(page).decode()):
+            if not await self._news.send([peer], msgspec.json.encode(page).decode()):
                 return
             unsent -= {app for app, sent in page.items() if sent == self._table[app]}
 

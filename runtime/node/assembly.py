@@ -345,7 +345,7 @@ async def assemble(means: Prerequisites, instances: trio.Nursery) -> Parts:
             segments=settings.recorder.segments,
         )
     record = recorder.record if recorder is not None else None
-    driver = Driver(engine, means.store, executor.carry_out, record=record)
+    driver = Driver(engine, means.store, executor.run_effects, record=record)
     rows = means.store.rows()
     # The first input, before any other can come.
     driver.feed(Boot(0, os.urandom(32), rows, found=not rows and not means.joined))
@@ -442,7 +442,7 @@ def _about(
         else {"ends": gateway.tls.ends.isoformat(), "problem": gateway.tls.problem},
         "addresses": list(config.addresses),
         "stuck": named(watches.stuck.found()),
-        "standstill": named(watches.standstill.found()),
+        "stalled": named(watches.standstill.found()),
         "shortage": watches.bounds.shortage,
         "full": [
             *(
@@ -458,5 +458,5 @@ def _about(
         "sent": {way: dict(sorted(types.items())) for way, types in executor.sent.items()},
         "heartbeat": None
         if beat is None
-        else {"bytes": len(codec.encode(beat)), "heard": len(beat.heard)},
+        else {"bytes": len(codec.encode(beat)), "live": len(beat.heard)},
     }

@@ -45,12 +45,12 @@ from protocol.node import Node
 from protocol.report import views
 from protocol.wire.records import SCOPES, Record, Scope
 from runtime.gateway.node_side.workers import NotRestarted
-from runtime.monitoring import plain
+from runtime.monitoring import status
 from runtime.monitoring.monitor import Monitor
 from runtime.node.applications import Applications
-from runtime.node.ask import PATIENCE, SOCKET, Refused, outdated, short
 from runtime.node.console import ConsoleHost
 from runtime.node.recoveries import Recoveries, Recovery
+from runtime.node.rpc import SOCKET, TIMEOUT_S, Rejected, outdated, short
 from runtime.node_names import with_names
 
 LINE: Final = 64 * 1024
@@ -110,14 +110,14 @@ class Control:
             "figures": self._figures,
             "overview": lambda _: monitor.overview(),
             "problems elsewhere": lambda _: monitor.problems_elsewhere(),
-            "copies": lambda request: monitor.copies(self._record(request)),
+            "replicas": lambda request: monitor.copies(self._record(request)),
             "console": self._console_link,
             "wake": self._wake,
             "databases": self._databases,
             "uses": self._uses,
             "inspect": self._inspect,
             "retire": self._retire,
-            "drain": self._drain,
+            "decommission": self._decommission,
             "sleep": self._sleep,
             "set": self._set,
             "drop": self._drop,
@@ -161,7 +161,7 @@ class Control:
             async def one(stream: trio.SocketStream) -> None:
                 async with slots, stream:
                     with (
-                        trio.move_on_after(PATIENCE),
+                        trio.move_on_after(TIMEOUT_S),
                         contextlib.suppress(trio.BrokenResourceError),
                     ):
                         await stream.send_all(await self._reply(stream) + b"\n")
@@ -178,7 +178,7 @@ class Control:
             request = await _line(stream)
             do = self._do.get(str(request.get("do")))
             if do is None:
-                raise Refused(
+                raise Rejected(
                     f"{request.get('do')!r} is not known; there are {', '.join(sorted(self._do))}"
                 )
             answer = do(request)
@@ -187,7 +187,7 @@ class Control:
             if isinstance(answer, _Page):
                 return json.dumps({"ok": answer.rows, "cursor": answer.cursor}).encode()
             return json.dumps({"ok": answer}).encode()
-        except Refused as refused:
+        except Rejected as refused:
             return json.dumps({"error": with_names(str(refused), self._names())}).encode()
         except Exception:  # a bug in a view must not end the node; the operator sees it in the log
             log.exception("control request failed")
@@ -217,20 +217,20 @@ class Control:
     # What is asked.
 
     def _status(self, _request: Mapping[str, Any]) -> Any:
-        status = self._node() | dict(self._about())
+        report = self._node() | dict(self._about())
         console = "" if self._console is None else self._console.url
         problems = [
-            *status["advice"],
+            *report["advice"],
             *self._monitor.forecast(),
             *self._monitor.raft_ports.problems(),
             *self._recoveries.problems(),
             *self._applications.problems(),
-            *plain.found_by_watches(status),
+            *status.found_by_watches(report),
         ]
-        return status | {"problems": problems, "console": console}
+        return report | {"problems": problems, "console": console}
 
     def _node(self) -> dict[str, Any]:
-        node, names = plain.of(views.node(self._engine.state, self._clock())), self._names()
+        node, names = status.of(views.node(self._engine.state, self._clock())), self._names()
         for one in (node, *node["peers"]):
             one["name"] = names[one["peer"]]
         return node
@@ -246,7 +246,7 @@ class Control:
 
     def _console_link(self, _request: Mapping[str, Any]) -> Any:
         if self._console is None:
-            raise Refused("this node has no console: set console.listen, and start it again")
+            raise Rejected("this node has no console: set console.listen, and start it again")
         url, key = self._console.url, self._console.key
         return {"url": url, "key": key, "link": f"{url}/#key={key}"}
 
@@ -257,7 +257,7 @@ class Control:
             prefix = f"{request['app']}/{prefix}"
         limit = str(request.get("limit") or PAGE)
         if not re.fullmatch(r"[1-9][0-9]{0,17}", limit):
-            raise Refused("a limit is a whole number, at least 1")
+            raise Rejected("a limit is a whole number, at least 1")
         return views.page(self._engine.state, prefix, cursor, min(int(limit), PAGE))
 
     def _databases(self, request: Mapping[str, Any]) -> _Page:
@@ -276,10 +276,10 @@ class Control:
     def _shown(self, view: views.DatabaseView) -> dict[str, Any]:
         """A database, and the size of its copy here, or None."""
         size = self._monitor.sizes.get(view.incarnation)
-        return plain.database(view, self._clock()) | {"size": size}
+        return status.database(view, self._clock()) | {"size": size}
 
     def _named(self, request: Mapping[str, Any]) -> tuple[views.DatabaseView, ...]:
-        """The databases of this name: more than one after a split. Raises :class:`Refused`."""
+        """The databases of this name: more than one after a split. Raises :class:`Rejected`."""
         app, name = str(request.get("app")), str(request.get("name"))
         try:
             state = self._engine.state
@@ -287,7 +287,7 @@ class Control:
         except InvalidName:
             found = ()
         if not found:
-            raise Refused(
+            raise Rejected(
                 f"no database {app}/{name} is known here; torpor databases lists those that are"
             )
         return found
@@ -313,9 +313,9 @@ class Control:
         after = str(request.get("sleep_after", before.sleep_after))
         replicas = str(request.get("replicas", before.replicas))
         if not re.fullmatch(r"-1|\d{1,18}", after):
-            raise Refused("a time is a whole number of microseconds, 0 for never, or -1")
+            raise Rejected("a time is a whole number of microseconds, 0 for never, or -1")
         if not re.fullmatch(r"\d", replicas):
-            raise Refused("a database has 1 to 9 replicas; 0: as many as at its birth")
+            raise Rejected("a database has 1 to 9 replicas; 0: as many as at its birth")
         return await self._done(
             lambda number: SetPreference(0, number, chosen, int(after), int(replicas))
         )
@@ -323,12 +323,12 @@ class Control:
     async def _drop(self, request: Mapping[str, Any]) -> Any:
         """Data that belongs to no database can be dropped too, by its incarnation (F80)."""
         if (name := f"{request.get('app')}/{request.get('name')}") in self._recoveries.names:
-            raise Refused(f"{name} is being recovered; torpor status says where")
+            raise Rejected(f"{name} is being recovered; torpor status says where")
         named = str(request.get("incarnation"))
         chosen = named if named in self._engine.state.leftovers else self._chosen(request)
         sent_at = request.get("sent_at")
         if isinstance(sent_at, float) and (because := outdated(sent_at)):
-            raise Refused(because)
+            raise Rejected(because)
         record = self._engine.state.records.get(chosen)
         if record is not None and record.phase == "quarantined":
             return await self._give_up(record)  # nobody would ever repair it (F11)
@@ -344,7 +344,7 @@ class Control:
             recovery = Recovery(record.incarnation, record.preference.sleep_after, record.wanted)
             needed = max(record.wanted, state.config.replication_factor)
             if len(self._monitor.heard()) < needed:
-                raise Refused(f"{database} needs {needed} nodes: let other machines join first")
+                raise Rejected(f"{database} needs {needed} nodes: let other machines join first")
         await self._recoveries.begin(database, recovery)
         for record in state.living(DatabaseName(app, name).internal):
             if record.incarnation == recovery.incarnation:
@@ -372,7 +372,9 @@ class Control:
                 return
             await trio.sleep(_LOOK_S)
         await self._recoveries.end(database)
-        raise Refused(f"{database} is not recovered: run the command on {newer[0]}, which has more")
+        raise Rejected(
+            f"{database} is not recovered: run the command on {newer[0]}, which has more"
+        )
 
     async def _give_up(self, record: Record) -> Any:
         """Drop a database, also if too few of its members have a copy to agree on that."""
@@ -385,24 +387,24 @@ class Control:
 
     def _chosen(self, request: Mapping[str, Any]) -> str:
         """The incarnation for which the name stands, or the one that the request names: after a
-        split there may be several. Raises :class:`Refused`."""
+        split there may be several. Raises :class:`Rejected`."""
         found = self._named(request)
         wanted = str(request.get("incarnation") or "")
         if wanted and wanted not in {one.incarnation for one in found}:
-            raise Refused(f"no incarnation {wanted} of this name is known here")
+            raise Rejected(f"no incarnation {wanted} of this name is known here")
         view = next((one for one in found if one.phase != "quarantined"), found[0])
         return wanted or view.incarnation
 
     def _peer(self, text: str) -> str:
-        """The peer id for a name or a peer id. Raises :class:`Refused`."""
+        """The peer id for a name or a peer id. Raises :class:`Rejected`."""
         if text in self._engine.state.known or text in self._engine.state.retired:
             return text
         meant = self._monitor.names.meant(text)
         if not meant:
-            raise Refused(f"{text} is no known node; torpor nodes lists those that are")
+            raise Rejected(f"{text} is no known node; torpor nodes lists those that are")
         if len(meant) > 1:
             each = " or ".join(self._names()[peer] for peer in meant)
-            raise Refused(f"{len(meant)} nodes are called {text}: write {each}")
+            raise Rejected(f"{len(meant)} nodes are called {text}: write {each}")
         return meant[0]
 
     async def _retire(self, request: Mapping[str, Any]) -> Any:
@@ -412,19 +414,19 @@ class Control:
         count = state.catalog.per_node[peer]
         force, recovering = request.get("force"), min(self._recoveries.on(peer), default="")
         if recovering and force != "all" and (force or await self._monitor.answers(peer)):
-            raise Refused(
+            raise Rejected(
                 f"{peer} is not retired: it has the rows of {recovering}. First finish there: "
                 f"torpor recover {recovering}; --lose-writes gives them up"
             )
         if count and peer != state.config.peer and not force and await self._monitor.answers(peer):
             name = self._names()[peer]
-            raise Refused(
+            raise Rejected(
                 f"{name} is not retired: it runs, and is a member of {count} of the databases; "
-                f"torpor node drain {name} moves them away first; --force gives up their copies"
+                f"torpor node decommission {name} moves them first; --force gives them up"
             )
         return await self._done(lambda number: Retire(0, number, peer))
 
-    async def _drain(self, request: Mapping[str, Any]) -> Any:
+    async def _decommission(self, request: Mapping[str, Any]) -> Any:
         peer = self._peer(str(request.get("peer") or self._engine.state.config.peer))
         return await self._done(
             lambda number: Decommission(0, number, peer, not request.get("keep"))
@@ -436,7 +438,7 @@ class Control:
     def _keys(self, request: Mapping[str, Any]) -> Any:
         app = request.get("app")
         return [
-            plain.of(view) for view in views.keys(self._engine.state) if app in (None, view.app)
+            status.of(view) for view in views.keys(self._engine.state) if app in (None, view.app)
         ]
 
     async def _key_create(self, request: Mapping[str, Any]) -> Any:
@@ -444,14 +446,14 @@ class Control:
         recorded (F87)."""
         scope: Scope | None = next((one for one in SCOPES if one == request.get("scope")), None)
         if scope is None:
-            raise Refused(f"a key's scope is one of {', '.join(SCOPES)}")
+            raise Rejected(f"a key's scope is one of {', '.join(SCOPES)}")
         try:
             digest, expires = (
                 bytes.fromhex(str(request.get("sha256"))),
                 int(str(request.get("expires", 0))),
             )
         except ValueError:
-            raise Refused(
+            raise Rejected(
                 "a key is created by its SHA-256 in hex, and expires at a whole number "
                 "of Unix seconds"
             ) from None
@@ -469,14 +471,14 @@ class Control:
         answer = await self._operate(make)
         detail = with_names(answer.detail, names)
         if answer.problem is not None:
-            raise Refused(detail)
+            raise Rejected(detail)
         return {"detail": detail}
 
     async def _restart_gateway(self, _request: Mapping[str, Any]) -> Any:
         try:
             return {"workers": await self._restart()}
         except NotRestarted as failed:
-            raise Refused(str(failed)) from None
+            raise Rejected(str(failed)) from None
 
 
 async def _line(stream: trio.SocketStream) -> Mapping[str, Any]:
@@ -485,11 +487,11 @@ async def _line(stream: trio.SocketStream) -> Mapping[str, Any]:
         more = await stream.receive_some(LINE)
         data += more
         if not more or len(data) > LINE:
-            raise Refused("a request is one line of JSON")
+            raise Rejected("a request is one line of JSON")
     try:
         request = json.loads(data)
     except ValueError:
         request = None
     if not isinstance(request, dict):
-        raise Refused("a request is one JSON object on one line")
+        raise Rejected("a request is one JSON object on one line")
     return request  # pyright: ignore[reportUnknownVariableType] (its values are looked at one by one)

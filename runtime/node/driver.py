@@ -69,7 +69,7 @@ def monotonic() -> int:
 
 
 class Driver:
-    """``carry_out`` does one step's actions, sends, broadcasts and decisions. It never waits, and
+    """``run_effects`` does one step's actions, sends, broadcasts and decisions. It never waits, and
     calls back into the driver only by :meth:`feed`. ``record``, if given, gets every input just
     after its step, with its effects or its error."""
 
@@ -77,14 +77,14 @@ class Driver:
         self,
         engine: Engine,
         disk: Disk,
-        carry_out: Callable[[Effects], None],
+        run_effects: Callable[[Effects], None],
         *,
         clock: Callable[[], int] = monotonic,
         record: Callable[[Input, Effects | Exception], None] | None = None,
     ) -> None:
         self._engine = engine
         self._disk = disk
-        self._carry_out = carry_out
+        self._run_effects = run_effects
         self._clock = clock
         self._record = record
         self._waiting: deque[Input] = deque()
@@ -126,7 +126,7 @@ class Driver:
             if writes:
                 await self._disk.commit(writes)
             for effects in batch:
-                self._carry_out(effects)
+                self._run_effects(effects)
 
     async def _something(self) -> None:
         # Let other tasks run even when inputs wait: a flood of inputs must not delay heartbeats or

@@ -26,9 +26,9 @@ from runtime.gateway import frames
 from runtime.gateway.node_side.workers import GatewayHost
 from runtime.machine.directories import Directories, Instance
 from runtime.machine.ports import Ports, PortsExhausted
-from runtime.node import resting
-from runtime.node.ask import outdated
+from runtime.node import sealed_files
 from runtime.node.driver import monotonic
+from runtime.node.rpc import outdated
 from runtime.rqlited import contents
 from runtime.rqlited.supervisor import Ready, StartSpec, Supervisor
 
@@ -104,7 +104,7 @@ class Executor:
         """Incarnation → where its rqlited answered when it was last ready, with its password;
         its file; whether it has other members; and its run. The engine knows no passwords, so no
         recording has one."""
-        self._resting = resting.Resting()
+        self._resting = sealed_files.SealedFiles()
         self._readers = trio.CapacityLimiter(READERS)
         self._syncs = trio.CapacityLimiter(READERS)
         self._all_ended = trio.Event()
@@ -140,7 +140,7 @@ class Executor:
         self.heartbeat: Heartbeat | None = None
         """The last heartbeat that was broadcast."""
 
-    def carry_out(self, wanted: effects.Effects) -> None:
+    def run_effects(self, wanted: effects.Effects) -> None:
         """Carry out all effects of one step except its writes, which are durable by now. Raises
         :class:`Halted` when the engine ends this process."""
         for action in wanted.actions:
@@ -418,9 +418,9 @@ class Executor:
         if (kept := self._resting.keep(place, action.seal)) is not None:
             self._instances.start_soon(self._store_seal, place, kept)
 
-    async def _store_seal(self, place: Instance, kept: resting.Kept) -> None:
+    async def _store_seal(self, place: Instance, kept: sealed_files.Kept) -> None:
         try:
-            await trio.to_thread.run_sync(resting.store, place, kept, limiter=self._syncs)
+            await trio.to_thread.run_sync(sealed_files.store, place, kept, limiter=self._syncs)
         except OSError as error:  # after a restart of the node, a read will wake the database
             log.info("seal not stored", database=place.name, because=str(error))
 
@@ -497,7 +497,7 @@ def render(decision: effects.Decision) -> None:
     said = (
         ("database", decision.database),
         ("because", decision.because),
-        ("law", decision.invariant),
+        ("invariant", decision.invariant),
     )
     log.info(decision.event, **dict(decision.fields), **{name: text for name, text in said if text})
 

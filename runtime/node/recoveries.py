@@ -20,9 +20,9 @@ import msgspec
 import trio
 
 from protocol.state.node import NodeState
-from runtime.monitoring import notes
-from runtime.monitoring.others import Question
-from runtime.node.ask import Refused
+from runtime.monitoring import state_files
+from runtime.monitoring.peer_query import PeerQuery
+from runtime.node.rpc import Rejected
 from runtime.transport.network import Network
 
 FILE: Final = "recoveries.json"
@@ -69,12 +69,12 @@ class Recoveries:
         self._state = state
         self._me = state.config.peer
         self._heard = heard
-        self._file = notes.Durable(data_dir / FILE)
+        self._file = state_files.Durable(data_dir / FILE)
         self._close = close
-        self._words = notes.read(self._file.path, Words)
+        self._words = state_files.read(self._file.path, Words)
         self._stored = self._closed()
         self._told: tuple[str, ...] = ()
-        self._exchange = Question(network, self._me, "closed names", Words, self._answer)
+        self._exchange = PeerQuery(network, self._me, "closed names", Words, self._answer)
         self._tell_gateway()
 
     @property
@@ -106,39 +106,39 @@ class Recoveries:
         )
 
     def of(self, name: str) -> Recovery | None:
-        """The one that was begun on this node. Raises :class:`Refused` if another node has one."""
+        """The one that was begun on this node. Raises :class:`Rejected` if another node has one."""
         for peer, closed in self._closed().items():
             if peer != self._me and name in closed:
-                raise Refused(self._why(name, peer))
+                raise Rejected(self._why(name, peer))
         return self.own.get(name)
 
     async def begin(self, name: str, recovery: Recovery) -> None:
-        """Returns when every node that is heard keeps clients out. Raises :class:`Refused`."""
+        """Returns when every node that is heard keeps clients out. Raises :class:`Rejected`."""
         new = name not in self.own
         try:
             if silent := await self._say(self.own | {name: recovery}):
                 then = "try again; if it stays so, stop that node until the recovery is over"
-                raise Refused(f"{', '.join(sorted(silent))} does not answer: {then}")
+                raise Rejected(f"{', '.join(sorted(silent))} does not answer: {then}")
             self.of(name)  # another node may have begun at the same moment
-        except Refused:
+        except Rejected:
             if new:
                 await self._say(_without(self.own, name))
             raise
 
     async def importing(self, name: str) -> None:
-        """Raises :class:`Refused`."""
+        """Raises :class:`Rejected`."""
         if name not in self.own:
-            raise Refused(f"the recovery of {name} has ended meanwhile")
+            raise Rejected(f"the recovery of {name} has ended meanwhile")
         await self._say(self.own | {name: msgspec.structs.replace(self.own[name], importing=True)})
 
     async def end(self, name: str) -> None:
-        """Raises :class:`Refused`."""
+        """Raises :class:`Rejected`."""
         owners = {peer for peer, closed in self._closed().items() if name in closed}
         for peer in owners & self._state.retired:
             word = self._words[peer]
             self._words[peer] = Word(max(word.at + 1, time.time_ns()), _without(word.closed, name))
         if name not in self.own and self.of(name) is None and not owners:
-            raise Refused(f"no recovery of {name} is under way")
+            raise Rejected(f"no recovery of {name} is under way")
         await self._say(_without(self.own, name))
 
     async def run(self) -> None:
@@ -159,12 +159,12 @@ class Recoveries:
         self._words[self._me] = Word(0, closed)
         self._tell_gateway()
         if because := await self._store():
-            raise Refused(f"{self._file.path} cannot be written: {because}")
+            raise Rejected(f"{self._file.path} cannot be written: {because}")
         return await self._talk(self._heard())
 
     async def _talk(self, peers: Iterable[str]) -> set[str]:
         others = set(peers) - {self._me}
-        answers = await self._exchange.ask(others, msgspec.json.encode(self._all()).decode())
+        answers = await self._exchange.send(others, msgspec.json.encode(self._all()).decode())
         for words in answers.values():
             self._take(words)
         return others - answers.keys()

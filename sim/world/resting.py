@@ -1,4 +1,4 @@
-"""Which file each hibernating database left at its clean stop (``runtime.node.resting``).
+"""Which file each hibernating database left at its clean stop (``runtime.node.sealed_files``).
 
 The node remembers the seal and the stamp of the file. It stores them beside the file once that is
 synced, and a later process loads them from there (F390). The first start after that keeps the

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from runtime.node import ask
+from runtime.node import rpc
 from tests.cli.command import torpor
 from tests.node import features
 from tests.node.node_world import APP, event, until_asleep, world
@@ -107,15 +107,15 @@ async def test_F264_a_node_that_has_stood_still_begins_no_old_drop(tmp_path: Pat
         await w.execute("orders", "CREATE TABLE t (n INTEGER)")
 
         def by_command() -> None:
-            with pytest.raises((ask.Refused, ask.Unreachable)):
-                ask.ask(w.data, "drop", app=APP, name="orders")
+            with pytest.raises((rpc.Rejected, rpc.Unreachable)):
+                rpc.request(w.data, "drop", app=APP, name="orders")
 
         async with trio.open_nursery() as nursery:
             os.kill(w.node.pid, signal.SIGSTOP)
             try:
                 nursery.start_soon(trio.to_thread.run_sync, by_command)
                 answer = await client.post("/v1/database/drop", json={"database": "orders"})
-                await trio.sleep(ask.FRESH_S)
+                await trio.sleep(rpc.FRESH_S)
             finally:
                 os.kill(w.node.pid, signal.SIGCONT)
         assert answer.json()["may_have_committed"]

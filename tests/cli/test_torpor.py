@@ -14,8 +14,8 @@ import trio
 from click.testing import CliRunner
 
 from runtime.cli.torpor import main
-from runtime.node.ask import SOCKET, short
 from runtime.node.control import LINE
+from runtime.node.rpc import SOCKET, short
 from tests.cli.command import answer, torpor
 from tests.cluster.cluster_world import cluster, until_named
 from tests.node.node_world import APP, World, event, world
@@ -28,16 +28,16 @@ async def test_R60_R61_status_nodes_databases_and_inspect_tell_what_is_and_why(
     async with world(tmp_path, hibernation_timeout="300ms") as w:
         await w.execute("orders", "CREATE TABLE t (n INTEGER)")
         status = await answer(w, "status")
-        assert (status["databases"], status["hosted"], status["listening"]) == (1, 1, False)
+        assert (status["databases"], status["replicas"], status["syncing"]) == (1, 1, False)
         assert status["pid"] == w.node.pid
         assert status["gateway"] == w.node.gateway
         assert status["advice"] == []
         assert status["sent"]["direct"] == {}
         assert status["sent"]["broadcast"].keys() == {"Heartbeat"}, "it is alone"
         assert 0 < status["heartbeat"]["bytes"] < 1_000
-        assert status["heartbeat"]["heard"] == 1
+        assert status["heartbeat"]["live"] == 1
         (me,) = await answer(w, "nodes")
-        assert (me["me"], me["heard"], me["eligible"]) == (True, True, True)
+        assert (me["me"], me["live"], me["eligible"]) == (True, True, True)
         await w.until(event("hibernated", database=f"{APP}_orders"))
         (known,) = await answer(w, "databases", "--app", APP)
         assert (known["app"], known["name"], known["phase"]) == (APP, "orders", "hibernating")
@@ -46,7 +46,7 @@ async def test_R60_R61_status_nodes_databases_and_inspect_tell_what_is_and_why(
         assert one["seal"]["epoch"] == one["epoch"]
         assert [member["peer"] for member in one["members"]] == [me["peer"]]
         decisions = {why["event"]: why for why in one["decisions"]}
-        assert decisions["hibernated"]["law"] == "P34"
+        assert decisions["hibernated"]["invariant"] == "P34"
         assert decisions["hibernated"]["because"]
         assert 0 <= decisions["hibernated"]["ago_s"] <= decisions["instance started"]["ago_s"]
 

@@ -257,7 +257,7 @@ async def until_silent(node: World, other: World, seconds: float) -> None:
 
     def silent(views: list[dict[str, Any]]) -> bool:
         (seen,) = [one for one in views if one["peer"] == other.peer]
-        return seen["silent_s"] is None or seen["silent_s"] > seconds
+        return seen["last_seen_s"] is None or seen["last_seen_s"] > seconds
 
     await _until_nodes(node, silent)
 
@@ -267,7 +267,7 @@ async def until_unheard(node: World, other: World) -> None:
 
     def unheard(views: list[dict[str, Any]]) -> bool:
         (seen,) = [one for one in views if one["peer"] == other.peer]
-        return not seen["heard"]
+        return not seen["live"]
 
     await _until_nodes(node, unheard)
 
@@ -275,7 +275,7 @@ async def until_unheard(node: World, other: World) -> None:
 async def until_heard(nodes: list[World]) -> None:
     """Each of them hears all nodes that it knows."""
     for node in nodes:
-        await _until_nodes(node, lambda views: all(one["heard"] for one in views))
+        await _until_nodes(node, lambda views: all(one["live"] for one in views))
 
 
 async def until_named(node: World, *names: str) -> None:

@@ -14,7 +14,7 @@ import httpx
 import pytest
 import trio
 
-from runtime.node.ask import Refused, Unreachable
+from runtime.node.rpc import Rejected, Unreachable
 from runtime.spawned import NodeDidNotStart
 from runtime.spawned_cluster import ask
 from tests.cluster.cluster_world import cluster, die, merged
@@ -79,7 +79,7 @@ async def insisted(do: Callable[[], Awaitable[bool]]) -> None:
     """Again and again, as a careful client does."""
     with trio.fail_after(WITHIN):
         while True:
-            with contextlib.suppress(httpx.HTTPError, Refused, Unreachable, NodeDidNotStart):
+            with contextlib.suppress(httpx.HTTPError, Rejected, Unreachable, NodeDidNotStart):
                 if await do():
                     return
             await trio.sleep(LOOK)
@@ -150,7 +150,7 @@ async def test_R8_F165_a_kill_at_each_effect_of_a_drop(tmp_path: Path, most: int
             await written(nodes[0], database, 1)
             since = {node.peer: len(node.lines) for node in nodes}
             async with struck(nodes, kind):
-                with contextlib.suppress(Refused, Unreachable):
+                with contextlib.suppress(Rejected, Unreachable):
                     await ask(nodes[0].node, "drop", app=APP, name=database)
 
             async def decided() -> bool:

@@ -34,7 +34,7 @@ async def test_R68_the_leader_s_machine_drains_and_no_query_fails(tmp_path: Path
             for node in (*nodes, *nodes):
                 nursery.start_soon(write_on, node, written)
             await trio.sleep(1)
-            await ask(other.node, "drain", peer=leader.peer)
+            await ask(other.node, "decommission", peer=leader.peer)
             await other.until(event("copy complete"), within=60)
             await leader.until(event("replaced here"))
             await trio.sleep(1)

@@ -18,7 +18,7 @@ from runtime.cli.database_commands import restore
 from runtime.cli.target import Target
 from runtime.gateway.routing.storage import RECOVERY
 from runtime.machine.directories import Directories
-from runtime.node.ask import Refused
+from runtime.node.rpc import Rejected
 from runtime.node.store import FILE, Store
 from runtime.rqlited.raft_log import BATCH
 from runtime.spawned_cluster import ask
@@ -100,7 +100,7 @@ async def test_F67_F297_F299_a_database_comes_back_from_one_copy_while_its_clien
         assert await rows_of(others[0]) == [7, 8]
         await features.check(others[0], "users")
         assert (await answer(one, "inspect", NAME))[0]["sleep_after"] == 0
-        with pytest.raises(Refused, match="no incarnation"):  # another command had waited
+        with pytest.raises(Rejected, match="no incarnation"):  # another command had waited
             await ask(
                 one.node, "recovery begin", app=APP, name="users", incarnation=view["incarnation"]
             )
@@ -453,7 +453,7 @@ async def test_F297_two_nodes_never_both_recover_one_name(tmp_path: Path) -> Non
         begun: list[World] = []
 
         async def begin(node: World) -> None:
-            with suppress(Refused):
+            with suppress(Rejected):
                 await ask(node.node, "recovery begin", app=APP, name="users")
                 begun.append(node)
 

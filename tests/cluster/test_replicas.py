@@ -53,7 +53,7 @@ async def test_F174_two_copies_become_one_and_the_only_one_moves(tmp_path: Path)
         (other,) = (node for node in nodes if node is not only)
         await other.until(event("replaced here"))
         await second.execute("users", "INSERT INTO t VALUES (1)")
-        await torpor(first, "node", "drain", only.peer)
+        await torpor(first, "node", "decommission", only.peer)
         await only.until(event("replaced here"), within=60)
         assert await first.rows("users", "SELECT n FROM t") == [{"n": 1}]
 

@@ -112,13 +112,13 @@ async def test_F160_F161_an_rqlited_that_stands_still_costs_seconds_and_is_start
         written |= later
 
         with trio.fail_after(WITHIN):
-            while not (shown := (await ask(still.node, "status"))["standstill"]):  # noqa: ASYNC110
+            while not (shown := (await ask(still.node, "status"))["stalled"]):  # noqa: ASYNC110
                 await trio.sleep(LOOK)
         assert [(one["database"], one["pid"]) for one in shown] == [("shop/users", process.pid)]
         died = await still.until(event("instance died"), since=since, within=40)
         assert "stood still" in died["because"]
         await still.until(event("instance started"), since=since)
-        assert (await ask(still.node, "status"))["standstill"] == []
+        assert (await ask(still.node, "status"))["stalled"] == []
         async with still.client() as client:
             there = await read(client, "strong")
         assert max(there.values()) == 1, "nothing has happened twice"

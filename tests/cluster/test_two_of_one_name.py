@@ -61,7 +61,7 @@ async def test_F11_P15_an_operator_gets_the_rows_of_a_quarantined_database_and_c
         assert await kept.rows("users", "SELECT n FROM t") == [{"n": 2}]
         advised = ("drop", NAME, "--incarnation", old["incarnation"])
         assert " ".join(advised) in (await torpor(kept, "status"))[1]
-        listed = {one["incarnation"]: one["copies"] for one in await answer(kept, "databases")}
+        listed = {one["incarnation"]: one["replicas"] for one in await answer(kept, "databases")}
         assert listed[old["incarnation"]] == 1
 
         await answer(kept, *advised, "--yes")

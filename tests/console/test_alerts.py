@@ -13,7 +13,7 @@ from tests.console.console_world import CONFIGS, promtool
 
 DAY = 86400
 ENDS = "torpor_certificate_expiry_timestamp_seconds"
-KNOWN, HEARD = "torpor_peers_known", "torpor_peers_heard"
+KNOWN, HEARD = "torpor_peers_known", "torpor_peers_live"
 SHORT, REPAIRS = "torpor_databases_underreplicated", "torpor_repairs_in_progress"
 FAILED = 'torpor_wakes_failed_total, reason="not-started"'
 STORIES: dict[str, tuple[int, dict[str, Any], dict[str, Any]]] = {

@@ -15,7 +15,7 @@ import trio
 
 from runtime.console.__main__ import CONNECTIONS
 from runtime.console.app import WAITING, Console
-from runtime.console.asking import Shared
+from runtime.console.cache import Shared
 from runtime.monitoring.monitor import NAMES, USAGE
 from runtime.spawned import children
 from runtime.spawned_cluster import ask
@@ -98,7 +98,7 @@ async def test_R62_metrics_agree_with_clients_over_workers_hops_and_restarts(
         await die(other)
         await member.node.stop()
         await member.start()
-        lost = await until_metrics(member, lambda m: m("peers_heard") == 2)
+        lost = await until_metrics(member, lambda m: m("peers_live") == 2)
         assert lost("databases_without_quorum") == lost("databases_underreplicated") == 1
         assert f"(silent: {other.directory.name})" in (await torpor(member, "status"))[1]
         (row,) = (await request(member, "/api/top")).json()
@@ -158,7 +158,7 @@ async def test_F200_F201_strangers_at_the_console_change_and_stop_nothing(tmp_pa
 async def test_F201_the_key_of_the_console_is_refused_from_another_machine(tmp_path: Path) -> None:
     afar = httpx.ASGITransport(Console(tmp_path, "k", "").application(), client=("192.0.2.7", 1))
     async with httpx.AsyncClient(transport=afar, headers={"Authorization": "Bearer k"}) as client:
-        reply = await client.post("http://localhost/api/orders", json={"do": "drain"})
+        reply = await client.post("http://localhost/api/orders", json={"do": "decommission"})
     assert (reply.status_code, "SSH tunnel" in reply.text) == (403, True)
 
 

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from runtime.node.ask import Refused
+from runtime.node.rpc import Rejected
 from runtime.node_names import with_names
 from runtime.spawned_cluster import ask
 from tests.cluster.cluster_world import cluster, until_named, until_unheard
@@ -23,8 +23,8 @@ def test_F202_an_address_keeps_its_peer_id() -> None:
 async def test_F202_a_name_that_two_nodes_have_retires_neither(tmp_path: Path) -> None:
     async with cluster(tmp_path, 2) as (first, second):
         await until_named(first, "node0", "node1")
-        with pytest.raises(Refused, match="nod1 is no known node"):
-            await ask(first.node, "drain", peer="nod1")
+        with pytest.raises(Rejected, match="nod1 is no known node"):
+            await ask(first.node, "decommission", peer="nod1")
         await second.node.stop()
         second.configure(node={"name": "node0"})
         await second.start()
@@ -32,7 +32,7 @@ async def test_F202_a_name_that_two_nodes_have_retires_neither(tmp_path: Path) -
         await until_named(first, ours, theirs)
         await second.killed()
         await until_unheard(first, second)
-        with pytest.raises(Refused, match=f"2 nodes are called node0: .*{theirs}"):
+        with pytest.raises(Rejected, match=f"2 nodes are called node0: .*{theirs}"):
             await ask(first.node, "retire", peer="node0")
         await ask(first.node, "retire", peer=theirs)
         await until_named(first, "node0")

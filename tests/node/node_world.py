@@ -20,7 +20,7 @@ import trio
 from attrs import define, field
 
 from runtime.gateway.callers.key_ring import new_key
-from runtime.node.ask import Refused
+from runtime.node.rpc import Rejected
 from runtime.spawned import SpawnedNode, children, sections, spawned, write_settings
 from runtime.spawned_cluster import ask
 from tests.node.fork_server import fork
@@ -239,7 +239,7 @@ async def inspected(node: World, database: str = "users", app: str = APP) -> dic
     """What ``torpor inspect`` would show; empty while the node knows of no such database."""
     try:
         (one,) = await ask(node.node, "inspect", app=app, name=database)
-    except Refused:
+    except Rejected:
         return {}
     return one
 

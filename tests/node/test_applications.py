@@ -12,7 +12,7 @@ from attrs import define, field
 from protocol.limits import SECOND
 from runtime.node import applications
 from runtime.node.applications import Applications
-from runtime.node.ask import Refused
+from runtime.node.rpc import Rejected
 from runtime.transport.asking import Handler, PeerUnreachable
 from tests.protocol.several import Several
 
@@ -95,11 +95,11 @@ async def test_F308_a_new_size_deletes_no_dropped_database_for_an_hour(
 async def test_R69_what_cannot_be_stored_or_is_no_limit_is_said(tmp_path: Path) -> None:
     node, other, _ = three(tmp_path, Links())
     for wrong in ({"app": "Shop!", "rate": 1}, {"app": "shop"}, {"app": "shop", "rate": "-2"}):
-        with pytest.raises(Refused):
+        with pytest.raises(Rejected):
             await node.change(wrong)
     assert node.listed() == []
     (tmp_path / "p1").rmdir()
-    with pytest.raises(Refused, match="hold now, but this node could not store"):
+    with pytest.raises(Rejected, match="hold now, but this node could not store"):
         await node.change({"app": "shop", "size": MIB, "databases": 1})
     assert other.size("shop") == MIB
     assert node.may_create("shop", "no name!"), "the engine says what is wrong with it"

@@ -10,9 +10,9 @@ import trio
 from runtime.monitoring.health import Consumption
 from runtime.monitoring.monitor import Monitor
 from runtime.node.applications import Applications
-from runtime.node.ask import Refused, ask
 from runtime.node.control import Control
 from runtime.node.recoveries import Recoveries
+from runtime.node.rpc import Rejected, request
 from runtime.transport.asking import Asking
 from tests.protocol.solo import Solo
 
@@ -22,7 +22,7 @@ async def test_R61_a_view_that_cannot_be_written_down_is_one_refusal(tmp_path: P
         return 0
 
     node = Solo().node
-    about = {"stuck": [], "standstill": [], "full": [], "shortage": "", "tls": None, "odd": {1, 2}}
+    about = {"stuck": [], "stalled": [], "full": [], "shortage": "", "tls": None, "odd": {1, 2}}
     monitor = Monitor("one", node, lambda: 0, Asking(), {}, Consumption(tmp_path, dict), dict)
     recoveries = Recoveries(node.state, monitor.heard, Asking(), tmp_path, lambda _: None)
     applications = Applications(node.state, monitor.heard, Asking(), tmp_path, 0, lambda _: None)
@@ -40,6 +40,6 @@ async def test_R61_a_view_that_cannot_be_written_down_is_one_refusal(tmp_path: P
     async with trio.open_nursery() as nursery:
         await nursery.start(control.run, tmp_path)
         for _ in range(2):
-            with pytest.raises(Refused, match="see its log"):
-                await trio.to_thread.run_sync(ask, tmp_path, "status")
+            with pytest.raises(Rejected, match="see its log"):
+                await trio.to_thread.run_sync(request, tmp_path, "status")
         nursery.cancel_scope.cancel()

@@ -38,7 +38,7 @@ async def test_P3_when_rqlited_is_started_its_birth_is_on_the_disk(tmp_path: Pat
     with Store(tmp_path, create=True) as store:
         started = trio.Event()
 
-        def carry_out(effects: Effects) -> None:
+        def run_effects(effects: Effects) -> None:
             on_disk = dict(store.rows())
             for write in effects.writes:
                 # A later step of the same transaction may have counted on in the store's own row.
@@ -54,7 +54,7 @@ async def test_P3_when_rqlited_is_started_its_birth_is_on_the_disk(tmp_path: Pat
                     assert any(key.startswith("record/") for key in on_disk)
                     started.set()
 
-        driver = Driver(node(), store, carry_out)
+        driver = Driver(node(), store, run_effects)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(driver.run)
             driver.feed(Boot(0, SEED, found=True))
@@ -69,14 +69,14 @@ async def test_one_commit_for_all_that_waits(tmp_path: Path) -> None:
         asked: list[int] = []
         everyone = trio.Event()
 
-        def carry_out(effects: Effects) -> None:
+        def run_effects(effects: Effects) -> None:
             asked.extend(
                 action.ticket for action in effects.actions if isinstance(action, ReservePorts)
             )
             if len(asked) == 50:
                 everyone.set()
 
-        driver = Driver(node(starts=100), store, carry_out)
+        driver = Driver(node(starts=100), store, run_effects)
         driver.feed(Boot(0, SEED, found=True))
         for n in range(50):
             driver.feed(DatabaseRequest(0, n, "app", f"db{n}"))
@@ -108,7 +108,7 @@ async def test_F43_deadlines_are_met_without_an_input_and_time_is_stamped_at_the
     now = 1_000_000
     with Store(tmp_path, create=True) as store:
 
-        def carry_out(effects: Effects) -> None:
+        def run_effects(effects: Effects) -> None:
             nonlocal now
             if any(isinstance(action, ReservePorts) for action in effects.actions):
                 now += 11_000_000  # nobody answers for ten seconds
@@ -116,7 +116,11 @@ async def test_F43_deadlines_are_met_without_an_input_and_time_is_stamped_at_the
                 answered.set()
 
         driver = Driver(
-            node(), store, carry_out, clock=lambda: now, record=lambda given, _: seen.append(given)
+            node(),
+            store,
+            run_effects,
+            clock=lambda: now,
+            record=lambda given, _: seen.append(given),
         )
         driver.feed(Boot(0, SEED, found=True))
         driver.feed(DatabaseRequest(0, 1, "app", "users"))

@@ -9,7 +9,7 @@ from typing import Final, get_args
 
 import click
 
-from runtime.cli.asker import Asker, asker
+from runtime.cli.admin import Admin, pass_admin
 from runtime.cli.importing.reading import Contents, read
 from runtime.cli.importing.sending import send
 from runtime.cli.importing.sources import Trust, opened
@@ -42,9 +42,9 @@ _THERE: Final = (
     help="Without SOURCE: remove the hidden rows of an import that was killed.",
 )
 @options
-@asker
+@pass_admin
 def import_(
-    it: Asker,
+    admin: Admin,
     sources: tuple[Path, ...],
     database: str,
     *,
@@ -62,7 +62,7 @@ def import_(
     rqlite 8 that was stopped. It is never changed."""
     if len(sources) != (0 if abandon else 1) or (abandon and dry_run):
         raise click.UsageError("give SOURCE and APP/NAME, or only --abandon and APP/NAME")
-    where = target(database, it.data_dir, url, key, key_file)
+    where = target(database, admin.data_dir, url, key, key_file)
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # it tidies up as after Ctrl-C
     try:
         with where.client(LATE_S) as client:  # a wrong key is found before a large file is read

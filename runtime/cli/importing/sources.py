@@ -103,7 +103,7 @@ def _as_file(path: Path, place: Path, trust: Trust | None) -> Path:
             shutil.copyfileobj(packed, unpacked)
         path = place / "unpacked"
     if _head(path).startswith(_DUMP):
-        _carry_out(path, copy)
+        _run_dump(path, copy)
         return copy
     return _with_its_log(path, copy)
 
@@ -182,7 +182,7 @@ def _reading(file: Path) -> AbstractContextManager[Database]:
     return connected(f"{file.as_uri()}?immutable=1")
 
 
-def _carry_out(dump: Path, into: Path) -> None:
+def _run_dump(dump: Path, into: Path) -> None:
     """Make a database of a dump in SQL, as rqlite and the shell of SQLite write it."""
     with (
         connected(into) as database,

@@ -14,9 +14,9 @@ export function showVerdict(kind, text) {
 
 export function showCluster(cluster) {
   const { machines, problems } = cluster;
-  const { stuck } = cluster.totals;
-  if (stuck) showVerdict("stuck", `${counted(stuck, "database")} cannot answer`);
-  else if (problems.length) showVerdict("short", "Needs a look");
+  const { unavailable } = cluster.totals;
+  if (unavailable) showVerdict("unavailable", `${counted(unavailable, "database")} cannot answer`);
+  else if (problems.length) showVerdict("degraded", "Needs a look");
   else showVerdict("awake", "All is well");
   const me = machines.find((one) => one.me).name;
   say("viewer", `Seen from ${me} · version ${cluster.version}${mayOrder() ? "" : " · read-only"}`);
@@ -48,29 +48,29 @@ function showFigures({ totals, requests, step_s, awake }) {
 function machine(one) {
   const meter = (what, text, share) =>
     h("div", {}, line(faint(what), text), h("div", { class: "meter" }, h("i", { share })));
-  const drain = { do: "drain", peer: one.peer, keep: one.draining ? "yes" : "" };
+  const decommission = { do: "decommission", peer: one.peer, keep: one.decommissioning ? "yes" : "" };
   const free = one.disk_free_bytes;
   return h(
     "article",
     { class: "card" },
     line(h("h2", {}, one.name), machineState(one)),
-    line(faint("Copies"), count(one.databases)),
+    line(faint("Replicas"), count(one.databases)),
     one.most_awake && [
       line(faint("Their memory"), size(one.rqlited_resident_memory_bytes)),
       meter("Awake", `${one.awake} of ${one.most_awake}`, one.awake / one.most_awake),
       meter("Disk", `${size(free)} free`, 1 - free / one.disk_size_bytes),
     ],
-    one.heard
-      ? h("div", {}, orderButton(one.draining ? "Keep" : "Drain", one.name, drain))
-      : line(faint("Last heard"), one.silent_s === null ? "–" : ago(one.silent_s)),
+    one.live
+      ? h("div", {}, orderButton(one.decommissioning ? "Keep" : "Decommission", one.name, decommission))
+      : line(faint("Last heard"), one.last_seen_s === null ? "–" : ago(one.last_seen_s)),
   );
 }
 
 function machineState(one) {
-  if (one.awaited_s) return badge("short", "stopped");
-  if (!one.heard) return badge("stuck", "silent");
-  if (!one.most_awake) return badge("short", "does not answer");
-  return one.draining ? badge("short", "drains") : badge("awake", "serves");
+  if (one.maintenance_s) return badge("degraded", "stopped");
+  if (!one.live) return badge("unavailable", "silent");
+  if (!one.most_awake) return badge("degraded", "does not answer");
+  return one.decommissioning ? badge("degraded", "decommissioning") : badge("awake", "serves");
 }
 
 /** `choice`: what the viewer wants to see. `still`: rows keep their places. */
@@ -123,7 +123,7 @@ function listed(row) {
     { "data-id": row.incarnation },
     h("td", {}, h("a", { href: `#${row.database}` }, row.database)),
     h("td", {}, badge(kindOf(row), KINDS[kindOf(row)])),
-    wide(`${row.copies}/${row.wanted}`),
+    wide(`${row.replicas}/${row.wanted}`),
     h("td", { class: "number" }, size(row.size)),
     [count(row.queries), count(row.wakes), lastUsed(row)].map(wide),
   );

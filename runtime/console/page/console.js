@@ -26,7 +26,7 @@ async function refresh() {
   } catch (error) {
     document.body.classList.add("stale");
     const silent = "This node does not answer. What you see is old.";
-    showVerdict("stuck", error.cause < 500 ? error.message : silent);
+    showVerdict("unavailable", error.cause < 500 ? error.message : silent);
     showInstead(NO_ANSWER); // on a phone, an open database covers the verdict
   }
 }

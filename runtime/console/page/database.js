@@ -19,7 +19,7 @@ export function showDatabase(row, { members, sealed_at }) {
     Size: size(row.size),
     Queries: count(row.queries),
     "Last used": lastUsed(row),
-    Copies: `${row.copies} of ${row.wanted}`,
+    Replicas: `${row.replicas} of ${row.wanted}`,
     Wakes: count(row.wakes),
     Seal: sealed_at === null ? "none" : `at entry ${count(sealed_at)}`,
   });
@@ -30,7 +30,7 @@ export function showDatabase(row, { members, sealed_at }) {
     badge(kindOf(row), KINDS[kindOf(row)]),
     h("div", { class: "buttons" }, ["Wake", "Sleep", "Drop"].map(button), !mayOrder() && faint(LOCKED)),
     h("dl", {}, facts.map(([term, text]) => h("div", {}, h("dt", {}, term), h("dd", {}, text)))),
-    part("Copies", h("table", {}, members.map(copy))),
+    part("Replicas", h("table", {}, members.map(copy))),
     part("Wakes", ...wakes(members)),
     part(
       "What happened, and why",
@@ -41,7 +41,7 @@ export function showDatabase(row, { members, sealed_at }) {
 
 function copy({ name, answers, state, leader, error, size: bytes }) {
   const text = state ? phaseOf(state) + (leader ? ", leads" : "") : "has no copy yet";
-  const shown = answers ? badge(phaseOf(state), text) : badge("stuck", "does not answer");
+  const shown = answers ? badge(phaseOf(state), text) : badge("unavailable", "does not answer");
   return h(
     "tr",
     {},

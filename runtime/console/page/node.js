@@ -7,7 +7,7 @@ const ORDER_MS = 40_000;
 const OUTCOME_MS = 6000;
 const CONSEQUENCES = {
   Drop: "Its clients lose it at once. For up to 7 days, torpor undrop brings it back.",
-  Drain: "Its databases move to other machines while it goes on serving.",
+  Decommission: "Its databases move to other machines while it goes on serving.",
 };
 export const LOCKED = "For the buttons, open the link that “torpor console” prints.";
 

@@ -4,15 +4,15 @@ export const KINDS = {
   awake: "awake",
   asleep: "asleep",
   new: "being created",
-  short: "lacks a copy",
-  stuck: "cannot answer",
+  degraded: "lacks a copy",
+  unavailable: "cannot answer",
   quarantined: "quarantined",
 };
 const PHASES = { active: "awake", idle: "awake", hibernating: "asleep", creating: "new" };
 
 export const phaseOf = (phase) => PHASES[phase] ?? phase;
 /** What is wrong with a database matters more than whether it sleeps. */
-export const kindOf = (row) => (row.health === "whole" ? phaseOf(row.phase) : row.health);
+export const kindOf = (row) => (row.health === "healthy" ? phaseOf(row.phase) : row.health);
 
 export const count = new Intl.NumberFormat("en", { maximumFractionDigits: 1 }).format;
 export const counted = (number, noun) => `${count(number)} ${noun}${number === 1 ? "" : "s"}`;

@@ -12,7 +12,7 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Any, Final, Generic, TypeVar
 
-from runtime.node import ask
+from runtime.node import rpc
 
 FRESH_S: Final = (0.5, 5.0)
 """An answer is used again for at least and at most so long."""
@@ -22,9 +22,9 @@ REST: Final = 10
 T = TypeVar("T")
 
 
-async def ask_node(data_dir: Path, do: str, **arguments: str) -> Any:
-    """As :func:`runtime.node.ask.ask`."""
-    return await asyncio.to_thread(ask.ask, data_dir, do, **arguments)
+async def request_node(data_dir: Path, do: str, **arguments: str) -> Any:
+    """As :func:`runtime.node.rpc.request`."""
+    return await asyncio.to_thread(rpc.request, data_dir, do, **arguments)
 
 
 class Shared(Generic[T]):

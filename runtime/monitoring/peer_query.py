@@ -20,7 +20,7 @@ WITHIN: Final = 2.0
 T = TypeVar("T")
 
 
-class Question(Generic[T]):
+class PeerQuery(Generic[T]):
     """A question that every node answers alike, with ``answer(subject)``."""
 
     def __init__(
@@ -45,7 +45,7 @@ class Question(Generic[T]):
         answer = self._answer(subject)
         return cast("T", await answer if inspect.isawaitable(answer) else answer)
 
-    async def ask(self, peers: Iterable[str], subject: str = "") -> dict[str, T]:
+    async def send(self, peers: Iterable[str], subject: str = "") -> dict[str, T]:
         """The answers that came, by peer. This node may be among the peers."""
         answers: dict[str, T] = {}
 

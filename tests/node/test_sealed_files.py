@@ -15,7 +15,7 @@ from runtime.gateway.frames import SealedCopy
 from runtime.gateway.stamp import Stamp, is_sealed
 from runtime.machine import clock as since_boot
 from runtime.machine.directories import Directories, Instance
-from runtime.node.resting import LARGE, Resting, store
+from runtime.node.sealed_files import LARGE, SealedFiles, store
 from runtime.rqlited.snapshot_files import whole_next
 
 COPY = SealedCopy("app", "name", "inc", 3)
@@ -31,9 +31,9 @@ def at_rest(tmp_path: Path) -> Instance:
     return place
 
 
-def stopped(place: Instance) -> Resting:
+def stopped(place: Instance) -> SealedFiles:
     """A process that has seen a clean stop, and has stored its seal."""
-    resting = Resting()
+    resting = SealedFiles()
     resting.begins(place, lambda: ROOM)
     kept = resting.keep(place, SEAL)
     assert kept is not None
@@ -54,7 +54,7 @@ def test_P34_a_copy_is_told_as_it_was_when_its_run_ended(tmp_path: Path) -> None
 def test_F53_time_in_which_the_machine_was_suspended_counts(tmp_path: Path) -> None:
     """An hour before the run is over and forgotten; one since it began makes the copy an hour
     older, whenever it was."""
-    place, resting = at_rest(tmp_path), Resting()
+    place, resting = at_rest(tmp_path), SealedFiles()
     hour = 3_600_000_000
     with patch.object(since_boot, "suspended", lambda: hour):
         resting.begins(place, lambda: ROOM)
@@ -66,7 +66,7 @@ def test_F53_time_in_which_the_machine_was_suspended_counts(tmp_path: Path) -> N
 
 
 def test_F53_a_run_that_left_no_file_left_nothing_to_read(tmp_path: Path) -> None:
-    place, resting = at_rest(tmp_path), Resting()
+    place, resting = at_rest(tmp_path), SealedFiles()
     place.database.unlink()
     resting.begins(place, lambda: ROOM)
     assert resting.keep(place, SEAL) is None
@@ -76,10 +76,10 @@ def test_F53_a_run_that_left_no_file_left_nothing_to_read(tmp_path: Path) -> Non
 def test_F390_a_later_process_recognizes_the_file_but_only_for_its_seal(tmp_path: Path) -> None:
     place = at_rest(tmp_path)
     stamp = stopped(place).describe(COPY, place, SEAL, 5).stamp
-    copy = Resting().describe(COPY, place, SEAL, 5)
+    copy = SealedFiles().describe(COPY, place, SEAL, 5)
     assert (copy.open, copy.stamp) == (True, stamp)
     for other in (Seal(SEAL.epoch + 1, SEAL.applied), Seal(SEAL.epoch, SEAL.applied + 1)):
-        assert Resting().describe(COPY, place, other, 5) == NO_COPY
+        assert SealedFiles().describe(COPY, place, other, 5) == NO_COPY
 
 
 def restore(place: Instance) -> None:
@@ -105,19 +105,19 @@ def test_F390_nothing_is_read_after_a_change_while_the_node_was_down(
     place = at_rest(tmp_path)
     stopped(place)
     CHANGES[change](place)
-    assert Resting().describe(COPY, place, SEAL, 5) == NO_COPY
+    assert SealedFiles().describe(COPY, place, SEAL, 5) == NO_COPY
 
 
 def test_F390_no_seal_is_stored_for_a_file_that_could_not_be_synced(tmp_path: Path) -> None:
     place = at_rest(tmp_path)
     with patch("os.fsync", side_effect=OSError("disk")), pytest.raises(OSError, match="disk"):
         stopped(place)
-    assert Resting().describe(COPY, place, SEAL, 5) == NO_COPY
+    assert SealedFiles().describe(COPY, place, SEAL, 5) == NO_COPY
 
 
 def large(tmp_path: Path) -> tuple[Instance, Path]:
     """A large database that an earlier process has compared and sealed, and its snapshot."""
-    place, resting = at_rest(tmp_path), Resting()
+    place, resting = at_rest(tmp_path), SealedFiles()
     os.truncate(place.database, LARGE)
     meta = place.rqlite / "rsnapshots" / "2-7-1" / "meta.json"
     meta.parent.mkdir(parents=True)
@@ -136,7 +136,7 @@ def large(tmp_path: Path) -> tuple[Instance, Path]:
 def test_F392_the_old_file_is_read_until_the_run_is_ready_and_restoring_ends_before_raft_begins(
     tmp_path: Path,
 ) -> None:
-    (place, _), resting = large(tmp_path), Resting()
+    (place, _), resting = large(tmp_path), SealedFiles()
     resting.begins(place, lambda: ROOM)
     copy = resting.describe(COPY, place, SEAL, 5)
     assert resting.restoring(place, SEAL)
@@ -153,14 +153,14 @@ def test_F392_the_old_file_is_read_until_the_run_is_ready_and_restoring_ends_bef
 
 
 def test_F392_the_old_file_is_not_retained_on_a_disk_that_needs_its_room(tmp_path: Path) -> None:
-    (place, _), resting = large(tmp_path), Resting()
+    (place, _), resting = large(tmp_path), SealedFiles()
     resting.begins(place, lambda: LARGE)
     assert resting.describe(COPY, place, SEAL, 5) == NO_COPY
     assert not place.retained.exists()
 
 
 def test_F392_without_its_snapshot_an_empty_database_proves_nothing(tmp_path: Path) -> None:
-    (place, snapshot), resting = large(tmp_path), Resting()
+    (place, snapshot), resting = large(tmp_path), SealedFiles()
     snapshot.unlink()
     resting.begins(place, lambda: ROOM)
     assert not resting.restoring(place, SEAL)
@@ -170,7 +170,7 @@ def test_F392_without_its_snapshot_an_empty_database_proves_nothing(tmp_path: Pa
     "change", ["none", "snapshot while asleep", "snapshot failed", "log", "database"]
 )
 def test_F393_a_digest_is_reused_only_if_nothing_has_changed(tmp_path: Path, change: str) -> None:
-    (place, snapshot), resting = large(tmp_path), Resting()
+    (place, snapshot), resting = large(tmp_path), SealedFiles()
     if change == "snapshot while asleep":
         snapshot.write_bytes(b"damaged")
     resting.begins(place, lambda: ROOM)

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from runtime.node import ask
+from runtime.node import rpc
 
 if TYPE_CHECKING:
     from rich.table import Table
@@ -30,23 +30,23 @@ class Unreachable(click.ClickException):
     exit_code = 2
 
 
-class NodeRefused(click.ClickException):
+class NodeRejected(click.ClickException):
     exit_code = 1
 
 
-class Asker:
+class Admin:
     """Asks the node, and shows its answers."""
 
     def __init__(self, data_dir: Path, *, as_json: bool) -> None:
         self.data_dir = data_dir
         self.as_json = as_json
 
-    def ask(self, do: str, **arguments: str | None) -> Answered:
+    def request(self, do: str, **arguments: str | None) -> Answered:
         try:
-            return ask.ask(self.data_dir, do, **arguments)
-        except ask.Refused as refused:
-            raise NodeRefused(str(refused)) from None
-        except ask.Unreachable as unreachable:
+            return rpc.request(self.data_dir, do, **arguments)
+        except rpc.Rejected as refused:
+            raise NodeRejected(str(refused)) from None
+        except rpc.Unreachable as unreachable:
             raise Unreachable(str(unreachable)) from None
 
     def show(self, answer: Answered, *tables: Table | str) -> None:
@@ -61,14 +61,14 @@ class Asker:
             console.print(table, soft_wrap=isinstance(table, str), markup=False)
 
 
-asker = click.make_pass_decorator(Asker)
+pass_admin = click.make_pass_decorator(Admin)
 
 
 def json_too(command: Any) -> Any:
     """Allow ``--json`` after the command's name as well as before it."""
 
     def remember(context: click.Context, _parameter: click.Parameter, value: bool) -> None:
-        context.find_object(Asker).as_json |= value  # type: ignore[union-attr]
+        context.find_object(Admin).as_json |= value  # type: ignore[union-attr]
 
     return click.option(
         "--json", is_flag=True, expose_value=False, callback=remember, help="One JSON document."

@@ -18,7 +18,7 @@ def database(view: views.DatabaseView, now: int) -> dict[str, Any]:
             "ago_s": round((now - one.at) / 1e6, 3),
             "event": one.decision.event,
             "because": one.decision.because,
-            "law": one.decision.invariant,
+            "invariant": one.decision.invariant,
             "fields": dict(one.decision.fields),
         }
         for one in view.decisions
@@ -35,9 +35,9 @@ def of(view: Any) -> dict[str, Any]:
         ),
     )
     for peer in plain.get("peers", ()):
-        silent = peer.pop("silent")
-        peer["awaited_s"] = round(peer.pop("awaited") / 1e6, 3)
-        peer["silent_s"] = None if silent is None else round(silent / 1e6, 3)
+        for key in ("last_seen", "maintenance"):
+            span = peer.pop(key)
+            peer[f"{key}_s"] = None if span is None else round(span / 1e6, 3)
     if (seal := getattr(view, "seal", None)) is not None:
         plain["seal"] = seal._asdict()
     return plain
@@ -55,7 +55,7 @@ def found_by_watches(status: Mapping[str, Any]) -> list[str]:
         f"the rqlited of {one['database']} (pid {one['pid']}) was stopped, or its disk has not "
         f"answered, for {one['seconds']:.0f} s"
         + (", and it does not end either: look at the disk" if one["killed"] else "")
-        for one in status["standstill"]
+        for one in status["stalled"]
     ]
     return [
         *stuck,

@@ -71,7 +71,7 @@ class _Rest:
 
 
 @define
-class Resting:
+class SealedFiles:
     """The files of the databases that this process has run or read."""
 
     _rests: dict[str, _Rest] = field(factory=dict[str, _Rest], init=False)

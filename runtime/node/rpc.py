@@ -15,13 +15,13 @@ from pathlib import Path
 from typing import Any, Final
 
 SOCKET: Final = "control.sock"
-PATIENCE: Final = 30.0
+TIMEOUT_S: Final = 30.0
 """Seconds for a request to arrive and to be answered."""
 FRESH_S: Final = 4.0
 """An order to drop a database is carried out only if the node reads it within this time."""
 
 
-class Refused(Exception):
+class Rejected(Exception):
     """The request cannot be done. The text is one line that names the cause."""
 
 
@@ -29,9 +29,9 @@ class Unreachable(Exception):
     """No node answers at that data directory. The text is one line: the cause and what to do."""
 
 
-def ask(data_dir: Path, do: str, **arguments: str | None) -> Any:
+def request(data_dir: Path, do: str, **arguments: str | None) -> Any:
     """Send a request to the node of ``data_dir`` and wait for its answer. A listing is fetched
-    page by page: all of it, or until it has ``limit`` rows. Raises :class:`Refused`,
+    page by page: all of it, or until it has ``limit`` rows. Raises :class:`Rejected`,
     :class:`Unreachable`."""
     answer = _exchange(data_dir, do, arguments)
     result, limit = answer["ok"], arguments.get("limit")
@@ -46,7 +46,7 @@ def _exchange(data_dir: Path, do: str, arguments: dict[str, str | None]) -> Any:
     said = b""
     try:
         with socket.socket(socket.AF_UNIX) as connection, short(data_dir) as directory:
-            connection.settimeout(PATIENCE)
+            connection.settimeout(TIMEOUT_S)
             connection.connect(f"{directory}/{SOCKET}")
             connection.sendall(
                 json.dumps({"do": do, "sent_at": time.monotonic(), **arguments}).encode() + b"\n"
@@ -66,7 +66,7 @@ def _exchange(data_dir: Path, do: str, arguments: dict[str, str | None]) -> Any:
         raise Unreachable(f"the node of {data_dir} does not answer: {error}") from None
     answer = json.loads(said) if said else {"error": "the node ended before it answered"}
     if "error" in answer:
-        raise Refused(answer["error"])
+        raise Rejected(answer["error"])
     return answer
 
 
