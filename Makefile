@@ -17,8 +17,9 @@ FAMILIES := durability members drops late lives healing operators calm apart rep
 # Packages come as wheels; the two pure source distributions are built by tools that are locked as well.
 INSTALL := $(UV) pip install --compile-bytecode --python $(PY) --no-deps --require-hashes --build-constraints $(LOCK)/build.txt
 
-# The project itself, as it stands in this tree: for the command `torpor`.
-TORPOR := $(UV) pip install --quiet --python $(PY) --no-deps --build-constraints $(LOCK)/build.txt --editable .
+# The server and the client, as they stand in this tree: the command `torpor` and the package `torpor`.
+PROJECTS := pyproject.toml runtime/client/pyproject.toml
+TORPOR := $(UV) pip install --quiet --python $(PY) --no-deps --build-constraints $(LOCK)/build.txt --editable . --editable runtime/client
 
 # More processes than cores, because many tests wait for other processes.
 PYTEST := TORPOR_REQUIRE_RQLITED=1 $(PY) -m pytest --numprocesses $(WORKERS) --dist worksteal --durations 10
@@ -106,10 +107,10 @@ endure: dev ## Real nodes under clients and faults, every row compared with what
 	$(PY) -m tests.endurance --minutes $(MINUTES) --seed $(SEED) $(ARGS)
 
 chaos: dev ## Real nodes whose machines fail as a seed says; a checker judges what clients saw (MINUTES=60 SEED=1)
-	$(PY) -m runtime.chaos --minutes $(MINUTES) --seed $(SEED) $(ARGS)
+	$(PY) -m tests.harness --minutes $(MINUTES) --seed $(SEED) $(ARGS)
 
-bench: install ## Ours beside the raw floor, and the simulator's speed (ARGS=--json: one object each)
-	@$(PY) -m runtime.bench lifecycle $(ARGS)
+bench: install ## Ours beside the raw baseline, and the simulator's speed (ARGS=--json: one object each)
+	@$(PY) -m tests.bench lifecycle $(ARGS)
 	@$(PY) -m sim bench $(ARGS)
 
 dist: install ## Into dist/: wheels for `pip install dist/*.whl`, with rqlited; and the source distribution
@@ -135,13 +136,13 @@ dev: $(VENV)/.dev rqlited
 $(UV): $(LOCK)/uv.txt
 	@$(LOCK)/venv.sh $(VENV)
 
-$(VENV)/.run: $(LOCK)/run.txt $(LOCK)/build.txt pyproject.toml | $(UV)
+$(VENV)/.run: $(LOCK)/run.txt $(LOCK)/build.txt $(PROJECTS) | $(UV)
 	@echo "torpor: installing the locked packages"
 	@$(INSTALL) --requirement $<
 	@$(TORPOR)
 	@touch $@
 
-$(VENV)/.dev: $(LOCK)/dev.txt $(LOCK)/build.txt pyproject.toml | $(UV)
+$(VENV)/.dev: $(LOCK)/dev.txt $(LOCK)/build.txt $(PROJECTS) | $(UV)
 	@echo "torpor: installing the locked packages and the tools of make test"
 	@$(INSTALL) --requirement $<
 	@$(TORPOR)

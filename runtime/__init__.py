@@ -3,9 +3,8 @@ effects out.
 
 - :mod:`node` is the process of a node. It uses :mod:`transport` (to other nodes), :mod:`rqlited`
   (the databases), :mod:`gateway` (the clients' requests), :mod:`machine` and :mod:`settings`.
-- :mod:`cli` and :mod:`client` are for those who use a node.
-- :mod:`bench`, :mod:`demo` and :mod:`chaos` start nodes to measure them, to show them, and to
-  break them.
+- :mod:`cli` is the command ``torpor``, and :mod:`demo` is ``make run``.
+- ``client/`` is a distribution of its own, with the package ``torpor``.
 """
 
 __version__ = "0.1.0"

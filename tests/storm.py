@@ -30,11 +30,11 @@ import httpx
 import trio
 from attrs import define, field
 
-from runtime.chaos.journal import Journal
-from runtime.chaos.machines import MARK, Machine, end_all, switch_on
 from runtime.gateway.callers.key_ring import new_key
 from runtime.spawned import port_blocks, sections, write_settings
 from runtime.spawned_cluster import formed
+from tests.harness.journal import Journal
+from tests.harness.machines import MARK, Machine, end_all, switch_on
 
 APP: Final = "storm"
 NODES: Final = 3

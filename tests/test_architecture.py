@@ -51,7 +51,7 @@ DESCRIBE = {"sys", "textwrap"}
 it."""
 
 NAMELESS = re.compile(r"utils?|helpers?|managers?|base|common|misc")
-NAMED_BY_DJANGO = ROOT / "runtime" / "client" / "django" / "base.py"
+NAMED_BY_DJANGO = ROOT / "runtime" / "client" / "torpor" / "django" / "base.py"
 """It looks for a file of this name."""
 
 

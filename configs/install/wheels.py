@@ -2,8 +2,8 @@
 
 ``make dist`` runs it: ``python configs/install/wheels.py DIRECTORY``. It writes:
 
-    torpor            the project; on Linux x86-64 with the pinned rqlited and its licence
-    torpor_client     runtime/client under a name of its own, with the few packages that it needs
+    torpor            the server; on Linux x86-64 with the pinned rqlited and its licence
+    torpor_client     the package ``torpor``, built from runtime/client
     libp2p            the locked code, unchanged, which asks for a fastecdsa that has wheels
     python_baseconv, varint     the locked code, of which there are only source distributions
     constraints.txt   the locked versions of all other packages, for ``pip install -c``
@@ -25,14 +25,11 @@ from importlib.metadata import distribution
 from pathlib import Path
 from typing import Final
 
-from runtime import __version__
 from runtime.rqlited.binary import BUNDLED, PINNED
 
 ROOT: Final = Path(__file__).resolve().parents[2]
 LOCK: Final = ROOT / "configs" / "lock"
 PYPROJECT: Final = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))
-CLIENT_NEEDS: Final = ("anyio", "attrs", "httpx", "orjson")
-CLIENT_EXTRAS: Final = ("sqlalchemy", "django")
 WITHOUT_WHEELS: Final = {"python-baseconv": "baseconv.py", "varint": "varint.py"}
 LINUX: Final = "manylinux2014_x86_64"
 
@@ -41,8 +38,8 @@ Files = dict[str, bytes]
 
 def main(into: Path) -> None:
     into.mkdir(parents=True, exist_ok=True)
-    _torpor(into)
-    _client(into)
+    _server(into)
+    _build(ROOT / "runtime" / "client", into)
     _libp2p(into)
     for name, module in WITHOUT_WHEELS.items():
         _write(into, *_installed(name, module))
@@ -50,11 +47,15 @@ def main(into: Path) -> None:
     (into / "constraints.txt").write_text("\n".join(locked) + "\n", "utf-8")
 
 
-def _torpor(into: Path) -> None:
+def _build(project: Path, into: Path) -> None:
+    build = [sys.executable, "-m", "uv", "build", "--quiet", "--wheel", "--no-create-gitignore"]
+    tools = ["--require-hashes", "--build-constraints", LOCK / "build.txt"]
+    subprocess.run([*build, *tools, "--python", sys.executable, "-o", into, project], check=True)
+
+
+def _server(into: Path) -> None:
     with tempfile.TemporaryDirectory() as place:
-        build = [sys.executable, "-m", "uv", "build", "--quiet", "--wheel", "--out-dir", place]
-        tools = ["--require-hashes", "--build-constraints", str(LOCK / "build.txt")]
-        subprocess.run([*build, *tools, "--python", sys.executable], cwd=ROOT, check=True)
+        _build(ROOT, Path(place))
         with zipfile.ZipFile(next(Path(place).glob("*.whl"))) as built:
             code, about = _apart({name: built.read(name) for name in built.namelist()})
     # Never the one on PATH: nobody knows on which other machines it runs.
@@ -66,45 +67,6 @@ def _torpor(into: Path) -> None:
     code[f"runtime/rqlited/{BUNDLED}"] = rqlited.read_bytes()
     about["licenses/rqlited/LICENSE"] = (ROOT / "configs" / "rqlited" / "LICENSE").read_bytes()
     _write(into, code, about, LINUX)
-
-
-def _client(into: Path) -> None:
-    project, source = PYPROJECT["project"], ROOT / "runtime" / "client"
-    code = {
-        f"torpor_client/{path.relative_to(source)}": _renamed(path.read_text("utf-8"))
-        for path in source.rglob("*.py")
-    }
-    code["torpor_client/_version.py"] = f'__version__ = "{__version__}"\n'.encode()
-    code["torpor_client/py.typed"] = b""
-    metadata = [
-        "Metadata-Version: 2.4",
-        "Name: torpor-client",
-        f"Version: {__version__}",
-        "Summary: The Python client of Torpor, with DB-API 2.0, SQLAlchemy and Django",
-        f"License-Expression: {project['license']}",
-        "License-File: LICENSE",
-        f"Requires-Python: {project['requires-python']}",
-    ]
-    needs = [one for one in project["dependencies"] if one.startswith(CLIENT_NEEDS)]
-    for extra in CLIENT_EXTRAS:
-        metadata.append(f"Provides-Extra: {extra}")
-        needs += [f"{one}; extra == '{extra}'" for one in project["optional-dependencies"][extra]]
-    metadata += [f"Requires-Dist: {one}" for one in needs]
-    dialects = project["entry-points"]["sqlalchemy.dialects"]
-    entries = ["[sqlalchemy.dialects]", *(f"{name} = {place}" for name, place in dialects.items())]
-    about = {
-        "METADATA": "\n".join([*metadata, ""]).encode(),
-        "entry_points.txt": _renamed("\n".join([*entries, ""])),
-        "licenses/LICENSE": (ROOT / "LICENSE").read_bytes(),
-    }
-    _write(into, code, about)
-
-
-def _renamed(text: str) -> bytes:
-    text = text.replace(
-        "from runtime import __version__", "from runtime.client._version import __version__"
-    )
-    return text.replace("runtime.client", "torpor_client").encode()
 
 
 def _libp2p(into: Path) -> None:

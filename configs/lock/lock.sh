@@ -18,7 +18,7 @@ compile() {
     out=$1
     shift
     "$uv" pip compile --quiet --universal --python-version 3.11 --generate-hashes --no-emit-index-url --no-emit-find-links \
-        --custom-compile-command "make lock" $upgrade --output-file "$here/$out" "$@"
+        --no-emit-package torpor-client --custom-compile-command "make lock" $upgrade --output-file "$here/$out" "$@"
     echo "$here/$out: $(grep -c '^[a-z].*==' "$here/$out") packages"
 }
 

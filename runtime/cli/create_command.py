@@ -8,7 +8,7 @@ import click
 
 from runtime.cli.admin import Admin, pass_admin
 from runtime.cli.target import failed, options, target
-from runtime.client import TorporError
+from torpor import TorporError
 
 
 @click.command()

@@ -24,9 +24,9 @@ from runtime.cli.session import Quit, Session
 from runtime.cli.statements import joined, statements
 from runtime.cli.target import Failed, Target, failed, options, target
 from runtime.cli.transfers import export
-from runtime.client import TorporError, dbapi
 from runtime.machine.directories import Directories, Instance
 from runtime.rqlited.binary import RqlitedMissing, find_binary
+from torpor import TorporError, dbapi
 
 _TRASHED_WITHIN_S: Final = 2.0
 """A database that was dropped just now comes to the trash once its rqlited has ended."""

@@ -19,10 +19,10 @@ from runtime.cli.admin import Admin, pass_admin
 from runtime.cli.database_commands import restore
 from runtime.cli.importing import sending
 from runtime.cli.target import Failed, Target, failed, options, target
-from runtime.client import TorporError, calls
 from runtime.gateway.routing.storage import RECOVERY
 from runtime.machine.directories import Directories, Instance
 from runtime.rqlited.raft_log import end_of
+from torpor import TorporError, calls
 
 _STOPPED_WITHIN_S: Final = 60.0
 _SERVES_WITHIN_S: Final = 10.0

@@ -17,7 +17,7 @@ from rich import box
 from rich.console import Console
 from rich.table import Table
 
-from runtime.client.values import Value, json_value
+from torpor.values import Value, json_value
 
 MODES: Final = ("table", "csv", "json", "line")
 

@@ -15,10 +15,10 @@ from rich.console import Console
 
 from runtime.cli import results
 from runtime.cli.target import Failed, Target, failed
-from runtime.client import Client, TorporError
-from runtime.client.dbapi_connection import Connection
-from runtime.client.dbapi_errors import Error
-from runtime.client.errors import error_of
+from torpor import Client, TorporError
+from torpor.dbapi_connection import Connection
+from torpor.dbapi_errors import Error
+from torpor.errors import error_of
 
 HELP: Final = """\
 .tables           the tables

@@ -14,8 +14,8 @@ import click
 from attrs import frozen
 
 from protocol.ids import DatabaseName, InvalidName
-from runtime.client import Client, Forbidden, TorporError, Unauthorized, Unreachable
 from runtime.node import rpc
+from torpor import Client, Forbidden, TorporError, Unauthorized, Unreachable
 
 F = TypeVar("F")
 LATE_S: Final = 600.0

@@ -14,10 +14,10 @@ from typing import BinaryIO, Final, cast
 import httpx
 
 from runtime.cli.target import Failed, GatewayUnreachable, Target, failed
-from runtime.client import calls
-from runtime.client.errors import error_of
-from runtime.client.policy import Answered, problem_of
-from runtime.client.wire import timeouts, wire
+from torpor import calls
+from torpor.errors import error_of
+from torpor.policy import Answered, problem_of
+from torpor.wire import timeouts, wire
 
 _SILENT_S: Final = 86_400.0
 """The longest ``gateway.transfer_timeout``. A database is copied before its first byte comes."""

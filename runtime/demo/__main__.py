@@ -27,7 +27,7 @@ from rich import box
 from rich.console import Console
 from rich.table import Table
 
-from runtime.bench.floor import FloorFailed, floor_stop
+from runtime.demo.baseline import BaselineFailed, baseline_stop
 from runtime.demo.walk import (
     APP,
     DATABASE,
@@ -174,15 +174,15 @@ async def _walked(walk: Walk) -> bool:
     """Walk; whether all held. The raw rqlited is gone afterwards."""
     try:
         await walk.run()
-    except (DidNotHold, FloorFailed, httpx.HTTPError) as failure:
+    except (DidNotHold, BaselineFailed, httpx.HTTPError) as failure:
         walk.console.print(
             f"[bold red]did not hold:[/] {failure or type(failure).__name__}", soft_wrap=True
         )
         return False
     finally:
-        if walk.floor is not None and walk.floor.processes:
+        if walk.baseline is not None and walk.baseline.processes:
             with trio.CancelScope(shield=True):
-                await floor_stop(walk.floor)
+                await baseline_stop(walk.baseline)
     return True
 
 

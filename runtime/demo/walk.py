@@ -19,7 +19,7 @@ import trio
 from attrs import define, field
 from rich.console import Console
 
-from runtime.bench.floor import PLAIN, Floor, floor_create, floor_stop, floor_wake
+from runtime.demo.baseline import PLAIN, Baseline, baseline_create, baseline_stop, baseline_wake
 from runtime.machine.ports import Ports, can_bind
 from runtime.rqlited.binary import find_binary
 from runtime.spawned import SpawnedNode, port_blocks
@@ -59,9 +59,9 @@ class Walk:
     console: Console
     nodes: list[SpawnedNode]
     client: httpx.AsyncClient
-    floor_directory: Path
+    baseline_directory: Path
     steps: list[Step] = field(factory=list[Step])
-    floor: Floor | None = None
+    baseline: Baseline | None = None
 
     async def run(self) -> None:
         """All steps. Raises :class:`DidNotHold` at the first that does not hold."""
@@ -87,13 +87,13 @@ class Walk:
         self._add(Step("query", ours, raw, f"node 2; {len(_TEXTS)} rows, written through node 1"))
         await self._members()
         await self._falls_asleep()
-        assert self.floor is not None
-        self.steps[-1].raw = await floor_stop(self.floor) * 1e3
+        assert self.baseline is not None
+        self.steps[-1].raw = await baseline_stop(self.baseline) * 1e3
         ours, reply = await self._ours(1, "reading", "query", SELECT)
         self._all_there(reply)
         _held(reply.get("asleep") is True, f"it did not answer in its sleep: {reply}")
         self._add(Step("answers in its sleep", ours, None, "node 2; all rows there"))
-        raw_wake = await floor_wake(self.floor) * 1e3
+        raw_wake = await baseline_wake(self.baseline) * 1e3
         ours, reply = await self._ours(2, "waking", "exec", INSERT, ["awake again"])
         _held(reply.get("rows_affected") == 1, f"insert: {reply}")
         self._add(Step("awake with the next write", ours, raw_wake, "node 3"))
@@ -164,14 +164,14 @@ class Walk:
         (block,) = port_blocks(1)
         ports = Ports(block.http, block.raft)
         with self.console.status("the raw rqliteds first: creating …"):
-            self.floor, seconds = await floor_create(
-                find_binary(), self.floor_directory, PLAIN, ports, n=len(self.nodes)
+            self.baseline, seconds = await baseline_create(
+                find_binary(), self.baseline_directory, PLAIN, ports, n=len(self.nodes)
             )
         return seconds * 1e3
 
     async def _raw(self, what: str, statement: list[Any], member: int = 0) -> float:
-        assert self.floor is not None
-        url = f"http://127.0.0.1:{self.floor.addresses[member][0]}/db/{what}"
+        assert self.baseline is not None
+        url = f"http://127.0.0.1:{self.baseline.addresses[member][0]}/db/{what}"
         return (await _timed(self.client, url, [statement]))[0]
 
     def _add(self, step: Step) -> None:

@@ -24,7 +24,7 @@ MEASURED: Final = (
     "This is a simulation. Its costs were measured with rqlited 8.26.8 on a Linux machine with two "
     "cores, over loopback, with small databases and simple statements. Large databases, slow disks "
     "and long distances cost more, and Raft's log adds the last 10,000 writes to each copy. "
-    "`python -m runtime.bench lifecycle --rf 3` measures your own machine."
+    "`python -m tests.bench lifecycle --rf 3` measures your own machine."
 )
 MOST_AWAKE: Final = 2_000
 MOST_WAKES: Final = 50

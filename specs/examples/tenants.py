@@ -14,7 +14,7 @@ import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 
-from runtime.client import Client, Database, Transaction, Unavailable  # or: torpor_client
+from torpor import Client, Database, Transaction, Unavailable
 
 APP = "app"
 AMOUNTS = (1900, 4900, 9900)

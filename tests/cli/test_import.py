@@ -23,10 +23,10 @@ from runtime.cli.importing.sending import send
 from runtime.cli.importing.sources import opened
 from runtime.cli.target import Failed, Target
 from runtime.cli.transfers import export
-from runtime.client import Client, TorporError, calls
 from tests.cluster.cluster_world import cluster
 from tests.gateway.odd_file import contents, the_file
 from tests.node.node_world import APP
+from torpor import Client, TorporError, calls
 
 pytestmark = pytest.mark.real
 

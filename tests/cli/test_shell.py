@@ -27,8 +27,8 @@ from runtime.cli import results, terminal
 from runtime.cli.session import Session
 from runtime.cli.statements import joined, statements
 from runtime.cli.target import Target
-from runtime.client import Client, dbapi
 from tests.node.node_world import APP, ELSE, World, world
+from torpor import Client, dbapi
 
 TRIGGER = "CREATE TRIGGER t AFTER INSERT ON a BEGIN DELETE FROM b; DELETE FROM c; END;"
 

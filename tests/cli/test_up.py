@@ -14,10 +14,10 @@ from typing import Any
 
 import pytest
 
-from runtime.client import Client
 from runtime.node.store import FILE
 from runtime.settings.load import load
 from runtime.spawned import children
+from torpor import Client
 
 TORPOR = [str(Path(sys.executable).parent / "torpor")]
 pytestmark = pytest.mark.real

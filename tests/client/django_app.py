@@ -14,7 +14,7 @@ def main(address: str) -> None:
     from django.conf import settings
 
     settings.configure(
-        DATABASES={"default": {"ENGINE": "runtime.client.django", "NAME": address}},
+        DATABASES={"default": {"ENGINE": "torpor.django", "NAME": address}},
         INSTALLED_APPS=["django.contrib.contenttypes", "django.contrib.auth"],
         DEFAULT_AUTO_FIELD="django.db.models.BigAutoField",
         USE_TZ=True,

@@ -12,7 +12,11 @@ from pathlib import Path
 import pytest
 import trio
 
-from runtime.client import (
+from runtime.gateway.frames import WorkerJoined
+from runtime.machine.ports import free_port
+from tests.client.users import users
+from tests.gateway.gateway_world import World
+from torpor import (
     AsyncClient,
     Client,
     Forbidden,
@@ -28,10 +32,6 @@ from runtime.client import (
     Written,
     dbapi,
 )
-from runtime.gateway.frames import WorkerJoined
-from runtime.machine.ports import free_port
-from tests.client.users import users
-from tests.gateway.gateway_world import World
 
 pytestmark = pytest.mark.real
 
@@ -344,10 +344,7 @@ async def test_F86_workers_that_are_ended_one_after_the_other_lose_no_request(
 
 
 def test_the_client_brings_no_node_with_it() -> None:
-    program = (
-        "import runtime.client, sys; print(*sorted({name.partition('.')[0] for name in "
-        "sys.modules}))"
-    )
+    program = "import torpor, sys; print(*sorted({name.partition('.')[0] for name in sys.modules}))"
     done = subprocess.run(
         [sys.executable, "-c", program], capture_output=True, text=True, check=True
     )

@@ -15,14 +15,14 @@ from typing import Any
 import pytest
 import trio
 
-from runtime.client import Client, MayHaveCommitted, Timeout, TorporError, dbapi
-from runtime.client.calls import Call, session_step
-from runtime.client.dbapi import Connection
-from runtime.client.dbapi_errors import translated
-from runtime.client.dsn import Where, parsed
-from runtime.client.errors import Problem, error_of
-from runtime.client.sql_text import Kind, split
 from tests.client.users import users
+from torpor import Client, MayHaveCommitted, Timeout, TorporError, dbapi
+from torpor.calls import Call, session_step
+from torpor.dbapi import Connection
+from torpor.dbapi_errors import translated
+from torpor.dsn import Where, parsed
+from torpor.errors import Problem, error_of
+from torpor.sql_text import Kind, split
 
 COUNT = "WITH c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c LIMIT ?) SELECT x FROM c"
 ADD = "UPDATE t SET n = n + 1"

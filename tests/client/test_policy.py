@@ -8,7 +8,8 @@ from typing import Any
 import pytest
 from attrs import define, field
 
-from runtime.client import (
+from tests.client.answers import problem, written
+from torpor import (
     MayHaveCommitted,
     ServerFailed,
     SQLError,
@@ -19,8 +20,8 @@ from runtime.client import (
     Unreachable,
     calls,
 )
-from runtime.client.calls import Call
-from runtime.client.policy import (
+from torpor.calls import Call
+from torpor.policy import (
     AVOIDED,
     Answered,
     Failed,
@@ -30,7 +31,6 @@ from runtime.client.policy import (
     Send,
     conversation,
 )
-from tests.client.answers import problem, written
 
 ONE, TWO = "http://one:1", "http://two:2"
 

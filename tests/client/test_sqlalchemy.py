@@ -20,9 +20,9 @@ from sqlalchemy.dialects import registry
 from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column, relationship
 
-from runtime.client.sqlalchemy import TorporDialect
 from tests.client.users import users
 from tests.gateway.gateway_world import World
+from torpor.sqlalchemy import TorporDialect
 
 ROOT = Path(__file__).parents[2]
 MANY = 100
@@ -49,7 +49,7 @@ class Pet(Named):
 
 
 def engine(world: World, options: str = "", **more: Any) -> Engine:
-    registry.register("torpor", "runtime.client.sqlalchemy", "TorporDialect")
+    registry.register("torpor", "torpor.sqlalchemy", "TorporDialect")
     host = world.address.removeprefix("http://")
     made = create_engine(f"torpor://{world.keys['one']}@{host}/one/users{options}", **more)
     Named.metadata.create_all(made)
@@ -96,7 +96,7 @@ def _transactions(world: World) -> None:
 
 
 def _asynchronous(world: World) -> None:
-    registry.register("torpor.async", "runtime.client.sqlalchemy.awaiting", "AsyncTorporDialect")
+    registry.register("torpor.async", "torpor.sqlalchemy.awaiting", "AsyncTorporDialect")
     host = world.address.removeprefix("http://")
 
     async def story() -> None:
@@ -212,6 +212,6 @@ def test_the_package_announces_the_dialects() -> None:
     "address", ["torpor://host/a/b", "torpor://key@host/a", "torpor://key@host/a/b?x=y"]
 )
 def test_an_address_that_is_not_understood_is_an_argument_error(address: str) -> None:
-    registry.register("torpor", "runtime.client.sqlalchemy", "TorporDialect")
+    registry.register("torpor", "torpor.sqlalchemy", "TorporDialect")
     with pytest.raises(exc.ArgumentError):
         create_engine(address).connect()

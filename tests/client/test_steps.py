@@ -10,9 +10,10 @@ from typing import Any
 import pytest
 import trio
 
-from runtime.client import AlreadyCommitted, AsyncClient, AsyncTransaction, Conflict
-from runtime.client.awaiting import AsyncDatabase
-from runtime.client.errors import (
+from tests.client.users import users
+from torpor import AlreadyCommitted, AsyncClient, AsyncTransaction, Conflict
+from torpor.awaiting import AsyncDatabase
+from torpor.errors import (
     MayHaveCommitted,
     Problem,
     SQLError,
@@ -20,7 +21,6 @@ from runtime.client.errors import (
     TorporError,
     Unreachable,
 )
-from tests.client.users import users
 
 pytestmark = [pytest.mark.real, pytest.mark.usefixtures("rqlited_path")]
 

@@ -1,4 +1,4 @@
-"""Nodes on machines of their own, as far as the network sees it (:mod:`runtime.chaos.network`)."""
+"""Nodes on machines of their own, as far as the network sees it (:mod:`tests.harness.network`)."""
 
 from __future__ import annotations
 
@@ -12,13 +12,13 @@ from typing import Any, Final
 
 from attrs import define
 
-from runtime.chaos.network import Cable, cable, settings, switch
 from runtime.gateway.callers.key_ring import new_key
 from runtime.machine.directories import Instance
 from runtime.rqlited import credentials
 from runtime.spawned import SpawnedNode, command, port_blocks, sections, spawned, write_settings
 from runtime.spawned_cluster import formed
 from runtime.transport.identity import DIRECTORY, SECRET
+from tests.harness.network import Cable, cable, settings, switch
 
 APP: Final = "shop"
 _GET: Final = (

@@ -27,9 +27,9 @@ import psutil
 import trio
 from attrs import Factory, define
 
-from runtime.chaos.network import alone
 from runtime.spawned_cluster import ask
 from tests.cluster.machines_world import APP, Machine, machines
+from tests.harness.network import alone
 
 _BEFORE_S: Final = 1.0
 _PACE_S: Final = 0.1

@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 import trio
 
-from runtime.bench.failover import leader_of
 from runtime.spawned_cluster import ask
+from tests.bench.failover import leader_of
 from tests.cluster.cluster_world import cluster, write_on
 from tests.node.node_world import APP, World, event, outcome, until_asleep
 

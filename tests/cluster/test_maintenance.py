@@ -10,12 +10,12 @@ from pathlib import Path
 import pytest
 import trio
 
-from runtime.client import AsyncClient
 from runtime.gateway.callers.key_ring import new_key
 from runtime.machine.ports import free_port
 from runtime.spawned_cluster import ask
 from tests.cluster.cluster_world import cluster, merged, write_on
 from tests.node.node_world import APP, event, until_asleep, until_one
+from torpor import AsyncClient
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 

@@ -10,7 +10,7 @@ import sys
 import pytest
 import trio
 
-from runtime.chaos.network import alone
+from tests.harness.network import alone
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 

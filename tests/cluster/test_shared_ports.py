@@ -9,10 +9,10 @@ from pathlib import Path
 import pytest
 import trio
 
-from runtime.bench.cluster import Measured, measured, name_of
 from runtime.machine.ports import can_bind
 from runtime.settings.load import load
 from runtime.spawned import PortBlock, children, port_blocks
+from tests.bench.cluster import Measured, measured, name_of
 from tests.cluster.cluster_world import cluster, die
 from tests.node.node_world import World, until_asleep
 

@@ -10,8 +10,6 @@ from pathlib import Path
 import pytest
 import trio
 
-from runtime.client import AsyncClient, AsyncTransaction, Conflict
-from runtime.client.errors import TorporError
 from runtime.gateway.sql.messages import KEYS
 from runtime.machine.directories import Directories
 from tests.cli.command import torpor
@@ -19,6 +17,8 @@ from tests.cluster.cluster_world import cluster, die, members, until_leader
 from tests.gateway.gateway_world import kind_of
 from tests.gateway.transactions_world import Tx
 from tests.node.node_world import APP, World, inspected, until_asleep, world
+from torpor import AsyncClient, AsyncTransaction, Conflict
+from torpor.errors import TorporError
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 

@@ -21,9 +21,6 @@ from pathlib import Path
 
 import trio
 
-from runtime.chaos.journal import Journal
-from runtime.chaos.machines import MARK, Machine, end_all, switch_on, unmount
-from runtime.chaos.network import alone
 from runtime.gateway.callers.key_ring import new_key
 from tests.endurance import calm
 from tests.endurance.acts import Storm, live
@@ -32,6 +29,9 @@ from tests.endurance.database import Database, client
 from tests.endurance.faults import Faults
 from tests.endurance.ledger import RowsWrong
 from tests.endurance.machines import machines
+from tests.harness.journal import Journal
+from tests.harness.machines import MARK, Machine, end_all, switch_on, unmount
+from tests.harness.network import alone
 
 MOUNTS = "TORPOR_ENDURANCE_MOUNTS"
 """In the environment of a run that may mount: it has a mount namespace of its own."""

@@ -12,10 +12,10 @@ from pathlib import Path
 
 import trio
 
-from runtime.chaos.journal import Journal
-from runtime.chaos.machines import Machine
 from tests.endurance.database import Database
 from tests.endurance.ledger import TABLES, Copy, RowsWrong
+from tests.harness.journal import Journal
+from tests.harness.machines import Machine
 
 APP = "endurance"
 WITHIN = 60.0

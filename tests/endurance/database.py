@@ -12,8 +12,6 @@ from typing import Any
 import httpx
 import trio
 
-from runtime.chaos.journal import Journal
-from runtime.chaos.machines import Machine
 from tests.endurance.ledger import (
     ACCOUNTS,
     NOTES,
@@ -27,6 +25,8 @@ from tests.endurance.ledger import (
     Write,
 )
 from tests.endurance.machines import QUERY_TIMEOUT
+from tests.harness.journal import Journal
+from tests.harness.machines import Machine
 
 ALL_ROWS = 5_000
 """Rows of one answer, when a whole table is read."""

@@ -14,11 +14,11 @@ from pathlib import Path
 import psutil
 import trio
 
-from runtime.chaos.machines import Machine, send
 from tests.endurance.acts import Storm
 from tests.endurance.calm import APP
 from tests.endurance.database import Database
 from tests.endurance.ledger import SLOTS
+from tests.harness.machines import Machine, send
 
 WORKER = "runtime.gateway.worker"
 RQLITED = "rqlited"

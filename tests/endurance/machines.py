@@ -5,9 +5,9 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
-from runtime.chaos.journal import Journal
-from runtime.chaos.machines import Machine, mount
 from runtime.spawned import PortBlock, port_blocks, sections, write_settings
+from tests.harness.journal import Journal
+from tests.harness.machines import Machine, mount
 
 HIBERNATION = "3s"
 QUERY_TIMEOUT = 20.0

@@ -12,7 +12,6 @@ import httpx
 import pytest
 import trio
 
-from runtime.client import dbapi
 from runtime.gateway.api.tour import PASTED
 from runtime.spawned_cluster import ask
 from tests.cli.command import answer, torpor
@@ -20,6 +19,7 @@ from tests.cluster.cluster_world import cluster
 from tests.gateway.gateway_world import kind_of, post
 from tests.gateway.transactions_world import Tx
 from tests.node.node_world import APP, World, world
+from torpor import dbapi
 
 pytestmark = pytest.mark.real
 

@@ -7,11 +7,11 @@ from pathlib import Path
 import pytest
 import trio
 
-from runtime.client import AsyncClient, Client
 from runtime.node import control, execute
 from tests.cli.command import answer, torpor
 from tests.console.console_world import add_sleepers, request
 from tests.node.node_world import World, world
+from torpor import AsyncClient, Client
 
 NAMES = sorted(f"d{number}" for number in range(execute.NAMES_PAGE + 10))
 D10 = [name for name in NAMES if name.startswith("d10")]

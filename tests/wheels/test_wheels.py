@@ -33,7 +33,7 @@ HAS_PINNED = (Path(sys.prefix) / PINNED).exists()
 """Otherwise this machine has its own rqlited, and the wheel has none."""
 FIRST_ROW = """
 import sys
-from torpor_client import Client, dbapi
+from torpor import Client, dbapi
 with Client("app", [sys.argv[1]], sys.argv[2]) as client:
     client.database("first").execute("CREATE TABLE t AS SELECT 'a row' AS a")
     print(client.database("first").query("SELECT a FROM t").scalar())

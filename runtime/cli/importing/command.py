@@ -14,8 +14,8 @@ from runtime.cli.importing.reading import Contents, read
 from runtime.cli.importing.sending import send
 from runtime.cli.importing.sources import Trust, opened
 from runtime.cli.target import LATE_S, Failed, Target, failed, options, target
-from runtime.client import TorporError, calls
 from runtime.gateway.sql.messages import STAGING
+from torpor import TorporError, calls
 
 _THERE: Final = (
     "SELECT type, name FROM sqlite_schema WHERE name NOT GLOB 'sqlite_*' AND name NOT GLOB ?"

@@ -18,8 +18,8 @@ from attrs import evolve
 from runtime.cli.importing.reading import Contents
 from runtime.cli.importing.sources import Source
 from runtime.cli.target import LATE_S, Failed, Target, failed
-from runtime.client import Client, TorporError, calls
 from runtime.gateway.sandbox.file_statements import columns_of, values_of
+from torpor import Client, TorporError, calls
 
 REPLACE: Final = "; --replace drops its tables"
 _ADVICE: Final = {

@@ -10,7 +10,7 @@ from typing import Any
 from django.test.runner import DiscoverRunner
 
 DATABASES = {
-    alias: {"ENGINE": "runtime.client.django", "NAME": os.environ["TORPOR_SUITE"] + alias}
+    alias: {"ENGINE": "torpor.django", "NAME": os.environ["TORPOR_SUITE"] + alias}
     for alias in ("default", "other")
 }
 SECRET_KEY = "of the tests"

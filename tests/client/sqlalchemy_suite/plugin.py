@@ -12,7 +12,7 @@ from sqlalchemy.dialects import registry
 from sqlalchemy.dialects.sqlite import insert
 
 for name in ("torpor", "torpor.torpor"):
-    registry.register(name, "runtime.client.sqlalchemy", "TorporDialect")
+    registry.register(name, "torpor.sqlalchemy", "TorporDialect")
 pytest.register_assert_rewrite("sqlalchemy.testing.assertions")
 
 from sqlalchemy import testing  # noqa: E402

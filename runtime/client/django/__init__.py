@@ -1,5 +1,0 @@
-"""The database backend for Django.
-
-Use it with ``"ENGINE": "runtime.client.django"`` and ``"NAME": "torpor://KEY@HOST:PORT/APP/DATABASE"``
-in ``DATABASES``. Start with ``base.py``.
-"""

@@ -1,0 +1,358 @@
+"""Describes every call as a value, with what is sent and how its answer is read.
+
+The synchronous and the asynchronous client both use these values. So they send the same bytes and
+return the same results.
+"""
+
+from __future__ import annotations
+
+import re
+import secrets
+from collections.abc import Callable, Iterable, Mapping
+from typing import Any, Final, Generic, Literal, TypeAlias, TypeVar, cast
+from urllib.parse import quote, urlencode
+
+import orjson
+from attrs import frozen
+
+from torpor.errors import PREFIX, Problem
+from torpor.values import (
+    Arguments,
+    Row,
+    Rows,
+    Schema,
+    Settings,
+    Table,
+    Written,
+    as_rows,
+    as_written,
+    decoded,
+    json_of,
+    result_of,
+)
+
+T = TypeVar("T")
+
+Consistency: TypeAlias = Literal["weak", "strong", "none"]
+Statement: TypeAlias = "str | tuple[str, Arguments]"
+"""One statement of a transaction: alone, or with its arguments."""
+Key: TypeAlias = "bool | str"
+"""An idempotency key: a text, or True for a new one."""
+
+PAGE: Final = 5_000
+"""The rows of a cursor that one request fetches."""
+CLOSE_S: Final = 2.0
+"""The timeout for closing a session. One that is not closed expires."""
+
+_KEY: Final = re.compile(r"[!-~]{1,128}")
+_BASE: Final = "/v1/database/"
+_OPEN: Final = "/v1/transaction/"
+
+
+@frozen
+class Call(Generic[T]):
+    """One request to a gateway."""
+
+    method: Literal["GET", "POST"]
+    path: str
+    read: Callable[[bytes], T]
+    """Reads the result from the body of a good answer."""
+    body: bytes = b""
+    kind: str = "application/json"
+    writes: bool = False
+    """It may change something, so without an idempotency key it is sent only once."""
+    idempotency_key: str | None = None
+    once: bool = False
+    """However often it is sent, it happens once."""
+
+    @property
+    def headers(self) -> dict[str, str]:
+        """The headers of this call, in addition to those of every request."""
+        given = {"content-type": self.kind} if self.body else {}
+        if self.idempotency_key is not None:
+            given["idempotency-key"] = self.idempotency_key
+        return given
+
+    @property
+    def repeatable(self) -> bool:
+        """Whether it may be sent again when nobody knows if it has happened."""
+        return not self.writes or self.once or self.idempotency_key is not None
+
+
+def query(
+    database: str,
+    sql: str,
+    args: Arguments,
+    consistency: Consistency | None,
+    max_stale: float | str | None,
+    wake: bool | None = None,
+) -> Call[Rows]:
+    members: dict[str, Any] = {
+        "database": database,
+        "sql": sql,
+        "args": json_of(args),
+        "format": "rows",
+    }
+    if consistency is not None:
+        members["consistency"] = consistency
+    if max_stale is not None:
+        members["max_stale"] = max_stale
+    if wake is not None:
+        members["wake"] = wake
+    return Call("POST", f"{_BASE}query", _rows, orjson.dumps(members))
+
+
+def execute(database: str, sql: str, args: Arguments, idempotency_key: Key) -> Call[Written]:
+    members = {"database": database, "sql": sql, "args": json_of(args), "format": "rows"}
+    return Call(
+        "POST",
+        f"{_BASE}exec",
+        _written,
+        orjson.dumps(members),
+        writes=True,
+        idempotency_key=_key(idempotency_key),
+    )
+
+
+def transaction(
+    database: str, statements: Iterable[Statement], idempotency_key: Key
+) -> Call[tuple[Rows | Written, ...]]:
+    queries = _queries(statements)
+    body = orjson.dumps({"database": database, "queries": queries, "format": "rows"})
+    return Call(
+        "POST",
+        f"{_BASE}transaction",
+        _results,
+        body,
+        writes=True,
+        idempotency_key=_key(idempotency_key),
+    )
+
+
+@frozen
+class Stepped:
+    """Some statements of an open transaction were carried out."""
+
+    transaction: str
+    results: tuple[Rows | Written, ...]
+
+
+def step(
+    database: str,
+    transaction: str | None,
+    number: int,
+    statements: Iterable[Statement],
+    consistency: Consistency | None = None,
+) -> Call[Stepped]:
+    """``transaction``: None begins one. ``number``: that of the step, so that it may be sent
+    again."""
+    members: dict[str, Any] = {"queries": _queries(statements), "n": number, "format": "rows"}
+    if transaction is None:
+        members["database"] = database
+        if consistency == "strong":
+            members["consistency"] = consistency
+    else:
+        members["transaction"] = transaction
+    return Call("POST", f"{_OPEN}step", _stepped, orjson.dumps(members))
+
+
+def commit(transaction: str) -> Call[bool]:
+    body = orjson.dumps({"transaction": transaction})
+    return Call("POST", f"{_OPEN}commit", _committed, body, writes=True, once=True)
+
+
+def rollback(transaction: str) -> Call[bool]:
+    return Call("POST", f"{_OPEN}rollback", _success, orjson.dumps({"transaction": transaction}))
+
+
+def outcome(transaction: str) -> Call[bool]:
+    """Whether it has committed. If not, it never will."""
+    return Call("POST", f"{_OPEN}outcome", _committed, orjson.dumps({"transaction": transaction}))
+
+
+@frozen
+class SessionStep:
+    """The answer to one step of a session."""
+
+    results: tuple[Rows | Written, ...]
+    """One for each statement that succeeded."""
+    error: Problem | None
+    """The failure that stopped the step."""
+    in_transaction: bool
+    state: dict[str, Any]
+    session: str | None
+    """None if the server holds nothing for this connection."""
+    more: bool
+    """The last statement may have more rows."""
+
+    @property
+    def rows(self) -> tuple[Row, ...]:
+        """The rows of the last statement."""
+        return as_rows(self.results[-1]).rows if self.results and self.error is None else ()
+
+
+def session_step(
+    database: str,
+    statements: Iterable[Statement],
+    *,
+    state: Mapping[str, Any],
+    session: str | None,
+    number: int,
+    consistency: Consistency | None,
+    commits: bool = False,
+    fetch: int | None = None,
+    close: bool = False,
+    implicit: bool = False,
+) -> Call[SessionStep]:
+    """``commits``: it may commit a write. Then it is repeatable only with a ``session``, which
+    recognizes it by its ``number``. ``fetch``: the most rows of the last statement, or without
+    statements, of the next page. ``implicit``: the program has not asked for the open
+    transaction, so ``PRAGMA foreign_keys`` takes effect inside it."""
+    members: dict[str, Any] = {
+        "database": database,
+        "queries": _queries(statements),
+        "format": "rows",
+        "n": number,
+    }
+    optional = {"state": state, "session": session, "consistency": consistency, "fetch": fetch}
+    flags = {"close": close, "implicit": implicit}
+    members |= {name: value for name, value in (optional | flags).items() if value}
+    body = orjson.dumps(members)
+    return Call(
+        "POST", f"{_BASE}session", _session_step, body, writes=commits, once=session is not None
+    )
+
+
+def settings(database: str) -> Call[Settings]:
+    return Call("GET", f"{_BASE}settings?database={quote(database, safe='')}", _settings)
+
+
+def configure(database: str, foreign_keys: bool) -> Call[Settings]:
+    body = orjson.dumps({"database": database, "foreign_keys": foreign_keys})
+    return Call("POST", f"{_BASE}settings", _settings, body, writes=True, once=True)
+
+
+def create(database: str) -> Call[bool]:
+    return Call("POST", f"{_BASE}create", _success, orjson.dumps({"database": database}))
+
+
+def create_table(database: str, schema: str, idempotency_key: Key) -> Call[int]:
+    body = orjson.dumps({"database": database, "schema": schema})
+    key = _key(idempotency_key)
+    return Call("POST", f"{_BASE}create-table", _affected, body, writes=True, idempotency_key=key)
+
+
+def drop_table(database: str, table: str, idempotency_key: Key) -> Call[int]:
+    body = orjson.dumps({"database": database, "table_name": table})
+    key = _key(idempotency_key)
+    return Call("POST", f"{_BASE}drop-table", _affected, body, writes=True, idempotency_key=key)
+
+
+def schema(database: str) -> Call[Schema]:
+    return Call("GET", f"{_BASE}schema?database={quote(database, safe='')}", _schema)
+
+
+def databases(
+    prefix: str = "", cursor: str = "", limit: int | None = None
+) -> Call[tuple[str, ...]]:
+    given = {"prefix": prefix, "cursor": cursor, "limit": "" if limit is None else str(limit)}
+    query = urlencode({name: value for name, value in given.items() if value})
+    return Call("GET", f"{_BASE}list{query and '?'}{query}", _names)
+
+
+def import_step(database: str, do: str, **members: object) -> Call[bool]:
+    """One step of an import. However often this call is sent, it happens once."""
+    body = orjson.dumps({"database": database, "do": do, **members})
+    return Call(
+        "POST", f"{_BASE}import-step", _success, body, writes=True, idempotency_key=_key(True)
+    )
+
+
+def backup(database: str) -> Call[bytes]:
+    """A whole database as a SQLite file. If its size matters, read the answer piece by piece."""
+    return Call("GET", f"{_BASE}export?database={quote(database, safe='')}", bytes)
+
+
+def _queries(statements: Iterable[Statement]) -> list[Any]:
+    return [
+        one if isinstance(one, str) else {"sql": one[0], "args": json_of(one[1])}
+        for one in statements
+    ]
+
+
+def _key(given: Key) -> str | None:
+    """Raises ValueError."""
+    if given is True:
+        return secrets.token_hex(16)
+    if given is False:
+        return None
+    if not _KEY.fullmatch(given):
+        raise ValueError("an idempotency key has 1 to 128 printable ASCII characters, and no space")
+    return given
+
+
+def _rows(body: bytes) -> Rows:
+    members, tagged = decoded(body)
+    return as_rows(result_of(members, tagged=tagged))
+
+
+def _written(body: bytes) -> Written:
+    members, tagged = decoded(body)
+    return as_written(result_of(members, tagged=tagged))
+
+
+def _results(body: bytes) -> tuple[Rows | Written, ...]:
+    return _results_in(*decoded(body))
+
+
+def _results_in(members: Mapping[str, Any], tagged: bool) -> tuple[Rows | Written, ...]:
+    results = cast("list[Mapping[str, Any]]", members["results"])
+    return tuple(result_of(one, tagged=tagged) for one in results)
+
+
+def _stepped(body: bytes) -> Stepped:
+    members, tagged = decoded(body)
+    return Stepped(members["transaction"], _results_in(members, tagged))
+
+
+def _session_step(body: bytes) -> SessionStep:
+    members, tagged = decoded(body)
+    problem = None
+    if error := members.get("error"):
+        kind = error["type"].removeprefix(PREFIX)
+        problem = Problem(kind, error["detail"], error.get("status", 400), code=error.get("code"))
+    return SessionStep(
+        _results_in(members, tagged),
+        problem,
+        members["in_transaction"],
+        members["state"],
+        members["session"],
+        more=any(result.get("more") for result in members["results"][-1:]),
+    )
+
+
+def _settings(body: bytes) -> Settings:
+    return Settings(orjson.loads(body)["foreign_keys"])
+
+
+def _committed(body: bytes) -> bool:
+    return orjson.loads(body)["committed"] is True
+
+
+def _success(body: bytes) -> bool:
+    return orjson.loads(body)["success"] is True
+
+
+def _affected(body: bytes) -> int:
+    return orjson.loads(body)["rows_affected"]
+
+
+def _schema(body: bytes) -> Schema:
+    tables = orjson.loads(body)["tables"]
+    return Schema(
+        tuple(Table(one["name"], tuple(one["columns"]), one.get("sql", "")) for one in tables)
+    )
+
+
+def _names(body: bytes) -> tuple[str, ...]:
+    return tuple(orjson.loads(body)["databases"])

@@ -1,0 +1,158 @@
+"""The database interface of Python, DB-API 2.0 (PEP 249), on top of the synchronous client.
+
+It behaves like Python's sqlite3, with these differences:
+
+- The server can roll a transaction back. Then everything raises :class:`OperationalError` until
+  ``rollback()``, and the program has to run the transaction again.
+- SQLite runs in another process, so it cannot call functions, collations or hooks in Python.
+"""
+
+from __future__ import annotations
+
+import datetime as dt
+import time
+from collections.abc import Callable, Sequence
+from typing import Final
+
+from torpor.blocking import Client
+from torpor.calls import Consistency
+from torpor.dbapi_connection import Connection, Cursor, Row
+from torpor.dbapi_errors import (
+    DatabaseError,
+    DataError,
+    Error,
+    IntegrityError,
+    InterfaceError,
+    InternalError,
+    NotSupportedError,
+    OperationalError,
+    ProgrammingError,
+    Warning,  # noqa: A004  (PEP 249 names it)
+)
+from torpor.dsn import parsed
+from torpor.session import Session
+
+__all__ = [
+    "BINARY",
+    "DATETIME",
+    "NUMBER",
+    "ROWID",
+    "STRING",
+    "Binary",
+    "Connection",
+    "Cursor",
+    "DataError",
+    "DatabaseError",
+    "Date",
+    "DateFromTicks",
+    "Error",
+    "IntegrityError",
+    "InterfaceError",
+    "InternalError",
+    "NotSupportedError",
+    "OperationalError",
+    "ProgrammingError",
+    "Row",
+    "Time",
+    "TimeFromTicks",
+    "Timestamp",
+    "TimestampFromTicks",
+    "Warning",
+    "apilevel",
+    "connect",
+    "paramstyle",
+    "sqlite_version",
+    "sqlite_version_info",
+    "threadsafety",
+]
+
+apilevel: Final = "2.0"
+threadsafety: Final = 1
+"""Threads may share the module, but not a connection, because it has one transaction."""
+paramstyle: Final = "qmark"
+"""``:name`` works too, with a mapping of arguments."""
+sqlite_version_info: Final = (3, 51, 3)
+"""The version of SQLite that runs statements on the server."""
+sqlite_version: Final = ".".join(map(str, sqlite_version_info))
+
+
+class _Kind:
+    """A type object of PEP 249. It equals the declared types of its columns."""
+
+    def __init__(self, *parts: str) -> None:
+        self._parts = parts
+
+    def __eq__(self, declared: object) -> bool:
+        if isinstance(declared, _Kind):
+            return declared is self
+        return isinstance(declared, str) and any(part in declared.upper() for part in self._parts)
+
+    def __hash__(self) -> int:
+        return hash(self._parts)
+
+
+STRING: Final = _Kind("CHAR", "CLOB", "TEXT")
+BINARY: Final = _Kind("BLOB", "BINARY")
+NUMBER: Final = _Kind("INT", "REAL", "FLOA", "DOUB", "NUM", "DEC", "BOOL")
+DATETIME: Final = _Kind("DATE", "TIME")
+ROWID: Final = _Kind("INTEGER")
+
+Binary = bytes
+Date = dt.date
+Time = dt.time
+Timestamp = dt.datetime
+
+
+def DateFromTicks(ticks: float) -> dt.date:  # noqa: N802  (PEP 249 names them)
+    return Date(*time.localtime(ticks)[:3])
+
+
+def TimeFromTicks(ticks: float) -> dt.time:  # noqa: N802
+    return Time(*time.localtime(ticks)[3:6])
+
+
+def TimestampFromTicks(ticks: float) -> dt.datetime:  # noqa: N802
+    return Timestamp(*time.localtime(ticks)[:6])
+
+
+def connect(
+    dsn: str | None = None,
+    *,
+    app: str = "",
+    database: str = "",
+    key: str = "",
+    peers: Sequence[str] = (),
+    autocommit: bool | None = None,
+    isolation_level: str | None = "",
+    timeout: float = 40.0,
+    consistency: Consistency | None = None,
+    foreign_keys: bool | None = None,
+    create: bool = True,
+    check_same_thread: bool = True,  # noqa: ARG001
+    client_factory: Callable[..., Client] = Client,
+) -> Connection:
+    """Make a connection from a ``dsn`` (:mod:`torpor.dsn`) or from its parts. The options
+    in a ``dsn`` replace the arguments. This sends nothing yet.
+
+    ``autocommit``: as in sqlite3. By default INSERT, UPDATE and DELETE begin a transaction; with
+    False any statement does, so that reads and writes are serializable together; with True only
+    BEGIN does. ``isolation_level``: with ``IMMEDIATE``, each transaction takes the write lock when
+    it begins; None means ``autocommit``. ``foreign_keys``: overrides the database's setting for
+    this connection. ``create``: even a read creates the database, if the key may do that. Raises
+    :class:`InterfaceError`."""
+    try:
+        if dsn is not None:
+            where = parsed(dsn)
+            app, database, key, peers = where.app, where.database, where.key, where.peers
+            autocommit = autocommit if where.autocommit is None else where.autocommit
+            isolation_level = where.transaction_mode or isolation_level
+            timeout = where.timeout or timeout
+            consistency = where.consistency or consistency
+            foreign_keys = foreign_keys if where.foreign_keys is None else where.foreign_keys
+        client = client_factory(app, peers, key, timeout=timeout)
+        session = Session(client, database, consistency=consistency, create=create)
+        if foreign_keys is not None:
+            session.set_foreign_keys(foreign_keys)
+        return Connection(session, autocommit=autocommit, isolation_level=isolation_level)
+    except ValueError as error:
+        raise InterfaceError(str(error)) from None

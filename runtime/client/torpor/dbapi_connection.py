@@ -1,0 +1,364 @@
+"""The connections and cursors of the DB-API module, with the interface of Python's sqlite3.
+
+:mod:`torpor.dbapi` lists the differences. :mod:`torpor.session` has the state of
+the transaction.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import datetime as dt
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
+from itertools import islice
+from types import TracebackType
+from typing import Any, Final, Self, TypeAlias, cast
+
+from torpor.dbapi_errors import ProgrammingError, translated
+from torpor.errors import TorporError
+from torpor.row_buffer import RowBuffer
+from torpor.session import Bound, Session
+from torpor.sql_text import Kind, Sql, split
+from torpor.values import Arguments, Value, Written, stored
+
+Column: TypeAlias = tuple[str, str, None, None, None, None, None]
+"""The name and the declared type. The other five values of PEP 249 are not known."""
+RowFactory: TypeAlias = "Callable[[Cursor, tuple[Value, ...]], Any]"
+
+_BEGIN: Final = {
+    level: next(split(f"BEGIN {level}")) for level in ("", "DEFERRED", "IMMEDIATE", "EXCLUSIVE")
+}
+_BATCH: Final = 500
+"""The most statements in one request of ``executemany`` or ``executescript``."""
+_BATCH_CHARACTERS: Final = 200_000
+"""The most characters of SQL and arguments in such a request, unless one statement has more."""
+
+
+class Connection:
+    """A connection to one database, from :func:`torpor.dbapi.connect`."""
+
+    def __init__(
+        self, session: Session, *, autocommit: bool | None, isolation_level: str | None = ""
+    ) -> None:
+        self._session: Session | None = session
+        self._autocommit = bool(autocommit) or isolation_level is None
+        self._legacy = autocommit is None
+        """Only INSERT, UPDATE and DELETE begin a transaction, as by default in sqlite3."""
+        self._level = _level(isolation_level or "")
+        self.text_factory: Callable[[bytes], Any] = str
+        """Makes the value for a text from its bytes in UTF-8."""
+        self.row_factory: RowFactory | None = None
+        """For new cursors: makes a row from a cursor and a tuple, as :class:`Row` does."""
+
+    @property
+    def autocommit(self) -> bool:
+        """Whether a transaction begins only with BEGIN. Setting it to True commits. After setting
+        it to False, any statement begins one."""
+        return self._autocommit
+
+    @autocommit.setter
+    def autocommit(self, value: bool) -> None:
+        if value:
+            self.commit()
+        self._autocommit, self._legacy = value, False
+
+    @property
+    def isolation_level(self) -> str | None:
+        """The word after an implicit BEGIN, such as ``IMMEDIATE``. None means autocommit."""
+        return None if self._autocommit else self._level
+
+    @isolation_level.setter
+    def isolation_level(self, value: str | None) -> None:
+        if value is not None:
+            self._level = _level(value)
+        else:
+            self.commit()
+        self._autocommit = value is None
+
+    @property
+    def in_transaction(self) -> bool:
+        """Also True while an aborted transaction waits for :meth:`rollback`."""
+        return self.session.in_transaction
+
+    @property
+    def total_changes(self) -> int:
+        return self.session.state.get("total_changes", 0)
+
+    @property
+    def session(self) -> Session:
+        """For cursors. Raises :class:`ProgrammingError` after :meth:`close`."""
+        if self._session is None:
+            raise ProgrammingError("Cannot operate on a closed database.")
+        return self._session
+
+    def cursor(self, factory: Callable[[Connection], Cursor] | None = None) -> Cursor:
+        _ = self.session
+        return (factory or Cursor)(self)
+
+    def execute(self, operation: str, parameters: Any = None) -> Cursor:
+        return self.cursor().execute(operation, parameters)
+
+    def executemany(self, operation: str, seq_of_parameters: Iterable[Any]) -> Cursor:
+        return self.cursor().executemany(operation, seq_of_parameters)
+
+    def executescript(self, script: str) -> Cursor:
+        return self.cursor().executescript(script)
+
+    def begin(self) -> None:
+        """Begin the transaction that the next statement would begin, if any. A SAVEPOINT needs
+        this: outside a transaction, its RELEASE commits."""
+        if not self._autocommit and not self.in_transaction:
+            Cursor(self).execute(_BEGIN[self._level].text)
+
+    def begin_for(self, sql: Sql) -> Sql | None:
+        """For cursors: the BEGIN that comes before this statement if no transaction is open."""
+        if self._autocommit or (self._legacy and sql.kind is not Kind.DML):
+            return None
+        return _BEGIN[self._level]
+
+    def commit(self) -> None:
+        """Commit the transaction, if there is one.
+
+        Raises :class:`OperationalError` if nothing was committed: roll back, and run it again.
+        Raises :class:`InternalError` if the outcome is unknown: call this again to learn it."""
+        with _errors():
+            self.session.commit()
+
+    def rollback(self) -> None:
+        """Undo the transaction, if there is one. Raises :class:`InternalError` if the outcome of
+        its commit is unknown; the connection can be used again afterwards."""
+        with _errors():
+            self.session.rollback()
+
+    def close(self) -> None:
+        """Roll back, and close the connection."""
+        session, self._session = self._session, None
+        if session is not None:
+            session.close()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        trace: TracebackType | None,
+    ) -> None:
+        """Commit, or roll back after an exception. As in sqlite3, the connection stays open."""
+        try:
+            if kind is None:
+                self.commit()
+        finally:
+            self.rollback()
+
+
+class Cursor:
+    """Runs statements, and fetches the rows of the last one page by page."""
+
+    arraysize = 1
+
+    def __init__(self, connection: Connection) -> None:
+        self.connection = connection
+        self.row_factory = connection.row_factory
+        self.description: tuple[Column, ...] | None = None
+        self.rowcount = -1
+        self.lastrowid: int | None = None
+        self._buffer = RowBuffer(())
+        self._closed = False
+
+    def execute(self, operation: str, parameters: Any = None) -> Self:
+        """Run one statement. ``parameters``: a sequence for ``?``, a mapping for ``:name``.
+        Raises :class:`Error`."""
+        session = self._reset()
+        if (sql := _single(operation)) is None:
+            return self
+        args = _adapted(parameters)
+        with _errors():
+            result, self._buffer = session.execute(sql, args, self.connection.begin_for(sql))
+        self.lastrowid = session.state.get("last_insert_rowid", 0)
+        rows = result.returned if isinstance(result, Written) else result
+        if isinstance(result, Written) and sql.kind is Kind.DML:
+            self.rowcount = result.rows_affected
+        if rows is not None and rows.columns:
+            named = zip(rows.columns, rows.types, strict=True)
+            self.description = tuple(
+                (name, declared, None, None, None, None, None) for name, declared in named
+            )
+        return self
+
+    def executemany(self, operation: str, seq_of_parameters: Iterable[Any]) -> Self:
+        """Run a write once for each of the parameters, up to the first failure. Raises
+        :class:`Error`."""
+        session = self._reset()
+        sql = _single(operation)
+        if sql is None or sql.kind not in (Kind.DML, Kind.WRITE):
+            raise ProgrammingError("executemany() can only execute DML statements.")
+        affected = 0
+        for batch in _batches((sql, _adapted(one)) for one in seq_of_parameters):
+            with _errors():
+                affected += session.execute_batch(batch, self.connection.begin_for(sql))
+        self.rowcount = affected if sql.kind is Kind.DML else -1
+        return self
+
+    def executescript(self, script: str) -> Self:
+        """Commit, then run the statements up to the first failure. They begin no transaction
+        unless the script has a BEGIN. Raises :class:`Error`."""
+        session = self._reset()
+        with _errors():
+            session.commit()
+            for batch in _batches((sql, None) for sql in split(script)):
+                if len(batch) == 1:
+                    session.execute(*batch[0], None)
+                else:
+                    session.execute_batch(batch, None)
+        return self
+
+    def __iter__(self) -> Self:
+        return self
+
+    def __next__(self) -> Any:
+        session, buffer = self._open(), self._buffer
+        while not buffer.rows:
+            if not buffer.load() and not session.fetch(buffer):
+                if buffer.error is not None:
+                    raise translated(buffer.error) from buffer.error
+                raise StopIteration
+        row = buffer.rows.popleft()
+        if (factory := self.connection.text_factory) is not str:
+            row = tuple(factory(one.encode()) if isinstance(one, str) else one for one in row)
+        return row if self.row_factory is None else self.row_factory(self, row)
+
+    def fetchone(self) -> Any:
+        return next(self, None)
+
+    def fetchmany(self, size: int | None = None) -> list[Any]:
+        size = self.arraysize if size is None else size
+        return list(islice(self, size if size >= 0 else None))
+
+    def fetchall(self) -> list[Any]:
+        return list(self)
+
+    def setinputsizes(self, sizes: Sequence[Any]) -> None:
+        """Does nothing: values carry their types."""
+
+    def setoutputsize(self, size: int, column: int | None = None) -> None:
+        """Does nothing: values are never truncated."""
+
+    def close(self) -> None:
+        buffer, self._buffer, self._closed = self._buffer, RowBuffer(()), True
+        with contextlib.suppress(ProgrammingError):
+            self.connection.session.discard(buffer)
+
+    def _open(self) -> Session:
+        if self._closed:
+            raise ProgrammingError("Cannot operate on a closed cursor.")
+        return self.connection.session
+
+    def _reset(self) -> Session:
+        session = self._open()
+        self.description, self.rowcount, self._buffer = None, -1, RowBuffer(())
+        return session
+
+
+class Row(Sequence[Value]):
+    """A row factory like ``sqlite3.Row``: values by position, or by name in any case."""
+
+    def __init__(self, cursor: Cursor, values: tuple[Value, ...]) -> None:
+        self._description = cursor.description or ()
+        self._values = values
+
+    def keys(self) -> list[str]:
+        return [column[0] for column in self._description]
+
+    def __getitem__(self, key: Any) -> Any:
+        if not isinstance(key, str):
+            return cast("Any", self._values[key])
+        for column, value in zip(self._description, self._values, strict=True):
+            if column[0].lower() == key.lower():
+                return value
+        raise IndexError("No item with that key")
+
+    def __len__(self) -> int:
+        return len(self._values)
+
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, Row) and (self.keys(), *self) == (other.keys(), *other)
+
+    def __hash__(self) -> int:
+        return hash(self._values)
+
+
+@contextlib.contextmanager
+def _errors() -> Generator[None]:
+    try:
+        yield
+    except TorporError as error:
+        raise translated(error) from error
+
+
+def _level(value: str) -> str:
+    if value.upper() not in _BEGIN:
+        raise ValueError("isolation_level must be '', 'DEFERRED', 'IMMEDIATE', 'EXCLUSIVE' or None")
+    return value.upper()
+
+
+def _single(operation: str) -> Sql | None:
+    """The only statement of a text, or None if it is empty."""
+    try:
+        found = list(islice(split(operation), 2))
+    except ValueError as error:
+        raise ProgrammingError(str(error)) from None
+    if len(found) > 1:
+        raise ProgrammingError("You can only execute one statement at a time.")
+    return found[0] if found else None
+
+
+def _adapted(parameters: Any) -> Arguments:
+    """A checked copy, so that a wrong value fails before anything is sent."""
+    if parameters is None:
+        return None
+    if isinstance(parameters, Mapping):
+        given = cast("Mapping[str, Any]", parameters)
+        return {name: _adapted_value(value) for name, value in given.items()}
+    if not hasattr(parameters, "__getitem__"):
+        raise ProgrammingError("parameters are of unsupported type")
+    return [_adapted_value(value) for value in parameters]
+
+
+def _adapted_value(value: Any) -> Value:
+    """Dates and times become the texts that SQLite's functions accept, as in sqlite3."""
+    if isinstance(value, dt.datetime):
+        return value.isoformat(" ")
+    if isinstance(value, (dt.date, dt.time)):
+        return value.isoformat()
+    try:
+        return stored(value)
+    except TypeError as error:
+        raise ProgrammingError(str(error)) from None
+    except ValueError as error:
+        raise OverflowError(str(error)) from None
+
+
+def _batches(statements: Iterable[Bound]) -> Iterator[list[Bound]]:
+    """Groups statements into requests. Transaction control is sent alone, so that the session can
+    follow it. So is a read, which may have more rows than fit into an answer."""
+    batch: list[Bound] = []
+    characters = 0
+    try:
+        for sql, args in statements:
+            alone = sql.controls_transaction or sql.kind is Kind.READ
+            size = len(sql.text) + len(repr(args))
+            if batch and (alone or len(batch) >= _BATCH or characters + size > _BATCH_CHARACTERS):
+                yield batch
+                batch, characters = [], 0
+            if alone:
+                yield [(sql, args)]
+            else:
+                batch.append((sql, args))
+                characters += size
+    except Exception:
+        if batch:  # as in sqlite3, the statements before a wrong parameter have their effect
+            yield batch
+        raise
+    if batch:
+        yield batch

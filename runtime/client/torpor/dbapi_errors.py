@@ -1,0 +1,104 @@
+"""The exceptions of DB-API 2.0 (PEP 249), and which failed call raises which one.
+
+Each keeps the gateway's report in ``problem``. So code that catches a DB-API exception can still
+find out whether a write may have happened.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+from typing import Final
+
+from torpor.errors import (
+    Conflict,
+    MayHaveCommitted,
+    Problem,
+    ServerFailed,
+    SQLRefused,
+    TooLarge,
+    TorporError,
+)
+
+
+class Warning(Exception):  # noqa: A001  (PEP 249 names it)
+    """Part of PEP 249; never raised."""
+
+
+class Error(Exception):
+    """The base of all exceptions of this module."""
+
+    problem: Problem | None = None
+    """What the gateway reported; None when it was not asked."""
+    sqlite_errorname: str | None = None
+    """SQLite's extended result code, such as ``SQLITE_CONSTRAINT_UNIQUE``. A conflict has
+    ``SQLITE_BUSY``. None for an error that SQLite does not have."""
+    sqlite_errorcode: int | None = None
+
+    @property
+    def may_have_committed(self) -> bool:
+        return self.problem is not None and self.problem.may_have_committed
+
+
+class InterfaceError(Error):
+    """The address or the options of a connection are wrong."""
+
+
+class DatabaseError(Error):
+    pass
+
+
+class DataError(DatabaseError):
+    """The request or its result is larger than the gateway allows."""
+
+
+class OperationalError(DatabaseError):
+    """SQLite cannot run the statement (syntax, an unknown table), the transaction was rolled back,
+    no gateway answered, the key is not valid, or the database is full or missing."""
+
+
+class IntegrityError(DatabaseError):
+    """The statement would break a constraint."""
+
+
+class InternalError(DatabaseError):
+    """The gateway or the database's storage failed, or the outcome of a write is not known."""
+
+
+class ProgrammingError(DatabaseError):
+    """The arguments do not fit the statement, or the cursor or connection is closed."""
+
+
+class NotSupportedError(DatabaseError):
+    """The gateway does not allow this statement, or cannot do what a method asks."""
+
+
+_BY_CODE: Final[dict[str, type[Error]]] = {
+    "CONSTRAINT": IntegrityError,
+    "MISMATCH": IntegrityError,
+    "TOOBIG": DataError,
+    "RANGE": ProgrammingError,
+    "INTERNAL": InternalError,
+    "CORRUPT": DatabaseError,
+}
+"""The classes that sqlite3 raises, by primary result code. All others are operational errors."""
+
+
+def translated(error: TorporError) -> Error:
+    """The DB-API exception for a failed call."""
+    code = "SQLITE_BUSY" if isinstance(error, Conflict) else error.code
+    match error:
+        # Not an OperationalError, after which programs run their transaction again.
+        case MayHaveCommitted() | ServerFailed():
+            kind = InternalError
+        case SQLRefused():
+            kind = NotSupportedError
+        case TooLarge():
+            kind = DataError
+        case _:
+            primary = (code or "").removeprefix("SQLITE_").partition("_")[0]
+            kind = _BY_CODE.get(primary, OperationalError)
+    # Programs compare the message with SQLite's.
+    made = kind(error.detail if error.type == "sql-error" else str(error))
+    made.problem = error.problem
+    made.sqlite_errorname, made.sqlite_errorcode = code, getattr(sqlite3, code or "", None)
+    return made

@@ -1,0 +1,148 @@
+"""Connects Django's backend for SQLite with our DB-API module.
+
+Outside of ``atomic`` each statement commits by itself. Inside, a write raises ``OperationalError``
+if what the block has read is no longer true, and the block has to be run again. With the option
+``"transaction_mode": "IMMEDIATE"``, blocks wait for each other instead.
+"""
+
+# Django carries no annotations.
+# pyright: basic, reportGeneralTypeIssues=false, reportOptionalMemberAccess=false, reportArgumentType=false
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Mapping
+from decimal import Decimal
+from itertools import tee
+from typing import Any, ClassVar, Final
+
+from django.core.exceptions import ImproperlyConfigured
+from django.db.backends.sqlite3 import base as sqlite
+from django.db.backends.sqlite3.features import DatabaseFeatures as SQLiteFeatures
+from django.db.backends.sqlite3.introspection import DatabaseIntrospection as SQLiteIntrospection
+from django.utils.dateparse import parse_date, parse_datetime, parse_time
+
+from torpor import dbapi
+from torpor.django.creation import DatabaseCreation
+from torpor.django.operations import DatabaseOperations
+from torpor.dsn import parsed
+
+_CONVERTERS: Final = {
+    "bool": "1".__eq__,
+    "date": parse_date,
+    "time": parse_time,
+    "datetime": parse_datetime,
+    "timestamp": parse_datetime,
+}
+
+
+class _Cursor(dbapi.Cursor):
+    """Takes parameters in Django's form, ``%s``, and converts values by the declared type of their
+    column, as Django has sqlite3 do."""
+
+    _converters: tuple[Any, ...] = ()
+
+    def execute(self, operation: str, parameters: Any = None) -> _Cursor:
+        if parameters is None:
+            super().execute(operation)
+        else:
+            super().execute(_converted(operation, parameters), _plain(parameters))
+        names = (re.split(r"[ (]", column[1])[0] for column in self.description or ())
+        converters = tuple(map(_CONVERTERS.get, names))
+        self._converters = converters if any(converters) else ()
+        return self
+
+    def executemany(self, operation: str, seq_of_parameters: Iterable[Any]) -> _Cursor:
+        peeked, every = tee(seq_of_parameters)
+        return super().executemany(_converted(operation, next(peeked, ())), map(_plain, every))
+
+    def __next__(self) -> Any:
+        row = super().__next__()
+        return tuple(map(_parsed, self._converters, row)) if self._converters else row
+
+
+def _parsed(convert: Any, value: Any) -> Any:
+    if convert is None or value is None:
+        return value
+    return convert(value.decode() if isinstance(value, bytes) else str(value))
+
+
+def _converted(operation: str, parameters: Any) -> str:
+    names = list(parameters) if isinstance(parameters, Mapping) else None
+    convert: Any = sqlite.SQLiteCursorWrapper.convert_query
+    return convert(None, operation, param_names=names)
+
+
+def _plain(parameters: Any) -> Any:
+    if isinstance(parameters, Mapping):
+        return {name: _value(value) for name, value in parameters.items()}
+    return [_value(value) for value in parameters]
+
+
+def _value(value: Any) -> Any:
+    return str(value) if isinstance(value, Decimal) else value
+
+
+class DatabaseFeatures(SQLiteFeatures):
+    can_clone_databases = False
+    test_db_allows_multiple_connections = True
+
+
+class DatabaseIntrospection(SQLiteIntrospection):
+    def get_table_list(self, cursor: Any) -> list[Any]:
+        """Without the gateway's own tables, whose names SQLite reserves."""
+        tables = super().get_table_list(cursor)
+        return [table for table in tables if not table.name.startswith("sqlite_")]
+
+
+class DatabaseWrapper(sqlite.DatabaseWrapper):
+    display_name = "Torpor"
+    Database = dbapi
+    features_class = DatabaseFeatures
+    introspection_class = DatabaseIntrospection
+    ops_class = DatabaseOperations
+    creation_class = DatabaseCreation
+
+    operators: ClassVar[dict[str, str]] = {
+        kind: sql for kind, sql in sqlite.DatabaseWrapper.operators.items() if "REGEXP" not in sql
+    }
+
+    def get_connection_params(self) -> dict[str, Any]:
+        if not self.settings_dict["NAME"]:
+            raise ImproperlyConfigured("NAME is the address: torpor://KEY@HOST:PORT/APP/DATABASE")
+        params = super().get_connection_params()  # reads transaction_mode and init_command
+        for only_for_files in ("detect_types", "check_same_thread", "uri"):
+            del params[only_for_files]
+        dsn = str(params.pop("database"))
+        try:
+            self.transaction_mode = parsed(dsn).transaction_mode or self.transaction_mode
+        except ValueError as error:
+            raise ImproperlyConfigured(str(error)) from None
+        return {"dsn": dsn, "autocommit": True, "foreign_keys": True} | params
+
+    def get_new_connection(self, conn_params: dict[str, Any]) -> Any:
+        connection = dbapi.connect(**conn_params)
+        for command in filter(str.strip, self.init_commands):
+            connection.execute(command)
+        return connection
+
+    def create_cursor(self, name: str | None = None) -> Any:
+        return self.connection.cursor(_Cursor)
+
+    def _set_autocommit(self, autocommit: bool) -> None:
+        with self.wrap_database_errors:
+            self.connection.isolation_level = None if autocommit else self.transaction_mode or ""
+
+    def _savepoint(self, sid: str) -> None:
+        self.connection.begin()
+        super()._savepoint(sid)
+
+    def is_usable(self) -> bool:
+        try:
+            self.connection.execute("PRAGMA user_version")
+        except dbapi.Error:
+            return False
+        return True
+
+    def is_in_memory_db(self) -> bool:
+        return False

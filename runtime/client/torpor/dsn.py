@@ -1,0 +1,98 @@
+"""Reads the address of a database, which is a URL.
+
+It has the form ``torpor://KEY@HOST:PORT/APP/DATABASE``. Options follow after a question mark:
+``peer=HOST:PORT`` (another gateway, any number of them), ``tls=true``, ``autocommit=true``,
+``timeout=SECONDS``, ``consistency=strong``, ``transaction_mode=immediate``,
+``foreign_keys=false``.
+
+An unknown option is refused. If it were ignored, a safeguard could be off without notice.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from math import inf
+from typing import Final
+from urllib.parse import parse_qsl, unquote, urlsplit
+
+from attrs import frozen
+
+from torpor.calls import Consistency
+
+SCHEME: Final = "torpor"
+DEFAULT_PORT: Final = 8080
+
+
+@frozen
+class Where:
+    """A database, and how to reach it. Options that are not given are None."""
+
+    app: str
+    database: str
+    key: str
+    peers: tuple[str, ...]
+    autocommit: bool | None = None
+    timeout: float | None = None
+    consistency: Consistency | None = None
+    transaction_mode: str | None = None
+    """In upper case: the word after BEGIN."""
+    foreign_keys: bool | None = None
+
+
+def parsed(dsn: str) -> Where:
+    """Read an address. Raises ValueError."""
+    url = urlsplit(dsn)
+    if url.scheme != SCHEME:
+        raise ValueError(f"an address is {SCHEME}://KEY@HOST:PORT/APP/DATABASE")
+    query = parse_qsl(url.query, keep_blank_values=True, strict_parsing=bool(url.query))
+    return where(
+        unquote(url.username or ""), url.hostname, url.port, unquote(url.path.lstrip("/")), query
+    )
+
+
+def where(
+    key: str, host: str | None, port: int | None, path: str, query: Sequence[tuple[str, str]]
+) -> Where:
+    """Read an address that is already split into its parts. Raises ValueError."""
+    app, slash, database = path.partition("/")
+    if not (key and host and app and slash and database):
+        raise ValueError(f"an address is {SCHEME}://KEY@HOST:PORT/APP/DATABASE")
+    others: list[str] = []
+    autocommit: bool | None = None
+    timeout: float | None = None
+    consistency: Consistency | None = None
+    mode: str | None = None
+    foreign_keys: bool | None = None
+    scheme = "http"
+    for name, value in query:
+        match name:
+            case "peer":
+                others.append(value)
+            case "tls":
+                scheme = "https" if _switch(name, value) else "http"
+            case "autocommit":
+                autocommit = _switch(name, value)
+            case "timeout":
+                timeout = float(value)
+                if not 0 < timeout < inf:
+                    raise ValueError(f"timeout is a number of seconds above 0, not {value}")
+            case "consistency" if value in ("weak", "strong", "none"):
+                consistency = value
+            case "transaction_mode" if value.upper() in ("DEFERRED", "IMMEDIATE", "EXCLUSIVE"):
+                mode = value.upper()
+            case "foreign_keys":
+                foreign_keys = _switch(name, value)
+            case _:
+                raise ValueError(f"{name}={value} is not understood")
+    bracketed = f"[{host}]" if ":" in host else host
+    peers = (f"{bracketed}:{port or DEFAULT_PORT}", *others)
+    addresses = tuple(f"{scheme}://{peer}" for peer in peers)
+    return Where(
+        app, database, key, addresses, autocommit, timeout, consistency, mode, foreign_keys
+    )
+
+
+def _switch(name: str, value: str) -> bool:
+    if value not in ("true", "false"):
+        raise ValueError(f"{name} is true or false, not {value!r}")
+    return value == "true"

@@ -1,0 +1,233 @@
+"""Decides which gateway to ask, how often, and until when.
+
+It does no I/O itself, in the manner of h11. :func:`conversation` is a generator. It yields what to
+do next (:class:`Send`, :class:`Pause`) and receives the outcome (:class:`Answered`,
+:class:`Failed`, :class:`Rested`). Its return value is the result of the call. The two clients carry
+out these steps, and decide nothing.
+
+A write must not happen twice when it was asked for once (F86). So a request is sent again only in
+these cases:
+
+- No byte of it was sent, because the connection was not made.
+- A gateway answered that it did nothing, for a reason that passes (``stopping``, ``busy``,
+  ``unavailable``, …).
+- It only reads, or it carries an idempotency key.
+
+Every other write that ends without an answer raises
+:class:`~torpor.errors.MayHaveCommitted`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Generator, Sequence
+from typing import Any, Final, TypeAlias, TypeVar
+
+import orjson
+from attrs import evolve, frozen
+
+from torpor.calls import Call
+from torpor.errors import PREFIX, Problem, error_of
+
+T = TypeVar("T")
+
+PASSING: Final = frozenset(
+    {
+        "stopping",
+        "busy",
+        "unavailable",
+        "not-a-member",
+        "members-unheard",
+        "storage-low",
+        "rate-limited",
+    }
+)
+"""Problems that pass, and with which a gateway reports that it did nothing. Another gateway, or
+soon the same one, may be able to answer."""
+_UNKNOWN: Final = frozenset({502, 503, 504})
+"""A proxy between client and gateway may also answer with these statuses. Then nobody knows whether
+the gateway did something."""
+
+FIRST_PAUSE: Final = 0.05
+LONGEST_PAUSE: Final = 1.0
+"""Seconds between two rounds through all gateways. The pause doubles after each round, and a random
+part of it keeps clients apart."""
+AVOIDED: Final = 2.0
+"""For so many seconds, a gateway that has failed is asked last."""
+
+
+@frozen
+class Send:
+    """Send the call to ``peer``. Its answer must be complete within ``timeout`` seconds."""
+
+    peer: str
+    timeout: float
+
+
+@frozen
+class Pause:
+    seconds: float
+
+
+@frozen
+class Answered:
+    now: float
+    status: int
+    headers: Any
+    body: bytes
+
+
+@frozen
+class Failed:
+    """There was no answer."""
+
+    now: float
+    sent: bool
+    """A byte of the request may have reached the gateway."""
+    why: str
+    late: bool = False
+    """The timeout has ended the request."""
+
+
+@frozen
+class Rested:
+    now: float
+
+
+Conversation: TypeAlias = Generator[Send | Pause, Answered | Failed | Rested, T]
+
+
+class Gateways:
+    """The gateways of a client, and the order in which to ask them.
+
+    The one that answered last comes first. Those that failed a moment ago come last. All threads
+    and tasks of a client share this object, so each change is a single assignment."""
+
+    def __init__(self, peers: Sequence[str]) -> None:
+        if isinstance(peers, str) or not peers:
+            raise ValueError(
+                "peers are the addresses of gateways, at least one: ['http://127.0.0.1:8080']"
+            )
+        for peer in peers:
+            if not peer.startswith(("http://", "https://")):
+                raise ValueError(
+                    f"{peer!r} is no address of a gateway: http://host:port or https://host:port"
+                )
+        self._peers = tuple(dict.fromkeys(peer.rstrip("/") for peer in peers))
+        self._first = self._peers[0]
+        self._failed: dict[str, float] = {}
+
+    def order(self, now: float) -> list[str]:
+        at = self._peers.index(self._first)
+        turned = self._peers[at:] + self._peers[:at]
+        return sorted(turned, key=lambda peer: self._failed.get(peer, now) > now)
+
+    def answered(self, peer: str) -> None:
+        self._first = peer
+        self._failed.pop(peer, None)
+
+    def failed(self, peer: str, now: float) -> None:
+        self._failed[peer] = now + AVOIDED
+
+
+def conversation(
+    call: Call[T], gateways: Gateways, *, now: float, timeout: float, patience: float, chance: float
+) -> Conversation[T]:
+    """Carry out one call, to its end. Raises :class:`~torpor.errors.TorporError`.
+
+    ``timeout``: seconds for the whole call. ``patience``: for so many seconds, a request that
+    certainly did not happen is tried again; each gateway is asked at least once. ``chance``: a
+    random number from 0 to 1, so that clients which failed at the same time do not try again at the
+    same time."""
+    deadline, patient = now + timeout, now + min(patience, timeout)
+    pause = FIRST_PAUSE * (1 + chance)
+    doubt = False  # an earlier try may have committed, and a later failure does not change that
+    while True:
+        problem = None
+        for peer in gateways.order(now):
+            outcome = yield Send(peer, deadline - now)
+            assert not isinstance(outcome, Rested)
+            now = outcome.now
+            if isinstance(outcome, Answered) and 200 <= outcome.status < 300:
+                gateways.answered(peer)
+                return _read(call, peer, outcome)
+            problem, again = _judged(call, peer, outcome)
+            doubt = doubt or problem.may_have_committed
+            problem = evolve(
+                problem, may_have_committed=doubt, idempotency_key=call.idempotency_key
+            )
+            if not again:
+                raise error_of(problem)
+            gateways.failed(peer, now)
+            if now >= deadline:
+                raise error_of(
+                    problem if problem.type == "unreachable" else evolve(problem, type="timeout")
+                )
+        assert problem is not None  # there is at least one gateway
+        wait = max(pause, problem.retry_after or 0.0)
+        if now + wait > patient:
+            raise error_of(problem)
+        now = (yield Pause(wait)).now
+        pause = min(2 * pause, LONGEST_PAUSE)
+
+
+def _read(call: Call[T], peer: str, answer: Answered) -> T:
+    """The result from a good answer. If the answer cannot be read, it does not come from a
+    gateway."""
+    try:
+        return call.read(answer.body)
+    except (ValueError, LookupError, TypeError, AttributeError):
+        detail = f"{peer}: the answer is none of a gateway"
+        problem = Problem("not-understood", detail, 502, may_have_committed=call.writes)
+        raise error_of(evolve(problem, idempotency_key=call.idempotency_key)) from None
+
+
+def _judged(call: Call[Any], peer: str, outcome: Answered | Failed) -> tuple[Problem, bool]:
+    """The problem that an outcome means, and whether the call may be sent again."""
+    unsure = call.writes
+    if isinstance(outcome, Failed):
+        if not outcome.sent:
+            return Problem("unreachable", f"{peer}: {outcome.why}"), True
+        kind = "timeout" if outcome.late else "broken"
+        problem = Problem(kind, f"{peer}: {outcome.why}", may_have_committed=unsure)
+        return problem, call.repeatable and not outcome.late
+    problem = problem_of(outcome, unsure=unsure)
+    if problem.may_have_committed:
+        return problem, call.repeatable and (problem.status or 0) in _UNKNOWN
+    return problem, problem.type in PASSING
+
+
+def problem_of(answer: Answered, *, unsure: bool) -> Problem:
+    """The problem that a failed answer reports. An answer without a problem document does not come
+    from a gateway, but from a proxy or from another server."""
+    try:
+        document: Any = orjson.loads(answer.body)
+        kind = str(document["type"])
+        known = kind.startswith(PREFIX)
+        detail = str(document["detail"])
+        request_id, unknown = document.get("request_id"), document.get("may_have_committed") is True
+        code = document.get("code")
+    except (ValueError, LookupError, TypeError, AttributeError):
+        known = unknown = False
+        kind = detail = request_id = code = None
+    if kind is None or detail is None or not known:
+        passes = answer.status in _UNKNOWN or answer.status == 429
+        return Problem(
+            "unavailable" if passes else "not-understood",
+            f"the answer, of status {answer.status}, is none of a gateway",
+            answer.status,
+            may_have_committed=unsure and answer.status >= 500,
+        )
+    return Problem(
+        kind.removeprefix(PREFIX),
+        detail,
+        answer.status,
+        request_id,
+        unknown,
+        _seconds(answer.headers.get("retry-after")),
+        code=code,
+    )
+
+
+def _seconds(text: str | None) -> float | None:
+    """The seconds of a Retry-After header; None when it is a date."""
+    return float(text) if text is not None and text.isdecimal() and len(text) < 6 else None

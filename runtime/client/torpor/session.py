@@ -1,0 +1,489 @@
+"""The client's side of ``/v1/database/session``: one SQLite connection, for the DB-API module.
+
+The server keeps a session only while it holds a transaction, temporary objects or a cursor, and
+ends it when it is idle. :class:`Session` hides that where it safely can. Its transaction is in one
+of these states:
+
+- none: each statement commits by itself.
+- pending: begun here, but not open on the server. The next statement opens it. A transaction that
+  has only read returns to this state when its session expires. Its reads are then repeated, and if
+  they differ, it can go on reading but cannot write.
+- open.
+- aborted: the server has rolled it back, or a write got no answer. Everything but a rollback
+  fails, so that the rest of the transaction never commits without its beginning.
+- in doubt: its commit got no answer. Another commit repeats the same step, to learn the outcome.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import hashlib
+import weakref
+from collections.abc import Iterable, Sequence
+from typing import Any, Final
+
+from attrs import define, evolve, field
+
+from torpor import calls
+from torpor.blocking import Client
+from torpor.calls import Call, Consistency, SessionStep, Statement
+from torpor.errors import (
+    Conflict,
+    Forbidden,
+    MayHaveCommitted,
+    NoSuchDatabase,
+    Problem,
+    TorporError,
+    error_of,
+    rejected,
+)
+from torpor.row_buffer import RowBuffer
+from torpor.sql_text import Kind, Sql
+from torpor.values import Arguments, Row, Rows, Written
+
+Bound = tuple[Sql, Arguments]
+"""A statement with its arguments."""
+
+TEMPORARY_LOST: Final = "temporary-objects-lost"
+"""The type of a problem that only this module reports."""
+
+_GONE: Final = "transaction-gone"
+_HISTORY_STATEMENTS: Final = 1_000
+_HISTORY_CHARACTERS: Final = 1 << 20
+_HISTORY_ROWS: Final = 100_000
+"""A transaction that has read more than this is not verified after its session has expired."""
+
+
+@define
+class _Seen:
+    """A statement of a transaction that has not written, and what it has returned so far."""
+
+    sql: Sql
+    args: Arguments
+    error: str | None = None
+    count: int = 0
+    complete: bool = True
+    digest: Any = field(factory=hashlib.sha256)
+
+    def add(self, rows: Iterable[Row]) -> None:
+        for row in rows:
+            self.count += 1
+            self.digest.update(repr(row).encode())  # repr tells 1 from 1.0
+
+
+@define
+class _Transaction:
+    begin: str | None
+    """The statement that opens it. None if a SAVEPOINT does."""
+    implicit: bool = False
+    """Python's sqlite3 would not be in a transaction: there was no BEGIN, SAVEPOINT or DML."""
+    open: bool = False
+    wrote: bool = False
+    """It has written or taken the write lock, so it cannot be resumed."""
+    history: list[_Seen] = field(factory=list[_Seen])
+    characters: int = 0
+    rows: int = 0
+    verifiable: bool = True
+    """``history`` has all reads. Otherwise it has only the savepoints."""
+    stale: bool = False
+    """It was resumed, and its earlier reads may no longer be true."""
+    aborted: Problem | None = None
+    in_doubt: Call[SessionStep] | None = None
+
+    def remember(self, sql: Sql, args: Arguments, step: SessionStep) -> None:
+        if self.wrote or (sql.kind is Kind.READ and not self.verifiable):
+            return
+        self.history.append(_Seen(sql, args, step.error and step.error.detail))
+        self.characters += len(sql.text) + len(repr(args))
+        if sql.kind is Kind.READ:
+            self.remember_page(step)
+
+    def remember_page(self, step: SessionStep) -> None:
+        if self.wrote or not self.verifiable:
+            return
+        self.rows += len(step.rows)
+        if (
+            len(self.history) > _HISTORY_STATEMENTS
+            or self.characters > _HISTORY_CHARACTERS
+            or self.rows > _HISTORY_ROWS
+        ):
+            self.forget_reads()
+        else:
+            self.history[-1].add(step.rows)
+            self.history[-1].complete = not step.more
+
+    def forget_reads(self) -> None:
+        self.verifiable = False
+        self.history = [seen for seen in self.history if seen.sql.kind is not Kind.READ]
+
+
+class Session:
+    """One connection to one database. Its methods raise :class:`TorporError`.
+
+    ``create``: create the database if the first statement does not find it."""
+
+    def __init__(
+        self,
+        client: Client,
+        database: str,
+        *,
+        consistency: Consistency | None,
+        create: bool,
+    ) -> None:
+        self._client = client
+        self._database = database
+        self._consistency: Consistency | None = consistency
+        self._create = create
+        self._setup: list[str] = []
+        """Pragmas that travel with the next step."""
+        self.state: dict[str, Any] = {}
+        """Pragmas and counters of the connection, as the server last reported them."""
+        self._token: str | None = None
+        self._number = 0
+        self._transaction: _Transaction | None = None
+        self._has_temporary = False
+        self._cursor: weakref.ref[RowBuffer] | None = None
+        """Where the rest of the server's open cursor belongs, unless nobody will read it."""
+
+    @property
+    def in_transaction(self) -> bool:
+        return self._transaction is not None
+
+    # Statements.
+
+    def execute(
+        self, sql: Sql, args: Arguments, begin: Sql | None
+    ) -> tuple[Rows | Written, RowBuffer]:
+        """Run one statement. ``begin``: how to begin a transaction if there is none."""
+        if self._transaction is not None and sql.kind in (Kind.COMMIT, Kind.ROLLBACK):
+            (self.commit if sql.kind is Kind.COMMIT else self.rollback)()
+            return Written(0), RowBuffer(())
+        self._prepare(sql, begin)
+        if self._transaction is None and sql.verb in ("BEGIN", "SAVEPOINT"):
+            self._begin(sql)
+            return Written(0), RowBuffer(())
+        try:
+            step = self._run([(sql, args)], calls.PAGE)
+        except NoSuchDatabase:
+            if sql.pragma != "FOREIGN_KEYS" or sql.kind is Kind.READ:
+                raise
+            self._setup.append(sql.text)  # a dump begins so, before it creates its database
+            return Written(0), RowBuffer(())
+        buffer = RowBuffer(step.rows)
+        if step.more:
+            self._cursor = weakref.ref(buffer)
+        return step.results[-1], buffer
+
+    def execute_batch(self, batch: Sequence[Bound], begin: Sql | None) -> int:
+        """Run statements that are not transaction control, up to the first that fails. Returns
+        the number of affected rows."""
+        self._prepare(batch[0][0], begin)
+        results = self._run(batch, None).results[-len(batch) :]
+        return sum(result.rows_affected for result in results if isinstance(result, Written))
+
+    def set_foreign_keys(self, enabled: bool) -> None:
+        """From the next statement on. Unlike the pragma, this also works inside a transaction."""
+        self.drain()
+        self._setup.append(f"PRAGMA foreign_keys = {int(enabled)}")
+
+    def _prepare(self, sql: Sql, begin: Sql | None) -> None:
+        self.drain()
+        self._check()
+        transaction = self._transaction
+        if transaction is None:
+            if begin is not None and sql.begins_implicitly:
+                implicit = sql.kind is not Kind.DML
+                self._transaction = _Transaction(begin.text, implicit, wrote=not begin.deferred)
+        elif sql.kind in (Kind.SAVEPOINT, Kind.DML):
+            transaction.implicit = False
+        elif transaction.implicit and sql.needs_autocommit and not transaction.wrote:
+            self.commit()  # a program written for sqlite3 expects no transaction after a read
+
+    def _check(self) -> None:
+        transaction = self._transaction
+        if transaction is not None and transaction.in_doubt is not None:
+            raise _in_doubt("call commit() again to learn it")
+        if transaction is not None and transaction.aborted is not None:
+            detail = f"{transaction.aborted.detail}; call rollback(), and run it again"
+            raise Conflict(Problem(_GONE, f"the transaction was aborted: {detail}"))
+
+    def _begin(self, sql: Sql) -> None:
+        if sql.deferred:  # it takes no lock, so it can travel with the next statement
+            self._transaction = _Transaction(sql.text)
+            return
+        self._transaction = transaction = _Transaction(None)
+        try:
+            self._run([(sql, None)], None)
+        except BaseException:
+            if transaction.aborted is None or self._token is None:
+                self._transaction = None
+            raise
+        transaction.wrote = True
+        transaction.begin = sql.text if sql.kind is Kind.BEGIN else None
+
+    def _run(self, batch: Sequence[Bound], fetch: int | None) -> SessionStep:
+        token = self._token
+        try:
+            step = self._attempt(batch, fetch)
+        except TorporError as error:
+            transaction = self._transaction
+            if token is None or error.type != _GONE or (transaction and transaction.aborted):
+                raise
+            step = self._attempt(batch, fetch)  # the session expired with nothing to lose
+        if step.error is not None:
+            raise error_of(step.error)
+        return step
+
+    def _attempt(self, batch: Sequence[Bound], fetch: int | None) -> SessionStep:
+        if self._has_temporary and self._token is None:
+            # Reported once. Otherwise a name could silently mean a table of the main database.
+            self._has_temporary = False
+            detail = "the session has expired with its temporary objects: create them again"
+            raise TorporError(Problem(TEMPORARY_LOST, detail))
+        queries: list[Statement] = [(sql.text, args) for sql, args in batch]
+        writes = any(sql.kind not in (Kind.READ, Kind.SAVEPOINT) for sql, _ in batch)
+        transaction = self._transaction
+        if transaction is None:
+            return self._send(self._call(queries, commits=writes, fetch=fetch))
+        if not transaction.open and (transaction.history or not transaction.verifiable):
+            self._resume(transaction)
+        if transaction.stale and writes:
+            detail = "the connection was idle, and what this transaction has read may have changed"
+            transaction.aborted = Problem("conflict", detail)
+            raise Conflict(transaction.aborted)
+        opening = [] if transaction.open or transaction.begin is None else [transaction.begin]
+        sql, args = batch[-1]
+        commits = transaction.begin is None and sql.verb == "RELEASE"
+        # Ignoring a PRAGMA foreign_keys = OFF that works in sqlite3 would lose child rows.
+        implicit = transaction.implicit and sql.pragma == "FOREIGN_KEYS"
+        call = self._call([*opening, *queries], commits=commits, fetch=fetch, implicit=implicit)
+        harmless = transaction.open and all(sql.kind is Kind.READ for sql, _ in batch)
+        step = self._send_within(transaction, call, harmless=harmless)
+        if not transaction.open and len(step.results) < max(len(opening), 1):
+            return step  # BEGIN has failed, so the transaction is still pending
+        self._observe(transaction, step)
+        if writes:
+            transaction.wrote = True
+            transaction.history.clear()
+        elif len(batch) > 1:
+            transaction.forget_reads()
+        else:
+            transaction.remember(sql, args, step)
+        return step
+
+    def _observe(self, transaction: _Transaction, step: SessionStep) -> None:
+        """Follow the server's state of a transaction that was open during this step."""
+        transaction.open = step.in_transaction
+        if step.in_transaction:
+            return
+        # After OR ROLLBACK and RAISE(ROLLBACK) a program expects no transaction, as in SQLite.
+        if step.error is None or (step.error.code or "").startswith("SQLITE_CONSTRAINT"):
+            self._transaction = None
+        else:
+            transaction.aborted = step.error
+
+    def _resume(self, transaction: _Transaction) -> None:
+        """Open a transaction again, with its savepoints, and compare its reads."""
+        assert transaction.begin is not None
+        try:
+            opened = self._send(self._call([transaction.begin]))
+            if opened.error is not None:
+                raise error_of(opened.error)
+            for seen in list(transaction.history):
+                if transaction.verifiable or seen.sql.kind is not Kind.READ:
+                    if not self._repeats(seen):
+                        transaction.forget_reads()
+        except BaseException:
+            self._token = None
+            raise
+        transaction.open, transaction.stale = True, not transaction.verifiable
+
+    def _repeats(self, seen: _Seen) -> bool:
+        again = _Seen(seen.sql, seen.args)
+        step = self._send(self._call([(seen.sql.text, seen.args)], fetch=calls.PAGE))
+        while True:
+            if step.error is not None and not step.in_transaction:
+                raise error_of(step.error)
+            again.add(step.rows if seen.complete else step.rows[: seen.count - again.count])
+            if not step.more or again.count >= seen.count + seen.complete:
+                error = step.error and step.error.detail
+                return (error, again.digest.digest()) == (seen.error, seen.digest.digest())
+            step = self._send(self._call([], fetch=calls.PAGE))
+
+    # The open cursor.
+
+    def fetch(self, buffer: RowBuffer) -> bool:
+        """Append the next page, or the reason why there is none. False after the last one."""
+        if self._cursor is None or self._cursor() is not buffer:
+            return False
+        self._cursor, transaction = None, self._transaction
+        # This stays if the request is interrupted: the rows must not seem complete.
+        buffer.error = TorporError(Problem("broken", "the query was interrupted: run it again"))
+        try:
+            step = self._send(self._call([], fetch=calls.PAGE))
+        except TorporError as error:
+            buffer.error = error
+            return False
+        buffer.append(step.rows)
+        buffer.error = step.error and error_of(step.error)
+        if step.more:
+            self._cursor = weakref.ref(buffer)
+        if transaction is not None:
+            self._observe(transaction, step)
+            if step.error is None:
+                transaction.remember_page(step)
+            else:
+                transaction.forget_reads()
+        return True
+
+    def drain(self) -> None:
+        """Buffer the rest of the open cursor, because the next statement closes it."""
+        buffer = self._cursor and self._cursor()
+        while buffer is not None and self.fetch(buffer):
+            pass
+        self._cursor = None
+
+    def discard(self, buffer: RowBuffer) -> None:
+        """Nobody will read these rows. End the session if it holds nothing else."""
+        if self._cursor is not None and self._cursor() is buffer:
+            self._cursor = None
+            if self._transaction is None and not self._has_temporary:
+                self._release()
+
+    # The end of a transaction.
+
+    def commit(self) -> None:
+        """After :class:`MayHaveCommitted`, another call reports the outcome of the same commit."""
+        transaction = self._transaction
+        if transaction is None:
+            return
+        self.drain()
+        if transaction.in_doubt is None:
+            self._check()
+            if not (transaction.open and transaction.wrote):
+                self.rollback()  # the same for one that has only read, and it cannot fail
+                return
+        call = transaction.in_doubt or self._call(["COMMIT"], commits=True)
+        step = self._send_within(transaction, call, harmless=True)
+        self._observe(transaction, step)
+        if step.error is not None:
+            raise error_of(step.error)
+
+    def rollback(self) -> None:
+        """End the transaction. Raises only if its commit is in doubt."""
+        transaction = self._transaction
+        if transaction is None:
+            return
+        self.drain()
+        self._transaction = None
+        if transaction.in_doubt is not None:
+            self._release()
+            raise _in_doubt("a rollback cannot undo it, so check the data")
+        if self._token is not None and (transaction.open or transaction.aborted):
+            ended = False
+            try:
+                with contextlib.suppress(TorporError):
+                    ended = not self._send(self._call(["ROLLBACK"])).in_transaction
+            finally:
+                if not ended:  # without its token it can never commit, and it expires
+                    self._token = None
+
+    def close(self) -> None:
+        self._transaction = self._cursor = None
+        try:
+            self._release()
+        finally:
+            self._client.disconnect()
+
+    def _release(self) -> None:
+        if self._token is not None:
+            call, self._token = self._call([], close=True), None
+            with contextlib.suppress(TorporError):  # then it expires
+                self._client.carry_out(call, calls.CLOSE_S)
+
+    # Requests.
+
+    def _call(
+        self,
+        queries: Sequence[Statement],
+        *,
+        commits: bool = False,
+        fetch: int | None = None,
+        close: bool = False,
+        implicit: bool = False,
+    ) -> Call[SessionStep]:
+        self._number += 1
+        is_open = self._transaction is not None and self._transaction.open
+        return calls.session_step(
+            self._database,
+            [*self._setup, *queries],
+            state=self.state,
+            session=self._token,
+            number=self._number,
+            consistency=self._consistency,
+            commits=commits,
+            fetch=fetch,
+            close=close,
+            implicit=implicit or (bool(self._setup) and is_open),
+        )
+
+    def _send_within(
+        self, transaction: _Transaction, call: Call[SessionStep], *, harmless: bool
+    ) -> SessionStep:
+        """Send a step of a transaction. ``harmless``: the transaction can go on even if nobody
+        knows whether the step has run."""
+        had_doubt, transaction.in_doubt = transaction.in_doubt is not None, None
+        try:
+            return self._send(call)
+        except BaseException as error:
+            failure = error if isinstance(error, TorporError) else None
+            if failure is not None and failure.type == _GONE:
+                raise
+            if call.writes and (had_doubt or failure is None or failure.may_have_committed):
+                transaction.in_doubt = call
+                if failure is not None:
+                    raise error_of(evolve(failure.problem, may_have_committed=True)) from None
+            elif self._token is not None and not harmless and not (failure and rejected(failure)):
+                transaction.aborted = Problem(_GONE, "one of its statements got no answer")
+            raise
+
+    def _send(self, call: Call[SessionStep]) -> SessionStep:
+        try:
+            step = self._send_creating(call)
+        except TorporError as error:
+            if error.type != _GONE:
+                raise
+            # This answer is final, even if an earlier try of the same step got none.
+            problem = evolve(error.problem, may_have_committed=False)
+            self._token = None
+            if (transaction := self._transaction) is not None:
+                if transaction.open and transaction.wrote:
+                    transaction.aborted = problem
+                transaction.open = False
+            raise Conflict(problem) from None
+        self._create, self._token, self.state = False, step.session, step.state
+        may_have_ended = step.error is not None and step.error.type != "sql-error"
+        if not (step.in_transaction or step.more or may_have_ended):
+            self._has_temporary = step.session is not None
+        if (skipped := len(self._setup)) <= len(step.results):
+            self._setup = []
+        return evolve(step, results=step.results[skipped:]) if skipped else step
+
+    def _send_creating(self, call: Call[SessionStep]) -> SessionStep:
+        """An ORM reads the schema before its first write, so a connection creates its database as
+        sqlite3 creates its file. Only at first: a read must not bring a dropped database back."""
+        try:
+            return self._client.carry_out(call)
+        except NoSuchDatabase as missing:
+            if not self._create:
+                raise
+            try:
+                self._client.carry_out(calls.create(self._database))
+            except Forbidden:
+                raise missing from None
+        return self._client.carry_out(call)
+
+
+def _in_doubt(advice: str) -> MayHaveCommitted:
+    detail = f"the outcome of the last commit is unknown: {advice}"
+    return MayHaveCommitted(Problem("may-have-committed", detail, may_have_committed=True))

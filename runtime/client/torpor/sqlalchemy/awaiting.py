@@ -1,0 +1,103 @@
+"""The dialect for SQLAlchemy's asynchronous engines.
+
+Use it with ``create_async_engine("torpor+async://KEY@HOST:PORT/APP/DATABASE")``.
+
+SQLAlchemy runs its synchronous code in greenlets, which let other tasks run where they wait. So our
+synchronous connection is used as it is, but with a client that waits in this way.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any, Self, TypeVar, cast
+
+import anyio
+from sqlalchemy.dialects.sqlite.base import SQLiteExecutionContext
+from sqlalchemy.engine.interfaces import DBAPIModule
+from sqlalchemy.pool import AsyncAdaptedQueuePool
+from sqlalchemy.util import await_only
+from sqlalchemy.util.concurrency import greenlet_spawn, in_greenlet
+
+from torpor import dbapi
+from torpor.awaiting import FAREWELL_S, AsyncClient
+from torpor.blocking import Client
+from torpor.calls import Call
+from torpor.sqlalchemy.dialect import TorporDialect
+
+T = TypeVar("T")
+
+
+class _Client(Client):
+    """Lets other tasks run while it waits. It must be used in a greenlet."""
+
+    def __init__(self, app: str, peers: Sequence[str], key: str, *, timeout: float) -> None:
+        super().__init__(app, peers, key, timeout=timeout)
+        self._awaited = AsyncClient(app, peers, key, timeout=timeout)
+
+    def carry_out(self, call: Call[T], timeout: float | None = None) -> T:
+        return await_only(self._awaited.carry_out(call, timeout))
+
+    def disconnect(self) -> None:
+        await_only(self._awaited.disconnect())
+
+
+class _StreamingCursor(dbapi.Cursor):
+    """For ``AsyncConnection.stream``, which fetches in a greenlet."""
+
+    async def _async_soft_close(self) -> None:
+        """SQLAlchemy calls this after a statement."""
+
+
+class _BufferedCursor(_StreamingCursor):
+    """SQLAlchemy fetches its rows outside a greenlet, where no request can be made."""
+
+    def execute(self, operation: str, parameters: Any = None) -> Self:
+        super().execute(operation, parameters)
+        self.connection.session.drain()
+        return self
+
+
+class _ExecutionContext(SQLiteExecutionContext):
+    def create_default_cursor(self) -> Any:
+        return cast("Any", self._dbapi_connection).cursor(_BufferedCursor)
+
+    def create_server_side_cursor(self) -> Any:
+        return cast("Any", self._dbapi_connection).cursor(_StreamingCursor)
+
+
+class _Module:
+    """Our DB-API module, with connections that let other tasks run."""
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(dbapi, name)
+
+    def connect(self, **options: Any) -> dbapi.Connection:
+        return dbapi.connect(client_factory=_Client, **options)
+
+
+class AsyncTorporDialect(TorporDialect):
+    driver = "async"
+    is_async = True
+    has_terminate = True
+    execution_ctx_cls = _ExecutionContext
+    supports_server_side_cursors = True
+    supports_statement_cache = True
+
+    @classmethod
+    def import_dbapi(cls) -> DBAPIModule:
+        return cast("DBAPIModule", _Module())
+
+    @classmethod
+    def get_pool_class(cls, url: Any) -> Any:  # noqa: ARG003 (SQLAlchemy gives it)
+        return AsyncAdaptedQueuePool
+
+    def do_terminate(self, dbapi_connection: Any) -> None:
+        """Its task was cancelled, or its gateway is gone. Where nobody can wait, or it takes long,
+        the transaction ends by itself, but keeps its place until then."""
+        if in_greenlet():
+            await_only(_closed(dbapi_connection))
+
+
+async def _closed(connection: dbapi.Connection) -> None:
+    with anyio.move_on_after(FAREWELL_S, shield=True):
+        await greenlet_spawn(connection.close)

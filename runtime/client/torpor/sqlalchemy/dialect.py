@@ -1,0 +1,131 @@
+"""SQLAlchemy's dialect for SQLite, on top of our DB-API module.
+
+A database is SQLite, so the dialect's name is ``sqlite``, and everything made for SQLite works.
+:mod:`torpor.dbapi` carries out the statements.
+
+Transactions are serializable. A write raises :class:`sqlalchemy.exc.OperationalError` if what the
+transaction has read is no longer true, and the transaction has to be run again. With
+``transaction_mode=immediate`` in the URL, transactions wait for each other instead. With the
+isolation level AUTOCOMMIT, each statement commits by itself.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from typing import Any, Final, cast
+
+from sqlalchemy import exc
+from sqlalchemy.dialects.sqlite.base import SQLiteDialect
+from sqlalchemy.engine import URL, Connection
+from sqlalchemy.engine.interfaces import DBAPIModule
+from sqlalchemy.schema import DropTable
+
+from torpor import dbapi
+from torpor.dsn import where
+from torpor.session import TEMPORARY_LOST
+
+AUTOCOMMIT: Final = "AUTOCOMMIT"
+SERIALIZABLE: Final = "SERIALIZABLE"
+
+_BEING_REBUILT: Final = """
+    SELECT 1 FROM sqlite_schema, pragma_foreign_keys
+    WHERE foreign_keys AND name = substr('_alembic_tmp_' || ?, 1, 50)
+"""
+"""Whether foreign keys are on, and Alembic has made the copy that will replace this table."""
+
+
+class TorporDialect(SQLiteDialect):
+    driver = "torpor"
+    supports_statement_cache = True
+    returns_native_bytes = True
+    default_paramstyle = "qmark"
+
+    def __init__(self, **options: Any) -> None:
+        super().__init__(**options)
+        self._default = SERIALIZABLE
+
+    @classmethod
+    def import_dbapi(cls) -> DBAPIModule:
+        return cast("DBAPIModule", dbapi)
+
+    def create_connect_args(self, url: URL) -> tuple[list[Any], dict[str, Any]]:
+        """Raises ArgumentError."""
+        options = [
+            (name, value) for name, values in url.normalized_query.items() for value in values
+        ]
+        try:
+            found = where(url.username or "", url.host, url.port, url.database or "", options)
+        except ValueError as error:
+            raise exc.ArgumentError(str(error)) from None
+        self._default = AUTOCOMMIT if found.autocommit else SERIALIZABLE
+        given = {
+            "app": found.app,
+            "database": found.database,
+            "key": found.key,
+            "peers": found.peers,
+        }
+        given |= {"autocommit": bool(found.autocommit)}
+        given |= {} if found.timeout is None else {"timeout": found.timeout}
+        given |= {} if found.consistency is None else {"consistency": found.consistency}
+        given |= {
+            "isolation_level": found.transaction_mode or "",
+            "foreign_keys": found.foreign_keys,
+        }
+        return [], given
+
+    def do_execute(self, cursor: Any, statement: str, parameters: Any, context: Any = None) -> None:
+        """Alembic's batch mode copies a table, drops it and renames the copy. It expects foreign
+        keys to be off, as they are for a SQLite file. Otherwise the drop deletes child rows."""
+        element = context.compiled.statement if context is not None and context.isddl else None
+        table = cast("Any", element).element.name if isinstance(element, DropTable) else None
+        if table is None or not cursor.execute(_BEING_REBUILT, [table]).fetchall():
+            cursor.execute(statement, parameters)
+            return
+        cursor.connection.session.set_foreign_keys(False)
+        try:
+            cursor.execute(statement, parameters)
+        finally:
+            cursor.connection.session.set_foreign_keys(True)
+
+    # Transactions.
+
+    def get_default_isolation_level(self, dbapi_conn: Any) -> Any:
+        return self._default
+
+    def get_isolation_level_values(self, dbapi_connection: Any) -> list[Any]:
+        return [SERIALIZABLE, AUTOCOMMIT]
+
+    def get_isolation_level(self, dbapi_connection: Any) -> Any:
+        return AUTOCOMMIT if dbapi_connection.autocommit else SERIALIZABLE
+
+    def set_isolation_level(self, dbapi_connection: Any, level: Any) -> None:
+        dbapi_connection.autocommit = level == AUTOCOMMIT
+
+    def detect_autocommit_setting(self, dbapi_conn: Any) -> bool:
+        return bool(dbapi_conn.autocommit)
+
+    def do_savepoint(self, connection: Connection, name: str) -> None:
+        cast("Any", connection.connection.dbapi_connection).begin()
+        super().do_savepoint(connection, name)
+
+    def do_commit(self, dbapi_connection: Any) -> None:
+        try:
+            dbapi_connection.commit()
+        except dbapi.Error:
+            # SQLAlchemy takes the transaction for ended, and would return it to the pool like this.
+            with contextlib.suppress(dbapi.Error):
+                dbapi_connection.rollback()
+            raise
+
+    def do_ping(self, dbapi_connection: Any) -> bool:
+        """A pragma begins no transaction, and so takes no lock."""
+        dbapi_connection.execute("PRAGMA user_version")
+        return True
+
+    def is_disconnect(self, e: Any, connection: Any, cursor: Any) -> bool:
+        """A connection that has lost only its transaction can begin another one."""
+        problem = e.problem if isinstance(e, dbapi.Error) else None
+        return problem is not None and problem.type == TEMPORARY_LOST
+
+    def _get_server_version_info(self, connection: Connection) -> tuple[int, ...]:
+        return dbapi.sqlite_version_info

@@ -1,0 +1,74 @@
+"""The requests of a streaming read, for both clients. It does no I/O itself."""
+
+from __future__ import annotations
+
+from collections import deque
+
+from torpor import calls
+from torpor.calls import Call, Consistency, SessionStep, Statement
+from torpor.errors import error_of
+from torpor.sql_text import Kind, split
+from torpor.values import Arguments, Row, Rows
+
+
+class Pages:
+    """One query, read page by page from one snapshot. Raises ValueError unless ``sql`` is one
+    statement that only reads."""
+
+    def __init__(
+        self, database: str, sql: str, args: Arguments, consistency: Consistency | None, size: int
+    ) -> None:
+        if [one.kind for one in split(sql)] != [Kind.READ]:
+            raise ValueError("a stream is for one statement that only reads")
+        self.columns: tuple[str, ...] = ()
+        self.types: tuple[str, ...] = ()
+        self.rows: deque[Row] = deque()
+        """Received, and not yet read."""
+        self._database = database
+        self._consistency: Consistency | None = consistency
+        self._size = size
+        self._query: Statement = (sql, args)
+        self._last: SessionStep | None = None
+        self._number = 1
+        self._closed = False
+
+    def request(self) -> Call[SessionStep] | None:
+        """The call for the next page, or None after the last one. Until :meth:`receive`, it is the
+        same call, so no page is skipped after a failure."""
+        last = self._last
+        if last is not None and last.error is not None:
+            raise error_of(last.error)
+        if self._closed or (last is not None and not last.more):
+            return None
+        return self._call([self._query] if last is None else [], close=False)
+
+    def receive(self, step: SessionStep) -> None:
+        """Raises :class:`~torpor.errors.TorporError` if the query has failed."""
+        if self._last is None and step.results and isinstance(first := step.results[0], Rows):
+            self.columns, self.types = first.columns, first.types
+        self._last = step
+        self._number += 1
+        if step.error is not None:
+            raise error_of(step.error)
+        self.rows.extend(step.rows)
+
+    def close(self) -> Call[SessionStep] | None:
+        """The call that frees the server's cursor, if there is one."""
+        was_closed, self._closed = self._closed, True
+        self.rows.clear()
+        if was_closed or self._last is None or self._last.session is None:
+            return None
+        self._number += 1
+        return self._call([], close=True)
+
+    def _call(self, queries: list[Statement], *, close: bool) -> Call[SessionStep]:
+        return calls.session_step(
+            self._database,
+            queries,
+            state=self._last.state if self._last else {},
+            session=self._last.session if self._last else None,
+            number=self._number,
+            consistency=self._consistency,
+            fetch=None if close else self._size,
+            close=close,
+        )

@@ -1,0 +1,250 @@
+"""The raw baseline for the benchmark: the same rqlited, started by hand in the
+fastest way known, with nothing of ours around it: no marker, no record, no supervision. What the
+node needs beyond this is what it costs.
+
+Fastest known: spawn (vfork), read stderr until rqlited says that a leader is known, then ask at
+once, on a bare socket, and again without a pause until the answer is right. Three members: the
+first elects itself, the others try to join it as often as ours do. Nothing is encrypted here; ours
+is.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+import subprocess
+import time
+from collections.abc import Callable
+from pathlib import Path
+from typing import Final
+
+import trio
+from attrs import define
+
+from runtime.machine.directories import Instance
+from runtime.machine.ports import Ports
+from runtime.rqlited.binary import Binary
+from runtime.rqlited.preparation import StartSpec, Timers, arguments, environment
+from runtime.rqlited.raft_rpc import TIMEOUT_NOW
+
+CREATE: Final = "CREATE TABLE IF NOT EXISTS bench (id INTEGER PRIMARY KEY, value TEXT)"
+INSERT: Final = "INSERT INTO bench (value) VALUES ('x')"
+PLAIN: Final = Timers(0.25)
+"""For rqlited without ``TimeoutNow``. It waits for its timer at each start, so it gets a short one:
+with our default, it would be four times as easy to beat."""
+_AGAIN: Final = 0.001
+_SAID: Final = (b"is now Leader", b"HTTP API available")
+
+
+class BaselineFailed(Exception):
+    """The raw rqlited did not come up within the deadline."""
+
+
+@define
+class Baseline:
+    """Raw processes of one database: their directory, their ports, and they themselves while they
+    run."""
+
+    binary: Binary
+    directory: Path
+    timers: Timers
+    addresses: tuple[tuple[int, int], ...]
+    processes: tuple[subprocess.Popen[bytes], ...] = ()
+    timeout_now: bool = False
+    """The first member gets Raft's ``TimeoutNow`` as soon as it can win."""
+
+
+async def baseline_create(
+    binary: Binary,
+    directory: Path,
+    timers: Timers,
+    ports: Ports,
+    *,
+    n: int = 1,
+    timeout_now: bool = False,
+    deadline: float = 30.0,
+) -> tuple[Baseline, float]:
+    """Found a cluster of ``n`` in ``directory`` (made anew); gives it and the seconds until the
+    first acknowledged write, which follows a strong read on each member: a joiner answers one when
+    it is a voter."""
+    _empty(directory)
+    addresses = tuple(ports.reserve(-1 - member) for member in range(n))
+    baseline = Baseline(binary, directory, timers, addresses, timeout_now=timeout_now)
+    start = time.perf_counter()
+    await _start(baseline, found=True, deadline=deadline)
+    await baseline_write(baseline, CREATE, deadline=deadline)
+    return baseline, time.perf_counter() - start
+
+
+async def baseline_wake(baseline: Baseline, *, deadline: float = 30.0) -> float:
+    """Restart a stopped baseline on its data: the seconds until its first member has acknowledged a
+    write. Returns when each member has given a strong answer."""
+    start = time.perf_counter()
+    return await _start(baseline, found=False, deadline=deadline) - start
+
+
+async def baseline_write(baseline: Baseline, sql: str, *, deadline: float = 30.0) -> None:
+    """The statement is repeated until it is acknowledged."""
+    body = json.dumps([sql]).encode()
+    await _until(baseline, 0, b"POST /db/execute", body, b"", time.perf_counter() + deadline)
+
+
+async def baseline_snapshot(baseline: Baseline, *, deadline: float = 120.0) -> None:
+    """Each member takes a snapshot and forgets its log, so a new one will be sent the snapshot."""
+    until = time.perf_counter() + deadline
+    for member in range(len(baseline.addresses)):
+        await _until(baseline, member, b"POST /snapshot?trailing_logs=1", b"", b"", until)
+
+
+async def baseline_join(
+    baseline: Baseline, ports: Ports, rows: int, *, deadline: float = 120.0
+) -> float:
+    """One more member joins the running baseline: the seconds until it gave a strong answer and
+    has so many rows itself."""
+    member = len(baseline.addresses)
+    baseline.addresses += (ports.reserve(-1 - member),)
+    start = time.perf_counter()
+    process = _spawn(baseline, member, found=True)
+    baseline.processes += (process,)
+    await _member(baseline, member, process, start + deadline)
+    own = b"GET /db/query?level=none&q=SELECT%20ifnull(max(id),0)%20FROM%20bench"
+    await _until(baseline, member, own, b"", b'"values":[[%d]]' % rows, start + deadline)
+    return time.perf_counter() - start
+
+
+async def baseline_stop(baseline: Baseline) -> float:
+    """SIGTERM to all; the seconds until all have ended."""
+    start = time.perf_counter()
+    for process in baseline.processes:
+        process.terminate()
+    for process in baseline.processes:
+        await trio.to_thread.run_sync(process.wait)
+        assert process.stderr is not None
+        process.stderr.close()
+    baseline.processes = ()
+    return time.perf_counter() - start
+
+
+def _empty(directory: Path) -> None:
+    shutil.rmtree(directory, ignore_errors=True)
+    directory.mkdir(parents=True)
+
+
+async def _start(baseline: Baseline, *, found: bool, deadline: float) -> float:
+    """Returns when each member gave a strong answer; gives when the first one did. At a wake, the
+    first one acknowledges a write instead."""
+    assert not baseline.processes, "the baseline is already up"
+    until = time.perf_counter() + deadline
+    answered = [0.0] * len(baseline.addresses)
+    opened = [trio.Event() for _ in baseline.addresses]
+
+    async def call_election() -> None:
+        for one in opened[: 1 if found else len(opened) // 2 + 1]:
+            await one.wait()
+        async with await trio.open_tcp_stream("127.0.0.1", baseline.addresses[0][1]) as stream:
+            await stream.send_all(TIMEOUT_NOW)
+            await stream.receive_some()
+
+    async def follow(member: int, process: subprocess.Popen[bytes]) -> None:
+        await _member(
+            baseline, member, process, until, opened[member].set, write=not (found or member)
+        )
+        answered[member] = time.perf_counter()
+
+    try:
+        async with trio.open_nursery() as nursery:
+            for member in range(len(baseline.addresses)):
+                process = _spawn(baseline, member, found=found)
+                baseline.processes += (process,)
+                nursery.start_soon(follow, member, process)
+            if baseline.timeout_now:
+                nursery.start_soon(call_election)
+    except BaseException:
+        for process in baseline.processes:
+            process.kill()
+        with trio.CancelScope(shield=True):
+            await baseline_stop(baseline)
+        raise
+    return answered[0]
+
+
+def _spawn(baseline: Baseline, member: int, *, found: bool) -> subprocess.Popen[bytes]:
+    http, raft = baseline.addresses[member]
+    spec = StartSpec(
+        "baseline",
+        "baseline",
+        0,
+        f"baseline-{member}",
+        http,
+        raft,
+        mode="join" if found and member else "restart",
+        join=(f"127.0.0.1:{baseline.addresses[0][1]}",) if found and member else (),
+    )
+    directory = Instance("baseline", "baseline", baseline.directory / str(member)).rqlite
+    directory.parent.mkdir(exist_ok=True)
+    return subprocess.Popen(
+        arguments(baseline.binary, spec, baseline.timers, directory, None),
+        stdin=subprocess.DEVNULL,
+        stdout=subprocess.DEVNULL,
+        stderr=subprocess.PIPE,
+        env=environment({}),
+        start_new_session=True,
+    )
+
+
+async def _member(
+    baseline: Baseline,
+    member: int,
+    process: subprocess.Popen[bytes],
+    until: float,
+    opened: Callable[[], None] = lambda: None,
+    *,
+    write: bool = False,
+) -> None:
+    assert process.stderr is not None
+    # A copy of the descriptor: trio closes its own. The few lines after these fit in the pipe.
+    async with trio.lowlevel.FdStream(os.dup(process.stderr.fileno())) as stderr:
+        heard = b""
+        with trio.move_on_after(until - time.perf_counter()):
+            while not all(words in heard for words in _SAID):
+                chunk = await stderr.receive_some(65536)
+                if not chunk:
+                    raise BaselineFailed(heard[-500:].decode(errors="replace"))
+                heard += chunk
+                if _SAID[1] in heard:
+                    opened()
+    if write:
+        await baseline_write(baseline, INSERT, deadline=until - time.perf_counter())
+        return
+    target = b"GET /db/query?level=strong&q=SELECT%201"
+    await _until(baseline, member, target, b"", b'"values":[[1]]', until)
+
+
+async def _until(
+    baseline: Baseline, member: int, target: bytes, body: bytes, wanted: bytes, until: float
+) -> None:
+    """Ask until the answer is a 200 without an error that holds ``wanted``."""
+    head = (
+        b"%s HTTP/1.1\r\nHost: baseline\r\nContent-Type: application/json\r\nContent-Length: "
+        b"%d\r\n\r\n"
+    )
+    request = head % (target, len(body)) + body
+    while time.perf_counter() < until:
+        with trio.socket.socket() as sock:
+            try:
+                await sock.connect(("127.0.0.1", baseline.addresses[member][0]))
+                sent = 0
+                while sent < len(request):
+                    sent += await sock.send(request[sent:])
+                reply = await sock.recv(65536)
+                if (
+                    reply.startswith(b"HTTP/1.1 200")
+                    and b'"error"' not in reply
+                    and wanted in reply
+                ):
+                    return
+            except OSError:
+                pass
+        await trio.sleep(_AGAIN)
+    raise BaselineFailed(f"member {member} did not answer within the deadline")

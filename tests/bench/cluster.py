@@ -1,0 +1,161 @@
+"""The nodes that a bench measures, and a client that asks them as an application would. Law: what
+does not answer as it should ends the bench, with what it said instead."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequence
+from contextlib import asynccontextmanager, suppress
+from pathlib import Path
+from typing import Any, Final
+
+import httpx
+import trio
+from attrs import define
+from rich.console import Console
+
+from runtime.demo.baseline import CREATE
+from runtime.gateway.callers.key_ring import new_key
+from runtime.spawned import PortBlock, SpawnedNode
+from runtime.spawned_cluster import ask, spawned_cluster
+from tests.bench.figures import BenchFailed
+
+APP: Final = "bench"
+HEARTBEAT: Final = "1s"
+TRIES: Final = 5
+_LOOK: Final = 0.05
+
+
+def name_of(number: int) -> str:
+    """One of many databases."""
+    return f"d{number}"
+
+
+@define(eq=False)
+class Measured:
+    """Nodes, and a client for their gateways."""
+
+    nodes: list[SpawnedNode]
+    client: httpx.AsyncClient
+
+    @property
+    def by_key(self) -> str:
+        """The header with the key, for :class:`tests.bench.load.Side`."""
+        return f"Authorization: {self.client.headers['Authorization']}\r\n"
+
+    async def timed(self, node: int, what: str, database: str, sql: str) -> float:
+        """One request to the gateway of a node: milliseconds until it was answered. A read
+        waits until the database is awake. Raises :class:`BenchFailed`."""
+        began = time.perf_counter()
+        reply = await self.send(node, what, database, sql)
+        took = (time.perf_counter() - began) * 1e3
+        if reply.status_code != 200:
+            raise BenchFailed(f"{what} on {database}: HTTP {reply.status_code} {reply.text[:300]}")
+        return took
+
+    async def send(self, node: int, what: str, database: str, sql: str) -> httpx.Response:
+        url = f"{self.nodes[node].gateway}/v1/database/{what}"
+        members = {"wake": True} if what == "query" else {}
+        return await self.client.post(url, json={"database": database, "sql": sql} | members)
+
+    async def created(self, number: int, console: Console) -> int:
+        """Create one of many databases; how often it had to be asked for again, each time through
+        another gateway. Raises :class:`BenchFailed`."""
+        name = name_of(number)
+        for again in range(TRIES):
+            reply = await self.send((number + again) % len(self.nodes), "exec", name, CREATE)
+            if reply.status_code == 200:
+                return again
+            said = f"{name}: HTTP {reply.status_code} {reply.text[:300]}"
+            console.print(said, soft_wrap=True, markup=False)
+            await trio.sleep(1 + again)
+        raise BenchFailed(f"{name} is not created after {TRIES} requests; see node*/node.log")
+
+    async def asked(self, do: str, **arguments: str) -> list[Any]:
+        """What each node answers its operator."""
+        return [await ask(node, do, **arguments) for node in self.nodes]
+
+    async def asleep(self, within: float) -> None:
+        """Wait until no rqlited of the nodes runs."""
+        # Children of another process announce their end to it alone.
+        await until(
+            lambda: not any(node.rqliteds() for node in self.nodes),
+            within,
+            "a database is not asleep",
+        )
+
+    async def put_to_sleep(self, database: str, within: float, *, sealed: bool = False) -> None:
+        """As an operator does it. Returns once every node knows that the database sleeps."""
+        await self.phase(database, "active", within)
+        for _ in range(TRIES):
+            await ask(self.nodes[0], "sleep", app=APP, name=database)
+            with suppress(BenchFailed):
+                return await self.phase(database, "hibernating", within / TRIES, sealed=sealed)
+        raise BenchFailed(f"{database} does not sleep after {within:g} s")
+
+    async def phase(
+        self, database: str, phase: str, within: float, *, sealed: bool = False
+    ) -> None:
+        """Wait until every node knows that a database is in this phase. ``sealed``: and that its
+        copies can be read."""
+
+        async def there() -> bool:
+            answers = await self.asked("inspect", app=APP, name=database)
+            known = [one for answer in answers for one in answer]
+            return all(one["phase"] == phase and (one["seal"] or not sealed) for one in known)
+
+        await eventually(there, within, f"{database} is not {phase} on every node", _LOOK)
+
+
+async def eventually(
+    holds: Callable[[], Awaitable[bool]], within: float, otherwise: str, look: float
+) -> None:
+    """Ask again and again, every ``look`` seconds. Raises :class:`BenchFailed`."""
+    with trio.move_on_after(within):
+        while not await holds():  # noqa: ASYNC110 (a node calls nobody back)
+            await trio.sleep(look)
+        return
+    raise BenchFailed(f"{otherwise} after {within:g} s")
+
+
+async def until(holds: Callable[[], bool], within: float, otherwise: str) -> None:
+    """The same, for what can be seen without asking anybody."""
+
+    async def seen() -> bool:
+        return holds()
+
+    await eventually(seen, within, otherwise, _LOOK)
+
+
+@asynccontextmanager
+async def measured(
+    directory: Path,
+    size: int,
+    *,
+    replicas: int,
+    hibernation_timeout: str,
+    database: Mapping[str, Any] | None = None,
+    blocks: Sequence[PortBlock] = (),
+) -> AsyncGenerator[Measured]:
+    """``size`` nodes that hear each other and whose gateways answer. Raises
+    :class:`runtime.spawned.NodeDidNotStart`."""
+    key, digest = new_key()
+    settings = {
+        "database": {"replication_factor": replicas} | dict(database or {}),
+        "discovery": {"health_check_interval": HEARTBEAT},
+    }
+    cluster = spawned_cluster(
+        directory,
+        size,
+        {digest: APP},
+        settings,
+        hibernation_timeout=hibernation_timeout,
+        blocks=blocks,
+    )
+    async with cluster as nodes:
+        client = httpx.AsyncClient(timeout=60.0, verify=False)
+        client.headers["Authorization"] = f"Bearer {key}"
+        async with client:
+            for node in nodes:
+                await client.get(f"{node.gateway}/healthz")
+            yield Measured(nodes, client)

@@ -1,0 +1,98 @@
+"""``python -m tests.bench failover``: how long a write waits when its database's leader fails.
+
+The client sends its write to a follower's node, with an idempotency key, right after the fault. A
+frozen process stands for one that is silent, as after a loss of power: no connection ends."""
+
+from __future__ import annotations
+
+import json
+import secrets
+import statistics
+import time
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+import psutil
+import trio
+from rich.console import Console
+
+from runtime.demo.baseline import CREATE, INSERT
+from runtime.rqlited.http import RqliteHttp
+from runtime.spawned import SpawnedNode
+from tests.bench.cluster import Measured, measured
+from tests.bench.figures import BenchFailed, Figure
+
+DATABASE: Final = "failover"
+SETTLE: Final = 6.0
+"""Seconds between two faults. After that a process does not count as having died young."""
+
+
+def _machine(node: SpawnedNode) -> list[psutil.Process]:
+    process = psutil.Process(node.pid)
+    return [process, *process.children(recursive=True)]
+
+
+FAULTS: Final[dict[str, tuple[Callable[[SpawnedNode], list[psutil.Process]], str]]] = {
+    "rqlited killed": (SpawnedNode.rqliteds, "kill"),
+    "rqlited frozen": (SpawnedNode.rqliteds, "suspend"),
+    "machine frozen": (_machine, "suspend"),
+}
+
+
+async def failover(directory: Path, runs: int, console: Console) -> list[Figure]:
+    """The median of ``runs`` faults of each kind. Raises :class:`BenchFailed`."""
+    figures: list[Figure] = []
+    async with measured(directory, 3, replicas=3, hibernation_timeout="0") as ours:
+        await ours.timed(0, "exec", DATABASE, CREATE)
+        for name, (victims, action) in FAULTS.items():
+            with console.status(name):
+                took = [await _once(ours, victims, action) for _ in range(runs)]
+            note = f"{min(took):.0f} to {max(took):.0f} ms"
+            figures.append(Figure(name, statistics.median(took), "ms", note=note))
+    return figures
+
+
+async def _once(
+    ours: Measured, victims: Callable[[SpawnedNode], list[psutil.Process]], action: str
+) -> float:
+    await trio.sleep(SETTLE)
+    leader = await leader_of(ours.nodes)
+    follower = ours.nodes[ours.nodes.index(leader) - 1]
+    await _write(ours, follower)
+    processes = victims(leader)
+    began = time.perf_counter()
+    try:
+        for process in processes:
+            with suppress(psutil.NoSuchProcess):
+                getattr(process, action)()
+        await _write(ours, follower)
+        return (time.perf_counter() - began) * 1e3
+    finally:
+        for process in processes:
+            with suppress(psutil.NoSuchProcess):
+                process.resume()
+
+
+async def leader_of(nodes: Sequence[SpawnedNode]) -> SpawnedNode:
+    """The node whose only rqlited leads, by its own word. Raises :class:`BenchFailed`."""
+    for node in nodes:
+        for process in node.rqliteds():
+            given = (flag.partition("=") for flag in process.cmdline())
+            flags = {name: value for name, _, value in given}
+            host, _, port = flags["-http-addr"].partition(":")
+            async with RqliteHttp(host, int(port)) as http:
+                (user,) = json.loads(await trio.Path(flags["-auth"]).read_bytes())
+                http.password = user["password"]
+                if (await http.store(SETTLE)).leads:
+                    return node
+    raise BenchFailed("no member leads")
+
+
+async def _write(ours: Measured, node: SpawnedNode) -> None:
+    body = {"database": DATABASE, "sql": INSERT}
+    key = {"Idempotency-Key": secrets.token_hex(8)}
+    reply = await ours.client.post(f"{node.gateway}/v1/database/exec", json=body, headers=key)
+    if reply.status_code != 200:
+        raise BenchFailed(f"a write failed: HTTP {reply.status_code} {reply.text[:300]}")

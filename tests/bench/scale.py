@@ -1,0 +1,251 @@
+"""``python -m tests.bench scale``: three nodes with 10,000 hibernating databases.
+
+Creating so many takes an hour, so one database is created, and its rows and files are cloned while
+the nodes are stopped. The clones are never woken. The benchmark then starts a node beside the two
+others, uses every view that an operator has, lets a fourth node join, and replays the recordings.
+
+The control loop is timed from outside, by how long it takes to answer the cheapest request. That is
+an upper bound of its longest step: it includes several turns, and any wait for a CPU."""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+import sys
+import time
+from collections.abc import AsyncGenerator, Mapping, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager
+from pathlib import Path
+from typing import Any, Final, cast
+
+import cbor2
+import psutil
+import trio
+from rich.console import Console
+
+from protocol.effects import Write
+from protocol.ids import Dot, incarnation_id
+from protocol.wire import codec
+from protocol.wire.records import Record
+from protocol.wire.rows import Seen
+from runtime.demo.baseline import CREATE
+from runtime.loading import same_release
+from runtime.machine.directories import Directories
+from runtime.node.recorder import DIRECTORY as RECORDINGS
+from runtime.node.store import Store
+from runtime.spawned import PortBlock, SpawnedNode, port_blocks, sections, spawned, write_settings
+from runtime.spawned_cluster import ask, formed, join
+from tests.bench.cluster import APP, Measured, eventually, measured
+from tests.bench.figures import BenchFailed, Figure, Objective
+
+NODES: Final = 3
+MODEL: Final = "model"
+WITHIN: Final = 120.0
+FIRST_QUERY: Final = Objective(most=5)
+STEP: Final = Objective(most=100)
+JOIN: Final = Objective(most=10)
+LEFT_OUT: Final = Objective(most=0, binding=True)
+_STORE: Final = "0" * 16
+"""The store id under which the clones were created."""
+_LINKS: Final = 50_000
+"""Clones that share one set of files, by hard links. ext4 allows 65,000."""
+_POLL_S: Final = 0.02
+_TORPOR: Final = "runtime.cli.torpor"
+
+
+async def scale(directory: Path, databases: int, window: float, console: Console) -> list[Figure]:
+    """``window``: seconds for which the nodes are watched while idle. Raises
+    :class:`BenchFailed`."""
+    *blocks, spare = port_blocks(NODES + 1)
+    cluster = measured(directory, NODES, replicas=NODES, hibernation_timeout="1h", blocks=blocks)
+    async with cluster as ours, AsyncExitStack() as stack:
+        with console.status(f"cloning one database into {databases}"):
+            await ours.timed(0, "exec", MODEL, CREATE)
+            await ours.put_to_sleep(MODEL, WITHIN)
+            await ours.asleep(WITHIN)
+            for node in ours.nodes:
+                _keep_address(node)
+                await node.stop()
+            for node in ours.nodes:
+                _clone(node.data, databases - 1)
+                shutil.rmtree(node.data / RECORDINGS)
+        with console.status("a node starts"):
+            for number in range(1, NODES):
+                await _start(ours, number, stack)
+            await _calm(ours.nodes[1:])
+            began = time.perf_counter()
+            await _start(ours, 0, stack)
+            await ours.timed(0, "query", MODEL, "SELECT count(*) FROM bench")
+            first_query = time.perf_counter() - began
+        pauses: dict[str, float] = {}
+        with console.status("idle, and then looked at"):
+            async with _timed(ours.nodes[0], pauses, "idle"):
+                await trio.sleep(window)
+            await formed(ours.nodes)
+            async with _timed(ours.nodes[0], pauses, "views"):
+                await _use_views(ours, databases)
+            memory = psutil.Process(ours.nodes[0].pid).memory_info().rss / 2**20
+        with console.status("a fourth node joins"):
+            async with _timed(ours.nodes[0], pauses, "join"):
+                joined = await _join(ours, directory / "node4", spare, stack, databases, pauses)
+        for node in ours.nodes:
+            await node.stop()
+        with console.status("the recordings are replayed"):
+            steps, left_out = await _replayed([ours.nodes[0], ours.nodes[-1]])
+    each = ", ".join(f"{what} {pause:.0f}" for what, pause in pauses.items())
+    return [
+        Figure("first_query", first_query, "s", None, FIRST_QUERY, "from the start, with a wake"),
+        Figure("longest_step", max(pauses.values()), "ms", None, STEP, each, {"ms": pauses}),
+        Figure("steps_left_out", left_out, "", None, LEFT_OUT, f"{steps} recorded and replayed"),
+        Figure("join", joined, "s", None, JOIN, "from the start until it knows all databases"),
+        Figure("node_memory", memory, "MiB", note="resident"),
+    ]
+
+
+def _keep_address(node: SpawnedNode) -> None:
+    """Nodes that all restart on new ports would not find each other."""
+    config, port = node.data.parent / "node.yaml", node.status()["addresses"][0].split("/")[4]
+    config.write_text(config.read_text().replace("/tcp/0", f"/tcp/{port}"))
+
+
+def _clone(data: Path, count: int) -> None:
+    """Add ``count`` copies of the only database to the data directory of a stopped node."""
+    directories = Directories(data)
+    with Store(data) as store:
+        rows = store.rows()
+        record: Record = codec.decode_row(next(v for k, v in rows if k.startswith("record/")))
+        incarnation, internal = record.incarnation, record.creation.internal
+        own = [(k, cbor2.loads(v)) for k, v in rows if k.endswith((incarnation, internal))]
+        model = directories.instance(internal, incarnation)
+        marker, writes = model.marker.read_text(), list[Write]()
+        source = model
+        for number in range(1, count + 1):
+            name = f"tenant-{number:06d}"
+            new = incarnation_id(Dot(_STORE, number), f"{number:08x}")
+            renamed: dict[Any, Any] = {incarnation: new, internal: f"{APP}_{name}", MODEL: name}
+            for key, row in own:
+                kind, _, which = key.partition("/")
+                writes.append(Write(f"{kind}/{renamed[which]}", cbor2.dumps(_with(row, renamed))))
+            place = directories.instance(renamed[internal], new)
+            place.rqlite.mkdir(parents=True)
+            place.marker.write_text(marker.replace(incarnation, new))
+            copy = shutil.copy if number % _LINKS == 1 else os.link
+            copy(source.database, place.database)
+            copy(source.raft_log, place.raft_log)
+            source = place
+        store.write([*writes, Write(f"seen/{_STORE}", codec.encode(Seen(_STORE, count)))])
+
+
+def _with(value: Any, renamed: Mapping[Any, Any]) -> Any:
+    if isinstance(value, list):
+        return [_with(item, renamed) for item in cast("list[Any]", value)]
+    return renamed.get(value, value)
+
+
+async def _start(ours: Measured, number: int, stack: AsyncExitStack) -> None:
+    data = ours.nodes[number].data
+    node = spawned(data.parent / "node.yaml", data=data, stderr=None)
+    ours.nodes[number] = await stack.enter_async_context(node)
+
+
+async def _calm(nodes: Sequence[SpawnedNode]) -> None:
+    """Wait until the nodes have finished their own start, which would share the CPUs."""
+    processes = [psutil.Process(node.pid) for node in nodes]
+
+    async def calm() -> bool:
+        before = sum(sum(one.cpu_times()[:2]) for one in processes)
+        await trio.sleep(1)
+        return sum(sum(one.cpu_times()[:2]) for one in processes) - before < 0.1
+
+    await eventually(calm, WITHIN, "the nodes are still busy", 0)
+
+
+@asynccontextmanager
+async def _timed(node: SpawnedNode, pauses: dict[str, float], what: str) -> AsyncGenerator[None]:
+    """Keep in ``pauses[what]`` the longest time in ms that the node took to answer."""
+
+    async def probe() -> None:
+        while True:
+            began = time.perf_counter()
+            await ask(node, "names")
+            pauses[what] = max(pauses.get(what, 0), (time.perf_counter() - began) * 1e3)
+            await trio.sleep(_POLL_S)
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(probe)
+        yield
+        nursery.cancel_scope.cancel()
+
+
+async def _use_views(ours: Measured, databases: int) -> None:
+    node = ours.nodes[0]
+    console = (await ask(node, "console"))["url"]
+    (await ours.client.get(f"{console}/metrics")).raise_for_status()
+    counts = {
+        url: len((await ours.client.get(url)).raise_for_status().json()["databases"])
+        for url in (f"{node.gateway}/v1/database/list", f"{console}/api/cluster")
+    }
+    await _run(_TORPOR, "--data-dir", str(node.data), "status")
+    listed = await _run(_TORPOR, "--data-dir", str(node.data), "databases", "--json")
+    counts["torpor databases"] = listed.count('"incarnation"')
+    for what, count in counts.items():
+        if count != databases:
+            raise BenchFailed(f"{what} shows {count} of {databases} databases")
+    await ours.timed(0, "exec", "one-more", CREATE)
+
+
+async def _join(
+    ours: Measured,
+    place: Path,
+    block: PortBlock,
+    stack: AsyncExitStack,
+    databases: int,
+    pauses: dict[str, float],
+) -> float:
+    """Seconds from the start of a new node until it has merged the directories of a majority."""
+    await trio.Path(place).mkdir()
+    settings = sections(place, {}, log=place / "node.log", block=block)
+    join(settings, ours.nodes[0])
+    config = write_settings(place / "node.yaml", settings)
+    began = time.perf_counter()
+    node = await stack.enter_async_context(spawned(config, data=place / "data", stderr=None))
+    ours.nodes.append(node)
+
+    async def connected() -> bool:
+        return bool((await ask(node, "status"))["connected"])
+
+    async def merged() -> bool:
+        status = await ask(node, "status")
+        return not status["syncing"] and status["databases"] >= databases
+
+    # Until it is connected it loads libp2p, which does not depend on the databases.
+    await eventually(connected, WITHIN, "the new node has no connection", _POLL_S)
+    async with _timed(node, pauses, "joining node"):
+        await eventually(merged, WITHIN, "the new node has not joined", 0.1)
+    return time.perf_counter() - began
+
+
+async def _replayed(nodes: Sequence[SpawnedNode]) -> tuple[int, int]:
+    """The steps that the last processes of these nodes recorded, and those that they left out."""
+    steps = left_out = 0
+    for node in nodes:
+        await _run("sim", "replay", str(node.data / RECORDINGS))
+        log = (node.data.parent / "node.log").read_text()
+        counts = re.findall(r"\brecorded\b.* left_out=(\d+).* steps=(\d+)", log)[-1]
+        left_out, steps = left_out + int(counts[0]), steps + int(counts[1])
+    return steps, left_out
+
+
+async def _run(module: str, *arguments: str) -> str:
+    done = await trio.run_process(
+        [sys.executable, "-m", module, *arguments],
+        env=same_release(),
+        capture_stdout=True,
+        capture_stderr=True,
+        check=False,
+    )
+    if done.returncode:
+        said = (done.stderr + done.stdout).decode(errors="replace")[:300]
+        raise BenchFailed(f"{module} {' '.join(arguments)} ended with {done.returncode}: {said}")
+    return done.stdout.decode()
