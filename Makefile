@@ -38,7 +38,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
-.PHONY: help install dev rqlited test-tools django-tests run test test-ci long lint types format pages fuzz seeds mutants stalls endure chaos storm bench lock dist clean distclean
+.PHONY: help install dev rqlited test-tools django-tests run test test-ci long lint terms types format pages fuzz seeds mutants stalls endure chaos storm bench lock dist clean distclean
 
 help: ## This list
 	@sed -n 's/^\([a-z-]*\):.*## /  make \1\t/p' $(firstword $(MAKEFILE_LIST)) | expand -t 18
@@ -70,6 +70,9 @@ lint: $(VENV)/.dev ## Style, the import fence, and that no generated page is sta
 	$(PY) -c "from importlinter.cli import lint_imports_command; lint_imports_command()" --no-cache
 	$(PY) -m protocol.report.describe --check
 	$(PY) -m runtime.settings --markdown --check
+
+terms: $(UV) ## Check that code and pages use the field's terms (ARGS=runtime: only below this path)
+	$(PY) configs/terms.py $(ARGS)
 
 types: $(VENV)/.dev ## Strict types of protocol, sim and runtime
 	$(PY) -m pyright

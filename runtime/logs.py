@@ -19,9 +19,9 @@ import structlog
 from structlog.typing import EventDict, WrappedLogger
 
 from runtime.node_names import with_names
-from runtime.settings.file import Place
+from runtime.settings.file import Location
 from runtime.settings.load import SettingsError
-from runtime.settings.watching import LoggingSettings
+from runtime.settings.sections import LoggingSettings
 
 _LEVELS: Final = {
     "debug": logging.DEBUG,
@@ -82,7 +82,7 @@ def configure(settings: LoggingSettings, node_id: str = "") -> None:
     root.setLevel(_LEVELS[settings.level])
     for noisy in ("httpx", "httpcore", "multiaddr", "uvicorn", "asyncio"):
         logging.getLogger(noisy).setLevel(max(logging.WARNING, _LEVELS[settings.level]))
-    take_libp2p_over()
+    capture_libp2p()
     structlog.configure(
         processors=[
             structlog.stdlib.filter_by_level,
@@ -105,7 +105,7 @@ def descriptor() -> int | None:
     return next((file.fileno() for file in files if file is not None), None)
 
 
-def take_libp2p_over() -> None:
+def capture_libp2p() -> None:
     """libp2p's own logs by the level of ours. To be called once more when it has been imported: its
     import cuts its loggers off from our handler, and their warnings would come out on standard
     error, wherever ours go."""
@@ -124,7 +124,7 @@ def _open(settings: LoggingSettings) -> TextIO:
         return settings.file.open("a", encoding="utf-8")
     except OSError as error:
         raise SettingsError(
-            Place(str(settings.file)),
+            Location(str(settings.file)),
             "logging.file",
             f"cannot be opened: {error.strerror or error}; name another file",
         ) from None

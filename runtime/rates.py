@@ -9,7 +9,7 @@ from typing import Final, Generic, TypeVar
 
 from attrs import define
 
-Who = TypeVar("Who", bound=Hashable)
+Key = TypeVar("Key", bound=Hashable)
 
 
 @define
@@ -18,42 +18,43 @@ class _Bucket:
     at: float
 
 
-class Rates(Generic[Who]):
-    """A token bucket for each: ``rate`` for each second, ``burst`` at once. Bounded to ``most``:
-    the one unused for longest goes, which by then is full again in all but a contrived case."""
+class Rates(Generic[Key]):
+    """A token bucket for each: ``rate`` for each second, ``burst`` at once. Bounded to
+    ``max_keys``: the one unused for longest goes, which by then is full again in all but a
+    contrived case."""
 
-    def __init__(self, rate: float, burst: float, most: int) -> None:
+    def __init__(self, rate: float, burst: float, max_keys: int) -> None:
         self._rate: Final = rate
         self._burst: Final = burst
-        self._most: Final = most
-        self._buckets: OrderedDict[Who, _Bucket] = OrderedDict()
+        self._max_keys: Final = max_keys
+        self._buckets: OrderedDict[Key, _Bucket] = OrderedDict()
 
-    def take(self, who: Who, now: float) -> bool:
+    def take(self, key: Key, now: float) -> bool:
         """Take one token, if there is one."""
-        bucket = self._at(who, now)
+        bucket = self._at(key, now)
         if bucket.tokens < 1.0:
             return False
         bucket.tokens -= 1.0
         return True
 
-    def wait(self, who: Who, now: float) -> float:
+    def wait(self, key: Key, now: float) -> float:
         """Seconds until there is one."""
-        return max(0.0, (1.0 - self._at(who, now).tokens) / self._rate)
+        return max(0.0, (1.0 - self._at(key, now).tokens) / self._rate)
 
-    def owed(self, who: Who, now: float, tokens: float = 1.0) -> float:
+    def owed(self, key: Key, now: float, tokens: float = 1.0) -> float:
         """Take tokens, on credit if need be; gives the seconds to wait until they are earned."""
-        bucket = self._at(who, now)
+        bucket = self._at(key, now)
         bucket.tokens -= tokens
         return max(0.0, -bucket.tokens / self._rate)
 
-    def _at(self, who: Who, now: float) -> _Bucket:
-        bucket = self._buckets.get(who)
+    def _at(self, key: Key, now: float) -> _Bucket:
+        bucket = self._buckets.get(key)
         if bucket is None:
-            while len(self._buckets) >= self._most:
+            while len(self._buckets) >= self._max_keys:
                 self._buckets.popitem(last=False)
-            bucket = self._buckets[who] = _Bucket(self._burst, now)
+            bucket = self._buckets[key] = _Bucket(self._burst, now)
         else:
-            self._buckets.move_to_end(who)
+            self._buckets.move_to_end(key)
             bucket.tokens = min(self._burst, bucket.tokens + (now - bucket.at) * self._rate)
             bucket.at = now
         return bucket
@@ -80,29 +81,29 @@ class FairRate:
         self._heap: list[tuple[float, str]] = []
         """One entry for each of ``_finish``. Its time may be too early, and is updated lazily."""
 
-    def take(self, who: str, now: float) -> bool:
+    def take(self, key: str, now: float) -> bool:
         """Accept one request of this user, if its share allows."""
         self._drain((now - self._at) * self.rate)
         self._at = now
         free = 2 * self.rate - self._level - 1
-        finish = self._finish.get(who, self._virtual) + 1
-        if who in self._finish:
+        finish = self._finish.get(key, self._virtual) + 1
+        if key in self._finish:
             if finish - self._virtual > free:
                 return False
         elif free < 0:
             return False
         else:
-            heapq.heappush(self._heap, (finish, who))
-        self._finish[who] = finish
+            heapq.heappush(self._heap, (finish, key))
+        self._finish[key] = finish
         self._level += 1
         return True
 
     def _drain(self, amount: float) -> None:
         self._level -= amount
         while self._heap:
-            finish, who = self._heap[0]
-            if finish != self._finish[who]:
-                heapq.heapreplace(self._heap, (self._finish[who], who))
+            finish, key = self._heap[0]
+            if finish != self._finish[key]:
+                heapq.heapreplace(self._heap, (self._finish[key], key))
                 continue
             needed = (finish - self._virtual) * len(self._heap)
             if needed > amount:
@@ -111,5 +112,5 @@ class FairRate:
             amount -= needed
             self._virtual = finish
             heapq.heappop(self._heap)
-            del self._finish[who]
+            del self._finish[key]
         self._level = self._virtual = 0.0

@@ -181,7 +181,7 @@ async def main(seconds: float, seed: int) -> int:
             )
             async with trio.open_nursery() as nursery:
                 process = await nursery.start(attacker)
-                priority.step_back(process.pid, ELSEWHERE)
+                priority.lower(process.pid, ELSEWHERE)
                 await reader.read(5)
                 attacked = await reader.read(seconds)
                 assert process.poll() is None, "the attacker has ended early: nothing was measured"

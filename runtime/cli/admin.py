@@ -78,12 +78,12 @@ def json_too(command: Any) -> Any:
 def seconds_of(option: str, text: str, least: float, most: float, otherwise: str = "") -> float:
     """The seconds of a duration that was given for an option. ``otherwise``: what else it
     accepts."""
-    from runtime.settings.file import Place, Value
-    from runtime.settings.kinds import Unfit, duration
+    from runtime.settings.file import Location, Value
+    from runtime.settings.kinds import InvalidValue, duration
 
     try:
-        return duration(least, most).read(Value(Place(option), text, text))
-    except Unfit as unfit:
+        return duration(least, most).read(Value(Location(option), text, text))
+    except InvalidValue as unfit:
         raise click.BadParameter(f"{unfit}{otherwise}") from None
 
 

@@ -8,8 +8,8 @@ from collections.abc import Callable
 import click
 
 from runtime.cli.admin import Admin, json_too, new_table, pass_admin
-from runtime.settings.file import Place, Value
-from runtime.settings.kinds import Unfit, size, written_size
+from runtime.settings.file import Location, Value
+from runtime.settings.kinds import InvalidValue, format_size, size
 
 _WORDS = {"none": 0, "default": -1}
 
@@ -18,8 +18,8 @@ def _bytes(_context: click.Context, _parameter: click.Parameter, text: str | Non
     if text is None or text in _WORDS:
         return _WORDS.get(text or "")
     try:
-        return size(1 << 20, 1 << 50).read(Value(Place("--max-size"), text, text))
-    except Unfit as unfit:
+        return size(1 << 20, 1 << 50).read(Value(Location("--max-size"), text, text))
+    except InvalidValue as unfit:
         raise click.BadParameter(f"{unfit}, or none, or default") from None
 
 
@@ -85,7 +85,7 @@ def list_apps(admin: Admin) -> None:
             one["app"],
             str(one["databases"]),
             _limit(one["max_databases"], str),
-            _limit(one["max_size"], written_size, unset="default"),
+            _limit(one["max_size"], format_size, unset="default"),
             _limit(one["max_rate"], "{}/s".format),
         )
     admin.show(answer, table)

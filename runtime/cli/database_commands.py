@@ -24,7 +24,7 @@ from runtime.cli.session import Quit, Session
 from runtime.cli.statements import joined, statements
 from runtime.cli.target import Failed, Target, failed, options, target
 from runtime.cli.transfers import export
-from runtime.machine.directories import Directories, Instance
+from runtime.machine.directories import Directories, ReplicaFiles
 from runtime.rqlited.binary import RqlitedMissing, find_binary
 from torpor import TorporError, dbapi
 
@@ -216,11 +216,11 @@ def undrop(
     click.echo(f"what `torpor set` had changed is not brought back{had}")
 
 
-def _members(copy: Instance) -> list[str]:
+def _members(copy: ReplicaFiles) -> list[str]:
     return copy.members.read_text().split() if copy.members.exists() else []
 
 
-def _chosen(admin: Admin, copies: list[Instance], number: int | None) -> Instance:
+def _chosen(admin: Admin, copies: list[ReplicaFiles], number: int | None) -> ReplicaFiles:
     """An old copy, or that of another database of this name, never comes back unasked (F263)."""
     if number is not None and number <= len(copies):
         return copies[number - 1]
@@ -234,7 +234,7 @@ def _chosen(admin: Admin, copies: list[Instance], number: int | None) -> Instanc
     raise Failed("\n".join(["say which copy you want, or try another node:", *lines]))
 
 
-def _doubt(admin: Admin, copy: Instance) -> str:
+def _doubt(admin: Admin, copy: ReplicaFiles) -> str:
     """Why this copy may not be the newest one of its database. Only Raft's logs can tell: a member
     that stood still believes that it leads, or that the database sleeps."""
     from runtime.rqlited.raft_log import end_of
@@ -256,12 +256,12 @@ def _doubt(admin: Admin, copy: Instance) -> str:
     return ""
 
 
-def _since(copy: Instance) -> str:
+def _since(copy: ReplicaFiles) -> str:
     since = time.localtime(copy.path.stat().st_ctime)
     return time.strftime("in the trash since %Y-%m-%d %H:%M:%S", since)
 
 
-def restore(where: Target, copy: Instance, **how: Any) -> None:
+def restore(where: Target, copy: ReplicaFiles, **how: Any) -> None:
     """Import a copy from the trash. ``how`` is for ``sending.send``. Raises :class:`Failed`."""
     from runtime.cli.importing import reading, sending, sources
 
@@ -272,13 +272,13 @@ def restore(where: Target, copy: Instance, **how: Any) -> None:
             sending.send(where, source, reading.read(source.database), **how)
 
 
-def _salvage(copy: Instance, into: Path) -> int:
+def _salvage(copy: ReplicaFiles, into: Path) -> int:
     # Loaded here: no other command has to wait for trio.
-    from runtime.rqlited.salvage import NotSalvaged, salvage
+    from runtime.rqlited.salvage import SalvageFailed, salvage
 
     try:
         return salvage(find_binary(), copy, into)
-    except (NotSalvaged, RqlitedMissing) as error:
+    except (SalvageFailed, RqlitedMissing) as error:
         raise Failed(str(error)) from None
     except FileExistsError:
         raise Failed(f"{into} is there already") from None

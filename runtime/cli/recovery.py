@@ -20,7 +20,7 @@ from runtime.cli.database_commands import restore
 from runtime.cli.importing import sending
 from runtime.cli.target import Failed, Target, failed, options, target
 from runtime.gateway.routing.storage import RECOVERY
-from runtime.machine.directories import Directories, Instance
+from runtime.machine.directories import Directories, ReplicaFiles
 from runtime.rqlited.raft_log import end_of
 from torpor import TorporError, calls
 
@@ -167,10 +167,10 @@ def _answers(where: Target) -> bool:
     return True
 
 
-def _in_trash(admin: Admin, where: Target, incarnation: str) -> Instance:
+def _in_trash(admin: Admin, where: Target, incarnation: str) -> ReplicaFiles:
     """The newest copy of just this database. The trash may have others of its name."""
     directories, until = Directories(admin.data_dir), time.monotonic() + _STOPPED_WITHIN_S
-    while directories.instance(where.internal, incarnation).path.exists():
+    while directories.replica(where.internal, incarnation).path.exists():
         if time.monotonic() > until:
             raise Failed("its copy is not in the trash yet")
         time.sleep(0.1)

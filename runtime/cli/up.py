@@ -22,7 +22,7 @@ from typing import Any, Final
 import trio
 
 from runtime.gateway.callers.key_ring import digest_of, new_key
-from runtime.machine.directories import write_whole
+from runtime.machine.directories import write_atomic
 from runtime.machine.ports import can_bind
 from runtime.node.rpc import Rejected, Unreachable
 from runtime.settings.load import SettingsError, load
@@ -128,7 +128,7 @@ def _key(directory: Path) -> str:
     key = place.read_text("ascii").strip() if place.exists() else ""
     if not key and not (directory / "node1" / "node.yaml").exists():
         key, _digest = new_key()
-        write_whole(place, f"{key}\n".encode(), durable=True, private=True)
+        write_atomic(place, f"{key}\n".encode(), durable=True, private=True)
     return key
 
 

@@ -22,11 +22,11 @@ from typing import Final
 import trio
 from attrs import define
 
-from runtime.machine.directories import Instance
+from runtime.machine.directories import ReplicaFiles
 from runtime.machine.ports import Ports
 from runtime.rqlited.binary import Binary
 from runtime.rqlited.preparation import StartSpec, Timers, arguments, environment
-from runtime.rqlited.raft_rpc import TIMEOUT_NOW
+from runtime.rqlited.raft import TIMEOUT_NOW
 
 CREATE: Final = "CREATE TABLE IF NOT EXISTS bench (id INTEGER PRIMARY KEY, value TEXT)"
 INSERT: Final = "INSERT INTO bench (value) VALUES ('x')"
@@ -181,7 +181,7 @@ def _spawn(baseline: Baseline, member: int, *, found: bool) -> subprocess.Popen[
         mode="join" if found and member else "restart",
         join=(f"127.0.0.1:{baseline.addresses[0][1]}",) if found and member else (),
     )
-    directory = Instance("baseline", "baseline", baseline.directory / str(member)).rqlite
+    directory = ReplicaFiles("baseline", "baseline", baseline.directory / str(member)).rqlite
     directory.parent.mkdir(exist_ok=True)
     return subprocess.Popen(
         arguments(baseline.binary, spec, baseline.timers, directory, None),

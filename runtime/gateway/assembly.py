@@ -37,7 +37,7 @@ from runtime.gateway.sandbox.files import FileChecks
 from runtime.gateway.sql.messages import Limits
 from runtime.gateway.upstream.client import Upstream
 from runtime.gateway.worker_config import WorkerConfig
-from runtime.machine.spare import Spare
+from runtime.machine.saturation import CpuSaturation
 
 
 @frozen
@@ -75,7 +75,7 @@ def assemble(
     hops = Hops(context, config.connections, time.monotonic)
     forwarding = Forwarding(config, hops)
     callers = Callers(config, time.time)
-    shares = Shares(config.of_one_application, Spare(time.monotonic).short)
+    shares = Shares(config.of_one_application, CpuSaturation(time.monotonic).saturated)
     sandboxes = Sandboxes(
         Limits(
             config.rows,

@@ -37,7 +37,7 @@ class DirectoryUnusable(Exception):
 
 
 @frozen
-class Instance:
+class ReplicaFiles:
     """The files of one incarnation on this node. Those below ``rqlite`` belong to rqlited."""
 
     name: str
@@ -65,7 +65,7 @@ class Instance:
 
     @property
     def tls(self) -> Path:
-        """The database's TLS identity; see :mod:`runtime.rqlited.certificates`."""
+        """The database's TLS identity; see :mod:`runtime.rqlited.tls`."""
         return self.path / "tls.pem"
 
     @property
@@ -115,19 +115,19 @@ class Instance:
         return self.rqlite / "raft" / "peers.json"
 
     @property
-    def log(self) -> Path:
+    def wal(self) -> Path:
         """SQLite's write-ahead log."""
         return self.rqlite / "db.sqlite-wal"
 
     @property
-    def log_index(self) -> Path:
+    def wal_index(self) -> Path:
         """The index of that log, which SQLite's connections share."""
         return self.rqlite / "db.sqlite-shm"
 
     @property
     def wal_bytes(self) -> int:
         """The size of the write-ahead log; 0 if there is none."""
-        return _size(self.log)
+        return _size(self.wal)
 
     @property
     def wal_empty(self) -> bool:
@@ -144,7 +144,7 @@ class Instance:
     def drop_database(self) -> None:
         """After a kill: delete what rqlited deletes itself at its next start, when it makes the
         database anew from its snapshot and its log. Until then it could fill the disk (F146)."""
-        for file in (self.log, self.log_index, self.database):
+        for file in (self.wal, self.wal_index, self.database):
             with contextlib.suppress(OSError):
                 file.unlink()
 
@@ -172,41 +172,41 @@ class Directories:
                 "set node.data_dir to a directory of this user, or mend its owner, mode or disk"
             ) from error
 
-    def instance(self, name: str, incarnation: str) -> Instance:
+    def replica(self, name: str, incarnation: str) -> ReplicaFiles:
         """The files of one incarnation. Only [a-z0-9_-] is allowed in the names, whatever was
         checked before. Raises ValueError for any other name, since it could leave the data
         directory (F82)."""
         for part in (name, incarnation):
             if not _PART.fullmatch(part):
                 raise ValueError(f"{part[:64]!r} cannot be the name of a directory")
-        return Instance(name, incarnation, self.data_dir / name / incarnation)
+        return ReplicaFiles(name, incarnation, self.data_dir / name / incarnation)
 
-    def create(self, name: str, incarnation: str, node_id: str) -> Instance:
+    def create(self, name: str, incarnation: str, node_id: str) -> ReplicaFiles:
         """Make an instance's directory and marker. The node id includes the join stamp, so a copy
         that joined again under a new stamp does not match an older marker (P54). rqlited can start
         meanwhile, but the caller has to call :func:`make_durable` before anything is
         acknowledged."""
-        place = self.instance(name, incarnation)
-        place.rqlite.mkdir(parents=True, exist_ok=True)
+        files = self.replica(name, incarnation)
+        files.rqlite.mkdir(parents=True, exist_ok=True)
         text = json.dumps({"format": _FORMAT, "incarnation": incarnation, "node_id": node_id})
-        write_whole(place.marker, text.encode())
-        return place
+        write_atomic(files.marker, text.encode())
+        return files
 
-    def intact(self, place: Instance, node_id: str | None = None) -> bool:
+    def intact(self, files: ReplicaFiles, node_id: str | None = None) -> bool:
         """Whether a restart may use this directory: its marker names this incarnation (and
         ``node_id``, if given), and there is Raft state. If the marker is missing, torn or foreign,
         or ``rqlite`` was wiped, it is not intact (P54)."""
         try:
-            size = place.raft_log.stat().st_size
+            size = files.raft_log.stat().st_size
         except (FileNotFoundError, NotADirectoryError):
             return False
-        marker = _marker(place.marker, place.incarnation)
+        marker = _marker(files.marker, files.incarnation)
         return size > 0 and marker is not None and node_id in (None, marker.get("node_id"))
 
-    def instances(self) -> Iterator[Instance]:
+    def replicas(self) -> Iterator[ReplicaFiles]:
         """Every directory that has the form of an instance. Anything else there is not ours and is
         ignored."""
-        return (self.instance(name, incarnation) for name, incarnation, _ in self._walk())
+        return (self.replica(name, incarnation) for name, incarnation, _ in self._walk())
 
     def _walk(self) -> Iterator[tuple[str, str, str]]:
         """Name, incarnation and path of each instance. As text, since pathlib would take most of
@@ -222,10 +222,10 @@ class Directories:
                 if _PART.fullmatch(below.name) and below.is_dir(follow_symlinks=False):
                     yield entry.name, below.name, below.path
 
-    def with_run_record(self) -> list[Instance]:
+    def with_run_record(self) -> list[ReplicaFiles]:
         """The instances that have a ``run.json``: those that were not stopped in order."""
         return [
-            self.instance(name, incarnation)
+            self.replica(name, incarnation)
             for name, incarnation, path in self._walk()
             if os.access(f"{path}/run.json", os.F_OK)
         ]
@@ -240,36 +240,36 @@ class Directories:
             and (incarnation not in with_raft_log or _exists(f"{path}/rqlite/raft.db"))
         ]
 
-    def to_trash(self, place: Instance) -> Path | None:
+    def to_trash(self, files: ReplicaFiles) -> Path | None:
         """Move an instance's directory to the trash, under the time of the move (Unix seconds).
         Returns None if there is no such directory."""
         stamp = int(time.time())
         for n in range(1000):
             # Two levels below the time: name and incarnation in one file name could be longer than
             # NAME_MAX.
-            aim = self.data_dir / _TRASH / f"{stamp}-{n}" / place.name / place.incarnation
+            target = self.data_dir / _TRASH / f"{stamp}-{n}" / files.name / files.incarnation
             try:
-                aim.parent.parent.mkdir(parents=True)
+                target.parent.parent.mkdir(parents=True)
                 break
             except FileExistsError:
                 continue
         else:
             raise OSError(f"too much trash within one second in {self.data_dir / _TRASH}")
-        aim.parent.mkdir()
+        target.parent.mkdir()
         try:
-            place.path.rename(aim)
+            files.path.rename(target)
         except FileNotFoundError:
-            aim.parent.rmdir()
-            aim.parent.parent.rmdir()
+            target.parent.rmdir()
+            target.parent.parent.rmdir()
             return None
-        sync_directory(aim.parent)
+        sync_directory(target.parent)
         try:
-            place.path.parent.rmdir()  # the name's directory, if this was its last incarnation
+            files.path.parent.rmdir()  # the name's directory, if this was its last incarnation
         except OSError:
-            sync_directory(place.path.parent)
-        return aim
+            sync_directory(files.path.parent)
+        return target
 
-    def in_trash(self, name: str = "*") -> list[Instance]:
+    def in_trash(self, name: str = "*") -> list[ReplicaFiles]:
         """The copies of this name in the trash, or of all names. The one that was moved there last
         comes first."""
         since: dict[Path, int] = {}
@@ -278,7 +278,7 @@ class Directories:
                 with suppress(FileNotFoundError):  # the node deletes it just now
                     since[path] = path.stat().st_ctime_ns
         paths = sorted(since, key=since.__getitem__, reverse=True)
-        return [Instance(path.parent.name, path.name, path) for path in paths]
+        return [ReplicaFiles(path.parent.name, path.name, path) for path in paths]
 
     @property
     def trash_changed_at(self) -> float:
@@ -343,7 +343,7 @@ def _marker(path: Path | str, incarnation: str) -> dict[str, Any] | None:
     return fields if fields.get("incarnation") == incarnation else None
 
 
-def write_whole(path: Path, data: bytes, *, durable: bool = False, private: bool = False) -> None:
+def write_atomic(path: Path, data: bytes, *, durable: bool = False, private: bool = False) -> None:
     """Replace a file as a whole. After a crash of the process it has the old text or the new one,
     never half of one. ``durable``: this holds after a power cut too, and when this returns the new
     text is on the disk. ``private``: only this user can read the file, from its first byte on."""
@@ -364,21 +364,21 @@ def _private(path: str, flags: int) -> int:
     return os.open(path, flags, 0o600)
 
 
-def make_durable(place: Instance) -> None:
+def make_durable(files: ReplicaFiles) -> None:
     """Force an instance's marker, its TLS identity and the names that lead to them to the disk.
     Otherwise a power cut could leave acknowledged writes in a directory that may not start, because
     its marker is missing (P54)."""
-    for path in (place.marker, place.tls):
+    for path in (files.marker, files.tls):
         with path.open("rb") as file:
             os.fsync(file.fileno())
-    for directory in (place.path, place.path.parent, place.path.parent.parent):
+    for directory in (files.path, files.path.parent, files.path.parent.parent):
         sync_directory(directory)
 
 
 def sync_directory(path: Path) -> None:
     """Force the names in a directory to the disk. Raises OSError."""
-    number = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
+    descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
     try:
-        os.fsync(number)
+        os.fsync(descriptor)
     finally:
-        os.close(number)
+        os.close(descriptor)

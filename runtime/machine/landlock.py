@@ -32,7 +32,7 @@ _EXECUTE, _WRITE_FILE, _READ_FILE, _READ_DIR = 1 << 0, 1 << 1, 1 << 2, 1 << 3
 _REMOVE: Final = 1 << 4 | 1 << 5  # directories, files
 _MAKE: Final = 1 << 7 | 1 << 8  # directories, files; no devices, sockets, pipes, links
 _REFER, _TRUNCATE, _IOCTL = 1 << 13, 1 << 14, 1 << 15
-_OF_FILES: Final = _EXECUTE | _WRITE_FILE | _READ_FILE | _TRUNCATE | _IOCTL
+_FILE_RIGHTS: Final = _EXECUTE | _WRITE_FILE | _READ_FILE | _TRUNCATE | _IOCTL
 _BIND: Final = 1 << 0
 _SCOPES: Final = 1 << 0 | 1 << 1  # abstract sockets, signals
 
@@ -65,15 +65,15 @@ def abi() -> int:
 def restrict(confinement: Confinement) -> None:
     """Confine the calling thread, and every process that it starts, for ever."""
     version = abi()
-    handled = _all_of(version)
+    handled = _all_rights(version)
     attributes = struct.pack(
         "=QQQ", handled, _BIND if version >= 4 else 0, _SCOPES if version >= 6 else 0
     )
     attributes = attributes[: 8 if version < 4 else 16 if version < 6 else 24]
     ruleset = _call(_CREATE, attributes, ctypes.c_size_t(len(attributes)), ctypes.c_uint(0))
     try:
-        for path, may in confinement.files:
-            _allow(ruleset, path, may & handled)
+        for path, rights in confinement.files:
+            _allow(ruleset, path, rights & handled)
         for port in confinement.ports if version >= 4 else ():
             _call(
                 _ADD_RULE,
@@ -89,20 +89,20 @@ def restrict(confinement: Confinement) -> None:
         os.close(ruleset)
 
 
-def _all_of(version: int) -> int:
+def _all_rights(version: int) -> int:
     """Every right to files that this version knows. Each of them is denied unless it is granted."""
     return (1 << (13 if version < 2 else 14 if version < 3 else 15 if version < 5 else 16)) - 1
 
 
-def _allow(ruleset: int, path: Path, may: int) -> None:
+def _allow(ruleset: int, path: Path, rights: int) -> None:
     try:
         fd = os.open(path, os.O_PATH | os.O_CLOEXEC)
     except (FileNotFoundError, NotADirectoryError):
         return
     try:
         if not stat.S_ISDIR(os.fstat(fd).st_mode):
-            may &= _OF_FILES
-        rule = struct.pack("=Qi", may, fd)
+            rights &= _FILE_RIGHTS
+        rule = struct.pack("=Qi", rights, fd)
         _call(_ADD_RULE, ctypes.c_int(ruleset), ctypes.c_int(_BENEATH), rule, ctypes.c_uint(0))
     finally:
         os.close(fd)
@@ -120,6 +120,6 @@ def _fail() -> None:
     raise OSError(number, f"Landlock: {os.strerror(number)}")
 
 
-def all_with(may: int, paths: Iterable[str]) -> tuple[tuple[Path, int], ...]:
+def all_with(rights: int, paths: Iterable[str]) -> tuple[tuple[Path, int], ...]:
     """Each of these paths with the same rights."""
-    return tuple((Path(path), may) for path in paths)
+    return tuple((Path(path), rights) for path in paths)

@@ -30,7 +30,7 @@ hardly ever tested in order."""
 _SERVERS: Final = (10_000, 14_999)
 """These ports lie below those of outgoing connections (from 32768 on Linux), and below those that
 the settings give rqlited."""
-_TURNS: Final = count(os.getpid() * 997)
+_CURSOR: Final = count(os.getpid() * 997)
 """Each process begins at another place in that range."""
 
 
@@ -50,7 +50,7 @@ def can_bind(host: str, port: int) -> bool:
     return True
 
 
-def cause_of(error: OSError, host: str, setting: str) -> str:
+def listen_error(error: OSError, host: str, setting: str) -> str:
     """Why a server cannot listen at an address, and what to do, for the operator who has written
     the address into ``setting`` (R61)."""
     if error.errno == errno.EADDRINUSE:
@@ -83,8 +83,8 @@ def free_port(host: str) -> int:
     one of those could take it meanwhile. No port is returned twice before all others were, and two
     processes hardly ever get the same one."""
     first, last = _SERVERS
-    for turn in islice(_TURNS, last - first + 1):
-        port = first + turn % (last - first + 1)
+    for offset in islice(_CURSOR, last - first + 1):
+        port = first + offset % (last - first + 1)
         if can_bind(host, port):
             return port
     raise OSError(errno.EADDRINUSE, os.strerror(errno.EADDRINUSE))

@@ -19,13 +19,13 @@ from typing import Final
 RQLITED: Final = 5
 """Steps on the system's scale of nice values. A process that is five steps behind another one gets
 a third of its time where both want it all."""
-CROWDED: Final = 13
+OVERLOADED: Final = 13
 """For all databases of a node that is choked."""
-GREEDY: Final = 15
+HEAVY: Final = 15
 """For the databases of an application that computes all the time."""
 PAUSE_S: Final = 0.11
 """Linux lets ordinary users change the value of a session only ten times a second."""
-_LAST: Final = 19
+_MAX_NICE: Final = 19
 _SET_TIMER_SLACK: Final = 29  # prctl
 
 
@@ -36,28 +36,28 @@ def set_timer_slack(seconds: float) -> None:
         ctypes.CDLL(None).prctl(_SET_TIMER_SLACK, ctypes.c_ulong(round(seconds * 1e9)))
 
 
-def step_back(pid: int, steps: int) -> None:
+def lower(pid: int, steps: int) -> None:
     """Put a process, which leads a session of its own, so many steps behind this one. Does nothing
     if it has ended already."""
     _set_threads(pid, _nice(steps))
     _set_session(pid, _nice(steps))
 
 
-def move(pid: int, steps: int) -> bool:
+def adjust(pid: int, steps: int) -> bool:
     """The same, but only as far as the system allows the way back to :data:`RQLITED`. False: it has
     to be tried again."""
-    if _may_return():
+    if _can_raise_priority():
         _set_threads(pid, _nice(steps))
     return _set_session(pid, _nice(steps))
 
 
 @cache
-def _may_return() -> bool:
+def _can_raise_priority() -> bool:
     """Whether a thread may come forward again. This depends on limits and capabilities, so a thread
     that is not needed for anything else tries it. Only Linux has a value for each thread."""
 
     def there_and_back() -> None:
-        for nice in (_LAST, _nice(RQLITED)):
+        for nice in (_MAX_NICE, _nice(RQLITED)):
             os.setpriority(os.PRIO_PROCESS, 0, nice)
 
     with ThreadPoolExecutor(1) as thread:
@@ -65,7 +65,7 @@ def _may_return() -> bool:
 
 
 def _nice(steps: int) -> int:
-    return min(_LAST, os.getpriority(os.PRIO_PROCESS, 0) + steps)
+    return min(_MAX_NICE, os.getpriority(os.PRIO_PROCESS, 0) + steps)
 
 
 def _set_threads(pid: int, nice: int) -> None:

@@ -27,7 +27,7 @@ import trio
 from attrs import frozen
 
 _LINUX: Final = sys.platform.startswith("linux")
-_GONE_POLL: Final = 0.005
+_EXIT_POLL_S: Final = 0.005
 """Seconds between two looks at an orphan that got a signal. It is not our child, so nothing
 reports its end."""
 
@@ -52,7 +52,7 @@ class Resources:
 
 
 @frozen
-class Wait:
+class BlockedThread:
     """One wait of a thread, from its beginning to its end."""
 
     thread: int
@@ -60,7 +60,7 @@ class Wait:
     """How often the thread has left the processor by then."""
 
 
-def resident(pid: int) -> int:
+def rss_bytes(pid: int) -> int:
     """Bytes of memory that a process uses; 0 if it is gone."""
     if _LINUX:
         try:
@@ -71,7 +71,7 @@ def resident(pid: int) -> int:
     return used.rss if used is not None else 0
 
 
-def computed(pid: int) -> float:
+def cpu_seconds(pid: int) -> float:
     """Seconds of processor time that a process has used; 0 if it is gone."""
     if _LINUX:
         try:
@@ -82,7 +82,7 @@ def computed(pid: int) -> float:
     return used.cpu if used is not None else 0.0
 
 
-def unlinked(pid: int) -> int:
+def unlinked_bytes(pid: int) -> int:
     """Bytes of the disk in files that only this process still has: they were deleted while it uses
     them, as SQLite does with temporary files. Known on Linux only."""
     size = 0
@@ -95,7 +95,7 @@ def unlinked(pid: int) -> int:
     return size
 
 
-def end_rather_than_refuse(pid: int) -> None:
+def prefer_oom_kill(pid: int) -> None:
     """Where memory is short, the system shall end this process, and do so before it ends the node.
     It shall not just refuse the process more memory. So on Linux this lifts the process's own
     memory limits, as far as that is allowed. Does nothing if the process has ended already."""
@@ -186,34 +186,34 @@ def resources(pid: int) -> Resources | None:
         return None
 
 
-def waits(pid: int) -> frozenset[Wait]:
+def blocked_threads(pid: int) -> frozenset[BlockedThread]:
     """The waits of threads that have not chosen to wait: each was stopped, or needs a disk. Known
     on Linux only."""
-    found: set[Wait] = set()
+    found: set[BlockedThread] = set()
     with contextlib.suppress(OSError):  # the process or one of its threads has just ended
         for thread in Path(f"/proc/{pid}/task").iterdir():
             state = thread.joinpath("stat").read_bytes().rpartition(b")")[2].split()[0]
             if state in (b"D", b"T", b"t"):
                 lines = thread.joinpath("status").read_text().splitlines()
                 switches = [int(line.split()[1]) for line in lines if "ctxt_switches" in line]
-                found.add(Wait(int(thread.name), sum(switches)))
+                found.add(BlockedThread(int(thread.name), sum(switches)))
     return frozenset(found)
 
 
-async def kill_all(those: Iterable[Identity], within: float = 5.0) -> tuple[Identity, ...]:
+async def kill_all(targets: Iterable[Identity], within: float = 5.0) -> tuple[Identity, ...]:
     """Send SIGKILL to all at once, and wait until they are gone. This is for processes that are not
     children of this one. Returns those that survive it for ``within`` seconds (a disk that hangs):
     the caller must not start anything on their directories."""
-    left = tuple(those)
+    left = tuple(targets)
     for who in left:
         send(who, signal.SIGKILL)
-    return await _gone(left, within)
+    return await _wait_for_exit(left, within)
 
 
-async def _gone(those: tuple[Identity, ...], patience: float) -> tuple[Identity, ...]:
-    deadline = trio.current_time() + (patience if math.isfinite(patience) else 3600.0)
-    left = tuple(who for who in those if alive(who))
+async def _wait_for_exit(targets: tuple[Identity, ...], within: float) -> tuple[Identity, ...]:
+    deadline = trio.current_time() + (within if math.isfinite(within) else 3600.0)
+    left = tuple(who for who in targets if alive(who))
     while left and trio.current_time() < deadline:
-        await trio.sleep(_GONE_POLL)
+        await trio.sleep(_EXIT_POLL_S)
         left = tuple(who for who in left if alive(who))
     return left

@@ -53,15 +53,19 @@ class Quota:
     """What each database, or each application, may hold: ``most(who)`` bytes; 0: there is no
     limit."""
 
-    most: Callable[[str], int]
-    _least: dict[str, int] = field(factory=dict[str, int], init=False)
+    limit: Callable[[str], int]
+    _smallest: dict[str, int] = field(factory=dict[str, int], init=False)
     """The least that each has held since it became full."""
 
     def full(self, held: Mapping[str, int]) -> dict[str, int]:
         """Who of these is full, and what its writes may still add. ``held``: in bytes."""
-        full = {who: size for who, size in held.items() if 0 < self.most(who) <= size}
-        self._least = {who: min(size, self._least.get(who, size)) for who, size in full.items()}
+        full = {who: size for who, size in held.items() if 0 < self.limit(who) <= size}
+        self._smallest = {
+            who: min(size, self._smallest.get(who, size)) for who, size in full.items()
+        }
         return {
-            who: KEYED if size <= self._least[who] + min(SLACK, self.most(who) // 8) else TRIGGERED
+            who: KEYED
+            if size <= self._smallest[who] + min(SLACK, self.limit(who) // 8)
+            else TRIGGERED
             for who, size in full.items()
         }

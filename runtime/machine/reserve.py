@@ -17,7 +17,7 @@ from attrs import frozen
 
 
 @frozen
-class Reserve:
+class DiskReserve:
     """``wanted`` bytes shall stay free on the disk of ``path``; 0: nothing is kept free."""
 
     path: Path
@@ -36,7 +36,7 @@ class Reserve:
         """Why no new writes are allowed here, or empty."""
         return self._below(self.wanted)
 
-    def need(self) -> str:
+    def critical(self) -> str:
         """Why members of replicated databases must end here, or empty."""
         return self._below(self.wanted // 2)
 

@@ -289,7 +289,7 @@ class Monitor:
 
         def look() -> tuple[int, int]:
             # The trash is listed last, since the copy may be moved there meanwhile.
-            end = raft_log.end_of(directories.instance(internal, incarnation))
+            end = raft_log.end_of(directories.replica(internal, incarnation))
             trashed = [
                 one for one in directories.in_trash(internal) if one.incarnation == incarnation
             ]

@@ -13,7 +13,7 @@ from typing import Final, Generic, TypeVar, cast
 import msgspec
 import trio
 
-from runtime.transport.network import Network, PeerRefused, PeerUnreachable
+from runtime.transport.network import Network, PeerRejected, PeerUnreachable
 
 WITHIN: Final = 2.0
 
@@ -50,7 +50,7 @@ class PeerQuery(Generic[T]):
         answers: dict[str, T] = {}
 
         async def one(peer: str) -> None:
-            with suppress(PeerUnreachable, PeerRefused, msgspec.MsgspecError, UnicodeDecodeError):
+            with suppress(PeerUnreachable, PeerRejected, msgspec.MsgspecError, UnicodeDecodeError):
                 said = await self._network.request(peer, self._name, subject.encode(), WITHIN)
                 answers[peer] = msgspec.msgpack.decode(said, type=self._kind)
 

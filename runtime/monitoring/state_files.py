@@ -11,7 +11,7 @@ from typing import TypeVar
 import msgspec
 import trio
 
-from runtime.machine.directories import write_whole
+from runtime.machine.directories import write_atomic
 
 T = TypeVar("T")
 
@@ -28,7 +28,7 @@ async def write(path: Path, value: object) -> None:
     """In a thread, so that a slow disk does not hold up the node."""
     data = msgspec.json.encode(value)
     with suppress(OSError):
-        await trio.to_thread.run_sync(write_whole, path, data, abandon_on_cancel=True)
+        await trio.to_thread.run_sync(write_atomic, path, data, abandon_on_cancel=True)
 
 
 class Durable:
@@ -45,7 +45,7 @@ class Durable:
             if not self.changed:
                 return ""
             self.changed, data = False, msgspec.json.encode(value)
-            write = partial(write_whole, self.path, data, durable=True)
+            write = partial(write_atomic, self.path, data, durable=True)
             try:
                 with trio.CancelScope(shield=True):
                     await trio.to_thread.run_sync(write)

@@ -37,7 +37,7 @@ from runtime.gateway.node_side.workers import GatewayHost
 from runtime.machine.directories import Directories
 from runtime.machine.ports import Ports
 from runtime.machine.quota import AT_ITS_LIMIT, Quota
-from runtime.machine.reserve import Reserve
+from runtime.machine.reserve import DiskReserve
 from runtime.monitoring.health import Consumption
 from runtime.monitoring.monitor import Monitor
 from runtime.node.applications import Applications
@@ -52,14 +52,14 @@ from runtime.node.store import Store
 from runtime.node_names import name_of
 from runtime.rqlited import tls as database_keys
 from runtime.rqlited.binary import Binary
-from runtime.rqlited.confinement import Walls
-from runtime.rqlited.monitors.bounds import BoundsWatch
+from runtime.rqlited.confinement import ConfinementStatus
+from runtime.rqlited.monitors.bounds import BoundsMonitor
 from runtime.rqlited.monitors.cpu_share import CpuShareMonitor
-from runtime.rqlited.monitors.deleted import DeletedWatch
-from runtime.rqlited.monitors.logs import LogWatch
-from runtime.rqlited.monitors.sizes import SizeWatch
+from runtime.rqlited.monitors.deleted import DeletedFilesMonitor
+from runtime.rqlited.monitors.logs import LogMonitor
+from runtime.rqlited.monitors.sizes import SizeMonitor
 from runtime.rqlited.monitors.stall import StallMonitor
-from runtime.rqlited.monitors.stuck import StuckWatch
+from runtime.rqlited.monitors.stuck import StuckMonitor
 from runtime.rqlited.relay import Relay
 from runtime.rqlited.supervisor import StartSpec, Supervisor, Timers
 from runtime.rqlited.tls import KeyService
@@ -68,7 +68,7 @@ from runtime.settings.sections import GatewaySettings
 from runtime.transport.addresses import PeerAddress, advertised, advertised_host
 from runtime.transport.book import FILE, AddressBook
 from runtime.transport.identity import DIRECTORY, Identity
-from runtime.transport.network import Network, PeerRefused, PeerUnreachable
+from runtime.transport.network import Network, PeerRejected, PeerUnreachable
 
 WAKE_BEHIND: Final = 1.0
 """Seconds from a read that was answered from a sealed copy to the wake of its database. Whoever
@@ -93,7 +93,7 @@ class Prerequisites:
     store: Store
     binary: Binary
     directories: Directories
-    walls: Walls
+    walls: ConfinementStatus
     chart: Chart = TABLE
 
 
@@ -101,12 +101,12 @@ class Prerequisites:
 class Watches:
     """The watches that look after the running rqlited processes."""
 
-    stuck: StuckWatch
+    stuck: StuckMonitor
     standstill: StallMonitor
-    logs: LogWatch
-    bounds: BoundsWatch
-    deleted: DeletedWatch
-    sizes: SizeWatch
+    logs: LogMonitor
+    bounds: BoundsMonitor
+    deleted: DeletedFilesMonitor
+    sizes: SizeMonitor
     greed: CpuShareMonitor
 
     async def run(self) -> None:
@@ -221,7 +221,7 @@ async def assemble(means: Prerequisites, instances: trio.Nursery) -> Parts:
         discovery_interval=settings.discovery.discovery_interval,
     )
     network.serve(database_keys.PROTOCOL, KeyService(means.directories, _member(engine)).answer)
-    reserve = Reserve(data_dir, settings.node.disk_reserve)
+    reserve = DiskReserve(data_dir, settings.node.disk_reserve)
     relay = Relay(instances)
     supervisor = Supervisor(
         means.binary,
@@ -229,7 +229,7 @@ async def assemble(means: Prerequisites, instances: trio.Nursery) -> Parts:
         heartbeat_timeout=settings.rqlite.heartbeat_timeout,
         reserve=reserve,
         confine=means.walls.confine,
-        fetch=database_keys.asking(network.request, (PeerUnreachable, PeerRefused)),
+        fetch=database_keys.fetcher(network.request, (PeerUnreachable, PeerRejected)),
         on_line=said,
         on_leader=leader_changed,
         relay=relay,
@@ -262,10 +262,10 @@ async def assemble(means: Prerequisites, instances: trio.Nursery) -> Parts:
         return watches.sizes.total
 
     watches = Watches(
-        StuckWatch(supervisor),
+        StuckMonitor(supervisor),
         StallMonitor(supervisor),
-        LogWatch(supervisor, gateway.folds.unpinned),
-        BoundsWatch(
+        LogMonitor(supervisor, gateway.folds.unpinned),
+        BoundsMonitor(
             supervisor,
             reserve,
             settings.rqlite.max_memory,
@@ -273,8 +273,8 @@ async def assemble(means: Prerequisites, instances: trio.Nursery) -> Parts:
             lambda short, spare, stored: feed(DiskChanged(0, short, spare, stored)),
             stored,
         ),
-        DeletedWatch(supervisor),
-        SizeWatch(
+        DeletedFilesMonitor(supervisor),
+        SizeMonitor(
             supervisor,
             means.directories,
             hosted,
@@ -434,7 +434,7 @@ def _about(
         "version": __version__,
         "pid": os.getpid(),
         "rqlited": f"{means.binary.path} (rqlite {means.binary.version})",
-        "confinement": means.walls.said,
+        "confinement": means.walls.description,
         "gateway": gateway.url,
         "rqlite": gateway.rqlite_url,
         "tls": None

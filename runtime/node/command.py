@@ -24,7 +24,7 @@ from runtime import logs
 from runtime.gateway.node_side import bind
 from runtime.gateway.node_side.bind import GatewayFailed
 from runtime.machine.directories import Directories, DirectoryUnusable
-from runtime.machine.reserve import Reserve
+from runtime.machine.reserve import DiskReserve
 from runtime.node import life
 from runtime.node.assembly import Prerequisites
 from runtime.node.execute import Halted
@@ -35,7 +35,7 @@ from runtime.rqlited.binary import Binary, RqlitedMissing, find_binary
 from runtime.rqlited.confinement import CannotConfine
 from runtime.settings.load import Settings, SettingsError, load
 from runtime.transport import identity
-from runtime.transport.addresses import ListenTaken, check_own, settle
+from runtime.transport.addresses import CannotListen, check_listen, check_own
 from runtime.transport.identity import IdentityUnusable
 
 CLUSTER: Final = "cluster"
@@ -61,7 +61,7 @@ _WILL_NOT_START: Final = (
     IdentityUnusable,
     DirectoryUnusable,
     GatewayFailed,
-    ListenTaken,
+    CannotListen,
     NotFounded,
     life.OrphanUnstoppable,
 )
@@ -123,7 +123,7 @@ def _parser() -> argparse.ArgumentParser:
 
 def _run(settings: Settings, *, found: bool, serve: bool, library: bool) -> int:
     binary = _rqlited(settings)
-    walls = rqlited_confined.settle(settings.rqlite.confine, binary)
+    walls = rqlited_confined.choose(settings.rqlite.confine, binary)
     directories = Directories(settings.node.data_dir)
     new = not directories.data_dir.joinpath(FILE).exists()
     if new and not found and not settings.discovery.bootstrap_peers:
@@ -134,20 +134,20 @@ def _run(settings: Settings, *, found: bool, serve: bool, library: bool) -> int:
         )
     # Check the ports before founding. Otherwise the next try would find a founded cluster and
     # refuse --found.
-    listen = settle(settings.node.listen_addresses) if new else ()
+    listen = check_listen(settings.node.listen_addresses) if new else ()
     if settings.node.advertise_host:
         check_own(settings.node.advertise_host)
     if new:
         for key, address in settings.listeners().items():
             bind.check(address, key)
     lock = DirectoryLock(directories.data_dir)
-    if Reserve(directories.data_dir, settings.node.disk_reserve).need():
+    if DiskReserve(directories.data_dir, settings.node.disk_reserve).critical():
         # This node may not even start on a full disk. The rqlited of an earlier process would go on
         # without a watch, and lack each statement that the disk has no room for (F134).
         trio.run(orphans.sweep, directories, str(binary.path))
     # Only after the lock: if the node runs already, its message is clearer than that of a taken
     # port.
-    listen = listen or settle(settings.node.listen_addresses)
+    listen = listen or check_listen(settings.node.listen_addresses)
     directories.prepare()
     if found:
         found_cluster(directories.data_dir)

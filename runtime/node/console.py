@@ -67,7 +67,7 @@ class ConsoleHost:
             pass_fds=(descriptor,),
             start_new_session=True,  # Ctrl-C is the node's
         )
-        priority.step_back(process.pid, priority.RQLITED)
+        priority.lower(process.pid, priority.RQLITED)
         assert process.stdin is not None
         try:
             return await process.wait()

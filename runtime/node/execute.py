@@ -24,7 +24,7 @@ from protocol import effects, inputs
 from protocol.wire.messages import Heartbeat, Message
 from runtime.gateway import frames
 from runtime.gateway.node_side.workers import GatewayHost
-from runtime.machine.directories import Directories, Instance
+from runtime.machine.directories import Directories, ReplicaFiles
 from runtime.machine.ports import Ports, PortsExhausted
 from runtime.node import sealed_files
 from runtime.node.driver import monotonic
@@ -209,8 +209,8 @@ class Executor:
             case frames.Diverged(_, incarnation):
                 for run in self._supervisor.running():
                     if run.spec.incarnation == incarnation:
-                        log.error("replica has missed a write", database=run.place.name)
-                        run.give_up("crashed", "its replica has missed a write that others have")
+                        log.error("replica has missed a write", database=run.files.name)
+                        run.abort("crashed", "its replica has missed a write that others have")
 
     def _tell(self, outcome: inputs.Input) -> None:
         log.debug("outcome", **_fields(outcome))
@@ -243,7 +243,7 @@ class Executor:
     # rqlited.
 
     def _start(self, action: effects.Start) -> None:
-        place = self._directories.instance(action.internal, action.incarnation)
+        place = self._directories.replica(action.internal, action.incarnation)
         self._resting.begins(place, self._supervisor.spare)  # before the next action reads it
         self._instances.start_soon(
             self._run, action, name=f"rqlited {action.internal} run {action.run}"
@@ -286,7 +286,7 @@ class Executor:
 
         progressed = partial(self._tell, inputs.StartProgressed(0, action.incarnation, action.run))
         self._runs[action.incarnation] = action.run
-        place = self._directories.instance(action.internal, action.incarnation)
+        place = self._directories.replica(action.internal, action.incarnation)
         try:
             ended = await self._supervisor.run(spec, on_ready, progressed)
         finally:
@@ -309,12 +309,12 @@ class Executor:
             )
         )
 
-    def _release_copy(self, place: Instance) -> None:
+    def _release_copy(self, place: ReplicaFiles) -> None:
         if self._resting.release(place):
             self._instances.start_soon(_delete, place.retained)
 
     def _check_restore(self, action: effects.CheckRestore) -> None:
-        place = self._directories.instance(action.internal, action.incarnation)
+        place = self._directories.replica(action.internal, action.incarnation)
         found = self._resting.restoring(place, action.seal)
         self._tell(inputs.RestoreChecked(0, action.incarnation, action.asker, action.number, found))
 
@@ -387,7 +387,7 @@ class Executor:
             await self._compare(action)
 
     async def _compare(self, action: effects.Contents) -> None:
-        place = self._directories.instance(action.internal, action.incarnation)
+        place = self._directories.replica(action.internal, action.incarnation)
         read = partial(contents.digest, place, place.temporary, thorough=action.thorough)
         # The engine has just probed. The index only grows, so if it is still the same afterwards,
         # nothing was applied during the read.
@@ -414,11 +414,11 @@ class Executor:
         self._tell(inputs.ContentsRead(0, *who, before.applied_index, digest, detail))
 
     def _keep_copy(self, action: effects.KeepCopy) -> None:
-        place = self._directories.instance(action.internal, action.incarnation)
+        place = self._directories.replica(action.internal, action.incarnation)
         if (kept := self._resting.keep(place, action.seal)) is not None:
             self._instances.start_soon(self._store_seal, place, kept)
 
-    async def _store_seal(self, place: Instance, kept: sealed_files.Kept) -> None:
+    async def _store_seal(self, place: ReplicaFiles, kept: sealed_files.Kept) -> None:
         try:
             await trio.to_thread.run_sync(sealed_files.store, place, kept, limiter=self._syncs)
         except OSError as error:  # after a restart of the node, a read will wake the database
@@ -430,7 +430,7 @@ class Executor:
     def _trash(self, action: effects.Trash) -> None:
         self._resting.forget(action.incarnation)
         try:
-            place = self._directories.instance(action.internal, action.incarnation)
+            place = self._directories.replica(action.internal, action.incarnation)
             if action.members:
                 with suppress(OSError):  # a full disk needs the move most of all
                     place.members.write_text(" ".join(action.members))
@@ -477,7 +477,7 @@ class Executor:
         )
         if action.open:
             assert action.seal is not None
-            place = self._directories.instance(action.internal, action.incarnation)
+            place = self._directories.replica(action.internal, action.incarnation)
             copy = self._resting.describe(copy, place, action.seal, action.current_at)
         self._gateway.tell(action.worker, copy)
 

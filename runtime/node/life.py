@@ -27,7 +27,7 @@ import trio
 
 from protocol.inputs import Stopping
 from runtime.gateway.node_side.workers import NotRestarted
-from runtime.machine.directories import write_whole
+from runtime.machine.directories import write_atomic
 from runtime.node import housekeeping
 from runtime.node.assembly import Parts, Prerequisites, assemble
 from runtime.node.collector import short_pauses
@@ -178,7 +178,7 @@ def _say_how_it_starts(means: Prerequisites, parts: Parts) -> None:
         advertised=parts.config.host,
         rqlited=str(means.binary.path),
         rqlite_version=means.binary.version,
-        confinement=means.walls.said,
+        confinement=means.walls.description,
     )
     wanted = parts.config.replication_factor
     if parts.known < wanted:
@@ -213,7 +213,7 @@ def _publish(means: Prerequisites, parts: Parts) -> None:
         "gateway": parts.gateway.url,
         "addresses": parts.config.addresses,
     }
-    write_whole(means.directories.data_dir / STATUS, json.dumps(said).encode())
+    write_atomic(means.directories.data_dir / STATUS, json.dumps(said).encode())
 
 
 async def _hurry(stop: Stop, patience: trio.CancelScope) -> None:

@@ -31,7 +31,7 @@ from protocol.wire.records import Seal
 from runtime.gateway.frames import SealedCopy
 from runtime.gateway.stamp import Stamp, is_sealed
 from runtime.machine import clock as since_boot
-from runtime.machine.directories import Instance, write_whole
+from runtime.machine.directories import ReplicaFiles, write_atomic
 from runtime.rqlited.snapshot_files import snapshot_file
 
 LARGE: Final = 8 << 20
@@ -77,7 +77,7 @@ class SealedFiles:
     _rests: dict[str, _Rest] = field(factory=dict[str, _Rest], init=False)
     _suspended_at_boot: int = field(factory=since_boot.suspended, init=False)
 
-    def begins(self, place: Instance, spare: Callable[[], int]) -> None:
+    def begins(self, place: ReplicaFiles, spare: Callable[[], int]) -> None:
         """A run of this database is about to begin. ``spare`` returns the free bytes of the disk:
         the old file is retained only if there is room for the new one twice."""
         kept = self._rest(place).kept
@@ -90,7 +90,7 @@ class SealedFiles:
                 place.retained.hardlink_to(place.database)
                 rest.retained = True
 
-    def restoring(self, place: Instance, seal: Seal) -> bool:
+    def restoring(self, place: ReplicaFiles, seal: Seal) -> bool:
         """Whether the run certainly has not finished restoring the snapshot of this seal. rqlited
         deletes the database file, creates an empty one, and puts the restored one in its place.
         Only then does it start Raft."""
@@ -104,19 +104,19 @@ class SealedFiles:
         except OSError:
             return False
 
-    def ready(self, place: Instance) -> None:
+    def ready(self, place: ReplicaFiles) -> None:
         """The run has restored its snapshot, and applied its log."""
         rest = self._rests[place.incarnation]
         if rest.origin is not None and rest.origin.snapshot == _snapshot_stamp(place):
             rest.restored = _stamp(place.database)
 
-    def release(self, place: Instance) -> bool:
+    def release(self, place: ReplicaFiles) -> bool:
         """The run is ready or has ended. Returns whether there is a retained file, which the caller
         has to delete."""
         self._rest(place).retained = False
         return os.path.lexists(place.retained)
 
-    def digest(self, place: Instance, *, thorough: bool) -> bytes:
+    def digest(self, place: ReplicaFiles, *, thorough: bool) -> bytes:
         """The digest of the last comparison if nothing was written since; otherwise empty."""
         rest = self._rest(place)
         # In this order: a snapshot changes the database file before it empties the log.
@@ -125,13 +125,13 @@ class SealedFiles:
                 return bytes.fromhex(rest.origin.digests[thorough])
         return b""
 
-    def compared(self, place: Instance, applied: int, digest: bytes, *, thorough: bool) -> None:
+    def compared(self, place: ReplicaFiles, applied: int, digest: bytes, *, thorough: bool) -> None:
         """The run has reported this digest at this index."""
         rest = self._rest(place)
         rest.digests = {key: one for key, one in rest.digests.items() if key[0] == applied}
         rest.digests[applied, thorough] = digest
 
-    def keep(self, place: Instance, seal: Seal) -> Kept | None:
+    def keep(self, place: ReplicaFiles, seal: Seal) -> Kept | None:
         """The run has stopped cleanly. Returns what :func:`store` has to make durable, or None if
         the run left no file."""
         rest = self._rests[place.incarnation]
@@ -147,7 +147,7 @@ class SealedFiles:
         self._rests.pop(incarnation, None)
 
     def describe(
-        self, copy: SealedCopy, place: Instance, seal: Seal, current_at: int
+        self, copy: SealedCopy, place: ReplicaFiles, seal: Seal, current_at: int
     ) -> SealedCopy:
         """Describe the copy for a worker, or say that there is none of this seal. ``current_at`` is
         on the engine's clock. All time in which the machine was suspended since the run began
@@ -165,20 +165,20 @@ class SealedFiles:
             current_at=current_at + rest.suspended,
         )
 
-    def _rest(self, place: Instance) -> _Rest:
+    def _rest(self, place: ReplicaFiles) -> _Rest:
         if place.incarnation not in self._rests:
             self._rests[place.incarnation] = _Rest(self._suspended_at_boot, _load(place))
         return self._rests[place.incarnation]
 
 
-def store(place: Instance, kept: Kept) -> None:
+def store(place: ReplicaFiles, kept: Kept) -> None:
     """Sync the database file, then write ``seal.json``, unless the next run has begun meanwhile.
     Blocks, for seconds if the file is large. Raises OSError."""
     _sync(place.database)
     if kept.snapshot and (snapshot := snapshot_file(place)) is not None:
         _sync(snapshot)
     if is_sealed(str(place.database), kept.stamp):
-        write_whole(place.seal, json.dumps(asdict(kept)).encode())
+        write_atomic(place.seal, json.dumps(asdict(kept)).encode())
 
 
 def _stamp(path: Path | None) -> tuple[int, ...]:
@@ -189,7 +189,7 @@ def _stamp(path: Path | None) -> tuple[int, ...]:
         return ()
 
 
-def _snapshot_stamp(place: Instance) -> tuple[int, ...]:
+def _snapshot_stamp(place: ReplicaFiles) -> tuple[int, ...]:
     try:
         return _stamp(snapshot_file(place))
     except OSError:
@@ -201,7 +201,7 @@ def _sync(path: Path) -> None:
         os.fsync(file.fileno())
 
 
-def _load(place: Instance) -> Kept | None:
+def _load(place: ReplicaFiles) -> Kept | None:
     try:
         stored = json.loads(place.seal.read_bytes())
         kept = Kept(Seal(*stored.pop("seal")), **{key: tuple(one) for key, one in stored.items()})

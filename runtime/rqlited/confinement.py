@@ -16,7 +16,7 @@ from typing import Final, Literal
 from attrs import frozen
 
 from runtime.machine import confined_start, landlock
-from runtime.machine.directories import Instance
+from runtime.machine.directories import ReplicaFiles
 from runtime.machine.landlock import DEVICE, OWN, READ, RUN, Confinement, all_with
 from runtime.rqlited.binary import Binary
 from runtime.rqlited.preparation import StartSpec
@@ -53,18 +53,18 @@ class CannotConfine(Exception):
 
 
 @frozen
-class Walls:
+class ConfinementStatus:
     """Whether rqlited is confined, and the text that reports this to an operator."""
 
     confine: bool
-    said: str
+    description: str
 
 
-def settle(wanted: Wanted, binary: Binary) -> Walls:
+def choose(wanted: Wanted, binary: Binary) -> ConfinementStatus:
     """Decide whether rqlited is confined. Try the binary once: one that needs libraries from
     elsewhere would otherwise fail at each start. Raises :class:`CannotConfine`."""
     if wanted == "off":
-        return Walls(False, "not confined: rqlite.confine is off")
+        return ConfinementStatus(False, "not confined: rqlite.confine is off")
     version = landlock.abi()
     if version < landlock.LEAST:
         cause = (
@@ -76,16 +76,16 @@ def settle(wanted: Wanted, binary: Binary) -> Walls:
     ):
         cause = f"{binary.path} does not run confined; it may need files outside /lib and /usr/lib"
     else:
-        return Walls(True, f"confined to its directories (Landlock ABI {version})")
+        return ConfinementStatus(True, f"confined to its directories (Landlock ABI {version})")
     if wanted == "require":
         raise CannotConfine(
             f"rqlite.confine is require, but {cause}; write auto to run rqlited unconfined then"
         )
-    return Walls(False, f"not confined: {cause}")
+    return ConfinementStatus(False, f"not confined: {cause}")
 
 
-def confinement(binary: Binary, place: Instance, spec: StartSpec) -> Confinement:
+def confinement(binary: Binary, files: ReplicaFiles, spec: StartSpec) -> Confinement:
     """What the process of one start may use."""
-    own = ((place.rqlite, OWN), (place.temporary, OWN), (binary.path, RUN))
-    secrets = ((place.tls, READ), (place.users, READ))
+    own = ((files.rqlite, OWN), (files.temporary, OWN), (binary.path, RUN))
+    secrets = ((files.tls, READ), (files.users, READ))
     return Confinement((*own, *secrets, *_SYSTEM), (spec.http_port, spec.raft_bind[1]))

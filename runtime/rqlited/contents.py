@@ -22,7 +22,7 @@ from typing import Any, BinaryIO, Final, cast
 import apsw
 from attrs import frozen
 
-from runtime.machine.directories import Instance
+from runtime.machine.directories import ReplicaFiles
 
 _INDEX: Final = struct.Struct("=14xHII")
 """From the log's index: page size, last frame, pages of the database."""
@@ -86,21 +86,21 @@ class _Database:
         return found
 
 
-def digest(place: Instance, scratch: Path, *, thorough: bool) -> bytes:
+def digest(files: ReplicaFiles, scratch: Path, *, thorough: bool) -> bytes:
     """The digest of a database that its rqlited has open, while nothing is written to it. A
     ``thorough`` look needs ``scratch``, a directory for two more copies. Raises
     :class:`Unreadable`, OSError."""
-    log_file = place.log if place.log.exists() else Path(os.devnull)
-    with place.database.open("rb") as file, log_file.open("rb") as log:
-        database = _open(place, file, log)
+    log_file = files.wal if files.wal.exists() else Path(os.devnull)
+    with files.database.open("rb") as file, log_file.open("rb") as log:
+        database = _open(files, file, log)
         try:
             return _of_rows(database, scratch) if thorough else _of_bytes(database)
         except _Damaged:
             return os.urandom(32)  # like no other copy, so that the others outvote it (F272)
 
 
-def _open(place: Instance, file: BinaryIO, log: BinaryIO) -> _Database:
-    index = place.log_index.read_bytes()
+def _open(files: ReplicaFiles, file: BinaryIO, log: BinaryIO) -> _Database:
+    index = files.wal_index.read_bytes()
     if len(index) < 48:
         raise Unreadable("the index of its write-ahead log is not made yet")
     size, last, count = _INDEX.unpack_from(index)

@@ -17,28 +17,28 @@ from base64 import b64encode
 from contextlib import suppress
 from typing import Final
 
-from runtime.machine.directories import Instance, write_whole
+from runtime.machine.directories import ReplicaFiles, write_atomic
 
 USER: Final = "torpor"
 _PURPOSE: Final = b"password of rqlited's HTTP port"
 
 
-def password_of(place: Instance) -> str:
+def password_of(files: ReplicaFiles) -> str:
     """The password of this database. Raises OSError if its TLS identity cannot be read."""
-    return hmac.digest(place.tls.read_bytes(), _PURPOSE, hashlib.sha256).hex()
+    return hmac.digest(files.tls.read_bytes(), _PURPOSE, hashlib.sha256).hex()
 
 
-def admit(place: Instance) -> str:
+def admit(files: ReplicaFiles) -> str:
     """Write the file from which the next rqlited here learns whom it serves: nobody but the owner
     of the password. Returns the password. Raises OSError."""
-    password = password_of(place)
+    password = password_of(files)
     users = [{"username": USER, "password": password, "perms": ["all"]}]
     text = json.dumps(users).encode()
     with suppress(FileNotFoundError):
         # Replacing a file makes ext4 flush it, at every wake.
-        if place.users.read_bytes() == text and not place.users.stat().st_mode & 0o077:
+        if files.users.read_bytes() == text and not files.users.stat().st_mode & 0o077:
             return password
-    write_whole(place.users, text, private=True)
+    write_atomic(files.users, text, private=True)
     return password
 
 

@@ -32,12 +32,12 @@ that then fails."""
 
 class RqliteError(Exception):
     """rqlited did not do what was asked: it was unreachable, too late, or reported an error. The
-    text is one line, fit for a log. ``heard`` is true if rqlited answered, and so has counted the
-    request."""
+    text is one line, fit for a log. ``responded`` is true if rqlited answered, and so has counted
+    the request."""
 
-    def __init__(self, text: str, *, heard: bool = True) -> None:
+    def __init__(self, text: str, *, responded: bool = True) -> None:
         super().__init__(text)
-        self.heard = heard
+        self.responded = responded
 
 
 @frozen
@@ -180,7 +180,7 @@ class RqliteHttp:
         except (KeyError, TypeError, ValueError) as error:
             raise RqliteError(f"/debug/vars is not as expected: {error!r}") from None
 
-    async def statements_refused(self, within: float) -> int:
+    async def statements_failed(self, within: float) -> int:
         """Writes that failed in SQLite on this member since its process began. Either they broke a
         rule of the schema, which happened on all members, or only this member has a fault."""
         try:
@@ -227,7 +227,8 @@ class RqliteHttp:
                 return reply
         except trio.TooSlowError:
             raise RqliteError(
-                f"no answer to {method} {target.partition('?')[0]} within {within:g} s", heard=False
+                f"no answer to {method} {target.partition('?')[0]} within {within:g} s",
+                responded=False,
             ) from None
         except (
             OSError,
@@ -237,7 +238,7 @@ class RqliteHttp:
             httptools.HttpParserUpgrade,
         ) as error:
             raise RqliteError(
-                f"{method} {target.partition('?')[0]}: {error!r}", heard=False
+                f"{method} {target.partition('?')[0]}: {error!r}", responded=False
             ) from error
 
     async def _connect(self) -> trio.SocketStream:

@@ -19,7 +19,7 @@ from typing import Any, cast
 from attrs import frozen
 
 from runtime.machine import processes
-from runtime.machine.directories import Directories, Instance, write_whole
+from runtime.machine.directories import Directories, ReplicaFiles, write_atomic
 from runtime.machine.processes import Identity
 
 
@@ -43,7 +43,7 @@ class Orphan:
     stopped: bool
 
 
-def record(place: Instance, run: int, executable: str, identity: Identity | None) -> None:
+def record(files: ReplicaFiles, run: int, executable: str, identity: Identity | None) -> None:
     """Write ``run.json``: first the intent (``identity`` is None), then the process."""
     value = {
         "run": run,
@@ -51,18 +51,18 @@ def record(place: Instance, run: int, executable: str, identity: Identity | None
         "pid": identity.pid if identity else 0,
         "started": identity.started if identity else "",
     }
-    write_whole(place.run, json.dumps(value).encode())
+    write_atomic(files.run, json.dumps(value).encode())
 
 
-def erase(place: Instance) -> None:
+def erase(files: ReplicaFiles) -> None:
     """The process was reaped, so no process of this node runs here."""
-    place.run.unlink(missing_ok=True)
+    files.run.unlink(missing_ok=True)
 
 
-def recorded(place: Instance) -> RunRecord | None:
+def recorded(files: ReplicaFiles) -> RunRecord | None:
     """The record of a directory, or None if there is none that can be read."""
     try:
-        value: Any = json.loads(place.run.read_bytes())
+        value: Any = json.loads(files.run.read_bytes())
     except (OSError, ValueError):
         return None
     if not isinstance(value, dict):
@@ -79,15 +79,15 @@ def recorded(place: Instance) -> RunRecord | None:
         return None
 
 
-def living(place: Instance) -> tuple[Identity, ...]:
+def running(files: ReplicaFiles) -> tuple[Identity, ...]:
     """The rqlited processes that run on this directory by its record. A zombie or a recycled pid
     does not count."""
-    known = recorded(place)
+    known = recorded(files)
     if known is None:
         return ()
     if known.identity is None:
         return tuple(
-            who for who, argv in processes.find(known.executable) if argv[-1] == str(place.rqlite)
+            who for who, argv in processes.find(known.executable) if argv[-1] == str(files.rqlite)
         )
     if not processes.alive(known.identity):
         return ()
@@ -96,20 +96,20 @@ def living(place: Instance) -> tuple[Identity, ...]:
     # also that it still is this program on this directory.
     return (
         (known.identity,)
-        if argv[:1] == (known.executable,) and argv[-1:] == (str(place.rqlite),)
+        if argv[:1] == (known.executable,) and argv[-1:] == (str(files.rqlite),)
         else ()
     )
 
 
 def _unrecorded(
     directories: Directories, executable: str, known: set[int]
-) -> Iterator[tuple[Instance, Identity]]:
+) -> Iterator[tuple[ReplicaFiles, Identity]]:
     """Processes on a directory of ours that was deleted while they ran, so that no record is left
     (F120)."""
     for who, argv in processes.find(executable):
         path = Path(argv[-1])
         if who.pid not in known and len(path.parts) > 3 and path.parents[2] == directories.data_dir:
-            yield Instance(path.parts[-3], path.parts[-2], path.parent), who
+            yield ReplicaFiles(path.parts[-3], path.parts[-2], path.parent), who
 
 
 async def sweep(directories: Directories, executable: str = "") -> tuple[Orphan, ...]:
@@ -121,13 +121,13 @@ async def sweep(directories: Directories, executable: str = "") -> tuple[Orphan,
     full, and its copy may lack a statement. After SIGKILL the next start applies its log again, and
     has everything (P37, F134)."""
     places = directories.with_run_record()
-    found = [(place, who) for place in places for who in living(place)]
+    found = [(files, who) for files in places for who in running(files)]
     found += _unrecorded(directories, executable, {who.pid for _place, who in found})
     left = await processes.kill_all(who for _place, who in found)
-    unusable = {place.path for place, who in found if who in left}
-    for place in places:
-        if place.path not in unusable:
-            erase(place)
+    unusable = {files.path for files, who in found if who in left}
+    for files in places:
+        if files.path not in unusable:
+            erase(files)
     return tuple(
-        Orphan(place.name, place.incarnation, who.pid, who not in left) for place, who in found
+        Orphan(files.name, files.incarnation, who.pid, who not in left) for files, who in found
     )

@@ -1,12 +1,19 @@
 """What the supervisor reports of a running rqlited.
 
 Each value comes from rqlited itself, at one moment, and its counters leave out this node's own
-probes. A value that rqlited did not give is not guessed. :mod:`runtime.rqlited.exit` explains why
-one ended."""
+probes. A value that rqlited did not give is not guessed. :mod:`runtime.rqlited.outcomes` explains
+why one ended."""
 
 from __future__ import annotations
 
+import re
+import signal
+from collections.abc import Sequence
+from typing import Final
+
 from attrs import field, frozen
+
+from protocol.inputs import Cause
 
 
 @frozen
@@ -49,3 +56,58 @@ class Snapshot:
     ok: bool
     applied_index: int = 0
     error: str = ""
+
+
+DETAIL: Final = 500
+_TAIL_LINES: Final = 3
+_PORT: Final = re.compile(r"address already in use")
+_DISK: Final = re.compile(
+    r"permission denied|no space left on device|read-only file system|not a "
+    r"directory|input/output error|disk I/O error"
+    r"|database or disk is full|disk quota exceeded|failed to open store: mkdir",
+    re.IGNORECASE,
+)
+
+
+@frozen
+class Exit:
+    """The end of a run."""
+
+    run: int
+    code: int | None
+    """The exit status; negative: the signal that ended it; None: nothing was started."""
+    cause: Cause
+    """``stopped``: exit 0 after our SIGTERM. ``killed``: a SIGKILL, from this node or another
+    process, or a SIGTERM before rqlited could handle it. ``data_foreign``: another major of rqlite
+    wrote the data. ``key_missing``: no member gave the database's TLS identity."""
+    detail: str
+    """The last lines of stderr, bounded."""
+    wal_empty: bool
+    """One half of a seal (P34)."""
+
+
+def cause_of(
+    code: int, stderr: Sequence[str], *, terminated: bool, killed: bool
+) -> tuple[Cause, str]:
+    """The cause and the detail of an exit. ``stderr`` has the last lines of stderr. ``terminated``
+    and ``killed`` tell which signals this node had sent."""
+    for line in reversed(stderr) if code > 0 else ():
+        if _PORT.search(line):
+            return "port_taken", line[:DETAIL]
+        if _DISK.search(line):
+            return "disk", line[:DETAIL]
+    tail = " | ".join(stderr[-_TAIL_LINES:])[-DETAIL:]
+    if code == 0:
+        return (
+            ("stopped", "")
+            if terminated
+            else ("crashed", f"ended without being asked: {tail}"[:DETAIL])
+        )
+    if code == -signal.SIGKILL:
+        if killed:
+            return "killed", "by this node"
+        return "killed", "from outside: out of memory, or by an operator"
+    if code == -signal.SIGTERM and terminated:
+        return "killed", "by SIGTERM before it could listen to it"
+    kind = f"signal {-code}" if code < 0 else f"exit status {code}"
+    return "crashed", f"{kind}: {tail}"[:DETAIL]

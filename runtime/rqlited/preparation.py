@@ -25,15 +25,14 @@ from typing import ClassVar, Final, Literal
 
 from attrs import Factory, field, frozen, validators
 
-from runtime.machine.directories import Directories, Instance, write_whole
-from runtime.rqlited import certificates as database_tls
+from runtime.machine.directories import Directories, ReplicaFiles, write_atomic
 from runtime.rqlited import raft_log
+from runtime.rqlited import tls as database_tls
 from runtime.rqlited.binary import Binary
-from runtime.rqlited.certificates import IdentityUnfit
 from runtime.rqlited.credentials import USER
-from runtime.rqlited.exit import Cause
-from runtime.rqlited.snapshot_files import mend
-from runtime.rqlited.tls import Fetch, KeyMissing, obtain
+from runtime.rqlited.outcomes import Cause
+from runtime.rqlited.snapshot_files import repair
+from runtime.rqlited.tls import Fetch, InvalidIdentity, KeyMissing, obtain
 
 LOOPBACK: Final = "127.0.0.1"
 """The address that rqlited's HTTP port binds to, whatever host its Raft port has: only this node
@@ -166,47 +165,47 @@ class StartSpec:
         return self.mode == "found" or (self.mode == "restart" and not self.sources)
 
 
-def prepare(directories: Directories, spec: StartSpec) -> Instance:
+def prepare(directories: Directories, spec: StartSpec) -> ReplicaFiles:
     """Prepare the files for this start. If a ``found`` or ``join`` finds another copy, it moves
     that one to the trash; it never deletes or starts it. The caller still has to call
     :func:`runtime.machine.directories.make_durable` for the marker. Raises :class:`DataMissing`,
     OSError (disk), ValueError (names)."""
-    place = directories.instance(spec.name, spec.incarnation)
-    if any(place.rqlite.joinpath(name).exists() for name in FOREIGN):
+    files = directories.replica(spec.name, spec.incarnation)
+    if any(files.rqlite.joinpath(name).exists() for name in FOREIGN):
         raise DataForeign(
             "rqlite 9 or 10 has written to this database, only 8 works here, and "
             "nothing was touched; to have the data, "
-            f"run the rqlited that wrote it on a copy of {place.rqlite} (with the "
+            f"run the rqlited that wrote it on a copy of {files.rqlite} (with the "
             "-node-id that the file marker beside it "
             "names), save its /db/backup, and `torpor import` that into a new database"
         )
-    if not directories.intact(place, spec.node_id):
+    if not directories.intact(files, spec.node_id):
         if spec.mode == "restart":
             raise DataMissing(
-                f"{place.path} has no intact marker and Raft state of {spec.node_id}: "
+                f"{files.path} has no intact marker and Raft state of {spec.node_id}: "
                 "it does not start by itself"
             )
         # A member that failed to found or join before its first log entry comes here again too.
         # Only the identity is worth keeping, since joining members may have it by now.
-        identity = identity_of(place)
-        directories.to_trash(place)
+        identity = identity_of(files)
+        directories.to_trash(files)
         directories.create(spec.name, spec.incarnation, spec.node_id)
         if identity is not None:
-            write_whole(place.tls, identity, private=True)
-    mend(place)
-    if spec.mode == "restart" and not (spec.join or spec.waits) and raft_log.is_blank(place):
-        raise DataMissing(f"the Raft log in {place.path} is blank: it does not start by itself")
-    settle_peers(place, spec.peers)
-    shutil.rmtree(place.temporary, ignore_errors=True)  # an export may be writing in it
-    place.temporary.mkdir(mode=0o700, exist_ok=True)
-    return place
+            write_atomic(files.tls, identity, private=True)
+    repair(files)
+    if spec.mode == "restart" and not (spec.join or spec.waits) and raft_log.is_blank(files):
+        raise DataMissing(f"the Raft log in {files.path} is blank: it does not start by itself")
+    write_peers(files, spec.peers)
+    shutil.rmtree(files.temporary, ignore_errors=True)  # an export may be writing in it
+    files.temporary.mkdir(mode=0o700, exist_ok=True)
+    return files
 
 
-async def identify(place: Instance, spec: StartSpec, fetch: Fetch | None) -> bool:
+async def identify(files: ReplicaFiles, spec: StartSpec, fetch: Fetch | None) -> bool:
     """Get or make the TLS identity for this start. ``fetch`` asks another member; it is None if
     this node knows no other. Returns whether the identity had to be written. Raises OSError (disk)
     and :class:`KeyMissing`."""
-    if identity_of(place) is not None:
+    if identity_of(files) is not None:
         return False
     if spec.makes_identity:
         identity = database_tls.mint(spec.incarnation)
@@ -217,30 +216,30 @@ async def identify(place: Instance, spec: StartSpec, fetch: Fetch | None) -> boo
         )
     else:
         identity = await obtain(fetch, spec.sources, spec.incarnation, KEY_WITHIN)
-    write_whole(place.tls, identity, private=True)
+    write_atomic(files.tls, identity, private=True)
     return True
 
 
-def identity_of(place: Instance) -> bytes | None:
+def identity_of(files: ReplicaFiles) -> bytes | None:
     """The TLS identity in a directory. Returns None if there is none that is fit: an unfit one
     counts as lost. Raises OSError (disk)."""
     try:
-        identity = place.tls.read_bytes()
-        database_tls.check(identity, place.incarnation)
-    except (FileNotFoundError, NotADirectoryError, IdentityUnfit):
+        identity = files.tls.read_bytes()
+        database_tls.check(identity, files.incarnation)
+    except (FileNotFoundError, NotADirectoryError, InvalidIdentity):
         return None
     return identity
 
 
-def settle_peers(place: Instance, peers: tuple[tuple[str, str], ...] | None) -> None:
-    place.peers.unlink(missing_ok=True)
+def write_peers(files: ReplicaFiles, peers: tuple[tuple[str, str], ...] | None) -> None:
+    files.peers.unlink(missing_ok=True)
     if peers is None:
         return
-    place.peers.parent.mkdir(exist_ok=True)
+    files.peers.parent.mkdir(exist_ok=True)
     text = json.dumps(
         [{"id": node_id, "address": address, "non_voter": False} for node_id, address in peers]
     )
-    write_whole(place.peers, text.encode())
+    write_atomic(files.peers, text.encode())
 
 
 def arguments(
@@ -248,7 +247,7 @@ def arguments(
     spec: StartSpec,
     timers: Timers,
     directory: Path,
-    secrets: Instance | None,
+    secrets: ReplicaFiles | None,
     join_within: float = JOIN_WITHIN,
 ) -> list[str]:
     """The whole command line. ``secrets`` has the files with the TLS identity and the password;

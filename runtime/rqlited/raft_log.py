@@ -6,8 +6,8 @@ from collections import deque
 from itertools import islice
 from typing import Final
 
-from runtime.machine.directories import Instance
-from runtime.rqlited.log_file import Unreadable, backwards
+from runtime.machine.directories import ReplicaFiles
+from runtime.rqlited.boltdb import Unreadable, backwards
 from runtime.rqlited.snapshot_files import snapshot_end
 
 KEPT: Final = 10_000
@@ -22,30 +22,30 @@ LARGE_BATCH: Final = 8 << 20
 than ten seconds. A snapshot gets time by its size. So no larger batch is kept (F310)."""
 
 
-def end_of(place: Instance) -> tuple[int, int]:
+def end_of(files: ReplicaFiles) -> tuple[int, int]:
     """The term and the index of the last entry. Of two copies, that with the larger pair has all
     that the other one knows to be committed. (0, 0): there is no copy."""
     try:
-        last = [(entry.term, entry.index) for entry in islice(backwards(place.raft_log), 1)]
+        last = [(entry.term, entry.index) for entry in islice(backwards(files.raft_log), 1)]
     except (OSError, Unreadable):
         last = []
-    return max([*last, snapshot_end(place)])
+    return max([*last, snapshot_end(files)])
 
 
-def is_blank(place: Instance) -> bool:
+def is_blank(files: ReplicaFiles) -> bool:
     """Whether this copy surely has no entry, and so knows no group. rqlited makes the file of its
     log at its first start, before it has joined one. A damaged log is not blank. Raises OSError."""
     try:
-        return next(backwards(place.raft_log), None) is None and snapshot_end(place) == (0, 0)
+        return next(backwards(files.raft_log), None) is None and snapshot_end(files) == (0, 0)
     except Unreadable:
         return False
 
 
-def worth_keeping(place: Instance) -> int:
+def entries_to_keep(files: ReplicaFiles) -> int:
     """How many of its last entries the next snapshot should keep. This may read the whole log."""
     kept, total, batch = 0, 0, deque[int](maxlen=BATCH)
     try:
-        for entry in islice(backwards(place.raft_log), KEPT):
+        for entry in islice(backwards(files.raft_log), KEPT):
             batch.append(len(entry.data))
             total += len(entry.data)
             if total > LARGE_LOG or sum(batch) > LARGE_BATCH:

@@ -14,13 +14,12 @@ import trio
 from attrs import define, field
 
 from protocol import limits
-from runtime.machine.directories import Instance
+from runtime.machine.directories import ReplicaFiles
 from runtime.rqlited import raft_log
-from runtime.rqlited.exit import Cause
 from runtime.rqlited.http import RqliteError, RqliteHttp
-from runtime.rqlited.outcomes import Probe, Snapshot
+from runtime.rqlited.outcomes import Cause, Probe, Snapshot
 from runtime.rqlited.preparation import StartSpec
-from runtime.rqlited.snapshot_files import whole_next
+from runtime.rqlited.snapshot_files import require_full_snapshot
 
 Reads = Literal["all", "counter", "status"]
 
@@ -34,10 +33,10 @@ class Run:
 
     spec: StartSpec
     http: RqliteHttp
-    place: Instance
+    files: ReplicaFiles
     """Its files."""
     began: float = field(factory=trio.current_time)
-    before: trio.CancelScope = field(factory=trio.CancelScope)
+    preparing: trio.CancelScope = field(factory=trio.CancelScope)
     """A stop cancels this scope while there is no process yet that could get a signal."""
     process: trio.Process | None = None
     ready: bool = False
@@ -49,30 +48,30 @@ class Run:
     leader: str | None = None
     """The node id of its leader, as it has last logged it. Empty: it knows none. None: Raft has not
     started in it yet."""
-    most: int = 0
+    memory_limit: int = 0
     """Bytes of memory that the process may have; 0: it is not bounded yet."""
-    own: int = 0
+    own_requests: int = 0
     """Requests of this node that rqlited has counted."""
     terminated: bool = False
     killed: bool = False
     new_files: bool = False
     """Its new files must be forced to the disk before readiness is reported."""
-    trouble: tuple[Cause, str] | None = None
+    abort_reason: tuple[Cause, str] | None = None
     """Why this node ended the run by itself."""
-    patience: trio.CancelScope = field(factory=trio.CancelScope)
+    kill_timer: trio.CancelScope = field(factory=trio.CancelScope)
     """Ends at the deadline for SIGKILL."""
-    cue: trio.Event = field(factory=trio.Event)
+    leader_logged: trio.Event = field(factory=trio.Event)
     joined: trio.Event = field(factory=trio.Event)
-    said: deque[str] = field(factory=lambda: deque[str](maxlen=_LINES))
-    probing: trio.Lock = field(factory=trio.Lock)
+    stderr_tail: deque[str] = field(factory=lambda: deque[str](maxlen=_LINES))
+    probe_lock: trio.Lock = field(factory=trio.Lock)
     """One probe at a time: otherwise the read of one would look like traffic to another."""
-    snapping: trio.Lock = field(factory=trio.Lock)
+    snapshot_lock: trio.Lock = field(factory=trio.Lock)
     """Held during a snapshot, and by whoever needs the files to stay as they are."""
     applied: int | None = None
     """The applied index that the last probe of its status saw."""
-    refused: int = 0
+    failed_statements: int = 0
     """Statements that SQLite had refused by the last snapshot."""
-    logged: int = 0
+    raft_bytes_at_snapshot: int = 0
     """Bytes of Raft's log at the last snapshot, or when the process was ready."""
 
     async def strong_read(self, within: float) -> None:
@@ -80,101 +79,101 @@ class Run:
         try:
             await self.http.strong_read(within)
         except RqliteError as error:
-            if error.heard:
-                self.own += 1
+            if error.responded:
+                self.own_requests += 1
             raise
-        self.own += 1
+        self.own_requests += 1
 
     async def probe(self, *, strong: bool, within: float, reads: Reads = "all") -> Probe:
         """Read the request counter, the status, or both, after a strong read if asked."""
         deadline = trio.current_time() + within
         try:
             with trio.fail_at(deadline):
-                await self.probing.acquire()
+                await self.probe_lock.acquire()
             try:
                 if strong:
                     await self.strong_read(_left(deadline))
                 store = None if reads == "counter" else await self.http.store(_left(deadline))
-                counted = self.own
+                counted = self.own_requests
                 if reads != "status":
                     counted = await self.http.requests_counted(_left(deadline))
             finally:
-                self.probing.release()
+                self.probe_lock.release()
         except trio.TooSlowError:
             return Probe(ok=False, error=f"an earlier probe still waits after {within:g} s")
         except RqliteError as error:
             return Probe(ok=False, error=str(error))
         if store is None:
-            return Probe(True, counted - self.own)
+            return Probe(True, counted - self.own_requests)
         self.applied = store.fsm_index
-        seen = counted - self.own, store.fsm_index, store.leads, store.voters
-        return Probe(True, *seen, "", self.place.bytes_to_copy, self.place.file_bytes)
+        seen = counted - self.own_requests, store.fsm_index, store.leads, store.voters
+        return Probe(True, *seen, "", self.files.bytes_to_copy, self.files.file_bytes)
 
     async def snapshot(self, within: float) -> Snapshot:
         """Fold the WAL into the database file, and read the applied index. A large database gets
         more than ``within`` seconds: after a timeout the next snapshot copies all of it (P36), and
         would time out as well (F393)."""
-        within += self.allowance
+        within += self.snapshot_extra_s
         deadline = trio.current_time() + within
         try:
             with trio.fail_at(deadline):
-                await self.snapping.acquire()
+                await self.snapshot_lock.acquire()
         except trio.TooSlowError:
             return Snapshot(ok=False, error=f"an earlier snapshot still goes on after {within:g} s")
         taken = False
         try:
-            await self.http.snapshot(await _kept(self.place), _left(deadline))
+            await self.http.snapshot(await _kept(self.files), _left(deadline))
             taken = True
-            self.refused = await self.http.statements_refused(_left(deadline))
+            self.failed_statements = await self.http.statements_failed(_left(deadline))
             store = await self.http.store(_left(deadline))
         except RqliteError as error:
             return Snapshot(ok=False, error=str(error))
         finally:
             if not taken:  # it failed, or it is not known whether it will
-                self._distrust()
-            self.snapping.release()
-        self.logged = self.place.raft_log_bytes
+                self._mark_snapshot_failed()
+            self.snapshot_lock.release()
+        self.raft_bytes_at_snapshot = self.files.raft_log_bytes
         return Snapshot(True, store.fsm_index)
 
     @property
-    def allowance(self) -> float:
+    def snapshot_extra_s(self) -> float:
         """Seconds by which a snapshot may take longer because of the size of the database."""
-        return self.place.file_bytes / limits.SLOWEST_COPY / limits.SECOND
+        return self.files.file_bytes / limits.SLOWEST_COPY / limits.SECOND
 
     @property
-    def unfolded(self) -> int:
+    def unsnapshotted_bytes(self) -> int:
         """Bytes of log since the last snapshot: of SQLite's, or of Raft's if that has grown by
         more. Statements that change nothing, or that SQLite refuses, are in Raft's alone (F173)."""
-        return max(self.place.wal_bytes, self.place.raft_log_bytes - self.logged)
+        return max(self.files.wal_bytes, self.files.raft_log_bytes - self.raft_bytes_at_snapshot)
 
-    async def faultless(self, within: float) -> bool:
+    async def no_failed_statements(self, within: float) -> bool:
         """Whether SQLite has refused no statement since the last snapshot. A refused one may have
         failed on this member alone."""
         try:
-            return await self.http.statements_refused(within) == self.refused
+            return await self.http.statements_failed(within) == self.failed_statements
         except RqliteError:
             return False
 
     async def has_triggers(self, within: float) -> bool:
         """Whether the database has triggers, or does not answer."""
         with trio.move_on_after(within):
-            async with self.probing:
+            async with self.probe_lock:
                 try:
                     found = await self.http.query(_TRIGGERS, within, "none")
                 except RqliteError as error:
-                    self.own += error.heard
+                    self.own_requests += error.responded
                     return True
-                self.own += 1
+                self.own_requests += 1
                 return bool(found)
         return True
 
-    def _distrust(self) -> None:
+    def _mark_snapshot_failed(self) -> None:
         try:
-            whole_next(self.place)
+            require_full_snapshot(self.files)
         except OSError as error:
             # Without the mark the next snapshot could lose rows. If no other snapshot follows, the
             # log still has them all.
-            self.give_up(
+            self.abort(
                 "disk", f"a snapshot failed, and its successor cannot be told: {error.strerror}"
             )
 
@@ -190,10 +189,10 @@ class Run:
     def terminate(self, kill_after: float) -> None:
         """Send SIGTERM now, and SIGKILL ``kill_after`` seconds later. A second call cannot put off
         the earlier deadline."""
-        self.patience.deadline = min(
-            self.patience.deadline, trio.current_time() + max(0.0, kill_after)
+        self.kill_timer.deadline = min(
+            self.kill_timer.deadline, trio.current_time() + max(0.0, kill_after)
         )
-        self.before.cancel()
+        self.preparing.cancel()
         if not self.terminated:
             self.terminated = True
             self.signal()
@@ -201,25 +200,25 @@ class Run:
     def kill(self) -> None:
         """Send SIGKILL now."""
         self.killed = True
-        self.before.cancel()
+        self.preparing.cancel()
         self.signal()
 
-    def give_up(self, cause: Cause, detail: str) -> None:
+    def abort(self, cause: Cause, detail: str) -> None:
         """End the run although nobody has asked for it. The exit will name the cause."""
-        self.trouble = self.trouble or (cause, detail)
+        self.abort_reason = self.abort_reason or (cause, detail)
         self.kill()
 
-    async def enforce(self) -> None:
+    async def kill_at_deadline(self) -> None:
         """Send SIGKILL once the time after SIGTERM is over."""
-        with self.patience:
+        with self.kill_timer:
             await trio.sleep_forever()
         self.kill()
 
 
-async def _kept(place: Instance) -> int:
-    if place.raft_log_bytes <= raft_log.LARGE_BATCH:
+async def _kept(files: ReplicaFiles) -> int:
+    if files.raft_log_bytes <= raft_log.LARGE_BATCH:
         return raft_log.KEPT
-    return await trio.to_thread.run_sync(raft_log.worth_keeping, place, abandon_on_cancel=True)
+    return await trio.to_thread.run_sync(raft_log.entries_to_keep, files, abandon_on_cancel=True)
 
 
 def _left(deadline: float) -> float:

@@ -21,7 +21,7 @@ from typing import Final
 import httpx
 from attrs import evolve
 
-from runtime.machine.directories import Directories, Instance
+from runtime.machine.directories import Directories, ReplicaFiles
 from runtime.machine.ports import free_port
 from runtime.rqlited.binary import Binary
 from runtime.rqlited.preparation import (
@@ -34,55 +34,55 @@ from runtime.rqlited.preparation import (
     arguments,
     environment,
     prepare,
-    settle_peers,
+    write_peers,
 )
 
 RAFT_LOG: Final = "raft.db"
 _STARTED_WITHIN_S: Final = 3600.0
 """Until rqlited has applied its log and leads. For gigabytes this takes minutes."""
 _WRITTEN_WITHIN_S: Final = 3600.0
-_LOOK_S: Final = 0.05
+_POLL_S: Final = 0.05
 _CRASHED: Final = ("panic:", "fatal error:")
 """How Go begins the line with the cause. The stack follows it."""
 
 
-class NotSalvaged(Exception):
+class SalvageFailed(Exception):
     """The text is one line: the cause."""
 
 
-def salvage(binary: Binary, left: Instance, file: Path) -> int:
-    """Write the database to ``file``, and return the number of bytes. Raises :class:`NotSalvaged`
+def salvage(binary: Binary, source: ReplicaFiles, file: Path) -> int:
+    """Write the database to ``file``, and return the number of bytes. Raises :class:`SalvageFailed`
     and OSError."""
     try:
-        node_id = str(json.loads(left.marker.read_bytes())["node_id"])
+        node_id = str(json.loads(source.marker.read_bytes())["node_id"])
     except (FileNotFoundError, ValueError, KeyError, TypeError):
-        raise NotSalvaged(f"{left.path} is no whole copy of a database") from None
+        raise SalvageFailed(f"{source.path} is no whole copy of a database") from None
     with tempfile.TemporaryDirectory(dir=file.parent, prefix=f".{file.name}.") as beside:
         directories = Directories(beside)
-        shutil.copytree(left.path, directories.instance(left.name, left.incarnation).path)
-        alone = _alone(left, node_id)
+        shutil.copytree(source.path, directories.replica(source.name, source.incarnation).path)
+        spec = _single_node(source, node_id)
         try:
-            place = prepare(directories, alone)
+            files = prepare(directories, spec)
         except (DataMissing, DataForeign) as error:
-            raise NotSalvaged(str(error)) from None
-        return _back_up(binary, alone, place, file)
+            raise SalvageFailed(str(error)) from None
+        return _back_up(binary, spec, files, file)
 
 
 @contextmanager
 def stopped(directory: Path) -> Generator[None]:
-    """No rqlited starts on this directory meanwhile. Raises :class:`NotSalvaged` unless it is that
-    of an rqlited 8 that has ended."""
+    """No rqlited starts on this directory meanwhile. Raises :class:`SalvageFailed` unless it is
+    that of an rqlited 8 that has ended."""
     log = directory / RAFT_LOG
     if not log.is_file() or not log.stat().st_size:
-        raise NotSalvaged(f"{directory} is no data directory of rqlite: it has no {RAFT_LOG}")
+        raise SalvageFailed(f"{directory} is no data directory of rqlite: it has no {RAFT_LOG}")
     backup = "import its backup instead: curl -o backup.sqlite HOST:4001/db/backup"
     if any(directory.joinpath(name).exists() for name in FOREIGN):
-        raise NotSalvaged(f"rqlite 9 or 10 has written {directory}; {backup}")
+        raise SalvageFailed(f"rqlite 9 or 10 has written {directory}; {backup}")
     with log.open("rb") as held:
         try:
             fcntl.flock(held, fcntl.LOCK_SH | fcntl.LOCK_NB)
         except BlockingIOError:
-            raise NotSalvaged(f"an rqlited runs on {directory}: stop it, or {backup}") from None
+            raise SalvageFailed(f"an rqlited runs on {directory}: stop it, or {backup}") from None
         yield
 
 
@@ -90,39 +90,39 @@ def replay(binary: Binary, directory: Path, file: Path) -> int:
     """As :func:`salvage`, for a directory that is :func:`stopped`. Its log is applied without
     foreign keys: in such a recovery, rqlited passes over ``-fk``."""
     with tempfile.TemporaryDirectory(dir=file.parent, prefix=f".{file.name}.") as beside:
-        place = Directories(beside).instance("rqlite_copy", 32 * "0")
+        files = Directories(beside).replica("rqlite_copy", 32 * "0")
         # rqlited makes db.sqlite anew, from its snapshot and its log.
-        shutil.copytree(directory, place.rqlite, ignore=shutil.ignore_patterns("db.sqlite*"))
-        for copied in place.path.rglob("*"):
+        shutil.copytree(directory, files.rqlite, ignore=shutil.ignore_patterns("db.sqlite*"))
+        for copied in files.path.rglob("*"):
             copied.chmod(0o700)  # the original may be protected against writing
-        place.temporary.mkdir()
-        alone = _alone(place, "alone")
-        settle_peers(place, alone.peers)
-        return _back_up(binary, alone, place, file)
+        files.temporary.mkdir()
+        spec = _single_node(files, "alone")
+        write_peers(files, spec.peers)
+        return _back_up(binary, spec, files, file)
 
 
-def _alone(copy: Instance, node_id: str) -> StartSpec:
+def _single_node(copy: ReplicaFiles, node_id: str) -> StartSpec:
     spec = StartSpec(
         copy.name, copy.incarnation, 1, node_id, free_port(LOOPBACK), free_port(LOOPBACK)
     )
     return evolve(spec, peers=((node_id, spec.raft_address),))
 
 
-def _back_up(binary: Binary, alone: StartSpec, place: Instance, file: Path) -> int:
-    command = arguments(binary, alone, Timers(0.25), place.rqlite, None)
-    with (place.temporary / "log").open("w+b") as log:
+def _back_up(binary: Binary, spec: StartSpec, files: ReplicaFiles, file: Path) -> int:
+    command = arguments(binary, spec, Timers(0.25), files.rqlite, None)
+    with (files.temporary / "log").open("w+b") as log:
         process = subprocess.Popen(
             command,
             stdout=log,
             stderr=log,
-            env=environment({}, place.temporary),
-            cwd=place.path,
+            env=environment({}, files.temporary),
+            cwd=files.path,
         )
         try:
-            _await(process, alone.http_port, log.name)
-            return _write(alone.http_port, file)
+            _await(process, spec.http_port, log.name)
+            return _write(spec.http_port, file)
         except httpx.TransportError as error:
-            raise NotSalvaged(f"rqlited has not written the whole database: {error}") from None
+            raise SalvageFailed(f"rqlited has not written the whole database: {error}") from None
         finally:
             process.kill()
             process.wait()
@@ -133,8 +133,8 @@ def _await(process: subprocess.Popen[bytes], http: int, log: str) -> None:
     while time.monotonic() < deadline:
         if process.poll() is not None:
             lines = Path(log).read_text("utf-8", "replace").strip().split("\n")
-            said = next((one for one in lines if one.startswith(_CRASHED)), lines[-1])[:300]
-            raise NotSalvaged(f"rqlited does not start on this copy, it may be damaged: {said}")
+            cause = next((one for one in lines if one.startswith(_CRASHED)), lines[-1])[:300]
+            raise SalvageFailed(f"rqlited does not start on this copy, it may be damaged: {cause}")
         try:
             if (
                 httpx.get(
@@ -145,8 +145,8 @@ def _await(process: subprocess.Popen[bytes], http: int, log: str) -> None:
                 return
         except httpx.TransportError:
             pass
-        time.sleep(_LOOK_S)
-    raise NotSalvaged(f"rqlited was not ready within {_STARTED_WITHIN_S:g} s")
+        time.sleep(_POLL_S)
+    raise SalvageFailed(f"rqlited was not ready within {_STARTED_WITHIN_S:g} s")
 
 
 def _write(http: int, file: Path) -> int:
@@ -155,11 +155,11 @@ def _write(http: int, file: Path) -> int:
         file.open("xb") as into,
         httpx.stream(
             "GET", f"http://{LOOPBACK}:{http}/db/backup", timeout=_WRITTEN_WITHIN_S, trust_env=False
-        ) as answer,
+        ) as response,
     ):
-        if answer.status_code != 200:
-            raise NotSalvaged(f"rqlited refuses a backup: {answer.read()[:300]!r}")
-        for piece in answer.iter_bytes():
+        if response.status_code != 200:
+            raise SalvageFailed(f"rqlited refuses a backup: {response.read()[:300]!r}")
+        for piece in response.iter_bytes():
             into.write(piece)
             size += len(piece)
     return size

@@ -37,12 +37,12 @@ from typing import Any, Final
 
 import structlog
 
-from runtime.machine.directories import Instance, sync_directory, write_whole
-from runtime.rqlited.log_file import Unreadable, backwards
+from runtime.machine.directories import ReplicaFiles, sync_directory, write_atomic
+from runtime.rqlited.boltdb import Unreadable, backwards
 
 SNAPSHOTS: Final = "rsnapshots"
 META: Final = "meta.json"
-WHOLE: Final = "FULL_NEEDED"
+FULL_NEEDED: Final = "FULL_NEEDED"
 ASIDE: Final = "torn"
 """In the instance's directory, beside rqlited's own: the last snapshot that was set aside."""
 
@@ -50,81 +50,81 @@ ASIDE: Final = "torn"
 log = structlog.stdlib.get_logger("node")
 
 
-def whole_next(place: Instance) -> None:
+def require_full_snapshot(files: ReplicaFiles) -> None:
     """A snapshot failed, or its result is unknown: make the next one copy the whole database (P36).
     Raises OSError (disk)."""
-    place.rqlite.joinpath(SNAPSHOTS, WHOLE).touch()
+    files.rqlite.joinpath(SNAPSHOTS, FULL_NEEDED).touch()
 
 
-def snapshot_end(place: Instance) -> tuple[int, int]:
+def snapshot_end(files: ReplicaFiles) -> tuple[int, int]:
     """Term and index of the last entry that the newest snapshot includes; 0 if there is none."""
-    found = (_order(path.parent) for path in place.rqlite.joinpath(SNAPSHOTS).glob(f"*-*-*/{META}"))
+    found = (_order(path.parent) for path in files.rqlite.joinpath(SNAPSHOTS).glob(f"*-*-*/{META}"))
     return max(((order[0], order[1]) for order in found if order is not None), default=(0, 0))
 
 
-def snapshot_index(place: Instance) -> int:
-    return snapshot_end(place)[1]
+def snapshot_index(files: ReplicaFiles) -> int:
+    return snapshot_end(files)[1]
 
 
-def snapshot_file(place: Instance) -> Path | None:
+def snapshot_file(files: ReplicaFiles) -> Path | None:
     """The SQLite file from which the next start restores the database. None if there is no
     snapshot, or if one is under way or has failed."""
-    folder = place.rqlite / SNAPSHOTS
+    folder = files.rqlite / SNAPSHOTS
     found = [path.parent.name for path in folder.glob(f"*-*-*/{META}")]
-    if len(found) != 1 or folder.joinpath(WHOLE).exists():
+    if len(found) != 1 or folder.joinpath(FULL_NEEDED).exists():
         return None
     return folder / f"{found[0]}.db"
 
 
-def mend(place: Instance) -> None:
+def repair(files: ReplicaFiles) -> None:
     """Repair an interrupted snapshot before a start. Raises OSError (disk)."""
-    if repair := _mend(place):
+    if repaired := _repair(files):
         log.warning(
             "snapshot mended",
-            database=place.path.parent.name,
-            incarnation=place.incarnation,
-            because=repair,
+            database=files.path.parent.name,
+            incarnation=files.incarnation,
+            because=repaired,
         )
 
 
-def _mend(place: Instance) -> str:
+def _repair(files: ReplicaFiles) -> str:
     """What was repaired; empty if nothing had to be, or nothing could be."""
     found = [
         path
-        for path in place.rqlite.joinpath(SNAPSHOTS).glob("*-*-*")
+        for path in files.rqlite.joinpath(SNAPSHOTS).glob("*-*-*")
         if path.joinpath(META).exists()
     ]
-    whole = {path: meta for path in found if (meta := _read(path)) is not None}
-    torn = [path for path in found if path not in whole]
+    intact = {path: meta for path in found if (meta := _read(path)) is not None}
+    torn = [path for path in found if path not in intact]
     if len(torn) != 1 or (order := _order(torn[0])) is None:
         return ""  # more than one never happened so far: a person has to look
     (path,) = torn
-    if not whole:
-        _set_aside(place, path)
+    if not intact:
+        _set_aside(files, path)
         return (
             f"snapshot {path.name} was cut off while it was made: set aside, the log has "
             "what it holds"
         )
-    before = max(whole, key=lambda one: (whole[one]["Term"], whole[one]["Index"]))
-    if (whole[before]["Term"], whole[before]["Index"]) > order:
+    before = max(intact, key=lambda one: (intact[one]["Term"], intact[one]["Index"]))
+    if (intact[before]["Term"], intact[before]["Index"]) > order:
         return ""
     term, index = order
-    voters = _voters_since(place, whole[before]["Index"], term, index)
+    voters = _voters_since(files, intact[before]["Index"], term, index)
     if voters is None:
         return ""
-    meta = whole[before] | voters | {"ID": path.name, "Term": term, "Index": index}
+    meta = intact[before] | voters | {"ID": path.name, "Term": term, "Index": index}
     # Durably: the next snapshot deletes the one before, and then this could not be repaired again.
-    write_whole(path / META, json.dumps(meta).encode(), durable=True)
+    write_atomic(path / META, json.dumps(meta).encode(), durable=True)
     return (
         f"snapshot {path.name} was cut off while it was made: its description is that of "
         f"{before.name}"
     )
 
 
-def _voters_since(place: Instance, since: int, term: int, index: int) -> dict[str, Any] | None:
+def _voters_since(files: ReplicaFiles, since: int, term: int, index: int) -> dict[str, Any] | None:
     """The last change of the voters after entry ``since``, up to that of this term and index, as a
     snapshot describes it. Empty: there was none. None: the log does not tell."""
-    entries = dropwhile(lambda entry: entry.index > index, backwards(place.raft_log))
+    entries = dropwhile(lambda entry: entry.index > index, backwards(files.raft_log))
     try:
         for wanted in range(index, since, -1):
             entry = next(entries, None)
@@ -153,8 +153,8 @@ def _order(path: Path) -> tuple[int, int] | None:
     return int(parts[0]), int(parts[1])
 
 
-def _set_aside(place: Instance, path: Path) -> None:
-    aside = place.path / ASIDE
+def _set_aside(files: ReplicaFiles, path: Path) -> None:
+    aside = files.path / ASIDE
     if aside.exists():
         shutil.rmtree(aside)
     aside.mkdir(mode=0o700)

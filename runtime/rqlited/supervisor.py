@@ -14,20 +14,19 @@ import trio
 from runtime.machine import processes
 from runtime.machine.directories import Directories
 from runtime.machine.processes import Resources
-from runtime.machine.reserve import Reserve
+from runtime.machine.reserve import DiskReserve
+from runtime.rqlited import lifecycle, raft
 from runtime.rqlited import orphans as rqlited_orphans
-from runtime.rqlited import process_life, raft_rpc
 from runtime.rqlited.binary import Binary
-from runtime.rqlited.exit import Exit
 from runtime.rqlited.http import RqliteHttp
+from runtime.rqlited.lifecycle import ProcessConfig
 from runtime.rqlited.orphans import Orphan
-from runtime.rqlited.outcomes import Probe, Ready, Snapshot
+from runtime.rqlited.outcomes import Exit, Probe, Ready, Snapshot
 from runtime.rqlited.preparation import LOOPBACK, StartSpec, Timers
-from runtime.rqlited.process_life import Conditions
+from runtime.rqlited.raft import Removal, remove
 from runtime.rqlited.relay import Relay
 from runtime.rqlited.running import Reads, Run
 from runtime.rqlited.tls import Fetch
-from runtime.rqlited.voters import Removal, remove
 
 __all__ = ["Exit", "Orphan", "Probe", "Ready", "Snapshot", "StartSpec", "Supervisor", "Timers"]
 
@@ -56,7 +55,7 @@ class Supervisor:
         *,
         heartbeat_timeout: float = 1.0,
         extra_environment: Mapping[str, str] | None = None,
-        reserve: Reserve | None = None,
+        reserve: DiskReserve | None = None,
         long_log: int = LONG_LOG,
         confine: bool = False,
         fetch: Fetch | None = None,
@@ -64,9 +63,9 @@ class Supervisor:
         on_leader: Callable[[StartSpec, str], None] | None = None,
         relay: Relay | None = None,
     ) -> None:
-        self._reserve = reserve or Reserve(directories.data_dir, 0)
+        self._reserve = reserve or DiskReserve(directories.data_dir, 0)
         self.long_log: Final = long_log
-        self._conditions = Conditions(
+        self._config = ProcessConfig(
             binary=binary,
             directories=directories,
             timers=Timers(heartbeat_timeout),
@@ -85,9 +84,7 @@ class Supervisor:
         """When the node starts, before the first :meth:`run`: end what an earlier process of the
         node left running."""
         assert not self._runs, "the sweep would stop our own children"
-        return await rqlited_orphans.sweep(
-            self._conditions.directories, str(self._conditions.binary.path)
-        )
+        return await rqlited_orphans.sweep(self._config.directories, str(self._config.binary.path))
 
     async def run(
         self,
@@ -99,18 +96,18 @@ class Supervisor:
         at most once, and ``on_progress`` before that, whenever a long start has advanced. If this
         is cancelled, it first kills and reaps the process."""
         if spec.incarnation in self._runs:
-            refused = (
+            reason = (
                 f"refused: run {self._runs[spec.incarnation].spec.run} of this directory "
                 "has not ended"
             )
-            return Exit(spec.run, None, "crashed", refused, wal_empty=False)
+            return Exit(spec.run, None, "crashed", reason, wal_empty=False)
         run = self._runs[spec.incarnation] = Run(
             spec,
             RqliteHttp(LOOPBACK, spec.http_port),
-            self._conditions.directories.instance(spec.name, spec.incarnation),
+            self._config.directories.replica(spec.name, spec.incarnation),
         )
         try:
-            return await process_life.live(run, self._conditions, on_ready, on_progress)
+            return await lifecycle.supervise(run, self._config, on_ready, on_progress)
         finally:
             del self._runs[spec.incarnation]
             run.http.close()
@@ -157,13 +154,13 @@ class Supervisor:
         one = self._runs.get(incarnation)
         if one is None or one.spec.run != run or one.process is None:
             return False
-        return await raft_rpc.campaign(one, trio.current_time() + within)
+        return await raft.campaign(one, trio.current_time() + within)
 
     async def reaches(self, incarnation: str, address: str) -> bool:
         """False if the member at this Raft address does not answer for as long as a leader's lease
         lasts."""
         one = self._runs.get(incarnation)
-        return one is None or await raft_rpc.reachable(one, address, self._conditions.timers.lease)
+        return one is None or await raft.reachable(one, address, self._config.timers.lease)
 
     async def remove_voters(
         self, incarnation: str, node_ids: tuple[str, ...], within: float
@@ -181,9 +178,9 @@ class Supervisor:
         one = self._runs.get(incarnation)
         if one is None or one.process is None:
             return Snapshot(ok=False, error="not running")
-        if one.spec.replicated and (need := self._reserve.need()):
+        if one.spec.replicated and (need := self._reserve.critical()):
             # A statement may have failed already. The log still has it, but a snapshot would not.
-            one.give_up("disk", need)
+            one.abort("disk", need)
             return Snapshot(ok=False, error=need)
         return await one.snapshot(timeout)
 
@@ -191,7 +188,7 @@ class Supervisor:
         """Waits for a snapshot that is under way, and keeps others from beginning. A snapshot moves
         pages from the WAL to the database file, so a digest would be of neither state (F393)."""
         one = self._runs.get(incarnation)
-        return nullcontext() if one is None else one.snapping
+        return nullcontext() if one is None else one.snapshot_lock
 
     def keep_quiet(self, incarnation: str, *, quiet: bool) -> None:
         """The gate of this database has closed, or has opened again."""

@@ -20,9 +20,9 @@ from typing import Final
 from attrs import define, field
 
 from protocol.ids import DatabaseName, InvalidName
-from runtime.machine.directories import Directories, Instance
-from runtime.rqlited.monitors.sizes import LEAST
-from runtime.rqlited.size import size
+from runtime.machine.directories import Directories, ReplicaFiles
+from runtime.rqlited.monitors.sizes import MIN_BYTES
+from runtime.rqlited.wal import size
 
 FILES: Final = 4
 """A copy usually takes twice its size on the disk. One that takes more than this multiple has a
@@ -34,44 +34,51 @@ class TrashLimit:
     """``most(app)``: bytes that the dropped databases of an application may hold; 0: no limit."""
 
     directories: Directories
-    most: Callable[[str], int]
+    limit: Callable[[str], int]
     _sizes: dict[Path, int] = field(factory=dict[Path, int], init=False)
 
     def apply(self, living: Set[str], needed: Set[str]) -> list[Path]:
         """Delete what is too much, and return it. ``living``: incarnations that are not dropped. An
         old copy of one of these goes before any database that was dropped. ``needed``: incarnations
         of which nothing may be deleted. Raises OSError."""
-        copies = defaultdict[str, list[Instance]](list)
-        for copy in self.directories.in_trash():
+        replicas = defaultdict[str, list[ReplicaFiles]](list)
+        for replica in self.directories.in_trash():
             with suppress(InvalidName):
-                copies[DatabaseName.of_internal(copy.name).app].append(copy)
-        limits = {app: most for app in copies if (most := self.most(app))}
-        found = [copy for app in limits for copy in copies[app]]
-        self._sizes = {copy.path: self._sizes.get(copy.path) or _held(copy) for copy in found}
+                replicas[DatabaseName.of_internal(replica.name).app].append(replica)
+        limits = {app: limit for app in replicas if (limit := self.limit(app))}
+        found = [replica for app in limits for replica in replicas[app]]
+        self._sizes = {
+            replica.path: self._sizes.get(replica.path) or _charged_bytes(replica)
+            for replica in found
+        }
         deleted = [
-            copy.path
-            for app, most in limits.items()
-            for copy in self._beyond(copies[app], living, most)
-            if copy.incarnation not in needed
+            replica.path
+            for app, limit in limits.items()
+            for replica in self._over_limit(replicas[app], living, limit)
+            if replica.incarnation not in needed
         ]
         for path in deleted:
             shutil.rmtree(path.parent.parent)
         return deleted
 
-    def _beyond(self, copies: list[Instance], living: Set[str], most: int) -> Iterator[Instance]:
+    def _over_limit(
+        self, replicas: list[ReplicaFiles], living: Set[str], limit: int
+    ) -> Iterator[ReplicaFiles]:
         """All copies of one application that have no room beside those that come before them. The
         first one always stays."""
         held = 0
-        for number, copy in enumerate(sorted(copies, key=lambda one: one.incarnation in living)):
-            held += self._sizes[copy.path]
-            if number and held > most:
-                yield copy
+        for number, replica in enumerate(
+            sorted(replicas, key=lambda one: one.incarnation in living)
+        ):
+            held += self._sizes[replica.path]
+            if number and held > limit:
+                yield replica
 
 
-def _held(copy: Instance) -> int:
-    files = sum(file.stat().st_size for file in copy.path.rglob("*") if file.is_file())
+def _charged_bytes(replica: ReplicaFiles) -> int:
+    files = sum(file.stat().st_size for file in replica.path.rglob("*") if file.is_file())
     try:
-        rows = size(copy)
+        rows = size(replica)
     except OSError:  # it never had any, or its process was killed
         rows = 0
-    return max(LEAST, rows, files // FILES)
+    return max(MIN_BYTES, rows, files // FILES)

@@ -30,15 +30,15 @@ class SettingsError(Exception):
     """The configuration cannot be used. Its text is one line: ``file:line: key: what is wrong and
     what to write``."""
 
-    def __init__(self, place: Place, key: str, reason: str) -> None:
-        super().__init__(f"{place}: {key}: {reason}" if key else f"{place}: {reason}")
-        self.place = place
+    def __init__(self, location: Location, key: str, reason: str) -> None:
+        super().__init__(f"{location}: {key}: {reason}" if key else f"{location}: {reason}")
+        self.location = location
         self.key = key
         self.reason = reason
 
 
 @frozen
-class Place:
+class Location:
     """Where something was written: a file and its line, counted from 1, or (line 0) a source
     without lines."""
 
@@ -54,14 +54,14 @@ class Value:
     """``data`` as YAML reads it; ``written`` as it stands there, for messages. A mapping's entries
     have their key's place."""
 
-    place: Place
+    location: Location
     data: bool | int | float | str | tuple[Value, ...] | Mapping[str, Value] | None
     written: str
 
 
 def read_file(path: Path) -> Mapping[str, Value]:
     """The top-level mapping of a file, empty for an empty file. Raises :class:`SettingsError`."""
-    whole = Place(str(path))
+    whole = Location(str(path))
     try:
         with path.open("rb") as file:
             raw = file.read(LARGEST + 1)
@@ -75,7 +75,7 @@ def read_file(path: Path) -> Mapping[str, Value]:
         node = _compose(raw.decode())
     except UnicodeDecodeError as error:
         line = raw.count(b"\n", 0, error.start) + 1
-        raise SettingsError(Place(str(path), line), "", "is not UTF-8 text") from None
+        raise SettingsError(Location(str(path), line), "", "is not UTF-8 text") from None
     except RecursionError:
         raise SettingsError(whole, "", "is nested too deeply to be a configuration") from None
     except yaml.YAMLError as error:
@@ -85,7 +85,7 @@ def read_file(path: Path) -> Mapping[str, Value]:
     value = _value(node, str(path), _line(node), "")
     if not isinstance(value.data, Mapping):
         raise SettingsError(
-            value.place,
+            value.location,
             "",
             "expected sections such as `node:` and `database:`, each with its keys below it",
         )
@@ -95,15 +95,15 @@ def read_file(path: Path) -> Mapping[str, Value]:
 def read_text(text: str, source: str, *, collection: bool) -> Value:
     """The value of an override: a list or mapping in YAML's flow form if ``collection``, else a
     scalar as it stands, so that ``[::1]:8080`` needs no quotes. Raises :class:`SettingsError`."""
-    place = Place(source)
+    location = Location(source)
     try:
         node = _compose(text) if collection else None
     except yaml.YAMLError as error:
-        raise SettingsError(place, "", _syntax(place, error).reason) from None
+        raise SettingsError(location, "", _syntax(location, error).reason) from None
     if node is not None:
         return _value(node, source, 0, "")
     # `--set logging.file=` is the empty text, not a value that was forgotten.
-    return Value(place, _scalar(text, None if text else '"'), text)
+    return Value(location, _scalar(text, None if text else '"'), text)
 
 
 def _compose(text: str) -> Node | None:
@@ -111,14 +111,16 @@ def _compose(text: str) -> Node | None:
     return yaml.compose(text, Loader=yaml.BaseLoader)
 
 
-def _syntax(whole: Place, error: yaml.YAMLError) -> SettingsError:
+def _syntax(whole: Location, error: yaml.YAMLError) -> SettingsError:
     if isinstance(error, yaml.MarkedYAMLError):
         mark = error.problem_mark or error.context_mark
         problem = " ".join(
             " ".join(part for part in (error.context, error.problem) if part).split()
         )
         return SettingsError(
-            Place(whole.source, mark.line + 1 if mark else 0), "", f"is not valid YAML: {problem}"
+            Location(whole.source, mark.line + 1 if mark else 0),
+            "",
+            f"is not valid YAML: {problem}",
         )
     return SettingsError(whole, "", f"is not valid YAML: {str(error).splitlines()[0]}")
 
@@ -129,19 +131,19 @@ def _line(node: Node) -> int:
 
 def _value(node: Node, source: str, line: int, key: str) -> Value:
     """``line`` 0: a source without lines. ``key``: dotted, for messages."""
-    place = Place(source, line)
+    location = Location(source, line)
     if isinstance(node, ScalarNode) and node.tag == f"{_TAG}str":
-        return Value(place, _scalar(node.value, node.style), node.value)
+        return Value(location, _scalar(node.value, node.style), node.value)
     if isinstance(node, SequenceNode) and node.tag == f"{_TAG}seq":
         items = enumerate(node.value)
         return Value(
-            place,
+            location,
             tuple(_value(item, source, line and _line(item), f"{key}[{n}]") for n, item in items),
             "a list",
         )
     if isinstance(node, MappingNode) and node.tag == f"{_TAG}map":
-        return Value(place, _mapping(node.value, source, line, key), "a section")
-    raise SettingsError(place, key, f"the tag {node.tag} is not understood; write a plain value")
+        return Value(location, _mapping(node.value, source, line, key), "a section")
+    raise SettingsError(location, key, f"the tag {node.tag} is not understood; write a plain value")
 
 
 def _mapping(
@@ -149,7 +151,7 @@ def _mapping(
 ) -> Mapping[str, Value]:
     entries: dict[str, Value] = {}
     for key_node, part in content:
-        here = Place(source, line and _line(key_node))
+        here = Location(source, line and _line(key_node))
         if not isinstance(key_node, ScalarNode):
             raise SettingsError(here, key, "a key has to be plain text")
         name = key_node.value
@@ -158,7 +160,7 @@ def _mapping(
             raise SettingsError(
                 here,
                 dotted,
-                f"stands twice, first on line {entries[name].place.line}; remove one of them",
+                f"stands twice, first on line {entries[name].location.line}; remove one of them",
             )
         entries[name] = _value(part, source, here.line, dotted)
     return entries

@@ -2,8 +2,8 @@
 written. The law kept here is R13: a bad value gives one error that says what it is not, and what to
 write instead.
 
-A kind's ``read`` raises :class:`Unfit` with the reason alone; who calls knows the key and adds key
-and line.
+A kind's ``read`` raises :class:`InvalidValue` with the reason alone; who calls knows the key and
+adds key and line.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from attrs import field, frozen
 
 from runtime import durations
 from runtime.node_names import NAME
-from runtime.settings.file import Place, Value
+from runtime.settings.file import Location, Value
 
 T = TypeVar("T")
 
@@ -31,13 +31,13 @@ _PEER: Final = re.compile(r"[1-9A-HJ-NP-Za-km-z]{40,64}")
 _ORIGIN: Final = re.compile(r"https?://[a-z0-9](?:[a-z0-9.-]*[a-z0-9])?(?::\d{1,5})?")
 
 
-class Unfit(ValueError):
-    """A value that its setting does not take. ``place``: of the part that is wrong, None for the
+class InvalidValue(ValueError):
+    """A value that its setting does not take. ``location``: of the part that is wrong, None for the
     whole value."""
 
-    def __init__(self, reason: str, place: Place | None = None) -> None:
+    def __init__(self, reason: str, location: Location | None = None) -> None:
         super().__init__(reason)
-        self.place = place
+        self.location = location
 
 
 @frozen
@@ -78,7 +78,7 @@ class Address(NamedTuple):
         return (mapped or address).is_loopback
 
 
-def shown(value: Value) -> str:
+def quoted(value: Value) -> str:
     """A value as a message quotes it."""
     return (
         "nothing"
@@ -89,44 +89,44 @@ def shown(value: Value) -> str:
     )
 
 
-def integer(least: int, most: int) -> Kind[int]:
+def integer(minimum: int, maximum: int) -> Kind[int]:
     def read(value: Value) -> int:
         # bool is an int to Python; `max_databases: true` is a mistake all the same.
         if not isinstance(value.data, int) or isinstance(value.data, bool):
-            raise Unfit(f"{shown(value)} is not a whole number")
-        if not least <= value.data <= most:
-            raise Unfit(f"{value.data} is not between {least} and {most}")
+            raise InvalidValue(f"{quoted(value)} is not a whole number")
+        if not minimum <= value.data <= maximum:
+            raise InvalidValue(f"{value.data} is not between {minimum} and {maximum}")
         return value.data
 
-    return Kind(f"number, {least} to {most}", read, str)
+    return Kind(f"number, {minimum} to {maximum}", read, str)
 
 
-def duration(least: float, most: float, *, zero: str = "") -> Kind[float]:
+def duration(minimum: float, maximum: float, *, zero: str = "") -> Kind[float]:
     """Seconds. ``zero``: what 0 means, if it is allowed beside the bounds."""
 
     def read(value: Value) -> float:
         advice = "write 60s, 500ms, 5m, 1h or 0" if zero else "write 60s, 500ms, 5m or 1h"
         if value.data in (0, "0") and not isinstance(value.data, bool):
-            if zero or least == 0:
+            if zero or minimum == 0:
                 return 0.0
-            raise Unfit(f"0 is not possible here; the least is {written_duration(least)}")
+            raise InvalidValue(f"0 is not possible here; the least is {format_duration(minimum)}")
         if isinstance(value.data, int | float) and not isinstance(value.data, bool):
-            raise Unfit(f"{value.written} lacks its unit ({advice})")
+            raise InvalidValue(f"{value.written} lacks its unit ({advice})")
         seconds = durations.seconds(value.data) if isinstance(value.data, str) else None
         if seconds is None:
-            raise Unfit(f"{shown(value)} is not a duration ({advice})")
-        if not least <= seconds <= most:
-            raise Unfit(
-                f'"{value.data}" is not between {written_duration(least)} and '
-                f"{written_duration(most)}"
+            raise InvalidValue(f"{quoted(value)} is not a duration ({advice})")
+        if not minimum <= seconds <= maximum:
+            raise InvalidValue(
+                f'"{value.data}" is not between {format_duration(minimum)} and '
+                f"{format_duration(maximum)}"
             )
         return seconds
 
-    name = f"duration, {written_duration(least)} to {written_duration(most)}"
-    return Kind(f"{name}; 0 = {zero}" if zero else name, read, written_duration)
+    name = f"duration, {format_duration(minimum)} to {format_duration(maximum)}"
+    return Kind(f"{name}; 0 = {zero}" if zero else name, read, format_duration)
 
 
-def written_duration(seconds: float) -> str:
+def format_duration(seconds: float) -> str:
     """The shortest exact form: 60 is ``60s``, 0.25 is ``250ms``, 7200 is ``2h``."""
     if seconds == 0:
         return "0"
@@ -139,24 +139,24 @@ def written_duration(seconds: float) -> str:
     return f"{number:.3f}".rstrip("0").rstrip(".") + unit
 
 
-def size(least: int, most: int) -> Kind[int]:
+def size(minimum: int, maximum: int) -> Kind[int]:
     """Bytes."""
 
     def read(value: Value) -> int:
         match = _SIZE.fullmatch(value.data) if isinstance(value.data, str) else None
         if match is None:
-            raise Unfit(f"{shown(value)} is not a size (write 64KiB, 1MiB or 4096B)")
+            raise InvalidValue(f"{quoted(value)} is not a size (write 64KiB, 1MiB or 4096B)")
         number = int(match[1]) * _SIZES[match[2]]
-        if not least <= number <= most:
-            raise Unfit(
-                f'"{value.data}" is not between {written_size(least)} and {written_size(most)}'
+        if not minimum <= number <= maximum:
+            raise InvalidValue(
+                f'"{value.data}" is not between {format_size(minimum)} and {format_size(maximum)}'
             )
         return number
 
-    return Kind(f"size, {written_size(least)} to {written_size(most)}", read, written_size)
+    return Kind(f"size, {format_size(minimum)} to {format_size(maximum)}", read, format_size)
 
 
-def written_size(number: int) -> str:
+def format_size(number: int) -> str:
     """The shortest exact form: 1048576 is ``1MiB``."""
     unit = next(
         unit
@@ -171,7 +171,7 @@ def switch() -> Kind[bool]:
 
     def read(value: Value) -> bool:
         if not isinstance(value.data, bool):
-            raise Unfit(f"{shown(value)} is neither true nor false")
+            raise InvalidValue(f"{quoted(value)} is neither true nor false")
         return value.data
 
     return Kind("true or false", read, lambda on: "true" if on else "false")
@@ -182,7 +182,7 @@ def choice(*words: str) -> Kind[Any]:
 
     def read(value: Value) -> str:
         if value.data not in words:
-            raise Unfit(f"{shown(value)} is none of {', '.join(words)}")
+            raise InvalidValue(f"{quoted(value)} is none of {', '.join(words)}")
         return str(value.data)
 
     return Kind(" or ".join(f"`{word}`" for word in words), read, str)
@@ -190,7 +190,7 @@ def choice(*words: str) -> Kind[Any]:
 
 def text_of(value: Value, what: str) -> str:
     if not isinstance(value.data, str) or not value.data or not value.data.isprintable():
-        raise Unfit(f"{shown(value)} is not {what}")
+        raise InvalidValue(f"{quoted(value)} is not {what}")
     return value.data
 
 
@@ -215,15 +215,15 @@ PATH_OR_NOTHING: Final = Kind('path; "" = none', _read_path_or_nothing, _write_p
 def _read_address(value: Value) -> Address:
     match = _ADDRESS.fullmatch(text_of(value, "an address such as 127.0.0.1:8080"))
     if match is None or int(match[3]) > 65535:
-        raise Unfit(
-            f"{shown(value)} is not an address (write 127.0.0.1:8080, 0.0.0.0:8080 or [::1]:8080)"
+        raise InvalidValue(
+            f"{quoted(value)} is not an address (write 127.0.0.1:8080, 0.0.0.0:8080 or [::1]:8080)"
         )
     host = match[1] or match[2]
     if not _is_ip(host, 6 if match[1] else 4) and (
         match[1] or not _HOST.fullmatch(host) or host.replace(".", "").isdigit()
     ):
-        raise Unfit(
-            f"{shown(value)} names no host (write 127.0.0.1:8080, 0.0.0.0:8080 or [::1]:8080)"
+        raise InvalidValue(
+            f"{quoted(value)} names no host (write 127.0.0.1:8080, 0.0.0.0:8080 or [::1]:8080)"
         )
     return Address(host, int(match[3]))
 
@@ -245,12 +245,12 @@ def _read_host_or_nothing(value: Value) -> str:
         and not _is_ip(text, 6)
         and (not _HOST.fullmatch(text) or text.replace(".", "").isdigit())
     ):
-        raise Unfit(
-            f"{shown(value)} is not an address or a host name (write 192.0.2.7 or db1.example.org)"
+        raise InvalidValue(
+            f"{quoted(value)} is not an address or a host name (write 192.0.2.7 or db1.example.org)"
         )
     if text in ("0.0.0.0", "::"):  # noqa: S104 (compared with, not bound)
-        raise Unfit(
-            f"{shown(value)} is no address that others could use (write 192.0.2.7 or "
+        raise InvalidValue(
+            f"{quoted(value)} is no address that others could use (write 192.0.2.7 or "
             "db1.example.org)"
         )
     return text
@@ -279,7 +279,7 @@ def _multiaddr(value: Value, *, peer: bool) -> str:
         or parts[0] not in protocols
         or parts[2] != "tcp"
     ):
-        raise Unfit(f"{shown(value)} is not a multiaddr such as {example}")
+        raise InvalidValue(f"{quoted(value)} is not a multiaddr such as {example}")
     host_fits = (
         _is_ip(parts[1], int(parts[0][2]))
         if parts[0] in ("ip4", "ip6")
@@ -287,27 +287,27 @@ def _multiaddr(value: Value, *, peer: bool) -> str:
     )
     port_fits = parts[3].isascii() and parts[3].isdigit() and peer <= int(parts[3]) <= 65535
     if not host_fits or not port_fits:
-        raise Unfit(
-            f"{shown(value)}: {parts[3] if host_fits else parts[1]} is not "
+        raise InvalidValue(
+            f"{quoted(value)}: {parts[3] if host_fits else parts[1]} is not "
             f"{'a port' if host_fits else 'a host'}"
         )
     if peer and (parts[4] != "p2p" or not _PEER.fullmatch(parts[5])):
-        raise Unfit(f"{shown(value)} lacks the peer id: it has to end in /p2p/12D3KooW…")
+        raise InvalidValue(f"{quoted(value)} lacks the peer id: it has to end in /p2p/12D3KooW…")
     return text
 
 
 def list_of(read: Callable[[Value], T], what: str) -> Callable[[Value], tuple[T, ...]]:
     def read_all(value: Value) -> tuple[T, ...]:
         if not isinstance(value.data, tuple):
-            raise Unfit(f"{shown(value)} is not a list of {what}")
+            raise InvalidValue(f"{quoted(value)} is not a list of {what}")
         items: list[T] = []
         for part in value.data:
             try:
                 item = read(part)
-            except Unfit as unfit:
-                raise Unfit(str(unfit), unfit.place or part.place) from None
+            except InvalidValue as invalid:
+                raise InvalidValue(str(invalid), invalid.location or part.location) from None
             if item in items:
-                raise Unfit(f"{shown(part)} stands twice", part.place)
+                raise InvalidValue(f"{quoted(part)} stands twice", part.location)
             items.append(item)
         return tuple(items)
 
@@ -321,7 +321,7 @@ def _write_all(items: tuple[str, ...]) -> str:
 def _at_least_one(value: Value) -> tuple[str, ...]:
     items = list_of(lambda part: _multiaddr(part, peer=False), "multiaddrs")(value)
     if not items:
-        raise Unfit("needs at least one address")
+        raise InvalidValue("needs at least one address")
     return items
 
 
@@ -338,8 +338,8 @@ def _origin(value: Value) -> str:
     text = text_of(value, "an origin such as https://app.example.org")
     if text != "*" and not _ORIGIN.fullmatch(text):
         # A browser compares whole texts: with a path or a slash at the end it would never match.
-        raise Unfit(
-            f"{shown(value)} is not an origin (write https://app.example.org, without a path)"
+        raise InvalidValue(
+            f"{quoted(value)} is not an origin (write https://app.example.org, without a path)"
         )
     return text
 
@@ -349,7 +349,9 @@ ORIGINS: Final = Kind("list of origins", list_of(_origin, "origins"), _write_all
 
 def _read_name(value: Value) -> str:
     if value.data != "" and not NAME.fullmatch(text_of(value, "a name such as db1")):
-        raise Unfit(f"{shown(value)} is not a name (write up to 40 letters, digits, . _ and -)")
+        raise InvalidValue(
+            f"{quoted(value)} is not a name (write up to 40 letters, digits, . _ and -)"
+        )
     return str(value.data)
 
 

@@ -12,15 +12,16 @@ from __future__ import annotations
 import difflib
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, cast
 
 import attrs
 
-from runtime.settings.checks import OVERRIDES, check_clear_text, check_ports, check_tls
-from runtime.settings.file import Place, SettingsError, Value, read_file, read_text
-from runtime.settings.kinds import Address, Kind, Unfit
-from runtime.settings.sections import Settings
+from runtime.settings import tls_pair
+from runtime.settings.file import Location, SettingsError, Value, read_file, read_text
+from runtime.settings.kinds import Address, InvalidValue, Kind
+from runtime.settings.sections import GatewaySettings, Settings
 from runtime.settings.security import ApiKey, JwtIssuer
+from runtime.settings.tls_pair import InvalidPair
 
 __all__ = [
     "Address",
@@ -57,19 +58,19 @@ def load(path: Path | None, overrides: Sequence[str] = (), *, files: bool = Fals
     """The settings of a file, or the defaults; each override ``section.key=value`` comes after the
     file and is checked alike. ``files``: read what they name too, as the node itself will have to.
     Touches nothing. Raises :class:`SettingsError` for the first thing that is wrong."""
-    given: dict[str, tuple[Place, Any]] = {}  # dotted key -> where it was written, and its value
+    given: dict[str, tuple[Location, Any]] = {}  # dotted key -> where it was written, and its value
     if path is not None:
         for section, value in read_file(path).items():
             for key, entry in _entries(section, value):
-                given[f"{section}.{key}"] = (entry.place, _read(section, key, entry))
+                given[f"{section}.{key}"] = (entry.location, _read(section, key, entry))
     for text in overrides:
         dotted, equals, written = text.partition("=")
         section, dot, key = dotted.strip().partition(".")
         if not equals or not dot:
-            raise SettingsError(Place(OVERRIDES), "", f'"{text}" is not section.key=value')
-        collection = _kind(section, key, Place(OVERRIDES)).collection
+            raise SettingsError(Location(OVERRIDES), "", f'"{text}" is not section.key=value')
+        collection = _kind(section, key, Location(OVERRIDES)).collection
         value = read_text(written, OVERRIDES, collection=collection)
-        given[f"{section}.{key}"] = (value.place, _read(section, key, value))
+        given[f"{section}.{key}"] = (value.location, _read(section, key, value))
     settings = Settings(
         **{
             section.name: type(section.default)(
@@ -82,10 +83,13 @@ def load(path: Path | None, overrides: Sequence[str] = (), *, files: bool = Fals
             for section in attrs.fields(Settings)
         }
     )
-    places, whole = {key: place for key, (place, _) in given.items()}, Place(str(path or OVERRIDES))
-    check_ports(settings, places, whole)
-    check_tls(settings.gateway, places, whole, files=files)
-    check_clear_text(settings.gateway, places, whole)
+    locations, whole = (
+        {key: location for key, (location, _) in given.items()},
+        Location(str(path or OVERRIDES)),
+    )
+    check_ports(settings, locations, whole)
+    check_tls(settings.gateway, locations, whole, files=files)
+    check_clear_text(settings.gateway, locations, whole)
     return settings
 
 
@@ -95,56 +99,163 @@ def sections() -> dict[str, Any]:
 
 
 def _entries(section: str, value: Value) -> Iterator[tuple[str, Value]]:
-    _kinds(section, value.place)
+    _kinds(section, value.location)
     if value.data is None:  # every key of the section is commented out
         return
     if not isinstance(value.data, Mapping):
-        raise SettingsError(value.place, section, "is a section: its keys stand below it, indented")
+        raise SettingsError(
+            value.location, section, "is a section: its keys stand below it, indented"
+        )
     yield from value.data.items()
 
 
-def _kinds(section: str, place: Place) -> dict[str, Kind[Any]]:
+def _kinds(section: str, location: Location) -> dict[str, Kind[Any]]:
     known = sections()
     if section not in known:
         elsewhere = [
             f"{name}.{section}" for name, default in known.items() if hasattr(default, section)
         ]
-        raise _unknown(place, section, known, elsewhere)
+        raise _unknown(location, section, known, elsewhere)
     return {name: kind for name, kind, *_ in fields_of(known[section])}
 
 
-def _kind(section: str, key: str, place: Place) -> Kind[Any]:
+def _kind(section: str, key: str, location: Location) -> Kind[Any]:
     dotted = f"{section}.{key}"
     if dotted in DEPRECATED:
-        raise SettingsError(place, dotted, f"is no longer used: {DEPRECATED[dotted]}")
-    kinds = _kinds(section, place)
+        raise SettingsError(location, dotted, f"is no longer used: {DEPRECATED[dotted]}")
+    kinds = _kinds(section, location)
     if key not in kinds:
         elsewhere = [
             f"{name}.{key}" for name, default in sections().items() if hasattr(default, key)
         ]
-        raise _unknown(place, dotted, [f"{section}.{name}" for name in kinds], elsewhere)
+        raise _unknown(location, dotted, [f"{section}.{name}" for name in kinds], elsewhere)
     return kinds[key]
 
 
 def _unknown(
-    place: Place, key: str, known: Sequence[str] | Mapping[str, Any], elsewhere: list[str]
+    location: Location, key: str, known: Sequence[str] | Mapping[str, Any], elsewhere: list[str]
 ) -> SettingsError:
     head, dot, last = key.rpartition(".")  # the section is right, only the last part is compared
     close = difflib.get_close_matches(last, [name.rpartition(".")[2] for name in known], n=1)
     likely = elsewhere or [head + dot + name for name in close]
     advice = f"did you mean {likely[0]}?" if likely else f"there are {', '.join(known)}"
-    return SettingsError(place, key, f"is not known; {advice}")
+    return SettingsError(location, key, f"is not known; {advice}")
 
 
 def _read(section: str, key: str, value: Value) -> Any:
-    kind = _kind(section, key, value.place)
+    kind = _kind(section, key, value.location)
     if value.data is None:
         raise SettingsError(
-            value.place,
+            value.location,
             f"{section}.{key}",
             "has no value; write one, or remove the line for the default",
         )
     try:
         return kind.read(value)
-    except Unfit as unfit:
-        raise SettingsError(unfit.place or value.place, f"{section}.{key}", str(unfit)) from None
+    except InvalidValue as invalid:
+        raise SettingsError(
+            invalid.location or value.location, f"{section}.{key}", str(invalid)
+        ) from None
+
+
+OVERRIDES: Final = "--set"
+"""The source that messages name for an override."""
+
+
+def check_ports(settings: Settings, locations: Mapping[str, Location], whole: Location) -> None:
+    """Ranges the right way round, apart from each other, large enough, and free of the ports
+    that the node itself uses: all the port conflicts that a configuration can show by itself
+    (R13, R61)."""
+    database = settings.database
+
+    def fail(reason: str, *keys: str) -> None:
+        # Of the keys that contradict each other, the last that somebody wrote: defaults do not
+        # contradict each other.
+        written = [key for key in keys if key in locations]
+        key = max(
+            written,
+            key=lambda key: (locations[key].source == OVERRIDES, locations[key].line),
+            default=keys[0],
+        )
+        raise SettingsError(locations.get(key, whole), key, reason)
+
+    ranges: dict[str, range] = {}
+    for kind in ("http", "raft"):
+        keys = [f"database.port_range_{kind}_start", f"database.port_range_{kind}_end"]
+        first = cast(int, getattr(database, f"port_range_{kind}_start"))
+        last = cast(int, getattr(database, f"port_range_{kind}_end"))
+        if last < first:
+            fail(f"the range {first}-{last} ends before it starts", *keys)
+        ranges[kind] = range(first, last + 1)
+    http, raft = ranges["http"], ranges["raft"]
+    all_keys = [f"database.port_range_{kind}_{end}" for kind in ranges for end in ("start", "end")]
+    if http.start < raft.stop and raft.start < http.stop:
+        fail(
+            f"the HTTP ports {http.start}-{http[-1]} and the Raft ports "
+            f"{raft.start}-{raft[-1]} overlap",
+            *all_keys,
+        )
+    for kind, ports in ranges.items():
+        if len(ports) < database.max_databases:
+            fail(
+                f"the range {ports.start}-{ports[-1]} has {len(ports)} ports, too few "
+                f"for max_databases {database.max_databases}",
+                f"database.port_range_{kind}_start",
+                f"database.port_range_{kind}_end",
+                "database.max_databases",
+            )
+    used = [(key, address.port) for key, address in settings.listeners().items()]
+    used += [
+        ("node.listen_addresses", int(address.rsplit("/", 1)[1]))
+        for address in settings.node.listen_addresses
+    ]
+    for key, port in used:
+        for kind, ports in ranges.items():
+            if port in ports:
+                fail(
+                    f"port {port} lies in the databases' range {ports.start}-{ports[-1]}",
+                    key,
+                    f"database.port_range_{kind}_start",
+                    f"database.port_range_{kind}_end",
+                )
+    for n, (key, port) in enumerate(used):
+        for other, same in used[:n]:
+            if port and port == same:
+                fail(f"port {port} would have two uses: {other} and {key}", other, key)
+
+
+def check_tls(
+    gateway: GatewaySettings, locations: Mapping[str, Location], whole: Location, *, files: bool
+) -> None:
+    """The pair that clients are shown. ``files``: it is looked at."""
+    try:
+        tls_pair.check(gateway.tls_certificate, gateway.tls_key, files=files)
+    except InvalidPair as invalid:
+        key = f"gateway.tls_{invalid.of}"
+        raise SettingsError(locations.get(key, whole), key, str(invalid)) from None
+
+
+def check_clear_text(
+    gateway: GatewaySettings, locations: Mapping[str, Location], whole: Location
+) -> None:
+    """Whoever reads the traffic of clients without TLS has their keys. So a listener is open to
+    other machines only under a certificate, or behind a proxy that somebody has declared."""
+
+    def fail(name: str, reason: str) -> None:
+        key = f"gateway.{name}"
+        raise SettingsError(locations.get(key, whole), key, reason)
+
+    if gateway.tls_certificate is not None:
+        if gateway.tls_by_proxy:
+            # It would open the port in clear text on the day when somebody removes the certificate.
+            fail("tls_by_proxy", "has no use beside gateway.tls_certificate: remove one of them")
+        return
+    for name in ("listen", "rqlite_listen"):
+        address: Address | None = getattr(gateway, name)
+        if address is not None and not address.local and not gateway.tls_by_proxy:
+            fail(
+                name,
+                f"other machines reach {address}, and keys would travel there in clear text: set "
+                "gateway.tls_certificate and gateway.tls_key, or gateway.tls_by_proxy: true if a "
+                "proxy in front does TLS",
+            )

@@ -14,7 +14,7 @@ from attrs import asdict, frozen
 from protocol.ids import DatabaseName, InvalidName
 from protocol.wire.records import SCOPES
 from runtime.settings.file import Value
-from runtime.settings.kinds import PATH, Kind, Unfit, list_of, shown, switch, text_of
+from runtime.settings.kinds import PATH, InvalidValue, Kind, list_of, quoted, switch, text_of
 
 _SHA256: Final = re.compile(r"[0-9a-f]{64}")
 _ALGORITHMS: Final = ("EdDSA", "HS256")
@@ -48,13 +48,13 @@ def _entries(value: Value, what: str, needed: set[str], optional: set[str]) -> M
     entries = value.data
     if not isinstance(entries, Mapping) or not needed <= set(entries) <= needed | optional:
         more = f"; {' and '.join(sorted(optional))} may be there" if optional else ""
-        raise Unfit(f"{what} has exactly the entries {', '.join(sorted(needed))}{more}")
+        raise InvalidValue(f"{what} has exactly the entries {', '.join(sorted(needed))}{more}")
     return entries
 
 
 def _one_of(value: Value, words: tuple[str, ...]) -> str:
     if value.data not in words:
-        raise Unfit(f"{shown(value)} is none of {', '.join(words)}", value.place)
+        raise InvalidValue(f"{quoted(value)} is none of {', '.join(words)}", value.location)
     return str(value.data)
 
 
@@ -64,13 +64,13 @@ def _read_key(value: Value) -> ApiKey:
     try:
         DatabaseName(text_of(application, "an application's name"), "any")
     except InvalidName as error:
-        raise Unfit(str(error), application.place) from None
+        raise InvalidValue(str(error), application.location) from None
     if not isinstance(digest.data, str) or not _SHA256.fullmatch(digest.data):
         # The text is not repeated: somebody may have written the key itself, and errors end up in
         # logs.
-        raise Unfit(
+        raise InvalidValue(
             "sha256 is not the SHA-256 of a key: 64 hex digits, in quotes (never the key itself)",
-            digest.place,
+            digest.location,
         )
     scope = _one_of(entries["scope"], SCOPES) if "scope" in entries else "admin"
     return ApiKey(application.written, digest.data, scope)
@@ -79,7 +79,7 @@ def _read_key(value: Value) -> ApiKey:
 def _read_keys(value: Value) -> tuple[ApiKey, ...]:
     keys = list_of(_read_key, "API keys")(value)
     if len({key.sha256 for key in keys}) < len(keys):
-        raise Unfit("one key stands there twice")
+        raise InvalidValue("one key stands there twice")
     return keys
 
 

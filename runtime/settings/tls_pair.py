@@ -23,7 +23,7 @@ LARGEST: Final = 1 << 20
 _BEGIN: Final = b"-----BEGIN CERTIFICATE-----"
 
 
-class PairUnfit(Exception):
+class InvalidPair(Exception):
     """The pair cannot be used. ``of``: the file that is at fault. Its text has no name of a
     file."""
 
@@ -46,31 +46,32 @@ class Pair:
 
 def check(certificate: Path | None, key: Path | None, *, files: bool) -> None:
     """What settings name: both or neither, and a pair that can be served, if ``files`` may be read.
-    Raises :class:`PairUnfit`, with the file's name."""
+    Raises :class:`InvalidPair`, with the file's name."""
     if (certificate is None) != (key is None):
         raise (
-            PairUnfit("key", "needs gateway.tls_certificate beside it")
+            InvalidPair("key", "needs gateway.tls_certificate beside it")
             if certificate is None
-            else PairUnfit("certificate", "needs gateway.tls_key beside it")
+            else InvalidPair("certificate", "needs gateway.tls_key beside it")
         )
     if files and certificate is not None and key is not None:
         try:
             read(certificate, key)
-        except PairUnfit as unfit:
-            raise PairUnfit(
-                unfit.of, f"{key if unfit.of == 'key' else certificate} {unfit}"
+        except InvalidPair as invalid:
+            raise InvalidPair(
+                invalid.of, f"{key if invalid.of == 'key' else certificate} {invalid}"
             ) from None
 
 
 def read(certificate: Path, key: Path) -> Pair:
-    """The pair in two files, which may be one and the same. Raises :class:`PairUnfit`."""
+    """The pair in two files, which may be one and the same. Raises :class:`InvalidPair`."""
     pair = Pair(_content("certificate", certificate), _content("key", key))
     context(pair)
     return pair
 
 
 def context(pair: Pair) -> ssl.SSLContext:
-    """For a server: TLS 1.2 or 1.3, HTTP/1.1, no client certificates. Raises :class:`PairUnfit`."""
+    """For a server: TLS 1.2 or 1.3, HTTP/1.1, no client certificates. Raises
+    :class:`InvalidPair`."""
     made = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     made.minimum_version = ssl.TLSVersion.TLSv1_2
     made.options |= ssl.OP_NO_RENEGOTIATION | ssl.OP_CIPHER_SERVER_PREFERENCE
@@ -80,12 +81,12 @@ def context(pair: Pair) -> ssl.SSLContext:
         try:
             made.load_cert_chain(certificate, key, password=_no_passphrase)
         except _Encrypted:
-            raise PairUnfit(
+            raise InvalidPair(
                 "key",
                 "holds a key with a passphrase; write it without one, readable by the node alone",
             ) from None
         except ssl.SSLError as error:
-            raise _unfit(error) from None
+            raise _invalid(error) from None
     return made
 
 
@@ -93,21 +94,21 @@ def _check_certificate(pem: bytes) -> None:
     """Apart from the key: OpenSSL's error for the two together does not say which of them is
     none."""
     if _BEGIN not in pem:
-        raise PairUnfit("certificate", f"holds no certificate in PEM ({_BEGIN.decode()})")
+        raise InvalidPair("certificate", f"holds no certificate in PEM ({_BEGIN.decode()})")
     try:
         ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_verify_locations(cadata=pem.decode("ascii"))
     except (ssl.SSLError, UnicodeDecodeError):
-        raise PairUnfit("certificate", "holds a certificate that cannot be read") from None
+        raise InvalidPair("certificate", "holds a certificate that cannot be read") from None
 
 
-def _unfit(error: ssl.SSLError) -> PairUnfit:
+def _invalid(error: ssl.SSLError) -> InvalidPair:
     if error.reason == "KEY_VALUES_MISMATCH":
-        return PairUnfit("key", "is not the key of the certificate")
+        return InvalidPair("key", "is not the key of the certificate")
     if error.reason in ("EE_KEY_TOO_SMALL", "CA_KEY_TOO_SMALL", "CA_MD_TOO_WEAK"):
-        return PairUnfit(
+        return InvalidPair(
             "certificate", f"is too weak for OpenSSL ({error.reason.lower().replace('_', ' ')})"
         )
-    return PairUnfit("key", "holds no private key in PEM")
+    return InvalidPair("key", "holds no private key in PEM")
 
 
 def _content(of: Literal["certificate", "key"], path: Path) -> bytes:
@@ -115,9 +116,9 @@ def _content(of: Literal["certificate", "key"], path: Path) -> bytes:
         with path.open("rb") as file:
             content = file.read(LARGEST + 1)
     except OSError as error:
-        raise PairUnfit(of, f"cannot be read: {error.strerror or error}") from None
+        raise InvalidPair(of, f"cannot be read: {error.strerror or error}") from None
     if len(content) > LARGEST:
-        raise PairUnfit(of, f"is larger than {LARGEST} bytes")
+        raise InvalidPair(of, f"is larger than {LARGEST} bytes")
     return content
 
 

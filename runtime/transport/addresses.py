@@ -14,19 +14,19 @@ from typing import Final, NamedTuple
 
 import trio
 
-from runtime.machine.ports import cause_of, free_port, probe
+from runtime.machine.ports import free_port, listen_error, probe
 from runtime.transport import bounds
 
 _FORM: Final = re.compile(
     r"/(ip4|ip6|dns|dns4|dns6)/([^/\s]{1,255})/tcp/(\d{1,5})(?:/p2p/([1-9A-HJ-NP-Za-km-z]{40,64}))?"
 )
-_ASKED: Final = {"dns": socket.AF_UNSPEC, "dns4": socket.AF_INET, "dns6": socket.AF_INET6}
+_DNS_FAMILIES: Final = {"dns": socket.AF_UNSPEC, "dns4": socket.AF_INET, "dns6": socket.AF_INET6}
 _PRIMARY: Final = {socket.AF_INET: "192.0.2.1", socket.AF_INET6: "2001:db8::1"}
 """Documentation addresses (RFC 5737, RFC 3849). Connecting a datagram socket sends nothing: it only
 asks the system for the route."""
 
 
-class ListenTaken(Exception):
+class CannotListen(Exception):
     """A listen address cannot be used. One line: the cause and what to do (R61)."""
 
 
@@ -85,11 +85,11 @@ async def numeric(text: str) -> list[str]:
     """The addresses for which a multiaddr stands, as the system resolves its name. libp2p would ask
     only DNS, and never find a name of ``/etc/hosts``. Raises OSError."""
     address = parse(text)
-    if address is None or address.family not in _ASKED:
+    if address is None or address.family not in _DNS_FAMILIES:
         return [text]
     try:
         found = await trio.socket.getaddrinfo(
-            address.host, address.port, _ASKED[address.family], socket.SOCK_STREAM
+            address.host, address.port, _DNS_FAMILIES[address.family], socket.SOCK_STREAM
         )
     except ValueError as error:
         raise OSError(f"{address.host} is no name: {error}") from None
@@ -97,9 +97,9 @@ async def numeric(text: str) -> list[str]:
     return [str(address._replace(family=_family(host), host=host)) for host in hosts]
 
 
-def settle(listen: Iterable[str]) -> tuple[PeerAddress, ...]:
-    """The listen addresses, with a free port in place of each 0. Raises :class:`ListenTaken`."""
-    settled: list[PeerAddress] = []
+def check_listen(listen: Iterable[str]) -> tuple[PeerAddress, ...]:
+    """The listen addresses, with a free port in place of each 0. Raises :class:`CannotListen`."""
+    checked: list[PeerAddress] = []
     for text in listen:
         address = parse(text)
         assert address is not None, "the settings have checked it"
@@ -109,20 +109,21 @@ def settle(listen: Iterable[str]) -> tuple[PeerAddress, ...]:
             else:
                 probe(address.host, address.port)
         except OSError as error:
-            cause = cause_of(error, address.host, "node.listen_addresses")
-            raise ListenTaken(f"cannot listen for other nodes on {text}: {cause}") from None
-        settled.append(address)
-    return tuple(settled)
+            cause = listen_error(error, address.host, "node.listen_addresses")
+            raise CannotListen(f"cannot listen for other nodes on {text}: {cause}") from None
+        checked.append(address)
+    return tuple(checked)
 
 
 def check_own(host: str) -> None:
     """``host`` is the setting ``node.advertise_host``. The databases of this node listen there for
-    their other members. So it has to be an address of this machine. Raises :class:`ListenTaken`."""
+    their other members. So it has to be an address of this machine. Raises
+    :class:`CannotListen`."""
     try:
         probe(host, 0)
     except OSError as error:
-        cause = cause_of(error, host, "node.advertise_host")
-        raise ListenTaken(f"databases cannot listen for each other on {host}: {cause}") from None
+        cause = listen_error(error, host, "node.advertise_host")
+        raise CannotListen(f"databases cannot listen for each other on {host}: {cause}") from None
 
 
 def advertised_host(listen: tuple[PeerAddress, ...], setting: str) -> str:

@@ -19,7 +19,7 @@ from runtime.transport import bounds
 Close = Callable[[], None]
 
 
-class Refused(Exception):
+class Rejected(Exception):
     """A connection is not allowed. The text says why."""
 
 
@@ -31,20 +31,20 @@ class Pending:
         self._count = 0
 
     @contextmanager
-    def one(self, address: str, give_way: Close) -> Generator[None]:
-        """Count one more connection from ``address`` while the block lasts. ``give_way`` ends it
+    def one(self, address: str, evict: Close) -> Generator[None]:
+        """Count one more connection from ``address`` while the block lasts. ``evict`` ends it
         early when others need the place."""
         while self._count >= bounds.PENDING:
-            crowd = max(self._by_address, key=lambda each: len(self._by_address[each]))
-            oldest = self._by_address[crowd][0]
-            self._leave(crowd, oldest)
+            busiest = max(self._by_address, key=lambda each: len(self._by_address[each]))
+            oldest = self._by_address[busiest][0]
+            self._leave(busiest, oldest)
             oldest()
-        self._by_address.setdefault(address, deque()).append(give_way)
+        self._by_address.setdefault(address, deque()).append(evict)
         self._count += 1
         try:
             yield
         finally:
-            self._leave(address, give_way)
+            self._leave(address, evict)
 
     def _leave(self, address: str, close: Close) -> None:
         waiting = self._by_address.get(address)
@@ -58,32 +58,32 @@ class Pending:
         return self._count
 
 
-class Places:
+class Slots:
     """Connections of peers that have proved their identity. ``known`` returns the peers for which
     places are kept; it is called each time."""
 
-    def __init__(self, most: int, known: Callable[[], Collection[str]]) -> None:
-        self._most: Final = most
-        self._strangers: Final = max(1, most // bounds.STRANGERS)
+    def __init__(self, limit: int, known: Callable[[], Collection[str]]) -> None:
+        self._limit: Final = limit
+        self._max_unknown: Final = max(1, limit // bounds.UNKNOWN_SHARE)
         self._known = known
         self._held: dict[Any, tuple[str, Close]] = {}  # in the order of arrival
 
     def enter(self, handle: Any, peer: str, close: Close) -> None:
         """Give a connection its place. Others may lose theirs, and are closed by their own
-        ``close``. Raises :class:`Refused`."""
+        ``close``. Raises :class:`Rejected`."""
         known = self._known()
         own = [each for each, (whose, _) in self._held.items() if whose == peer]
         if len(own) >= bounds.CONNECTIONS_PER_PEER:
-            self._give_up(own[0])
+            self._evict(own[0])
         elif peer not in known:
-            strangers = sum(1 for whose, _ in self._held.values() if whose not in known)
-            if strangers >= self._strangers or len(self._held) >= self._most:
-                raise Refused(
-                    f"{strangers} connections of unknown peers are open, the other "
+            unknown = sum(1 for whose, _ in self._held.values() if whose not in known)
+            if unknown >= self._max_unknown or len(self._held) >= self._limit:
+                raise Rejected(
+                    f"{unknown} connections of unknown peers are open, the other "
                     "places are kept for known ones"
                 )
-        elif len(self._held) >= self._most:
-            self._give_up(self._least_missed(known))
+        elif len(self._held) >= self._limit:
+            self._evict(self._victim(known))
         self._held[handle] = (peer, close)
 
     def leave(self, handle: Any) -> None:
@@ -93,7 +93,7 @@ class Places:
         """All connections that hold a place."""
         return tuple(self._held)
 
-    def _least_missed(self, known: Collection[str]) -> Any:
+    def _victim(self, known: Collection[str]) -> Any:
         """The connection that is missed least: a stranger's, or else the second one of some peer. A
         known peer keeps its only connection."""
         counts: dict[str, int] = {}
@@ -105,9 +105,9 @@ class Places:
         for handle, (whose, _) in self._held.items():
             if counts[whose] > 1:
                 return handle
-        raise Refused(f"all {self._most} connections of node.max_connections are in use")
+        raise Rejected(f"all {self._limit} connections of node.max_connections are in use")
 
-    def _give_up(self, handle: Any) -> None:
+    def _evict(self, handle: Any) -> None:
         _, close = self._held.pop(handle)
         close()
 

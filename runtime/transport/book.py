@@ -17,7 +17,7 @@ from typing import Any, Final, cast
 
 import structlog
 
-from runtime.machine.directories import write_whole
+from runtime.machine.directories import write_atomic
 from runtime.transport import bounds
 from runtime.transport.addresses import dialable, parse
 
@@ -95,6 +95,6 @@ class AddressBook:
             return
         self._unsaved = False
         try:
-            write_whole(self._path, json.dumps(self._reported, indent=1).encode())
+            write_atomic(self._path, json.dumps(self._reported, indent=1).encode())
         except OSError as error:
             log.warning("address book not written", because=str(error))

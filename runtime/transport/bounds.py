@@ -21,12 +21,12 @@ UPGRADE_TIMEOUT: Final = 5.0
 CONNECTIONS_PER_PEER: Final = 3
 """Two nodes that dial each other at once have two for a while. When a peer has more, its own oldest
 one is closed, since after a power cut the newest is the one that lives."""
-STRANGERS: Final = 4
+UNKNOWN_SHARE: Final = 4
 """Unknown peers may have one in so many of ``node.max_connections``. The rest is kept for known
 peers."""
 CLOSE_TIMEOUT: Final = 5.0
 """py-libp2p's ``close`` can hang for more than 10 s when the peer was stopped."""
-GOODBYE: Final = 0.5
+GRACEFUL_CLOSE: Final = 0.5
 """The time for a polite end of one stream, or of all connections when the node ends. The peers
 notice the end anyway."""
 KEEPALIVE: Final = (5, 3, 3)
@@ -36,7 +36,7 @@ USER_TIMEOUT: Final = 10.0
 
 READ_BYTES: Final = 16 << 10
 """So much is read from a connection at once."""
-TURN_BYTES: Final = 1 << 10
+YIELD_BYTES: Final = 1 << 10
 """After so much from one stream, some messages, all other tasks have their turn."""
 
 # Streams.
@@ -63,8 +63,8 @@ FORWARDER_RATE: Final = 1000.0
 FORWARDER_BURST: Final = 10_000.0
 """Broadcasts that one peer passes on, its own and duplicates included. More than that a node cannot
 check."""
-STRANGER_RATE: Final = 20.0
-STRANGER_BURST: Final = 200.0
+UNKNOWN_AUTHOR_RATE: Final = 20.0
+UNKNOWN_AUTHOR_BURST: Final = 200.0
 """Broadcasts of unknown authors that one peer passes on. The authors are new nodes, or names that
 were made up."""
 REORDERED: Final = 1024
@@ -104,7 +104,7 @@ KIND_LENGTH: Final = 64
 DETAIL: Final = 500
 SERVED_PER_PEER: Final = 8
 """Requests of one peer that are served at the same time."""
-ASKED_PER_PEER: Final = 8
+REQUESTS_PER_PEER: Final = 8
 """Requests to one peer at the same time. More wait for their turn, within their own timeout."""
 SERVE_TIMEOUT: Final = 60.0
 

@@ -18,7 +18,7 @@ from protocol.wire import codec
 from runtime.rates import Rates
 from runtime.transport import bounds
 from runtime.transport.framing import Frames, FrameTooLong, framed
-from runtime.transport.inbox import Hearing
+from runtime.transport.inbox import Inbox
 from runtime.transport.outbox import Outbox
 
 PROTOCOL: Final = "/torpor/direct/1"
@@ -32,11 +32,11 @@ class Direct:
 
     def __init__(
         self,
-        hearing: Hearing,
+        inbox: Inbox,
         open_stream: Callable[[str], Awaitable[Any]],
         hung: Callable[[Any], None],
     ) -> None:
-        self._hearing: Final = hearing
+        self._inbox: Final = inbox
         self._open: Final = open_stream
         self._hung: Final = hung
         self._rates: Final = Rates[str](bounds.DIRECT_RATE, bounds.DIRECT_BURST, bounds.PEERS)
@@ -48,39 +48,39 @@ class Direct:
         older = self._inbound.get(sender)
         self._inbound[sender] = stream
         if older is not None:
-            with trio.move_on_after(bounds.GOODBYE), suppress(Exception):
+            with trio.move_on_after(bounds.GRACEFUL_CLOSE), suppress(Exception):
                 await older.reset()
         frames = Frames(stream, limits.MESSAGE_BYTES)
         try:
             while self._inbound.get(sender) is stream:
-                self._take(sender, await frames.next())
+                self._deliver(sender, await frames.next())
                 wait = self._rates.owed(sender, trio.current_time())
                 if wait:
-                    self._hearing.count("direct_slowed")
+                    self._inbox.count("direct_slowed")
                     await trio.sleep(wait)
         except FrameTooLong:
-            self._hearing.count("direct_too_long")
+            self._inbox.count("direct_too_long")
         finally:
             if self._inbound.get(sender) is stream:
                 del self._inbound[sender]
             with (
                 trio.CancelScope(shield=True),
-                trio.move_on_after(bounds.GOODBYE),
+                trio.move_on_after(bounds.GRACEFUL_CLOSE),
                 suppress(Exception),
             ):
                 await stream.reset()  # neither side needs a stream that has ended or was given up
 
-    def _take(self, sender: str, frame: bytes) -> None:
-        if self._hearing.banned(sender):
+    def _deliver(self, sender: str, frame: bytes) -> None:
+        if self._inbox.banned(sender):
             return
         try:
             message = codec.decode(frame)
         except codec.CodecError as error:
             # The stream goes on: a newer version may send messages that this one does not know.
-            self._hearing.count("undecodable")
+            self._inbox.count("undecodable")
             log.debug("message not understood", peer=sender, because=str(error))
             return
-        self._hearing.message(sender, message)
+        self._inbox.message(sender, message)
 
     async def write(self, peer: str, outbox: Outbox) -> None:
         """Send the messages of the outbox, until cancelled. A stream that fails is opened again."""
@@ -93,22 +93,22 @@ class Direct:
                 await trio.sleep(bounds.REOPEN)
                 continue
             try:
-                await self._pour(outbox, stream)
+                await self._send_batches(outbox, stream)
             except trio.TooSlowError:
-                self._hearing.count("direct_hung")
+                self._inbox.count("direct_hung")
                 self._hung(stream.muxed_conn)
             except Exception as error:
                 log.debug("direct stream ended", peer=peer, because=repr(error)[:200])
             finally:
                 with (
                     trio.CancelScope(shield=True),
-                    trio.move_on_after(bounds.GOODBYE),
+                    trio.move_on_after(bounds.GRACEFUL_CLOSE),
                     suppress(Exception),
                 ):
                     await stream.reset()
             await trio.sleep(bounds.REOPEN)
 
-    async def _pour(self, outbox: Outbox, stream: Any) -> None:
+    async def _send_batches(self, outbox: Outbox, stream: Any) -> None:
         while True:
             batch = bytearray()
             message = await outbox.get()
@@ -120,7 +120,7 @@ class Direct:
             if batch:
                 with trio.fail_after(bounds.WRITE_TIMEOUT):
                     await stream.write(bytes(batch))
-                self._hearing.count("sent")
+                self._inbox.count("sent")
 
     def _encoded(self, message: Any) -> bytes:
         try:

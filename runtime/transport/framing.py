@@ -34,9 +34,9 @@ def framed(data: bytes) -> bytes:
 class Frames:
     """The frames that arrive on one stream."""
 
-    def __init__(self, stream: ByteStream, most: int) -> None:
+    def __init__(self, stream: ByteStream, limit: int) -> None:
         self._stream: Final = stream
-        self._most: Final = most
+        self._limit: Final = limit
         self._buffer = bytearray()
 
     async def next(self) -> bytes:
@@ -44,8 +44,8 @@ class Frames:
         its end."""
         await self._fill(HEAD.size)
         (length,) = HEAD.unpack_from(self._buffer)
-        if length > self._most:
-            raise FrameTooLong(f"a frame of {length} bytes is above the bound of {self._most}")
+        if length > self._limit:
+            raise FrameTooLong(f"a frame of {length} bytes is above the bound of {self._limit}")
         await self._fill(HEAD.size + length)
         frame = bytes(self._buffer[HEAD.size : HEAD.size + length])
         del self._buffer[: HEAD.size + length]

@@ -28,8 +28,8 @@ from protocol import limits
 from protocol.wire import codec
 from runtime.rates import Rates
 from runtime.transport import bounds
-from runtime.transport.inbox import Hearing
-from runtime.transport.repeats import Repeats, new_series
+from runtime.transport.duplicates import SeenBroadcasts, new_series
+from runtime.transport.inbox import Inbox
 
 TOPIC: Final = "torpor/1"
 PROTOCOL: Final = TProtocol("/meshsub/1.1.0")
@@ -40,7 +40,7 @@ _ID_LENGTH: Final = 64
 log = structlog.stdlib.get_logger("transport")
 
 
-def _believe_no_record(_frame: rpc_pb2.RPC, _host: IHost, _peer: ID) -> bool:
+def _ignore_peer_record(_frame: rpc_pb2.RPC, _host: IHost, _peer: ID) -> bool:
     """Replaces libp2p's function. The frame is read on."""
     return True
 
@@ -53,21 +53,21 @@ _module.RpcQueue = functools.partial(
 # Every frame carries a signed record of its sender's addresses. It costs the check of a second
 # signature, and our own heartbeats have the addresses already. If a record is older than the last
 # one, as after a clock was set back, libp2p ignores its sender for two hours.
-_module.maybe_consume_signed_record = _believe_no_record
+_module.maybe_consume_signed_record = _ignore_peer_record
 _module.SUBSCRIPTION_CHANNEL_SIZE = (
     1  # broadcasts are delivered at once, below; the channel stays empty
 )
 
 
-def router(most: int) -> GossipSub:
-    """Gossipsub with settings that work here. ``most``: connections that this node may have."""
+def router(limit: int) -> GossipSub:
+    """Gossipsub with settings that work here. ``limit``: connections that this node may have."""
     return GossipSub(
         protocols=[PROTOCOL],
         # The degrees 3/2/4 split ten nodes for good in one run of three. With these, every node of
         # a small cluster is in every other's mesh.
         degree=8,
         degree_low=6,
-        degree_high=max(12, min(most, 16)),
+        degree_high=max(12, min(limit, 16)),
         heartbeat_interval=1,  # 120 s by default: late joiners get replays that are 22 s old
         adaptive_gossip_enabled=False,  # stretches a heartbeat of 1 s to 30 s
         # drops a node's own broadcasts above 10/s; our own limits are below
@@ -80,9 +80,9 @@ def router(most: int) -> GossipSub:
 
 
 class Gossip(libp2p_pubsub.Pubsub):
-    """Delivers broadcasts straight to :class:`Hearing`. ``strict_signing`` stays on."""
+    """Delivers broadcasts straight to :class:`Inbox`. ``strict_signing`` stays on."""
 
-    def __init__(self, host: IHost, mesh: GossipSub, hearing: Hearing) -> None:
+    def __init__(self, host: IHost, mesh: GossipSub, inbox: Inbox) -> None:
         super().__init__(
             host,
             mesh,
@@ -94,11 +94,13 @@ class Gossip(libp2p_pubsub.Pubsub):
         # The default is the time in seconds. After a burst and a restart, 300 of 300 new messages
         # were then taken for duplicates.
         self.counter = new_series()
-        self._repeats = Repeats()
-        self._hearing = hearing
+        self._seen_broadcasts = SeenBroadcasts()
+        self._inbox = inbox
         self._forwarders = Rates[str](bounds.FORWARDER_RATE, bounds.FORWARDER_BURST, bounds.PEERS)
         self._authors = Rates[str](bounds.AUTHOR_RATE, bounds.AUTHOR_BURST, bounds.PEERS)
-        self._unknown = Rates[str](bounds.STRANGER_RATE, bounds.STRANGER_BURST, bounds.PEERS)
+        self._unknown = Rates[str](
+            bounds.UNKNOWN_AUTHOR_RATE, bounds.UNKNOWN_AUTHOR_BURST, bounds.PEERS
+        )
 
     def _is_subscribed_to_msg(self, msg: rpc_pb2.Message) -> bool:
         # libp2p calls this before it makes a task for the message. One frame may hold thousands of
@@ -116,26 +118,28 @@ class Gossip(libp2p_pubsub.Pubsub):
         """Handle one broadcast, our own or another node's. This replaces libp2p's method, in which
         a malformed key or a raising validator ends the process."""
         try:
-            if msg_forwarder == self.my_id or self._heard(msg_forwarder, msg):
-                self._repeats.add(msg.from_id, int.from_bytes(msg.seqno))
+            if msg_forwarder == self.my_id or self._receive(msg_forwarder, msg):
+                self._seen_broadcasts.add(msg.from_id, int.from_bytes(msg.seqno))
                 self._mark_msg_seen(msg)
                 await self.router.publish(msg_forwarder, msg)
         except Exception as error:
-            self._hearing.count("gossip_failed")
+            self._inbox.count("gossip_failed")
             log.debug(
                 "broadcast not taken", forwarder=str(msg_forwarder), because=repr(error)[:200]
             )
 
-    def _heard(self, forwarder: ID, msg: rpc_pb2.Message) -> bool:
+    def _receive(self, forwarder: ID, msg: rpc_pb2.Message) -> bool:
         """Whether the broadcast is passed on; if so, it was delivered here too. The cheapest checks
         come first."""
-        hearing, now = self._hearing, trio.current_time()
+        inbox, now = self._inbox, trio.current_time()
         by = str(forwarder)
         if not self._forwarders.take(by, now):
-            hearing.too_much(by)
+            inbox.rate_limited(by)
             return False
         # libp2p's short memory holds where an author draws more series than are remembered (F353).
-        if self._repeats.has(msg.from_id, int.from_bytes(msg.seqno)) or self._is_msg_seen(msg):
+        if self._seen_broadcasts.has(msg.from_id, int.from_bytes(msg.seqno)) or self._is_msg_seen(
+            msg
+        ):
             return False
         author_id = ID(msg.from_id)
         author = str(author_id)
@@ -143,31 +147,31 @@ class Gossip(libp2p_pubsub.Pubsub):
         # checking a signature. Broadcasts of others are limited after that check: otherwise a peer
         # that forges a name could use up the share of the name's owner.
         direct = author == by
-        if author_id == self.my_id or hearing.banned(author):
+        if author_id == self.my_id or inbox.banned(author):
             return False
         if direct and not self._authors.take(author, now):
-            hearing.too_much(author)
+            inbox.rate_limited(author)
             return False
-        if not direct and author not in hearing.known() and not self._unknown.take(by, now):
-            hearing.count("gossip_limited")
+        if not direct and author not in inbox.known() and not self._unknown.take(by, now):
+            inbox.count("gossip_limited")
             return False
         if not signature_validator(msg):
-            hearing.count("gossip_unsigned")
+            inbox.count("gossip_unsigned")
             return False
         if not direct and not self._authors.take(author, now):
-            hearing.count("gossip_limited")
+            inbox.count("gossip_limited")
             return False
         try:
             message = codec.decode(msg.data)
         except codec.CodecError:
-            hearing.count("undecodable")
+            inbox.count("undecodable")
             return False
-        return hearing.message(author, message)
+        return inbox.message(author, message)
 
     def notify_subscriptions(self, publish_message: rpc_pb2.Message) -> None:
         """Do nothing: the message is delivered already."""
 
-    async def say(self, data: bytes) -> None:
+    async def broadcast(self, data: bytes) -> None:
         """Broadcast ``data``."""
         await self.publish(TOPIC, data)
 

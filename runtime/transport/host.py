@@ -37,17 +37,17 @@ from multiaddr import Multiaddr
 from runtime import logs
 from runtime.transport import bounds
 from runtime.transport.addresses import PeerAddress
-from runtime.transport.admission import Pending, Places, Refused
+from runtime.transport.admission import Pending, Rejected, Slots
 from runtime.transport.identity import Identity
-from runtime.transport.inbox import Hearing
+from runtime.transport.inbox import Inbox
 from runtime.transport.muxer import Muxer
 
-_ALWAYS: Final = 1_000_000
+_UNLIMITED: Final = 1_000_000
 """Set for libp2p's own limits, which also count what ours must not. Our own limits decide."""
 
 log = structlog.stdlib.get_logger("transport")
 
-logs.take_libp2p_over()
+logs.capture_libp2p()
 
 
 def _reuse_address_only(sock: Any) -> None:
@@ -59,7 +59,7 @@ def _reuse_address_only(sock: Any) -> None:
 libp2p_tcp._set_reuse_flags = _reuse_address_only  # pyright: ignore[reportPrivateUsage]
 
 
-def _notice_death(stream: Any) -> None:
+def _enable_keepalive(stream: Any) -> None:
     """Let TCP notice a hung or vanished peer. By default it never does."""
     sock = stream.stream.socket
     for option, value in zip(
@@ -73,7 +73,7 @@ def _notice_death(stream: Any) -> None:
 class _Tcp(libp2p_tcp.TCP):
     def create_listener(self, handler_function: THandler) -> libp2p_tcp.TCPListener:
         async def handle(stream: Any) -> None:
-            _notice_death(stream)
+            _enable_keepalive(stream)
             await handler_function(stream)
 
         return super().create_listener(handle)
@@ -82,7 +82,7 @@ class _Tcp(libp2p_tcp.TCP):
         self, maddr: Multiaddr, source: tuple[str, int] | None = None
     ) -> RawConnection:
         raw: Any = await super()._dial_resolved(maddr, source)
-        _notice_death(raw.stream)
+        _enable_keepalive(raw.stream)
         return raw
 
 
@@ -93,8 +93,8 @@ class Host:
         self,
         identity: Identity,
         listen: tuple[PeerAddress, ...],
-        places: Places,
-        hearing: Hearing,
+        slots: Slots,
+        inbox: Inbox,
         nursery: trio.Nursery,
     ) -> None:
         key = create_new_key_pair(identity.key)
@@ -107,11 +107,11 @@ class Host:
             psk=identity.secret.hex(),
             transports=[_Tcp()],
             connection_config=ConnectionConfig(
-                max_connections=_ALWAYS,
+                max_connections=_UNLIMITED,
                 min_connections=0,
                 low_watermark=0,
-                high_watermark=_ALWAYS,
-                max_connections_per_peer=_ALWAYS,
+                high_watermark=_UNLIMITED,
+                max_connections_per_peer=_UNLIMITED,
                 inbound_upgrade_timeout=bounds.UPGRADE_TIMEOUT,
                 outbound_upgrade_timeout=bounds.UPGRADE_TIMEOUT,
                 outbound_stream_protocol_negotiation_timeout=bounds.NEGOTIATION_TIMEOUT,
@@ -124,11 +124,11 @@ class Host:
         self.network.retry_config = RetryConfig(max_retries=0)  # our own loop dials again
         # libp2p dials every peer that it learns of, up to half of the high mark, whatever the low
         # marks are.
-        self.network.auto_connector.maybe_connect = _connect_nobody
+        self.network.auto_connector.maybe_connect = _no_auto_connect
         self._me = identity.peer
-        self._places: Final = places
+        self._slots: Final = slots
         self._pending = Pending()
-        self._hearing: Final = hearing
+        self._inbox: Final = inbox
         self._nursery: Final = nursery
         self._streams: Counter[str] = Counter()
         self._add_conn = self.network.add_conn
@@ -139,7 +139,7 @@ class Host:
         # Identify runs in a system task, where an exception ends the process. It sends addresses
         # that our own signed heartbeats carry anyway. The questions of a foreign libp2p are still
         # answered.
-        self.libp2p._schedule_identify = _identify_nobody
+        self.libp2p._schedule_identify = _no_identify
         self.libp2p.remove_stream_handler(ID_PUSH)
         assert IDENTIFY in self.libp2p.multiselect.handlers
 
@@ -157,7 +157,7 @@ class Host:
                     RawConnection(stream, False), maddr
                 )
             except Exception as error:
-                self._hearing.count("connections_refused")
+                self._inbox.count("connections_refused")
                 log.debug("connection refused", address=str(address), because=repr(error)[:200])
         if muxed is not None:
             await muxed.event_closed.wait()
@@ -168,24 +168,24 @@ class Host:
         peer = str(muxed.peer_id)
         try:
             if peer == self._me:
-                raise Refused("this node itself")
-            if self._hearing.banned(peer):
-                raise Refused("it flooded")
-            self._places.enter(muxed, peer, lambda: self.close_soon(muxed))
-        except Refused as refusal:
+                raise Rejected("this node itself")
+            if self._inbox.banned(peer):
+                raise Rejected("it flooded")
+            self._slots.enter(muxed, peer, lambda: self.close_soon(muxed))
+        except Rejected as rejection:
             await _close(muxed)
-            raise SwarmException(f"{peer}: {refusal}") from None
+            raise SwarmException(f"{peer}: {rejection}") from None
         try:
             return await self._add_conn(muxed, direction)
         except BaseException:
-            self._places.leave(muxed)
+            self._slots.leave(muxed)
             raise
 
     async def _serve(self, stream: Any) -> None:
         """Handle an inbound stream. An exception of any handler would otherwise end the process."""
         peer = str(stream.muxed_conn.peer_id)
         if self._streams[peer] >= bounds.STREAMS_PER_PEER:
-            self._hearing.count("streams_refused")
+            self._inbox.count("streams_refused")
             await _reset(stream)
             return
         self._streams[peer] += 1
@@ -266,29 +266,29 @@ class Host:
     async def close(self) -> None:
         """Close all connections at the same time (libp2p closes one after the other, 0.1 s each),
         then release the ports. The time is bounded."""
-        with trio.move_on_after(bounds.GOODBYE):
+        with trio.move_on_after(bounds.GRACEFUL_CLOSE):
             async with trio.open_nursery() as closing:
                 for each in self._all():
                     closing.start_soon(_close, each.muxed_conn)
-        with trio.move_on_after(bounds.GOODBYE), suppress(Exception):
+        with trio.move_on_after(bounds.GRACEFUL_CLOSE), suppress(Exception):
             await self.libp2p.close()
 
     def tidy(self) -> None:
         """Free the places of connections that ended silently, and close connections with too much
         unread data. This is called at intervals."""
-        for muxed in self._places.handles():
+        for muxed in self._slots.handles():
             if muxed.is_closed:
-                self._places.leave(muxed)
+                self._slots.leave(muxed)
             elif sum(map(len, muxed.stream_buffers.values())) > bounds.UNREAD:
-                self._hearing.count("hoarders")
+                self._inbox.count("hoarders")
                 self.close_soon(muxed)
 
 
-async def _connect_nobody() -> None:
+async def _no_auto_connect() -> None:
     """Replaces libp2p's function, and does nothing."""
 
 
-def _identify_nobody(_peer: ID, *, reason: str) -> None:
+def _no_identify(_peer: ID, *, reason: str) -> None:
     """Replaces libp2p's function, and does nothing."""
 
 

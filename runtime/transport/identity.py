@@ -20,7 +20,7 @@ from typing import Final
 
 from attrs import field, frozen
 
-from runtime.machine.directories import sync_directory, write_whole
+from runtime.machine.directories import sync_directory, write_atomic
 
 DIRECTORY: Final = "identity"
 KEY: Final = "node.key"
@@ -70,7 +70,7 @@ def cluster_id(secret: bytes) -> str:
 def mint(data_dir: Path) -> None:
     """Found a cluster: make key and secret durably, where they are missing. What exists stays, so a
     founding that crashed half way can be repeated. Raises OSError."""
-    _settle(data_dir, secrets.token_bytes(32))
+    _write_missing(data_dir, secrets.token_bytes(32))
 
 
 def adopt(data_dir: Path, secret_file: Path | None) -> None:
@@ -84,17 +84,17 @@ def adopt(data_dir: Path, secret_file: Path | None) -> None:
                 f"of a node of the cluster to {own} "
                 "(mode 0600), or name a copy in security.cluster_secret_file"
             )
-        _settle(data_dir, _secret(own))
+        _write_missing(data_dir, _secret(own))
         return
     secret = _secret(secret_file)
     if own.exists() and _secret(own) != secret:
         raise IdentityUnusable(
             f"{secret_file} and {own} are secrets of two clusters; remove the one that is not meant"
         )
-    _settle(data_dir, secret)
+    _write_missing(data_dir, secret)
 
 
-def _settle(data_dir: Path, secret: bytes) -> None:
+def _write_missing(data_dir: Path, secret: bytes) -> None:
     from cryptography.hazmat.primitives.asymmetric.ed25519 import (
         Ed25519PrivateKey,
     )  # 40 ms, needed here only
@@ -104,9 +104,9 @@ def _settle(data_dir: Path, secret: bytes) -> None:
     if not (directory / KEY).exists():
         key = Ed25519PrivateKey.generate()
         text = _PRIVATE_HEAD + key.private_bytes_raw() + key.public_key().public_bytes_raw()
-        write_whole(directory / KEY, text, durable=True, private=True)
+        write_atomic(directory / KEY, text, durable=True, private=True)
     if not (directory / SECRET).exists():
-        write_whole(
+        write_atomic(
             directory / SECRET,
             f"{_SECRET_HEAD}{secret.hex()}\n".encode(),
             durable=True,

@@ -6,22 +6,61 @@ The network never fills the engine's queue: what the engine cannot take is dropp
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, OrderedDict
 from collections.abc import Callable
 from typing import Final
 
 import structlog
 import trio
+from attrs import define
 
 from protocol.inputs import Input, PeerConnected, Received
 from protocol.wire.messages import Heartbeat, Message
-from runtime.transport.bans import Bans
+from runtime.transport import bounds
 from runtime.transport.book import AddressBook
 
 log = structlog.stdlib.get_logger("transport")
 
 
-class Hearing:
+@define
+class _Offence:
+    refused: int
+    since: float
+    until: float = 0.0
+    term: float = bounds.BAN / 2
+
+
+class Bans:
+    """The peers that flooded, and until when each is not let in."""
+
+    def __init__(self) -> None:
+        self._offences: OrderedDict[str, _Offence] = OrderedDict()
+
+    def banned(self, peer: str, now: float) -> bool:
+        offence = self._offences.get(peer)
+        return offence is not None and now < offence.until
+
+    def refused(self, peer: str, now: float) -> bool:
+        """One message of ``peer`` was refused for its rate. Returns whether this very message makes
+        it a flood."""
+        offence = self._offences.get(peer)
+        if offence is None:
+            if len(self._offences) >= bounds.PEERS:
+                # Forget the oldest offence whose ban is over; with none of them, the oldest one.
+                over = (one for one, it in self._offences.items() if now >= it.until)
+                del self._offences[next(over, next(iter(self._offences)))]
+            offence = self._offences[peer] = _Offence(0, now)
+        if now - offence.since > bounds.BAN:
+            offence.refused, offence.since = 0, now
+        offence.refused += 1
+        if offence.refused <= bounds.FLOOD or now < offence.until:
+            return False
+        offence.term = min(bounds.BAN_MAX, 2 * offence.term)
+        offence.refused, offence.until = 0, now + offence.term
+        return True
+
+
+class Inbox:
     """``offer`` passes an input to the engine, unless too many wait. ``known`` returns the engine's
     known peers. ``disconnect`` is called with a peer that floods."""
 
@@ -65,7 +104,7 @@ class Hearing:
     def banned(self, peer: str) -> bool:
         return self._bans.banned(peer, trio.current_time())
 
-    def too_much(self, peer: str) -> None:
+    def rate_limited(self, peer: str) -> None:
         """A message of an authenticated peer was refused for its rate."""
         self.count("gossip_limited")
         if self._bans.refused(peer, trio.current_time()):

@@ -75,7 +75,7 @@ class Stream(yamux.YamuxStream):
         self.window_lock: Any = Lock()
         self.rw_lock: Any = ReadWriteLock()
         self.rw_lock._writer_lock = Lock()
-        self._read_in_turn = 0
+        self._read_since_yield = 0
 
     async def _auto_tune_and_send_window_update(self, *, bytes_read: int = 0) -> None:
         self._pending_recv_release += bytes_read
@@ -83,9 +83,9 @@ class Stream(yamux.YamuxStream):
             read, self._pending_recv_release = self._pending_recv_release, 0
             self.recv_window += read
             await self.send_window_update(read)
-        self._read_in_turn += bytes_read
-        if self._read_in_turn >= bounds.TURN_BYTES:
-            self._read_in_turn = 0
+        self._read_since_yield += bytes_read
+        if self._read_since_yield >= bounds.YIELD_BYTES:
+            self._read_since_yield = 0
             await trio.lowlevel.checkpoint()
 
 

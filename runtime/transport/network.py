@@ -18,14 +18,14 @@ from protocol.inputs import Input
 from protocol.wire.messages import Heartbeat, Message
 from runtime.loading import uncollected
 from runtime.transport import bounds
-from runtime.transport.addresses import ListenTaken, PeerAddress
-from runtime.transport.asking import Asking, Handler, PeerRefused, PeerUnreachable
+from runtime.transport.addresses import CannotListen, PeerAddress
 from runtime.transport.book import AddressBook
 from runtime.transport.identity import Identity
-from runtime.transport.inbox import Hearing
+from runtime.transport.inbox import Inbox
 from runtime.transport.outbox import Outbox
+from runtime.transport.rpc import Handler, PeerRejected, PeerUnreachable, Rpc
 
-__all__ = ["Network", "PeerRefused", "PeerUnreachable"]
+__all__ = ["Network", "PeerRejected", "PeerUnreachable"]
 
 log = structlog.stdlib.get_logger("transport")
 
@@ -52,8 +52,8 @@ class Network:
         self._known: Final = known
         self._max_connections: Final = max_connections
         self._discovery_interval: Final = discovery_interval
-        self._hearing = Hearing(offer, known, book)
-        self._questions = Asking()
+        self._inbox = Inbox(offer, known, book)
+        self._rpc = Rpc()
         self._broadcasts = Outbox(bounds.BROADCASTS, bounds.STALE)
         self._outboxes: dict[str, Outbox] = {}
         self._session: Any = None
@@ -62,7 +62,7 @@ class Network:
         """Send to one peer, over its standing stream. While the peer is not connected, the message
         waits for a moment."""
         if to not in self._outboxes and len(self._outboxes) >= bounds.PEERS:
-            self._hearing.count("unsent")
+            self._inbox.count("unsent")
             return
         self._outbox(to).put(message, trio.current_time())
 
@@ -86,18 +86,18 @@ class Network:
     async def request(self, peer: str, kind: str, payload: bytes, within: float) -> bytes:
         """Ask one peer and wait for its answer, ``within`` seconds in all. Payload and answer have
         at most ``bounds.REQUEST_BYTES`` each. Raises :class:`PeerUnreachable`,
-        :class:`PeerRefused`."""
-        return await self._questions.ask(self._open_question, peer, kind, payload, within)
+        :class:`PeerRejected`."""
+        return await self._rpc.request(self._open_request, peer, kind, payload, within)
 
     def serve(self, kind: str, handler: Handler) -> None:
         """Answer requests of ``kind`` with the result of ``await handler(sender, payload)``. The
-        handler raises :class:`PeerRefused` to refuse."""
-        self._questions.serve(kind, handler)
+        handler raises :class:`PeerRejected` to refuse."""
+        self._rpc.serve(kind, handler)
 
     @property
     def counters(self) -> Counter[str]:
         """How often each event has happened so far, losses included."""
-        return self._hearing.counters + Counter(
+        return self._inbox.counters + Counter(
             unsent=sum(each.dropped for each in self._outboxes.values()),
             unbroadcast=self._broadcasts.dropped,
         )
@@ -108,9 +108,9 @@ class Network:
         return frozenset() if self._session is None else self._session.connected()
 
     @property
-    def places(self) -> int:
+    def slots(self) -> int:
         """The number of connections that have a place now."""
-        return 0 if self._session is None else self._session.places
+        return 0 if self._session is None else self._session.slots
 
     def _outbox(self, peer: str) -> Outbox:
         outbox = self._outboxes.get(peer)
@@ -118,14 +118,14 @@ class Network:
             outbox = self._outboxes[peer] = Outbox(bounds.OUTBOX, bounds.STALE)
         return outbox
 
-    async def _open_question(self, peer: str) -> Any:
+    async def _open_request(self, peer: str) -> Any:
         if self._session is None:
             raise PeerUnreachable("the network is not up yet")
-        return await self._session.open_question(peer)
+        return await self._session.open_request(peer)
 
     async def run(self, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Run until cancelled. The task counts as started when it listens. Raises
-        :class:`ListenTaken` if it never could."""
+        :class:`CannotListen` if it never could."""
         # In a thread, because the import takes 0.5-0.9 s, and the gateway's workers start
         # meanwhile.
         session = await trio.to_thread.run_sync(_load_session, abandon_on_cancel=True)
@@ -142,8 +142,8 @@ class Network:
                 self._identity,
                 self._listen,
                 self._book,
-                self._hearing,
-                self._questions,
+                self._inbox,
+                self._rpc,
                 self._broadcasts,
                 self._outbox,
                 max_connections=self._max_connections,
@@ -162,13 +162,13 @@ class Network:
                     raise taken from None
                 # libp2p has a fault that no guard caught, so all of it is started again.
                 log.exception("libp2p ended", because=repr(error)[:200])
-                self._hearing.count("restarts")
+                self._inbox.count("restarts")
             self._session = None
             await trio.sleep(bounds.RESTART)
 
 
-def _listen_taken(error: BaseException) -> ListenTaken | None:
-    if isinstance(error, ListenTaken):
+def _listen_taken(error: BaseException) -> CannotListen | None:
+    if isinstance(error, CannotListen):
         return error
     if isinstance(error, BaseExceptionGroup):
         several = cast("BaseExceptionGroup[BaseException]", error).exceptions

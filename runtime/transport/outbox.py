@@ -17,15 +17,15 @@ from protocol.wire.messages import Message
 class Outbox:
     """A bounded queue of messages, each with its time. ``put`` never waits."""
 
-    def __init__(self, most: int, stale: float) -> None:
-        self._most: Final = most
+    def __init__(self, limit: int, stale: float) -> None:
+        self._limit: Final = limit
         self._stale: Final = stale
         self._waiting: deque[tuple[float, Message]] = deque()
         self._arrived = trio.Event()
         self.dropped = 0
 
     def put(self, message: Message, now: float) -> None:
-        if len(self._waiting) >= self._most:
+        if len(self._waiting) >= self._limit:
             self._waiting.popleft()
             self.dropped += 1
         self._waiting.append((now, message))

@@ -23,22 +23,22 @@ from multiaddr import Multiaddr
 
 from protocol.wire import codec
 from runtime.rates import Rates
-from runtime.transport import asking, bounds, direct
-from runtime.transport.addresses import ListenTaken, PeerAddress, numeric
-from runtime.transport.admission import Places
-from runtime.transport.asking import Asking
+from runtime.transport import bounds, direct, rpc
+from runtime.transport.addresses import CannotListen, PeerAddress, numeric
+from runtime.transport.admission import Slots
 from runtime.transport.book import AddressBook
 from runtime.transport.gossip import TOPIC, Gossip, router
 from runtime.transport.host import Host
 from runtime.transport.identity import Identity
-from runtime.transport.inbox import Hearing
+from runtime.transport.inbox import Inbox
 from runtime.transport.outbox import Outbox
+from runtime.transport.rpc import Rpc
 
 log = structlog.stdlib.get_logger("transport")
 
 
 @define
-class _Pause:
+class _Backoff:
     """When a peer is dialled again, and how long the pause after that is."""
 
     until: float = 0.0
@@ -53,8 +53,8 @@ class Session:
         identity: Identity,
         listen: tuple[PeerAddress, ...],
         book: AddressBook,
-        hearing: Hearing,
-        questions: Asking,
+        inbox: Inbox,
+        rpc: Rpc,
         broadcasts: Outbox,
         outbox: Callable[[str], Outbox],
         *,
@@ -64,38 +64,38 @@ class Session:
         self._identity: Final = identity
         self._listen: Final = listen
         self._book: Final = book
-        self._hearing: Final = hearing
-        self._questions: Final = questions
+        self._inbox: Final = inbox
+        self._rpc: Final = rpc
         self._broadcasts: Final = broadcasts
         self._outbox: Final = outbox
-        self._most: Final = max_connections
-        self._patience: Final = discovery_interval
+        self._limit: Final = max_connections
+        self._max_backoff: Final = discovery_interval
         self._writers: dict[str, trio.CancelScope] = {}
-        self._pauses: dict[str, _Pause] = {}
+        self._backoffs: dict[str, _Backoff] = {}
         self._dialling: set[str] = set()
         self._dials = trio.CapacityLimiter(bounds.DIALS)
         self._changed = trio.Event()
-        self._places: Places
+        self._slots: Slots
         self._host: Host
         self._nursery: trio.Nursery
 
     async def run(self, up: Callable[[], None]) -> None:
         """Run until cancelled. ``up`` is called when the host listens and can receive broadcasts.
-        Raises :class:`ListenTaken`, or whatever ended libp2p."""
+        Raises :class:`CannotListen`, or whatever ended libp2p."""
         async with trio.open_nursery() as self._nursery:
-            places = self._places = Places(self._most, self._hearing.known)
+            slots = self._slots = Slots(self._limit, self._inbox.known)
             host = self._host = Host(
-                self._identity, self._listen, places, self._hearing, self._nursery
+                self._identity, self._listen, slots, self._inbox, self._nursery
             )
-            self._hearing.disconnect = host.disconnect
-            speaking = direct.Direct(
-                self._hearing, lambda peer: host.open_stream(peer, direct.PROTOCOL), host.close_soon
+            self._inbox.disconnect = host.disconnect
+            streams = direct.Direct(
+                self._inbox, lambda peer: host.open_stream(peer, direct.PROTOCOL), host.close_soon
             )
-            mesh = router(self._most)
-            gossip = Gossip(host.libp2p, mesh, self._hearing)
-            host.handle(direct.PROTOCOL, speaking.on_stream)
-            host.handle(asking.PROTOCOL, self._questions.on_stream)
-            host.network.register_notifee(_Notifee(self, speaking, places))
+            mesh = router(self._limit)
+            gossip = Gossip(host.libp2p, mesh, self._inbox)
+            host.handle(direct.PROTOCOL, streams.on_stream)
+            host.handle(rpc.PROTOCOL, self._rpc.on_stream)
+            host.network.register_notifee(_Notifee(self, streams, slots))
             async with (
                 host.libp2p.run(listen_addrs=host.listen),
                 background_trio_service(gossip),
@@ -104,14 +104,14 @@ class Session:
                 try:
                     if not host.listens():
                         wanted = ", ".join(str(address) for address in self._listen)
-                        raise ListenTaken(
+                        raise CannotListen(
                             f"cannot listen on {wanted}: taken by another process; see "
                             "node.listen_addresses"
                         )
                     await gossip.wait_until_ready()
                     await gossip.subscribe(TOPIC)
                     self._nursery.start_soon(self._publish, gossip)
-                    self._nursery.start_soon(self._keep_house, gossip)
+                    self._nursery.start_soon(self._maintain, gossip)
                     up()
                     await trio.sleep_forever()
                 finally:
@@ -120,46 +120,46 @@ class Session:
                     ):  # libp2p's own tasks still run here; without them closing hangs
                         await host.close()
 
-    async def open_question(self, peer: str) -> Any:
+    async def open_request(self, peer: str) -> Any:
         """Open a stream for a request, as soon as the peer is connected."""
         while not self._host.connections(peer):
             await self._changed.wait()
-        return await self._host.open_stream(peer, asking.PROTOCOL)
+        return await self._host.open_stream(peer, rpc.PROTOCOL)
 
     def connected(self) -> frozenset[str]:
         return frozenset(self._writers)
 
     @property
-    def places(self) -> int:
-        return len(self._places)
+    def slots(self) -> int:
+        return len(self._slots)
 
     # libp2p calls these when a connection begins or ends.
 
-    def came(self, peer: str, speaking: direct.Direct) -> None:
+    def on_connected(self, peer: str, streams: direct.Direct) -> None:
         self._changed.set()
         self._changed = trio.Event()
-        self._pauses.pop(peer, None)
+        self._backoffs.pop(peer, None)
         if peer in self._writers:
             return
         scope = self._writers[peer] = trio.CancelScope()
-        self._nursery.start_soon(self._write, peer, speaking, scope)
+        self._nursery.start_soon(self._write, peer, streams, scope)
         log.info("peer connected", peer=peer)
-        self._hearing.connected(peer)
+        self._inbox.connected(peer)
 
-    def went(self, peer: str) -> None:
+    def on_disconnected(self, peer: str) -> None:
         scope = self._writers.get(peer)
         if scope is not None and not self._host.connections(peer):
             scope.cancel()
 
-    async def _write(self, peer: str, speaking: direct.Direct, scope: trio.CancelScope) -> None:
+    async def _write(self, peer: str, streams: direct.Direct, scope: trio.CancelScope) -> None:
         try:
             with scope:
-                await speaking.write(peer, self._outbox(peer))
+                await streams.write(peer, self._outbox(peer))
         finally:
             del self._writers[peer]
         log.info("peer disconnected", peer=peer)
         if self._host.connections(peer):  # the peer came back while the writer ended
-            self.came(peer, speaking)
+            self.on_connected(peer, streams)
 
     # Standing tasks.
 
@@ -175,28 +175,28 @@ class Session:
             except codec.CodecError as error:
                 log.exception("message not sent", kind=type(message).__name__, because=str(error))
                 continue
-            await gossip.say(data)
-            self._hearing.count("broadcast")
+            await gossip.broadcast(data)
+            self._inbox.count("broadcast")
 
-    async def _keep_house(self, gossip: Gossip) -> None:
+    async def _maintain(self, gossip: Gossip) -> None:
         while True:
-            self._look_for_peers()
+            self._dial_missing()
             self._host.tidy()
             gossip.forget_deliveries()
             await trio.to_thread.run_sync(self._book.save)
             await trio.sleep(bounds.DIAL_INTERVAL)
 
-    def _look_for_peers(self) -> None:
+    def _dial_missing(self) -> None:
         connected, now = self._host.connected(), trio.current_time()
         for peer in self._book.peers():
-            if len(connected) + len(self._dialling) >= self._most:
+            if len(connected) + len(self._dialling) >= self._limit:
                 return
-            pause = self._pauses.setdefault(peer, _Pause())
-            if peer not in connected and peer not in self._dialling and now >= pause.until:
+            backoff = self._backoffs.setdefault(peer, _Backoff())
+            if peer not in connected and peer not in self._dialling and now >= backoff.until:
                 self._dialling.add(peer)
-                self._nursery.start_soon(self._dial, peer, pause)
+                self._nursery.start_soon(self._dial, peer, backoff)
 
-    async def _dial(self, peer: str, pause: _Pause) -> None:
+    async def _dial(self, peer: str, backoff: _Backoff) -> None:
         try:
             async with self._dials:
                 for address in await self._resolved(peer):
@@ -215,8 +215,8 @@ class Session:
             self._dialling.discard(peer)
             # The pause is partly random: two nodes that refuse each other's simultaneous dials
             # would otherwise go on so for ever.
-            pause.until = trio.current_time() + pause.length * random.uniform(0.5, 1.0)
-            pause.length = min(self._patience, 2 * pause.length)
+            backoff.until = trio.current_time() + backoff.length * random.uniform(0.5, 1.0)
+            backoff.length = min(self._max_backoff, 2 * backoff.length)
 
     async def _resolved(self, peer: str) -> list[str]:
         found: list[str] = []
@@ -230,18 +230,18 @@ class Session:
 
 
 class _Notifee(INotifee):
-    def __init__(self, session: Session, speaking: direct.Direct, places: Places) -> None:
+    def __init__(self, session: Session, streams: direct.Direct, slots: Slots) -> None:
         self._session: Final = session
-        self._speaking: Final = speaking
-        self._places: Final = places
+        self._streams: Final = streams
+        self._slots: Final = slots
 
     async def connected(self, network: INetwork, conn: INetConn) -> None:
         with suppress(RuntimeError):  # the node is ending and its nursery is closed
-            self._session.came(str(conn.muxed_conn.peer_id), self._speaking)
+            self._session.on_connected(str(conn.muxed_conn.peer_id), self._streams)
 
     async def disconnected(self, network: INetwork, conn: INetConn) -> None:
-        self._places.leave(conn.muxed_conn)
-        self._session.went(str(conn.muxed_conn.peer_id))
+        self._slots.leave(conn.muxed_conn)
+        self._session.on_disconnected(str(conn.muxed_conn.peer_id))
 
     async def opened_stream(self, network: INetwork, stream: INetStream) -> None:
         pass

@@ -162,7 +162,7 @@ async def leader_of(ours: Measured, database: str) -> tuple[int, str]:
     leader = next((number for number, one in enumerate(views) if one["leader"]), None)
     if leader is None:
         raise BenchFailed(f"{database} has no leader: {[one['state'] for one in views]}")
-    (place,) = Directories(ours.nodes[leader].data).instances()
+    (place,) = Directories(ours.nodes[leader].data).replicas()
     password = credentials.password_of(place)
     return leader, credentials.url(f"127.0.0.1:{views[leader]['http']}", password)
 

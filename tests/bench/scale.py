@@ -117,7 +117,7 @@ def _clone(data: Path, count: int) -> None:
         record: Record = codec.decode_row(next(v for k, v in rows if k.startswith("record/")))
         incarnation, internal = record.incarnation, record.creation.internal
         own = [(k, cbor2.loads(v)) for k, v in rows if k.endswith((incarnation, internal))]
-        model = directories.instance(internal, incarnation)
+        model = directories.replica(internal, incarnation)
         marker, writes = model.marker.read_text(), list[Write]()
         source = model
         for number in range(1, count + 1):
@@ -127,7 +127,7 @@ def _clone(data: Path, count: int) -> None:
             for key, row in own:
                 kind, _, which = key.partition("/")
                 writes.append(Write(f"{kind}/{renamed[which]}", cbor2.dumps(_with(row, renamed))))
-            place = directories.instance(renamed[internal], new)
+            place = directories.replica(renamed[internal], new)
             place.rqlite.mkdir(parents=True)
             place.marker.write_text(marker.replace(incarnation, new))
             copy = shutil.copy if number % _LINKS == 1 else os.link

@@ -20,7 +20,7 @@ from attrs import frozen
 from runtime.node.recorder import DIRECTORY as RECORDINGS
 from runtime.spawned_cluster import ask
 from runtime.transport import identity
-from runtime.transport.addresses import settle
+from runtime.transport.addresses import check_listen
 from runtime.transport.identity import DIRECTORY, SECRET
 from sim.replay import Replay, files
 from tests.node.node_world import LOOK, Line, World, inspected, world
@@ -75,7 +75,9 @@ async def cluster(
             place.mkdir()
             # The same port at every start, as in a real configuration.
             settings["node"] = {
-                "listen_addresses": [str(address) for address in settle(["/ip4/127.0.0.1/tcp/0"])]
+                "listen_addresses": [
+                    str(address) for address in check_listen(["/ip4/127.0.0.1/tcp/0"])
+                ]
             }
             settings["rqlite"] = {"heartbeat_timeout": RAFT}
             room = {"max_databases": 48} if roomy and not number else {}

@@ -13,7 +13,7 @@ from typing import Any, Final
 from attrs import define
 
 from runtime.gateway.callers.key_ring import new_key
-from runtime.machine.directories import Instance
+from runtime.machine.directories import ReplicaFiles
 from runtime.rqlited import credentials
 from runtime.spawned import SpawnedNode, command, port_blocks, sections, spawned, write_settings
 from runtime.spawned_cluster import formed
@@ -42,7 +42,7 @@ class Machine:
                 if part.startswith("-http-addr=")
             ]
             rqlite = Path(process.cmdline()[-1])
-            place = Instance(APP, rqlite.parent.name, rqlite.parent)
+            place = ReplicaFiles(APP, rqlite.parent.name, rqlite.parent)
             shown = credentials.authorization(credentials.password_of(place))
             url = f"http://{address}/status?key=store.raft.state"
             ask = [sys.executable, "-c", _GET, url, shown]

@@ -250,7 +250,7 @@ async def test_F324_F326_F328_an_only_member_loses_its_store(tmp_path: Path) -> 
         await until_trashed(alone)
         await die(alone)
         (copy,) = Directories(alone.data).in_trash()  # as if it had ended before this move
-        shutil.move(copy.path, Directories(alone.data).instance(copy.name, copy.incarnation).path)
+        shutil.move(copy.path, Directories(alone.data).replica(copy.name, copy.incarnation).path)
         await again(alone)
         code, text = await recover(alone)
         assert (code, "back again" in text) == (0, True), text

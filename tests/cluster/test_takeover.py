@@ -22,7 +22,7 @@ async def test_P38_a_leader_that_has_missed_a_batch_applies_its_log_again_before
         await nodes[0].execute("users", "CREATE TABLE t AS SELECT 0 AS n")
         await nodes[0].execute("users", "UPDATE t SET n = n + 1")
         leader = await until_leader(nodes)
-        (place,) = Directories(leader.data).instances()
+        (place,) = Directories(leader.data).replicas()
         with closing(sqlite3.connect(place.database)) as replica:
             replica.executescript(f"UPDATE t SET n = 0; UPDATE {STATE} SET batches = batches - 1")
         await leader.execute("users", "UPDATE t SET n = n + 10")

@@ -142,7 +142,7 @@ async def test_F314_a_gateway_without_a_copy_tells_what_became_of_a_transaction(
             assert kind_of(await open_.send("SELECT 1")) == "transaction-gone"
         kept = f"SELECT count(*) FROM {KEYS}"  # one has committed, and the other never can
         left = next(one for one in having if one is not holder)
-        (place,) = Directories(left.data).instances()
+        (place,) = Directories(left.data).replicas()
         with trio.fail_after(20), closing(sqlite3.connect(place.database)) as copy:
             while copy.execute(kept).fetchall() != [(2,)]:
                 await trio.lowlevel.checkpoint()

@@ -21,7 +21,7 @@ from runtime.gateway.calls import Call, Caller
 from runtime.gateway.frames import Used
 from runtime.gateway.problems import Refusal
 from runtime.gateway.routing.forwarding import SHARED
-from runtime.machine.spare import Spare
+from runtime.machine.saturation import CpuSaturation
 from tests.gateway.gateway_world import gateway, kind_of, post, rqliteds
 from tests.gateway.pair_world import certificate, pair
 
@@ -178,8 +178,8 @@ def test_F276_heavy_work_does_not_rest_on_a_machine_with_time_to_spare() -> None
 
 
 def test_F276_a_machine_is_short_while_nothing_idles_and_a_moment_longer() -> None:
-    spare = Spare(itertools.count().__next__, iter([0, 1, 1, 2, 3]).__next__)
-    assert [spare.short() for _ in range(5)] == [False, False, True, True, False]
+    spare = CpuSaturation(itertools.count().__next__, iter([0, 1, 1, 2, 3]).__next__)
+    assert [spare.saturated() for _ in range(5)] == [False, False, True, True, False]
 
 
 async def test_F277_nobody_waits_for_a_hop_behind_another_application(tmp_path: Path) -> None:

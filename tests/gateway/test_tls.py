@@ -16,7 +16,7 @@ from structlog.testing import capture_logs
 from runtime.gateway.node_side.public_tls import PublicTls
 from runtime.settings import tls_pair
 from runtime.settings.load import SettingsError, load
-from runtime.settings.tls_pair import PairUnfit
+from runtime.settings.tls_pair import InvalidPair
 from tests.gateway.gateway_world import World, gateway
 from tests.gateway.tls_world import Authority, Pem
 
@@ -168,7 +168,7 @@ def test_R13_a_wrong_pair_is_said_of_its_file_key_and_line_before_anything_is_to
     line = 2 if of == "certificate" else 3
     assert str(wrong.value).startswith(f"{config}:{line}: gateway.tls_{of}: {files[of]} ")
     assert reason in str(wrong.value)
-    with pytest.raises(PairUnfit) as unfit:
+    with pytest.raises(InvalidPair) as unfit:
         tls_pair.read(files["certificate"], files["key"])
     assert unfit.value.of == of
 

@@ -44,11 +44,11 @@ def test_R50_the_layout_is_name_incarnation_rqlite(directories: Directories) -> 
 def test_F82_no_name_leads_out_of_the_data_directory(directories: Directories, bad: str) -> None:
     for name, incarnation in ((bad, INCARNATION), (NAME, bad)):
         with pytest.raises(ValueError, match="cannot be the name of a directory"):
-            directories.instance(name, incarnation)
+            directories.replica(name, incarnation)
 
 
 def test_P54_intact_is_marker_and_raft_state_and_nothing_less(directories: Directories) -> None:
-    place = directories.instance(NAME, INCARNATION)
+    place = directories.replica(NAME, INCARNATION)
     assert not directories.intact(place)
     directories.create(NAME, INCARNATION, NODE)
     assert not directories.intact(place), "no Raft state yet"
@@ -69,16 +69,16 @@ def test_F80_a_directory_moves_to_the_trash_whole_and_its_name_is_free_again(
     directories: Directories,
 ) -> None:
     path = with_raft_state(directories)
-    aim = directories.to_trash(directories.instance(NAME, INCARNATION))
+    aim = directories.to_trash(directories.replica(NAME, INCARNATION))
     assert aim is not None
     assert not path.parent.exists()
     assert (aim / "rqlite" / "raft.db").read_bytes() == b"raft"
     assert aim.parts[-2:] == (NAME, INCARNATION), "it says where it belongs"
     again = with_raft_state(directories)
-    assert directories.to_trash(directories.instance(NAME, INCARNATION)) not in (None, aim)
+    assert directories.to_trash(directories.replica(NAME, INCARNATION)) not in (None, aim)
     assert not again.exists()
-    assert directories.to_trash(directories.instance(NAME, INCARNATION)) is None
-    assert list(directories.instances()) == [], "the trash holds no instances"
+    assert directories.to_trash(directories.replica(NAME, INCARNATION)) is None
+    assert list(directories.replicas()) == [], "the trash holds no instances"
 
 
 def test_F80_the_longest_names_fit_into_the_trash(directories: Directories) -> None:
@@ -90,7 +90,7 @@ def test_F80_trash_is_swept_only_after_its_retention_and_only_what_is_ours(
     directories: Directories,
 ) -> None:
     with_raft_state(directories)
-    aim = directories.to_trash(directories.instance(NAME, INCARNATION))
+    aim = directories.to_trash(directories.replica(NAME, INCARNATION))
     assert aim is not None
     stranger = directories.data_dir / ".trash" / "notes"
     stranger.mkdir()
@@ -103,7 +103,7 @@ def test_F80_trash_is_swept_only_after_its_retention_and_only_what_is_ours(
 
 def test_F80_what_may_be_the_last_copy_stays_in_the_trash(directories: Directories) -> None:
     with_raft_state(directories)
-    aim = directories.to_trash(directories.instance(NAME, INCARNATION))
+    aim = directories.to_trash(directories.replica(NAME, INCARNATION))
     assert aim is not None
     entry = aim.parent.parent
     entry.rename(entry.with_name(f"{int(time.time()) - 7200}-0"))
@@ -113,7 +113,7 @@ def test_F80_what_may_be_the_last_copy_stays_in_the_trash(directories: Directori
 
 def test_F80_only_a_marker_makes_a_directory_ours(directories: Directories) -> None:
     path = with_raft_state(directories)
-    assert [directories.instance(*each).path for each in directories.marked()] == [path]
+    assert [directories.replica(*each).path for each in directories.marked()] == [path]
     path.rename(path.with_name("s1-8-0000"))
     assert directories.marked() == [], "its marker names another one"
     (path.with_name("s1-8-0000") / "marker").unlink()
@@ -142,7 +142,7 @@ def test_F80_only_what_is_recognisably_ours_is_listed(directories: Directories) 
     (directories.data_dir / "node.sqlite").write_text("hello")
     (directories.data_dir / "elsewhere").symlink_to("/")
     (directories.data_dir / NAME / "note.md").write_text("hello")
-    assert [(each.name, each.incarnation) for each in directories.instances()] == [
+    assert [(each.name, each.incarnation) for each in directories.replicas()] == [
         (NAME, INCARNATION)
     ]
 

@@ -104,12 +104,12 @@ def test_R62_resources_of_a_process_and_of_none() -> None:
 
 def test_F161_a_process_that_stands_still_is_in_one_wait_all_the_time() -> None:
     process = started([sys.executable, "-c", "print('up', flush=True)\nwhile True: pass"])
-    assert processes.waits(process.pid) == frozenset(), "it only waits for the processor"
-    seen: list[frozenset[processes.Wait]] = []
+    assert processes.blocked_threads(process.pid) == frozenset(), "it only waits for the processor"
+    seen: list[frozenset[processes.BlockedThread]] = []
     for _ in range(2):
         process.send_signal(signal.SIGSTOP)
         os.waitpid(process.pid, os.WUNTRACED)
-        seen += [processes.waits(process.pid), processes.waits(process.pid)]
+        seen += [processes.blocked_threads(process.pid), processes.blocked_threads(process.pid)]
         process.send_signal(signal.SIGCONT)
     first, again, later, _ = seen
     assert len(first) == 1
@@ -117,4 +117,4 @@ def test_F161_a_process_that_stands_still_is_in_one_wait_all_the_time() -> None:
     assert first != later
     process.kill()
     process.wait()
-    assert processes.waits(process.pid) == frozenset()
+    assert processes.blocked_threads(process.pid) == frozenset()

@@ -13,7 +13,7 @@ from protocol.limits import SECOND
 from runtime.node import applications
 from runtime.node.applications import Applications
 from runtime.node.rpc import Rejected
-from runtime.transport.asking import Handler, PeerUnreachable
+from runtime.transport.rpc import Handler, PeerUnreachable
 from tests.protocol.several import Several
 
 MIB = 1 << 20

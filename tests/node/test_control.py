@@ -13,7 +13,7 @@ from runtime.node.applications import Applications
 from runtime.node.control import Control
 from runtime.node.recoveries import Recoveries
 from runtime.node.rpc import Rejected, request
-from runtime.transport.asking import Asking
+from runtime.transport.rpc import Rpc
 from tests.protocol.solo import Solo
 
 
@@ -23,9 +23,9 @@ async def test_R61_a_view_that_cannot_be_written_down_is_one_refusal(tmp_path: P
 
     node = Solo().node
     about = {"stuck": [], "stalled": [], "full": [], "shortage": "", "tls": None, "odd": {1, 2}}
-    monitor = Monitor("one", node, lambda: 0, Asking(), {}, Consumption(tmp_path, dict), dict)
-    recoveries = Recoveries(node.state, monitor.heard, Asking(), tmp_path, lambda _: None)
-    applications = Applications(node.state, monitor.heard, Asking(), tmp_path, 0, lambda _: None)
+    monitor = Monitor("one", node, lambda: 0, Rpc(), {}, Consumption(tmp_path, dict), dict)
+    recoveries = Recoveries(node.state, monitor.heard, Rpc(), tmp_path, lambda _: None)
+    applications = Applications(node.state, monitor.heard, Rpc(), tmp_path, 0, lambda _: None)
     control = Control(
         node,
         lambda _: None,

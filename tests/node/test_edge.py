@@ -55,7 +55,7 @@ async def test_new_workers_by_command_and_by_SIGHUP_over_TLS_with_a_database_in_
         assert await w.rows("orders", "SELECT n FROM t") == [{"n": 1}]
 
         status = await answer(w, "status")
-        assert status["confinement"] == walls().said
+        assert status["confinement"] == walls().description
         assert status["tls"]["problem"] == ""
         code, text = await torpor(w, "status")
         assert f"certificate until {status['tls']['ends']}" in text
@@ -130,7 +130,7 @@ async def test_F126_the_password_of_a_database_is_in_no_log_recording_or_command
 ) -> None:
     async with world(tmp_path, hibernation_timeout="2s") as w:
         await w.execute("orders", "CREATE TABLE t (n INTEGER)")
-        (place,) = Directories(w.data).instances()
+        (place,) = Directories(w.data).replicas()
         password = credentials.password_of(place)
         shown = credentials.authorization(password).partition(" ")[2]
         for process in (*w.workers(), *w.rqliteds()):

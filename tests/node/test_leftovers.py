@@ -21,7 +21,7 @@ OTHER = "ffff-7-00ff"
 
 def copied(w: World) -> Path:
     """Somebody has copied the data of the only database, as that of another one."""
-    (place,) = Directories(w.data).instances()
+    (place,) = Directories(w.data).replicas()
     other = place.path.with_name(OTHER)
     shutil.copytree(place.path, other)
     marker = json.loads(place.marker.read_bytes())

@@ -14,9 +14,9 @@ from protocol.wire.records import Seal
 from runtime.gateway.frames import SealedCopy
 from runtime.gateway.stamp import Stamp, is_sealed
 from runtime.machine import clock as since_boot
-from runtime.machine.directories import Directories, Instance
+from runtime.machine.directories import Directories, ReplicaFiles
 from runtime.node.sealed_files import LARGE, SealedFiles, store
-from runtime.rqlited.snapshot_files import whole_next
+from runtime.rqlited.snapshot_files import require_full_snapshot
 
 COPY = SealedCopy("app", "name", "inc", 3)
 NO_COPY = SealedCopy("app", "name")
@@ -24,14 +24,14 @@ SEAL = Seal(2, 7)
 ROOM = 1 << 40
 
 
-def at_rest(tmp_path: Path) -> Instance:
-    place = Directories(tmp_path).instance("app_name", "inc")
+def at_rest(tmp_path: Path) -> ReplicaFiles:
+    place = Directories(tmp_path).replica("app_name", "inc")
     place.database.parent.mkdir(parents=True)
     place.database.write_bytes(b"database")
     return place
 
 
-def stopped(place: Instance) -> SealedFiles:
+def stopped(place: ReplicaFiles) -> SealedFiles:
     """A process that has seen a clean stop, and has stored its seal."""
     resting = SealedFiles()
     resting.begins(place, lambda: ROOM)
@@ -82,16 +82,16 @@ def test_F390_a_later_process_recognizes_the_file_but_only_for_its_seal(tmp_path
         assert SealedFiles().describe(COPY, place, other, 5) == NO_COPY
 
 
-def restore(place: Instance) -> None:
+def restore(place: ReplicaFiles) -> None:
     shutil.copy2(place.database, place.path / "backup")
     place.path.joinpath("backup").replace(place.database)
 
 
-CHANGES: dict[str, Callable[[Instance], object]] = {
+CHANGES: dict[str, Callable[[ReplicaFiles], object]] = {
     "overwritten": lambda place: place.database.write_bytes(b"another one"),
     "restored with its size and time": restore,
     "deleted by a start": lambda place: place.database.unlink(),
-    "written through a log": lambda place: place.log.write_bytes(b"frames"),
+    "written through a log": lambda place: place.wal.write_bytes(b"frames"),
     "seal lost": lambda place: place.seal.unlink(),
     "seal torn": lambda place: place.seal.write_bytes(place.seal.read_bytes()[:20]),
     "seal of another shape": lambda place: place.seal.write_text("[]"),
@@ -115,7 +115,7 @@ def test_F390_no_seal_is_stored_for_a_file_that_could_not_be_synced(tmp_path: Pa
     assert SealedFiles().describe(COPY, place, SEAL, 5) == NO_COPY
 
 
-def large(tmp_path: Path) -> tuple[Instance, Path]:
+def large(tmp_path: Path) -> tuple[ReplicaFiles, Path]:
     """A large database that an earlier process has compared and sealed, and its snapshot."""
     place, resting = at_rest(tmp_path), SealedFiles()
     os.truncate(place.database, LARGE)
@@ -175,7 +175,7 @@ def test_F393_a_digest_is_reused_only_if_nothing_has_changed(tmp_path: Path, cha
         snapshot.write_bytes(b"damaged")
     resting.begins(place, lambda: ROOM)
     if change == "snapshot failed":
-        whole_next(place)
+        require_full_snapshot(place)
     resting.ready(place)
     if change in ("log", "database"):
         getattr(place, change).write_bytes(b"a write")

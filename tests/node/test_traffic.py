@@ -63,7 +63,7 @@ async def test_F40_direct_connections_to_rqlite_keep_it_awake(tmp_path: Path) ->
         await w.execute("orders", "CREATE TABLE t (n INT)")
         port = (await w.until(event("instance started")))["http_port"]
         samples = outcome("Probed", ok=True)
-        (place,) = Directories(w.data).instances()
+        (place,) = Directories(w.data).replicas()
         async with RqliteHttp("127.0.0.1", port, credentials.password_of(place)) as direct:
             for n in range(12):
                 await direct.execute(f"INSERT INTO t VALUES ({n})", within=5)

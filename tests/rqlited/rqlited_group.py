@@ -15,7 +15,7 @@ from attrs import define, evolve, field
 from runtime.machine.directories import Directories
 from runtime.rqlited.http import RqliteError
 from runtime.rqlited.supervisor import Exit, Ready, StartSpec
-from runtime.rqlited.tls import KeyService, asking
+from runtime.rqlited.tls import KeyService, fetcher
 from tests.rqlited.rqlited_world import INCARNATION, NAME, SPEED, Run, World, free_ports, world
 
 WITHIN = 30.0
@@ -164,7 +164,7 @@ async def group(
             one = world(
                 directory,
                 heartbeat,
-                fetch=asking(requester(f"n{k}")),
+                fetch=fetcher(requester(f"n{k}")),
                 on_line=lambda _, line, heard=heard: heard(line),
             )
             worlds.append(await stack.enter_async_context(one))

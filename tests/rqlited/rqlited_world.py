@@ -14,12 +14,12 @@ import trio
 from attrs import define, field
 
 from runtime.machine import processes
-from runtime.machine.directories import Directories, Instance
+from runtime.machine.directories import Directories, ReplicaFiles
 from runtime.machine.ports import Ports
-from runtime.machine.reserve import Reserve
+from runtime.machine.reserve import DiskReserve
 from runtime.rqlited import credentials
 from runtime.rqlited.binary import Binary, find_binary
-from runtime.rqlited.confinement import Walls, settle
+from runtime.rqlited.confinement import ConfinementStatus, choose
 from runtime.rqlited.http import RqliteHttp
 from runtime.rqlited.supervisor import LONG_LOG, Exit, Ready, StartSpec, Supervisor
 from runtime.rqlited.tls import Fetch
@@ -35,8 +35,8 @@ def binary() -> Binary:
 
 
 @cache
-def walls() -> Walls:
-    return settle("auto", binary())
+def walls() -> ConfinementStatus:
+    return choose("auto", binary())
 
 
 def free_ports() -> Ports:
@@ -50,7 +50,7 @@ class Run:
 
     supervisor: Supervisor
     spec: StartSpec
-    place: Instance
+    files: ReplicaFiles
     ready: Ready | None = None
     exit: Exit | None = None
     heard: trio.Event = field(factory=trio.Event)
@@ -78,7 +78,7 @@ class Run:
         return await self.until_ended()
 
     def client(self) -> RqliteHttp:
-        password = credentials.password_of(self.place)
+        password = credentials.password_of(self.files)
         return RqliteHttp("127.0.0.1", self.spec.http_port, password)
 
     async def insert(self, n: int) -> None:
@@ -110,7 +110,7 @@ class World:
         return StartSpec(**{"name": NAME, "incarnation": INCARNATION, "node_id": NODE_ID} | given)  # type: ignore[arg-type]
 
     def launch(self, spec: StartSpec) -> Run:
-        run = Run(self.supervisor, spec, self.directories.instance(spec.name, spec.incarnation))
+        run = Run(self.supervisor, spec, self.directories.replica(spec.name, spec.incarnation))
         self.nursery.start_soon(self._follow, run)
         return run
 
@@ -137,7 +137,7 @@ async def world(
     *,
     fetch: Fetch | None = None,
     on_line: Callable[[str, str], None] | None = None,
-    reserve: Reserve | None = None,
+    reserve: DiskReserve | None = None,
     long_log: int = LONG_LOG,
     confine: bool | None = None,
 ) -> AsyncIterator[World]:

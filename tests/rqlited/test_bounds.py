@@ -11,15 +11,15 @@ import trio
 from attrs import evolve
 
 from runtime.machine import processes
-from runtime.machine.reserve import Reserve
+from runtime.machine.reserve import DiskReserve
 from runtime.rqlited.http import RqliteError
-from runtime.rqlited.monitors.bounds import BoundsWatch
+from runtime.rqlited.monitors.bounds import BoundsMonitor
 from tests.rqlited.rqlited_world import INCARNATION, Run, world
 
 pytestmark = pytest.mark.real
 
 
-class Disk(Reserve):
+class Disk(DiskReserve):
     """A disk whose free space a test decides."""
 
     left: int = 1 << 30
@@ -37,24 +37,24 @@ async def test_F101_P37_a_member_ends_before_the_disk_is_full_and_starts_when_th
     Disk.left = 1 << 30
     disk, advice = Disk(tmp_path, RESERVE), list[str]()
     async with world(tmp_path, reserve=disk) as w:
-        watch = BoundsWatch(w.supervisor, disk, 1 << 40, advice.append)
+        watch = BoundsMonitor(w.supervisor, disk, 1 << 40, advice.append)
         run = await w.start("found", sources=("QmOther",))
         await run.insert(1)
-        watch.look()
+        watch.check()
         assert advice == []
         Disk.left = RESERVE - 1
-        watch.look()
-        watch.look()
+        watch.check()
+        watch.check()
         assert ["make room" in text for text in advice] == [True]
         await run.insert(2)  # the others' writes are still applied
         Disk.left = RESERVE // 2 - 1
-        watch.look()
+        watch.check()
         ended = await run.until_ended()
         assert (ended.cause, "node.disk_reserve" in ended.detail) == ("disk", True)
         refused = w.launch(evolve(run.spec, mode="restart", run=9))
         assert (await refused.until_ended()).cause == "disk"
         Disk.left = RESERVE
-        watch.look()
+        watch.check()
         assert advice[1:] == [""]
         again = w.launch(evolve(run.spec, mode="restart", run=10))
         await again.until_ready()
@@ -84,7 +84,7 @@ async def test_F146_the_process_that_takes_the_disk_ends_alone_and_leaves_nothin
     Disk.left = 1 << 30
     disk, advice = Disk(tmp_path, 40 << 20), list[str]()
     async with world(tmp_path, reserve=disk) as w:
-        watch = BoundsWatch(w.supervisor, disk, 1 << 40, advice.append)
+        watch = BoundsMonitor(w.supervisor, disk, 1 << 40, advice.append)
         calm = await w.start("found", sources=("QmOther",), incarnation="s1-2-abcd")
         run = await w.start("found", sources=("QmOther",))
         await run.insert(1)
@@ -94,15 +94,15 @@ async def test_F146_the_process_that_takes_the_disk_ends_alone_and_leaves_nothin
             nursery.start_soon(take, run, how)
             pid = w.supervisor.pids()[INCARNATION]
             # Polled: a process does not say what it has taken.
-            while run.place.wal_bytes + processes.unlinked(pid) < disk.wanted // 2:  # noqa: ASYNC110
+            while run.files.wal_bytes + processes.unlinked_bytes(pid) < disk.wanted // 2:  # noqa: ASYNC110
                 await trio.sleep(0.01)
             Disk.left = disk.wanted - 1
-            watch.look()
+            watch.check()
             Disk.left = 1 << 30
         ended = await run.until_ended()
         assert (ended.cause, "its statements took" in ended.detail) == ("disk", True)
         assert (calm.exit, advice) == (None, []), "the others go on, and take writes"
-        assert not run.place.log.exists()
+        assert not run.files.wal.exists()
         Disk.left = 1 << 30
         again = w.launch(evolve(run.spec, mode="restart", run=10))
         await again.until_ready()
@@ -128,7 +128,7 @@ async def test_P37_the_only_copy_goes_on_to_be_read(tmp_path: Path) -> None:
         run = await w.start("found")
         await run.insert(1)
         Disk.left = 0
-        BoundsWatch(w.supervisor, disk, 1 << 40, lambda _short: None).look()
+        BoundsMonitor(w.supervisor, disk, 1 << 40, lambda _short: None).check()
         assert await run.rows() == [[1]]
         await run.stop()
         assert await (await w.start("restart")).rows() == [[1]]
@@ -138,13 +138,13 @@ async def test_F329_room_that_the_next_snapshot_needs_is_not_spare(tmp_path: Pat
     Disk.left = RESERVE + (1 << 20)
     disk, told = Disk(tmp_path, RESERVE), list[int]()
     async with world(tmp_path, reserve=disk) as w:
-        watch = BoundsWatch(
+        watch = BoundsMonitor(
             w.supervisor, disk, 1 << 40, print, lambda _, spare, __: told.append(spare)
         )
-        watch.look()
-        watch.look()
+        watch.check()
+        watch.check()
         run = await w.start("found", sources=("QmOther",))
         for n in range(10):
             await run.insert(n)
-        watch.look()
-        assert told == [1 << 20, (1 << 20) - 2 * run.place.wal_bytes]
+        watch.check()
+        assert told == [1 << 20, (1 << 20) - 2 * run.files.wal_bytes]

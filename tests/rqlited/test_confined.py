@@ -18,7 +18,7 @@ import trio
 from runtime.machine import confined_start, landlock
 from runtime.machine.landlock import DEVICE, OWN, READ, RUN, Confinement, all_with
 from runtime.rqlited import confinement as rqlited_confined
-from runtime.rqlited.confinement import CannotConfine, settle
+from runtime.rqlited.confinement import CannotConfine, choose
 from runtime.settings.load import load
 from tests.rqlited.rqlited_world import INCARNATION, Run, binary, world
 
@@ -102,7 +102,7 @@ async def test_F85_a_confined_rqlited_does_all_that_its_node_asks_of_it(tmp_path
         assert sealed.ok, sealed.error
         ended = await run.stop()
         assert (ended.cause, ended.wal_empty) == ("stopped", True)
-        left = run.place.temporary / "left-by-a-crash"
+        left = run.files.temporary / "left-by-a-crash"
         left.write_bytes(b"rows")
         run = await w.start("restart")
         assert run.ready is not None
@@ -236,8 +236,8 @@ def test_the_setting_the_kernel_and_the_binary_decide(
     monkeypatch.setattr(landlock, "abi", lambda: kernel)
     if not runs:  # as a binary whose libraries are somewhere else
         monkeypatch.setattr(rqlited_confined, "RUN", READ)
-    walls = settle(wanted, binary())
-    assert walls.said.startswith(said)
+    walls = choose(wanted, binary())
+    assert walls.description.startswith(said)
     assert walls.confine is said.startswith("confined")
 
 
@@ -248,6 +248,6 @@ def test_R61_what_is_required_and_cannot_be_had_is_one_line(
     monkeypatch.setattr(landlock, "abi", lambda: kernel)
     monkeypatch.setattr(rqlited_confined, "RUN", READ)
     with pytest.raises(CannotConfine, match=r"rqlite\.confine is require, but ") as cannot:
-        settle("require", binary())
+        choose("require", binary())
     assert "\n" not in str(cannot.value)
     assert load(None, ["rqlite.confine=require"]).rqlite.confine == "require"

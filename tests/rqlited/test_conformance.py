@@ -14,8 +14,8 @@ import trio
 from attrs import define, evolve, field
 
 from runtime.rqlited.http import RqliteError
-from runtime.rqlited.readers import readers
 from runtime.rqlited.supervisor import StartSpec
+from runtime.rqlited.wal import readers
 from tests.rqlited.reports import REPORT
 from tests.rqlited.rqlited_group import Group, group
 from tests.rqlited.rqlited_world import NODE_ID, Run, World, world
@@ -76,7 +76,7 @@ class Real:
                     within=SECONDS,
                 )
             except RqliteError as error:
-                return f"error: {error}" if error.heard else "refused"
+                return f"error: {error}" if error.responded else "refused"
         return "acknowledged"
 
     async def _read(self) -> str:
@@ -86,7 +86,7 @@ class Real:
             except RqliteError as error:
                 if "no such table" in str(error):
                     return ""
-                return f"error: {error}" if error.heard else "refused"
+                return f"error: {error}" if error.responded else "refused"
         return " ".join(str(row[0]) for row in rows)
 
     async def _stop(self) -> str:
@@ -103,11 +103,11 @@ class Real:
     async def _report(self, seconds: str) -> str:
         run = self._running()
         if seconds == "over":
-            while readers(run.place).oldest is not None:  # noqa: ASYNC110 (another process ends to read)
+            while readers(run.files).oldest is not None:  # noqa: ASYNC110 (another process ends to read)
                 await trio.sleep(0.05)
             return ""
         self.world.nursery.start_soon(self._read_for, run, float(seconds))
-        while readers(run.place).oldest is None:  # noqa: ASYNC110 (as above)
+        while readers(run.files).oldest is None:  # noqa: ASYNC110 (as above)
             await trio.sleep(0.01)
         return ""
 
@@ -123,14 +123,14 @@ class Real:
         return str(probe.counter) if probe.ok else probe.error
 
     async def _sealed(self) -> str:
-        return "yes" if self._running().place.wal_empty else "no"
+        return "yes" if self._running().files.wal_empty else "no"
 
     async def _lose(self, what: str) -> str:
-        place = self._running().place
+        files = self._running().files
         if what == "directory":
-            self.world.directories.to_trash(place)
+            self.world.directories.to_trash(files)
         else:
-            (place.marker if what == "marker" else place.raft_log).unlink()
+            (files.marker if what == "marker" else files.raft_log).unlink()
         return ""
 
     async def _take(self, which: str) -> str:

@@ -14,7 +14,7 @@ import trio
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from runtime.machine.directories import Directories, Instance
+from runtime.machine.directories import Directories, ReplicaFiles
 from runtime.rqlited import contents
 from runtime.rqlited.http import RqliteError
 from tests.rqlited.rqlited_world import INCARNATION, Run, world
@@ -40,15 +40,15 @@ SCHEMA = (
 )
 
 
-def copy(data: Path, name: str) -> tuple[apsw.Connection, Instance]:
+def copy(data: Path, name: str) -> tuple[apsw.Connection, ReplicaFiles]:
     """A database as rqlited keeps it: with a write-ahead log that is folded in only when somebody
     asks."""
-    place = Directories(data).instance("app_users", name)
-    place.rqlite.mkdir(parents=True)
-    connection = apsw.Connection(str(place.database))
+    files = Directories(data).replica("app_users", name)
+    files.rqlite.mkdir(parents=True)
+    connection = apsw.Connection(str(files.database))
     for statement in ("PRAGMA journal_mode=WAL", "PRAGMA wal_autocheckpoint=0", *SCHEMA):
         connection.execute(statement)
-    return connection, place
+    return connection, files
 
 
 @settings(max_examples=40, deadline=None)
@@ -93,31 +93,31 @@ def test_P34_copies_that_applied_the_same_are_alike_whenever_each_was_folded(
 
 
 def test_P34_what_is_no_database_at_rest_is_unreadable(tmp_path: Path) -> None:
-    connection, place = copy(tmp_path, "one")
+    connection, files = copy(tmp_path, "one")
     connection.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchall()
-    whole = place.database.read_bytes()
-    place.database.write_bytes(whole[:5000])
-    assert len({contents.digest(place, tmp_path, thorough=True) for _ in range(2)}) == 2  # F272
-    place.database.write_bytes(whole[:10])
+    whole = files.database.read_bytes()
+    files.database.write_bytes(whole[:5000])
+    assert len({contents.digest(files, tmp_path, thorough=True) for _ in range(2)}) == 2  # F272
+    files.database.write_bytes(whole[:10])
     with pytest.raises(contents.Unreadable):
-        contents.digest(place, tmp_path, thorough=False)
+        contents.digest(files, tmp_path, thorough=False)
     connection.close()
 
 
 @pytest.mark.parametrize("leaves", [0, 1023])
 def test_F272_a_damaged_list_of_free_pages_is_like_no_other(tmp_path: Path, leaves: int) -> None:
     """Its first page says that it follows itself, or has more entries than fit."""
-    connection, place = copy(tmp_path, "one")
+    connection, files = copy(tmp_path, "one")
     connection.execute("INSERT INTO t (v) SELECT hex(zeroblob(3000)) FROM n")
     connection.execute("DELETE FROM t")
     connection.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchall()
-    whole = bytearray(place.database.read_bytes())
+    whole = bytearray(files.database.read_bytes())
     trunk = int.from_bytes(whole[32:36], "big")
     assert trunk
     at = (trunk - 1) * 4096
     whole[at : at + 8] = trunk.to_bytes(4, "big") + leaves.to_bytes(4, "big")
-    place.database.write_bytes(whole)
-    assert len({contents.digest(place, tmp_path, thorough=False) for _ in range(2)}) == 2
+    files.database.write_bytes(whole)
+    assert len({contents.digest(files, tmp_path, thorough=False) for _ in range(2)}) == 2
     connection.close()
 
 
@@ -128,7 +128,7 @@ async def test_P34_a_live_file_is_read_without_disturbing_its_rqlited(tmp_path: 
 
     async def digest(run: Run, *, thorough: bool = False) -> bytes:
         return await trio.to_thread.run_sync(
-            partial(contents.digest, run.place, run.place.temporary, thorough=thorough)
+            partial(contents.digest, run.files, run.files.temporary, thorough=thorough)
         )
 
     chance = Random(7)

@@ -43,7 +43,7 @@ async def statuses(run: Run, **options: object) -> set[int]:
 async def test_F126_whoever_has_no_password_gets_nothing_from_rqlited(tmp_path: Path) -> None:
     async with world(tmp_path) as w:
         run = await w.start("found")
-        password = credentials.password_of(run.place)
+        password = credentials.password_of(run.files)
         assert await statuses(run) == {401}
         assert await statuses(run, auth=(credentials.USER, "wrong")) == {401}
         assert await statuses(run, auth=("", password)) == {401}
@@ -55,10 +55,10 @@ async def test_F126_the_password_is_seen_by_its_owner_alone(tmp_path: Path) -> N
     async with world(tmp_path) as w:
         run = await w.start("found")
         assert run.ready is not None
-        password = credentials.password_of(run.place)
+        password = credentials.password_of(run.files)
         process = psutil.Process(run.ready.pid)
-        assert password in run.place.users.read_text()
-        assert stat.S_IMODE(run.place.users.stat().st_mode) == 0o600
+        assert password in run.files.users.read_text()
+        assert stat.S_IMODE(run.files.users.stat().st_mode) == 0o600
         assert password not in " ".join((*process.cmdline(), *process.environ().values()))
         assert password not in repr(run.ready)
 
@@ -69,12 +69,12 @@ async def test_F126_the_file_with_the_password_is_made_anew_at_each_start(tmp_pa
         run = await w.start("found")
         await run.insert(1)
         await run.stop()
-        run.place.users.unlink()
+        run.files.users.unlink()
         run = await w.start("restart")
         assert await run.rows() == [[1]]
         await run.stop()
-        run.place.users.write_text("[")
-        run.place.users.chmod(0)
+        run.files.users.write_text("[")
+        run.files.users.chmod(0)
         run = await w.start("restart")
         assert await run.rows() == [[1]]
         assert await statuses(run) == {401}
@@ -88,5 +88,5 @@ async def test_F126_members_take_each_others_requests_and_no_others(tmp_path: Pa
         follower = (leader + 1) % 3
         await g.insert(1, follower)  # which passes it on
         assert await g.rows(follower) == [1]
-        foreign = credentials.password_of(two.runs[0].place)
+        foreign = credentials.password_of(two.runs[0].files)
         assert await statuses(g.runs[leader], auth=(credentials.USER, foreign)) == {401}

@@ -7,9 +7,8 @@ import pytest
 import trio
 import trio.testing
 
-from runtime.machine.directories import Directories, write_whole
-from runtime.rqlited.certificates import mint
-from runtime.rqlited.tls import PROTOCOL, KeyMissing, KeyRefused, KeyService, asking, obtain
+from runtime.machine.directories import Directories, write_atomic
+from runtime.rqlited.tls import PROTOCOL, KeyDenied, KeyMissing, KeyService, fetcher, mint, obtain
 
 NAME, INCARNATION = "app_users", "s1-1-abcd"
 MINE = mint(INCARNATION)
@@ -18,9 +17,9 @@ MINE = mint(INCARNATION)
 @pytest.fixture
 def service(tmp_path: Path) -> KeyService:
     directories = Directories(tmp_path)
-    write_whole(directories.create(NAME, INCARNATION, "n").tls, MINE, private=True)
+    write_atomic(directories.create(NAME, INCARNATION, "n").tls, MINE, private=True)
     directories.create(NAME, "s1-2-0000", "n")
-    write_whole(directories.create(NAME, "s1-3-0000", "n").tls, b"torn", private=True)
+    write_atomic(directories.create(NAME, "s1-3-0000", "n").tls, b"torn", private=True)
     known = (INCARNATION, "s1-2-0000", "s1-3-0000", "s1-4-0000", "../..")
     return KeyService(
         directories,
@@ -71,7 +70,9 @@ async def test_F7_members_are_asked_in_order_and_again_until_one_has_it(
         "founder": [b"-not here yet", b"-not a member of that database here", b"+" + MINE],
         "other": [OSError("unreachable")],
     }
-    assert await obtain(asking(answers(table, asked)), ("founder", "other"), INCARNATION, 5) == MINE
+    assert (
+        await obtain(fetcher(answers(table, asked)), ("founder", "other"), INCARNATION, 5) == MINE
+    )
     assert asked[:2] == ["founder", "other"]
     assert asked.count("founder") == 3
     assert trio.current_time() < 0.1
@@ -87,7 +88,7 @@ async def test_R61_what_is_wrong_is_not_believed_and_each_members_word_is_told(
         "d": [OSError()],
     }
     with pytest.raises(KeyMissing) as caught:
-        await obtain(asking(answers(wrong, [])), tuple(wrong), INCARNATION, 5)
+        await obtain(fetcher(answers(wrong, [])), tuple(wrong), INCARNATION, 5)
     for words in (
         "a: it is another incarnation's",
         "b: there is more in it",
@@ -120,14 +121,14 @@ async def test_F279_the_answer_of_a_busy_member_counts_although_the_next_one_was
             await trio.sleep(3)
         return b"+" + MINE
 
-    assert await obtain(asking(request), ("a", "b"), INCARNATION, 5) == MINE
+    assert await obtain(fetcher(request), ("a", "b"), INCARNATION, 5) == MINE
 
 
 async def test_R61_without_anybody_to_ask_it_says_so(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
     async def fetch(_peer: str, _incarnation: str) -> bytes:
-        raise KeyRefused("never asked")
+        raise KeyDenied("never asked")
 
     with pytest.raises(KeyMissing, match="no other member is known"):
         await obtain(fetch, (), INCARNATION, 5)

@@ -8,7 +8,7 @@ from cryptography import x509
 from hypothesis import given
 from hypothesis import strategies as st
 
-from runtime.rqlited.certificates import BYTES, IdentityUnfit, check, mint, server_name
+from runtime.rqlited.tls import BYTES, InvalidIdentity, check, mint, server_name
 
 INCARNATION = "a1b2-7-00ff00ff"
 MINE = mint(INCARNATION)
@@ -21,7 +21,7 @@ def halves(identity: bytes) -> tuple[bytes, bytes]:
 
 def test_P42_an_identity_is_of_its_incarnation_and_of_no_other() -> None:
     check(MINE, INCARNATION)
-    with pytest.raises(IdentityUnfit, match="another incarnation"):
+    with pytest.raises(InvalidIdentity, match="another incarnation"):
         check(MINE, "a1b2-8-00ff00ff")
 
 
@@ -60,6 +60,6 @@ def test_P42_what_is_no_identity_is_refused() -> None:
         (MINE + other_certificate, "more in it"),
         (MINE + b"\n# a word", "more in it"),
     ):
-        with pytest.raises(IdentityUnfit, match=why) as caught:
+        with pytest.raises(InvalidIdentity, match=why) as caught:
             check(wrong, INCARNATION)
         assert "BEGIN" not in str(caught.value)

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from runtime.rqlited import process_life
+from runtime.rqlited import lifecycle
 from runtime.rqlited.http import RqliteError
 from runtime.rqlited.preparation import arguments
 from tests.rqlited.rqlited_group import Group, group
@@ -23,7 +23,7 @@ def without_tls(monkeypatch: pytest.MonkeyPatch) -> None:
     plain = lambda binary, spec, timers, directory, _identity, left: arguments(  # noqa: E731
         binary, spec, timers, directory, None, left
     )
-    monkeypatch.setattr(process_life, "arguments", plain)
+    monkeypatch.setattr(lifecycle, "arguments", plain)
 
 
 async def raise_term(g: Group) -> None:

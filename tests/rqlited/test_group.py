@@ -10,8 +10,8 @@ import pytest
 import trio
 from attrs import evolve
 
-from runtime.machine.directories import Instance
-from runtime.rqlited import preparation, process_life, raft_log, snapshot_files
+from runtime.machine.directories import ReplicaFiles
+from runtime.rqlited import lifecycle, preparation, raft_log, snapshot_files
 from tests.rqlited.rqlited_group import PORTS, WITHIN, Group, group
 
 pytestmark = pytest.mark.real
@@ -30,7 +30,7 @@ async def lose(g: Group, member: int) -> None:
     """The member's machine and its disk are gone."""
     g.worlds[member].supervisor.kill(g.incarnation, g.specs[member].run)
     await g.runs[member].until_ended()
-    g.worlds[member].directories.to_trash(g.runs[member].place)
+    g.worlds[member].directories.to_trash(g.runs[member].files)
 
 
 async def test_F16_all_three_are_voters_at_the_end_of_a_creation_and_the_founders_disk_is_no_loss(
@@ -67,7 +67,7 @@ async def test_P52_a_join_that_meets_a_silent_stranger_ends_in_time(
         await g.create()
         await g.stop(0, 1)
         await lose(g, 2)
-        monkeypatch.setattr(process_life, "JOIN_WITHIN", 0.5)  # Not for the joins of the birth.
+        monkeypatch.setattr(lifecycle, "JOIN_WITHIN", 0.5)  # Not for the joins of the birth.
         # rqlited itself would wait for half a minute, and then try again.
         with listener(g.specs[0].raft_port):
             ended = await g.launch(2, "join", join=(g.address(0),)).until_ended()
@@ -133,7 +133,7 @@ async def move(g: Group, member: int) -> None:
 async def test_F47_a_member_does_not_move_while_too_few_others_are_there_to_outvote_it(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(process_life, "QUORUM_WITHIN", 0.5)
+    monkeypatch.setattr(lifecycle, "QUORUM_WITHIN", 0.5)
     async with group(tmp_path) as g:
         await g.create()
         await g.insert(1)
@@ -162,8 +162,8 @@ async def test_F47_without_that_caution_two_of_three_have_no_leader_any_more(
     async def incautious(*_: object) -> None:
         """The mutation."""
 
-    monkeypatch.setattr(process_life, "await_quorum", incautious)
-    monkeypatch.setattr(process_life, "JOIN_WITHIN", 4.0)
+    monkeypatch.setattr(lifecycle, "await_quorum", incautious)
+    monkeypatch.setattr(lifecycle, "JOIN_WITHIN", 4.0)
     async with group(tmp_path) as g:
         await g.create()
         await g.stop()
@@ -184,7 +184,7 @@ async def test_F54_a_wiped_member_never_starts_by_itself_and_joins_again_under_a
         await g.create()
         await g.insert(1)
         await g.stop()
-        g.worlds[2].directories.to_trash(g.runs[2].place)
+        g.worlds[2].directories.to_trash(g.runs[2].files)
         refused = g.launch(2)  # it hears the wake first
         assert (await refused.until_ended()).cause == "data_missing"
         assert refused.ready is None
@@ -206,7 +206,7 @@ async def blank(g: Group, member: int) -> None:
         await said(g, member, "join addresses")
         g.worlds[member].supervisor.kill(g.incarnation, run.spec.run)
         await run.until_ended()
-    assert raft_log.is_blank(run.place)
+    assert raft_log.is_blank(run.files)
 
 
 async def said(g: Group, member: int, words: str) -> None:
@@ -225,7 +225,7 @@ async def test_F306_a_member_with_a_blank_log_founds_no_group(tmp_path: Path) ->
         await said(g, 1, "succeeded notifying")
         assert waiting.ready is None
         await g.stop(1)
-        assert raft_log.is_blank(waiting.place)
+        assert raft_log.is_blank(waiting.files)
 
 
 async def test_F306_without_the_check_it_serves_an_empty_database(
@@ -257,7 +257,7 @@ async def test_F305_a_voter_with_a_blank_log_gives_its_vote_and_gets_the_data(
 def plant(g: Group, member: int) -> Path:
     """What a crash between writing and starting leaves: a peers.json that names this member
     alone."""
-    path = g.runs[member].place.peers
+    path = g.runs[member].files.peers
     peers = [{"id": g.specs[member].node_id, "address": g.address(member), "non_voter": False}]
     path.write_text(json.dumps(peers))
     return path
@@ -286,10 +286,10 @@ async def test_F55_without_the_removal_an_acknowledged_write_is_lost(
         await g.stop()
         plant(g, 2)
 
-        def keep(_place: Instance, _peers: object) -> None:
+        def keep(_place: ReplicaFiles, _peers: object) -> None:
             """The mutation."""
 
-        monkeypatch.setattr(preparation, "settle_peers", keep)
+        monkeypatch.setattr(preparation, "write_peers", keep)
         await g.start(2)
         await g.until_voters(2, (g.specs[2].node_id,))
         await g.insert(2, 2)
@@ -346,7 +346,7 @@ async def test_F309_a_mended_snapshot_has_the_voters_that_have_joined_since_the_
 ) -> None:
     async def snapshot() -> Path:
         assert (await g.worlds[0].supervisor.snapshot(g.incarnation, 10)).ok
-        (made,) = g.runs[0].place.rqlite.glob("rsnapshots/*/meta.json")
+        (made,) = g.runs[0].files.rqlite.glob("rsnapshots/*/meta.json")
         return made
 
     async with group(tmp_path) as g:
@@ -372,5 +372,5 @@ async def test_F309_a_mended_snapshot_has_the_voters_that_have_joined_since_the_
 
         sent = made.parent.rename(made.parent.with_name(f"{whole['Term']}-9999-1")) / made.name
         sent.write_text("")
-        snapshot_files.mend(g.runs[0].place)
+        snapshot_files.repair(g.runs[0].files)
         assert not sent.read_text(), "the log does not tell the voters of one that a leader sent"

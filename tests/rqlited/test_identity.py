@@ -11,19 +11,18 @@ import trio.testing
 from attrs import evolve
 
 from runtime.machine import processes
-from runtime.machine.directories import Instance, write_whole
+from runtime.machine.directories import ReplicaFiles, write_atomic
 from runtime.rqlited import preparation
-from runtime.rqlited.certificates import check, mint, server_name
-from runtime.rqlited.tls import KeyRefused
+from runtime.rqlited.tls import KeyDenied, check, mint, server_name
 from tests.rqlited.rqlited_group import group
 from tests.rqlited.rqlited_world import INCARNATION, Run, world
 
 pytestmark = pytest.mark.real
 
 
-def secrets_of(place: Instance) -> list[str]:
+def secrets_of(files: ReplicaFiles) -> list[str]:
     """Every line of the private key."""
-    lines = place.tls.read_text().splitlines()
+    lines = files.tls.read_text().splitlines()
     return lines[1 : lines.index("-----END PRIVATE KEY-----")]
 
 
@@ -32,22 +31,22 @@ async def test_R36_members_share_one_identity_that_nobody_else_can_read_and_noth
 ) -> None:
     async with group(tmp_path) as g:
         await g.create()
-        identities = {run.place.tls.read_bytes() for run in g.runs}
+        identities = {run.files.tls.read_bytes() for run in g.runs}
         assert len(identities) == 1
         check(identities.pop(), g.incarnation)
         for run, lines in zip(g.runs, g.lines, strict=True):
-            assert stat.S_IMODE(run.place.tls.stat().st_mode) == 0o600
-            assert not run.place.tls.is_relative_to(run.place.rqlite)
+            assert stat.S_IMODE(run.files.tls.stat().st_mode) == 0o600
+            assert not run.files.tls.is_relative_to(run.files.rqlite)
             assert run.ready is not None
             argv = processes.command(run.ready.pid)
             assert {
-                f"-node-key={run.place.tls}",
+                f"-node-key={run.files.tls}",
                 f"-node-verify-server-name={server_name(g.incarnation)}",
             } < set(argv)
             shown = "\n".join(
-                [*argv, *lines, run.place.marker.read_text(), run.place.run.read_text()]
+                [*argv, *lines, run.files.marker.read_text(), run.files.run.read_text()]
             )
-            assert not [line for line in secrets_of(run.place) if line in shown]
+            assert not [line for line in secrets_of(run.files) if line in shown]
 
 
 @pytest.mark.parametrize("how", ["lost", "torn", "another's"])
@@ -58,7 +57,7 @@ async def test_F70_a_member_that_lost_its_identity_gets_it_from_the_others(
         await g.create()
         await g.insert(1)
         await g.stop()
-        lost = g.runs[0].place.tls
+        lost = g.runs[0].files.tls
         before = lost.read_bytes()
         if how == "lost":
             lost.unlink()
@@ -76,9 +75,9 @@ async def test_F70_a_lone_replica_that_lost_its_identity_makes_another(tmp_path:
         await g.create()
         await g.insert(1)
         await g.stop()
-        g.runs[0].place.tls.unlink()
+        g.runs[0].files.tls.unlink()
         await g.start()
-        check(g.runs[0].place.tls.read_bytes(), g.incarnation)
+        check(g.runs[0].files.tls.read_bytes(), g.incarnation)
         assert await g.rows() == [1]
 
 
@@ -91,11 +90,11 @@ async def test_R61_a_member_that_nobody_gives_the_identity_ends_with_that_cause_
         await g.stop()
         monkeypatch.setattr(preparation, "KEY_WITHIN", 1.0)
         for run in g.runs:
-            run.place.tls.unlink()
+            run.files.tls.unlink()
         ended = await g.launch(1).until_ended()
         assert (ended.cause, ended.code) == ("key_missing", None)
         assert "n0: not here yet; n2: not here yet" in ended.detail
-        assert g.runs[1].place.database.exists()
+        assert g.runs[1].files.database.exists()
         alone = g.worlds[0].supervisor
         alone._fetch = None
         assert (await g.launch(0).until_ended()).cause == "key_missing"
@@ -109,7 +108,7 @@ async def test_P32_a_stop_while_the_identity_is_asked_for_ends_the_start_at_once
     async def fetch(_peer: str, _incarnation: str) -> bytes:
         asked.set()
         await trio.sleep_forever()
-        raise KeyRefused
+        raise KeyDenied
 
     async with world(tmp_path, fetch=fetch) as w:
         for end in (w.supervisor.terminate, w.supervisor.kill):
@@ -120,7 +119,7 @@ async def test_P32_a_stop_while_the_identity_is_asked_for_ends_the_start_at_once
             end(INCARNATION, run.spec.run, *more)  # type: ignore[operator]
             ended = await run.until_ended()
             assert (ended.cause, ended.code, run.ready) == ("killed", None, None)
-            assert not run.place.run.exists()
+            assert not run.files.run.exists()
 
 
 async def test_F15_a_founder_that_is_started_again_keeps_the_identity_that_joiners_may_have(
@@ -128,11 +127,11 @@ async def test_F15_a_founder_that_is_started_again_keeps_the_identity_that_joine
 ) -> None:
     async with world(tmp_path) as w:
         run: Run = await w.start("found")
-        before = run.place.tls.read_bytes()
+        before = run.files.tls.read_bytes()
         await run.stop()
-        run.place.raft_log.unlink()  # as if it had failed before its first entry
+        run.files.raft_log.unlink()  # as if it had failed before its first entry
         again = await w.start("found")
-        assert again.place.tls.read_bytes() == before
+        assert again.files.tls.read_bytes() == before
         await again.stop()
 
 
@@ -142,7 +141,7 @@ async def test_R36_a_draft_left_by_a_crash_does_not_lend_its_mode_to_the_secret(
     draft = tmp_path / "tls.pem.new"
     draft.write_bytes(b"half")
     draft.chmod(0o644)
-    write_whole(tmp_path / "tls.pem", b"whole", private=True)
+    write_atomic(tmp_path / "tls.pem", b"whole", private=True)
     assert stat.S_IMODE((tmp_path / "tls.pem").stat().st_mode) == 0o600
     assert not draft.exists()
 

@@ -13,7 +13,7 @@ import trio
 
 from runtime.rqlited.http import RqliteError
 from runtime.rqlited.monitors import logs as rqlited_logs
-from runtime.rqlited.monitors.logs import LogWatch
+from runtime.rqlited.monitors.logs import LogMonitor
 from runtime.rqlited.snapshot_files import snapshot_index
 from tests.rqlited.reports import REPORT, ROWS
 from tests.rqlited.rqlited_world import Run, world
@@ -47,12 +47,12 @@ async def test_F393_no_snapshot_begins_while_the_files_are_being_compared(tmp_pa
     async with world(tmp_path, long_log=LONG) as w:
         run = await w.start("found")
         await write(run, 3)
-        (running,), watch = w.supervisor.running(), LogWatch(w.supervisor)
+        (running,), watch = w.supervisor.running(), LogMonitor(w.supervisor)
         async with w.supervisor.no_snapshot(running.spec.incarnation):
-            await watch.look()
-            assert not running.place.wal_empty
-        await watch.look()
-        assert running.place.wal_empty
+            await watch.check()
+            assert not running.files.wal_empty
+        await watch.check()
+        assert running.files.wal_empty
 
 
 async def test_P36_a_long_log_is_folded_in_and_rqlited_does_not_do_it_by_itself(
@@ -61,15 +61,15 @@ async def test_P36_a_long_log_is_folded_in_and_rqlited_does_not_do_it_by_itself(
     async with world(tmp_path, long_log=LONG) as w:
         run = await w.start("found")
         await write(run, 3)
-        assert run.place.wal_bytes > LONG
-        assert snapshot_index(run.place) == 0
-        watch = LogWatch(w.supervisor)
-        await watch.look()
-        assert (run.place.wal_bytes, snapshot_index(run.place) > 3) == (0, True)
-        taken = snapshot_index(run.place)
+        assert run.files.wal_bytes > LONG
+        assert snapshot_index(run.files) == 0
+        watch = LogMonitor(w.supervisor)
+        await watch.check()
+        assert (run.files.wal_bytes, snapshot_index(run.files) > 3) == (0, True)
+        taken = snapshot_index(run.files)
         await run.insert(1)
-        await watch.look()
-        assert snapshot_index(run.place) == taken, "a short log is left alone"
+        await watch.check()
+        assert snapshot_index(run.files) == taken, "a short log is left alone"
         await run.stop()
         assert await count(await w.start("restart")) == 301
 
@@ -78,14 +78,14 @@ async def test_F100_P36_the_snapshot_waits_for_a_moment_without_a_long_read(tmp_
     async with world(tmp_path, long_log=LONG) as w:
         run = await w.start("found")
         await write(run, 2)
-        watch, ended = LogWatch(w.supervisor), trio.Event()
+        watch, ended = LogMonitor(w.supervisor), trio.Event()
         w.nursery.start_soon(report, run, 3.0, ended)
         await trio.sleep(0.5)
         await write(run, 2)  # the report sees an older state from now on
-        await watch.look()
+        await watch.check()
         assert ended.is_set()
-        assert run.place.wal_bytes == 0
-        assert not run.place.rqlite.joinpath("rsnapshots", "FULL_NEEDED").exists(), (
+        assert run.files.wal_bytes == 0
+        assert not run.files.rqlite.joinpath("rsnapshots", "FULL_NEEDED").exists(), (
             "none has failed"
         )
 
@@ -93,7 +93,7 @@ async def test_F100_P36_the_snapshot_waits_for_a_moment_without_a_long_read(tmp_
 async def test_F100_P36_where_long_reads_never_end_they_give_way(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(rqlited_logs, "PATIENCE_S", 0.5)
+    monkeypatch.setattr(rqlited_logs, "READER_WAIT_S", 0.5)
     monkeypatch.setattr(rqlited_logs, "TOO_LONG", 2)
     async with world(tmp_path, long_log=LONG) as w:
         run = await w.start("found")
@@ -101,11 +101,11 @@ async def test_F100_P36_where_long_reads_never_end_they_give_way(
         w.nursery.start_soon(report, run, 20.0)
         await trio.sleep(0.5)
         await write(run, 4)
-        await LogWatch(w.supervisor).look()
+        await LogMonitor(w.supervisor).check()
         ended = await run.until_ended()
         assert (ended.cause, "long reads left no moment" in ended.detail) == ("crashed", True)
         again = await w.start("restart")
-        assert again.place.wal_bytes < LONG, "the snapshot came before anybody could read"
+        assert again.files.wal_bytes < LONG, "the snapshot came before anybody could read"
         assert await count(again) == 500
 
 
@@ -119,16 +119,16 @@ async def test_F103_P38_what_may_have_been_refused_here_alone_stays_in_the_log_f
         async with run.client() as client:
             with pytest.raises(RqliteError):
                 await client.execute("INSERT INTO nowhere VALUES (1)", within=10)
-        watch = LogWatch(w.supervisor)
-        await watch.look()
-        assert snapshot_index(run.place) == 0
+        watch = LogMonitor(w.supervisor)
+        await watch.check()
+        assert snapshot_index(run.files) == 0
         await write(run, 3)
-        await watch.look()
-        taken = snapshot_index(run.place)
+        await watch.check()
+        taken = snapshot_index(run.files)
         assert taken > 0, "but not for ever"
         await write(run)
-        await watch.look()
-        assert snapshot_index(run.place) > taken, "a snapshot is the end of the matter"
+        await watch.check()
+        assert snapshot_index(run.files) > taken, "a snapshot is the end of the matter"
 
 
 @pytest.mark.parametrize("table", ["t", "nowhere"])
@@ -139,14 +139,14 @@ async def test_F173_statements_that_change_nothing_do_not_fill_the_disk(
     async with world(tmp_path, long_log=LONG) as w:
         run = await w.start("found", sources=("QmOther",))
         await write(run)
-        watch = LogWatch(w.supervisor)
-        await watch.look()
-        taken = snapshot_index(run.place)
+        watch = LogMonitor(w.supervisor)
+        await watch.check()
+        taken = snapshot_index(run.files)
         async with run.client() as client:
             for _ in range(10):
                 text = base64.b64encode(os.urandom(LONG)).decode()
                 with contextlib.suppress(RqliteError):
                     await client.execute(f"DELETE FROM {table} WHERE n = '{text}'", within=10)
-        assert run.place.wal_bytes < LONG
-        await watch.look()
-        assert snapshot_index(run.place) > taken
+        assert run.files.wal_bytes < LONG
+        await watch.check()
+        assert snapshot_index(run.files) > taken

@@ -11,9 +11,9 @@ from pathlib import Path
 
 import pytest
 
-from runtime.machine.reserve import Reserve
+from runtime.machine.reserve import DiskReserve
 from runtime.rqlited.http import RqliteError
-from runtime.rqlited.monitors.bounds import BoundsWatch
+from runtime.rqlited.monitors.bounds import BoundsMonitor
 from tests.rqlited.rqlited_world import World, world
 
 pytestmark = [
@@ -29,7 +29,7 @@ HUNGRY = "length(replace(hex(zeroblob(100000000)), '0', '12'))"
 @asynccontextmanager
 async def bounded(data: Path) -> AsyncIterator[World]:
     async with world(data) as w:
-        watch = BoundsWatch(w.supervisor, Reserve(data, 0), MOST, lambda _short: None)
+        watch = BoundsMonitor(w.supervisor, DiskReserve(data, 0), MOST, lambda _short: None)
         w.nursery.start_soon(watch.run)
         yield w
 

@@ -128,9 +128,9 @@ async def test_F61_an_orphan_whose_pid_was_never_recorded_is_found_by_its_direct
 ) -> None:
     async with world(tmp_path) as w:
         pid = await orphaned(w)
-        place = w.directories.instance(NAME, INCARNATION)
+        files = w.directories.replica(NAME, INCARNATION)
         rqlited_orphans.record(
-            place, 1, str(binary().path), None
+            files, 1, str(binary().path), None
         )  # killed between the spawn and the record
         (orphan,) = await w.supervisor.sweep_orphans()
         assert (orphan.pid, orphan.stopped) == (pid, True)
@@ -173,19 +173,19 @@ async def test_F91_the_sweep_stops_neither_strangers_nor_recycled_pids_nor_zombi
                 "s1-6-mine": processes.identity(os.getpid()),
             }
             for incarnation, identity in cases.items():
-                place = w.directories.create(NAME, incarnation, NODE_ID)
-                rqlited_orphans.record(place, 1, str(binary().path), identity)
+                files = w.directories.create(NAME, incarnation, NODE_ID)
+                rqlited_orphans.record(files, 1, str(binary().path), identity)
             torn = w.directories.create(NAME, "s1-7-torn", NODE_ID)
             for n, text in enumerate(
                 (b"", b"{", b"[]", json.dumps({"pid": "x"}).encode(), b'{"run": 1}')
             ):
                 torn.run.write_bytes(text)
-                assert rqlited_orphans.living(torn) == (), n
+                assert rqlited_orphans.running(torn) == (), n
             assert await w.supervisor.sweep_orphans() == ()
             assert stranger.poll() is None
             assert processes.alive(who)
             assert not list(
-                w.directories.instance(NAME, "s1-2-recycled").path.parent.glob("*/run.json")
+                w.directories.replica(NAME, "s1-2-recycled").path.parent.glob("*/run.json")
             )
         finally:
             stranger.kill()

@@ -19,7 +19,7 @@ def steps(run: Run) -> set[int]:
     """How many steps each thread of its process is behind this one. Bounded by the system."""
     pid = run.supervisor.pids()[run.spec.incarnation]
     own = os.getpriority(os.PRIO_PROCESS, 0)
-    threads = [int(place.name) for place in Path(f"/proc/{pid}/task").iterdir()]
+    threads = [int(files.name) for files in Path(f"/proc/{pid}/task").iterdir()]
     return {os.getpriority(os.PRIO_PROCESS, thread) - own for thread in threads}
 
 
@@ -32,7 +32,7 @@ async def test_F175_all_threads_of_an_rqlited_are_behind_its_node(tmp_path: Path
         assert steps(await w.start("found")) == bounded(priority.RQLITED)
 
 
-def behind(run: Run, wanted: int = priority.GREEDY) -> bool:
+def behind(run: Run, wanted: int = priority.HEAVY) -> bool:
     """By its threads, or by its session where threads could not come back."""
     session = Path(f"/proc/{run.supervisor.pids()[run.spec.incarnation]}/autogroup")
     own = os.getpriority(os.PRIO_PROCESS, 0)
@@ -47,15 +47,17 @@ async def test_F278_who_computes_steps_behind_another_application_and_comes_back
         count = "WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c LIMIT 1e6)"
         async with busy.client() as client:
             await client.query(f"{count} SELECT max(x) FROM c", 60)
-        await watch.look()
+        await watch.check()
 
-    monkeypatch.setattr(cpu_share, "GREEDY", cpu_share.MODEST)  # a busy machine gives it no more
+    monkeypatch.setattr(
+        cpu_share, "HEAVY_CORES", cpu_share.LIGHT_CORES
+    )  # a busy machine gives it no more
     async with world(tmp_path) as w:
         watch = cpu_share.CpuShareMonitor(
             w.supervisor, lambda incarnation: incarnation, lambda: False
         )
         busy = await w.start("found")
-        await watch.look()
+        await watch.check()
         await compute()
         assert not behind(busy), "it is alone"
         http, raft = w.ports.reserve(2)
@@ -66,18 +68,18 @@ async def test_F278_who_computes_steps_behind_another_application_and_comes_back
             assert not behind(other)
             while behind(busy):
                 await trio.sleep(0.2)
-                await watch.look()
+                await watch.check()
         assert steps(busy) == bounded(priority.RQLITED)
 
 
 async def test_F284_all_step_behind_a_node_that_is_choked(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(cpu_share, "GREEDY", 0)  # one stands for fifty
+    monkeypatch.setattr(cpu_share, "HEAVY_CORES", 0)  # one stands for fifty
     async with world(tmp_path) as w:
         run = await w.start("found")
         watch = cpu_share.CpuShareMonitor(w.supervisor, lambda _incarnation: "only", lambda: True)
         with trio.fail_after(60):
-            while not behind(run, priority.CROWDED):
+            while not behind(run, priority.OVERLOADED):
                 await trio.sleep(0.2)
-                await watch.look()
+                await watch.check()

@@ -13,7 +13,7 @@ import pytest
 import trio
 
 from runtime.machine.ports import can_bind, free_port
-from runtime.rqlited import certificates
+from runtime.rqlited import tls
 from runtime.rqlited.relay import PENDING, Relay
 from runtime.spawned import children
 
@@ -24,7 +24,7 @@ FIRST, SECOND = "s1-1-aaaa", "s1-2-bbbb"
 def context(directory: Path, incarnation: str, purpose: ssl.Purpose) -> ssl.SSLContext:
     identity = directory / incarnation
     if not identity.exists():
-        identity.write_bytes(certificates.mint(incarnation))
+        identity.write_bytes(tls.mint(incarnation))
     made = ssl.create_default_context(purpose, cafile=identity)
     made.load_cert_chain(identity)
     return made
@@ -45,9 +45,11 @@ async def two_servers(directory: Path) -> AsyncGenerator[int]:
             relay = Relay(relay_tasks)
             async with AsyncExitStack() as routes:
                 for incarnation in (FIRST, SECOND):
-                    own, tls = free_port(HOST), context(directory, incarnation, CLIENT_AUTH)
-                    await servers.start(partial(trio.serve_ssl_over_tcp, echo, own, tls, host=HOST))
-                    name = certificates.server_name(incarnation)
+                    own, secure = free_port(HOST), context(directory, incarnation, CLIENT_AUTH)
+                    await servers.start(
+                        partial(trio.serve_ssl_over_tcp, echo, own, secure, host=HOST)
+                    )
+                    name = tls.server_name(incarnation)
                     routes.enter_context(relay.route((HOST, port), name, (HOST, own)))
                 yield port
             assert can_bind(HOST, port), "the last route frees the port at once"
@@ -60,10 +62,10 @@ CLIENT_AUTH, SERVER_AUTH = ssl.Purpose.CLIENT_AUTH, ssl.Purpose.SERVER_AUTH
 
 async def exchange(directory: Path, port: int, incarnation: str, data: bytes) -> bytes:
     """Only the server of this incarnation has a certificate that the client accepts."""
-    tls, name = context(directory, incarnation, SERVER_AUTH), certificates.server_name(incarnation)
+    secure, name = context(directory, incarnation, SERVER_AUTH), tls.server_name(incarnation)
     plain = await trio.open_tcp_stream(HOST, port)
     received = bytearray()
-    async with trio.SSLStream(plain, tls, server_hostname=name, https_compatible=True) as stream:
+    async with trio.SSLStream(plain, secure, server_hostname=name, https_compatible=True) as stream:
         await stream.do_handshake()
         async with trio.open_nursery() as nursery:
             nursery.start_soon(stream.send_all, data)

@@ -18,7 +18,7 @@ async def test_errors_with_HTTP_200_are_errors(tmp_path: Path) -> None:
         async with run.client() as client:
             with pytest.raises(RqliteError, match="no such table: missing") as caught:
                 await client.query("SELECT * FROM missing", 5)
-            assert caught.value.heard
+            assert caught.value.responded
             with pytest.raises(RqliteError, match="syntax error"):
                 await client.execute("CREATE TABLE t (n)", "INSERT INTO t SELEC 1", within=5)
             assert await client.query("SELECT count(*) FROM sqlite_master", 5, "strong") == [[0]], (
@@ -108,4 +108,4 @@ async def test_nobody_listening_is_an_error_that_was_not_heard() -> None:
     async with RqliteHttp("127.0.0.1", 1) as client:
         with pytest.raises(RqliteError, match="ConnectionRefused") as caught:
             await client.strong_read(1)
-        assert not caught.value.heard
+        assert not caught.value.responded

@@ -12,9 +12,9 @@ from typing import Any
 import pytest
 
 from runtime.machine.quota import KEYED, NOTHING, TRIGGERED, Full, Quota
-from runtime.rqlited import log_file, raft_log
-from runtime.rqlited.monitors.sizes import LEAST, SizeWatch
-from runtime.rqlited.size import size
+from runtime.rqlited import boltdb, raft_log
+from runtime.rqlited.monitors.sizes import MIN_BYTES, SizeMonitor
+from runtime.rqlited.wal import size
 from tests.rqlited.rqlited_world import INCARNATION, NAME, Run, World, world
 
 pytestmark = pytest.mark.real
@@ -33,8 +33,8 @@ def hosted(*incarnations: str, app: str = "app") -> dict[str, Any]:
 
 def watch(
     w: World, here: dict[str, Any], told: list[Full], one: int = 0, app: int = 0
-) -> SizeWatch:
-    return SizeWatch(
+) -> SizeMonitor:
+    return SizeMonitor(
         w.supervisor, w.directories, here, Quota(lambda _: one), Quota(lambda _: app), told.append
     )
 
@@ -65,11 +65,11 @@ async def test_F144_the_size_is_that_of_the_pages_in_use(tmp_path: Path) -> None
                     reply.json()
                 else:
                     assert (await w.supervisor.snapshot(INCARNATION, 10)).ok
-                assert [[size(run.place)]] == await client.query(IN_USE, 5, "none"), statement
-        running_size = size(run.place)
+                assert [[size(run.files)]] == await client.query(IN_USE, 5, "none"), statement
+        running_size = size(run.files)
         assert (await w.supervisor.snapshot(INCARNATION, 10)).ok
         await run.stop()
-        assert size(run.place) == running_size > 20 * MIB
+        assert size(run.files) == running_size > 20 * MIB
 
 
 async def test_F144_a_database_is_full_until_rows_are_deleted_and_also_while_it_sleeps(
@@ -80,21 +80,21 @@ async def test_F144_a_database_is_full_until_rows_are_deleted_and_also_while_it_
         run = await w.start("found")
         it = watch(w, hosted(INCARNATION), told, one=3 * MIB // 2)
         await write(run, "CREATE TABLE t (id INTEGER PRIMARY KEY, b)", ROWS.format(1_000))
-        await it.look()
-        assert (told, it.sizes) == ([], {INCARNATION: size(run.place)})
-        assert it.total == size(run.place)
+        await it.check()
+        assert (told, it.sizes) == ([], {INCARNATION: size(run.files)})
+        assert it.total == size(run.files)
         await write(run, ROWS.format(1_000).replace("x,", "x + 1000,"))
-        await it.look()
+        await it.check()
         full = Full({INCARNATION: KEYED})
         assert told == [full]
         await run.stop()
-        await it.look()
+        await it.check()
         again = watch(w, hosted(INCARNATION), told, one=3 * MIB // 2)
-        await again.look()
+        await again.check()
         assert told == [full, full], "a node that starts learns it from the file"
         run = await w.start("restart")
         await write(run, "DELETE FROM t WHERE id > 500")
-        await it.look()
+        await it.check()
         assert told[2:] == [Full()], "without a VACUUM"
 
 
@@ -105,15 +105,15 @@ async def test_F144_all_databases_of_an_application_count_together(tmp_path: Pat
         await write(run, "CREATE TABLE t (id INTEGER PRIMARY KEY, b)", ROWS.format(1_000))
         await run.stop()
         await w.start("found", incarnation=OTHER)
-        here, most = hosted(INCARNATION, OTHER), size(run.place) + LEAST
+        here, most = hosted(INCARNATION, OTHER), size(run.files) + MIN_BYTES
         apart = hosted(INCARNATION) | hosted(OTHER, app="another")
-        await watch(w, apart, told, app=most).look()
+        await watch(w, apart, told, app=most).check()
         assert told == []
         it = watch(w, here, told, app=most)
-        await it.look()
+        await it.check()
         assert told == [Full({}, {"app": KEYED})], "one sleeps, and one is empty"
         del here[INCARNATION]
-        await it.look()
+        await it.check()
         assert (told[1:], [*it.sizes]) == ([Full()], [OTHER]), "it was dropped"
         assert it.total == it.sizes[OTHER]
 
@@ -130,18 +130,18 @@ async def test_F151_deletes_pass_until_triggers_make_the_database_larger(tmp_pat
             "CREATE TRIGGER more AFTER DELETE ON t BEGIN INSERT INTO kept SELECT b FROM t LIMIT 50; END",
             ROWS.format(2_000),
         )
-        await it.look()
+        await it.check()
         await write(run, "DELETE FROM t WHERE id = 1")
-        await it.look()
+        await it.check()
         assert told == [Full({INCARNATION: KEYED})]
         await write(run, "DELETE FROM t WHERE id < 6")
-        await it.look()
+        await it.check()
         assert told[1:] == [Full({INCARNATION: NOTHING})]
         await write(run, "DROP TRIGGER more")
-        await it.look()
+        await it.check()
         assert told[2:] == [Full({INCARNATION: TRIGGERED})], "plain deletes pass again"
         await write(run, "DELETE FROM kept")
-        await it.look()
+        await it.check()
         assert told[3:] == [Full({INCARNATION: KEYED})]
 
 
@@ -161,7 +161,7 @@ async def test_F144_the_log_of_a_small_database_stays_small(
                 (await client.request("POST", "/db/execute", 10, body)).json()
                 if n % 10 == 9:
                     assert (await w.supervisor.snapshot(INCARNATION, 10)).ok
-                    taken.append(run.place.raft_log.stat().st_blocks)
+                    taken.append(run.files.raft_log.stat().st_blocks)
     assert taken[-1] == taken[-5] > taken[0]
 
 
@@ -180,8 +180,8 @@ async def test_F310_no_entries_are_kept_that_a_slow_link_could_not_carry_at_once
                 await client.execute("INSERT INTO t VALUES (1)", within=5)
         assert (await w.supervisor.snapshot(INCARNATION, 10)).ok
         await run.stop()
-    sizes = [len(entry.data) for entry in log_file.backwards(run.place.raft_log)]
+    sizes = [len(entry.data) for entry in boltdb.backwards(run.files.raft_log)]
     assert len(sizes) > 100, "the small ones stay"
     assert 200_000 < sum(sizes) <= 420_000
     monkeypatch.setattr(raft_log, "LARGE_LOG", sum(sizes[:50]))
-    assert raft_log.worth_keeping(run.place) == 50, "F144: all together have a limit, too"
+    assert raft_log.entries_to_keep(run.files) == 50, "F144: all together have a limit, too"

@@ -15,8 +15,8 @@ from runtime.machine.directories import Directories
 from runtime.rqlited import preparation, snapshot_files
 from runtime.rqlited import running as rqlited_live
 from runtime.rqlited.http import RqliteError, RqliteHttp
-from runtime.rqlited.readers import readers
 from runtime.rqlited.supervisor import Snapshot
+from runtime.rqlited.wal import readers
 from tests.rqlited.reports import REPORT, ROWS
 from tests.rqlited.rqlited_world import INCARNATION, Run, World, world
 
@@ -26,7 +26,7 @@ pytestmark = pytest.mark.real
 async def snapshot(w: World, run: Run) -> Path:
     """What is there of it."""
     assert (await w.supervisor.snapshot(INCARNATION, 10)).ok
-    (made,) = run.place.rqlite.glob("rsnapshots/*/meta.json")
+    (made,) = run.files.rqlite.glob("rsnapshots/*/meta.json")
     return made.parent
 
 
@@ -81,10 +81,10 @@ async def under_a_report(w: World, run: Run) -> Snapshot:
 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(report)
-        while readers(run.place).oldest is None:  # noqa: ASYNC110 (another process begins to read)
+        while readers(run.files).oldest is None:  # noqa: ASYNC110 (another process begins to read)
             await trio.sleep(0.01)
         taken = await w.supervisor.snapshot(INCARNATION, 10)
-    while readers(run.place).oldest is not None:  # noqa: ASYNC110 (the report goes on for a moment after its client)
+    while readers(run.files).oldest is not None:  # noqa: ASYNC110 (the report goes on for a moment after its client)
         await trio.sleep(0.01)
     return taken
 
@@ -102,7 +102,7 @@ async def test_F100_P36_after_a_snapshot_that_failed_the_next_one_lacks_nothing(
             await client.execute(*ROWS, within=10)
             with monkeypatch.context() as without:
                 if not marked:
-                    without.setattr(rqlited_live, "whole_next", lambda _place: None)
+                    without.setattr(rqlited_live, "require_full_snapshot", lambda _place: None)
                 assert not (await under_a_report(w, run)).ok
             await client.execute(*ROWS, within=10)
             await snapshot(w, run)
@@ -123,7 +123,7 @@ async def test_P36_a_snapshot_that_cannot_be_followed_by_a_whole_one_ends_the_pr
     async def refused(*_: object) -> None:
         raise RqliteError("the disk is full")
 
-    monkeypatch.setattr(rqlited_live, "whole_next", full)
+    monkeypatch.setattr(rqlited_live, "require_full_snapshot", full)
     async with world(tmp_path) as w:
         run = await w.start("found")
         await run.insert(1)
@@ -136,9 +136,9 @@ async def test_P36_a_snapshot_that_cannot_be_followed_by_a_whole_one_ends_the_pr
 
 
 def test_F46_a_directory_with_another_name_is_no_snapshot(tmp_path: Path) -> None:
-    place = Directories(tmp_path).instance("app_users", "aa-1-f00d")
-    strange = place.rqlite / snapshot_files.SNAPSHOTS / "2-18-1700000000000-copy"
+    files = Directories(tmp_path).replica("app_users", "aa-1-f00d")
+    strange = files.rqlite / snapshot_files.SNAPSHOTS / "2-18-1700000000000-copy"
     strange.mkdir(parents=True)
     (strange / snapshot_files.META).write_text("{")
-    snapshot_files.mend(place)
+    snapshot_files.repair(files)
     assert strange.exists()

@@ -10,9 +10,9 @@ from pathlib import Path
 import attrs
 import pytest
 
-from runtime.machine.directories import Directories, Instance
+from runtime.machine.directories import Directories, ReplicaFiles
 from runtime.rqlited.binary import Binary
-from runtime.rqlited.exit import cause_of
+from runtime.rqlited.outcomes import cause_of
 from runtime.rqlited.preparation import StartSpec, Timers, arguments, environment
 from tests.rqlited.rqlited_world import INCARNATION, NAME, NODE_ID, binary, world
 
@@ -27,7 +27,7 @@ def listener(port: int) -> socket.socket:
     return sock
 
 
-def files(directory: Path) -> dict[Path, tuple[int, bytes]]:
+def listing(directory: Path) -> dict[Path, tuple[int, bytes]]:
     """Everything below it: when it changed, and what it holds."""
     found = sorted(directory.rglob("*"))
     return {
@@ -83,12 +83,12 @@ async def test_F55_a_peers_json_that_this_start_did_not_write_is_removed_and_nev
         await run.insert(1)
         await run.stop()
         stale = [{"id": "QmForeign.s1-1-abcd.1", "address": "127.0.0.1:1", "non_voter": False}]
-        run.place.peers.write_text(json.dumps(stale))
+        run.files.peers.write_text(json.dumps(stale))
         again = await w.start("restart")
         assert again.ready is not None
         assert again.ready.voters == (NODE_ID,)
-        assert not again.place.peers.exists()
-        assert not (again.place.peers.parent / "peers.info").exists(), "rqlited never saw it"
+        assert not again.files.peers.exists()
+        assert not (again.files.peers.parent / "peers.info").exists(), "rqlited never saw it"
         await again.stop()
 
 
@@ -100,11 +100,11 @@ async def test_F54_a_wiped_directory_never_starts_by_itself(tmp_path: Path, lost
         await run.stop()
         spec = w.spec("restart")
         if lost == "marker":
-            run.place.marker.unlink()
+            run.files.marker.unlink()
         elif lost == "raft.db":
-            run.place.raft_log.unlink()
+            run.files.raft_log.unlink()
         elif lost == "everything":
-            w.directories.to_trash(run.place)
+            w.directories.to_trash(run.files)
         else:
             spec = attrs.evolve(spec, node_id="QmPeer.s1-1-abcd.2")
         refused = w.launch(spec)
@@ -112,7 +112,7 @@ async def test_F54_a_wiped_directory_never_starts_by_itself(tmp_path: Path, lost
         assert (ended.cause, ended.code, refused.ready) == ("data_missing", None, None)
         assert "does not start by itself" in ended.detail
         if lost != "everything":
-            assert run.place.database.exists(), "nothing was touched"
+            assert run.files.database.exists(), "nothing was touched"
 
 
 @pytest.mark.parametrize("left", ["clean_snapshot", "wsnapshots"])
@@ -124,16 +124,16 @@ async def test_F110_a_directory_that_another_major_wrote_is_refused_untouched(
         run = await w.start("found")
         await run.insert(1)
         await run.stop()
-        run.place.rqlite.joinpath(left).mkdir()
-        run.place.peers.write_text("[]")  # the first thing that a start would remove
-        before = files(run.place.path)
+        run.files.rqlite.joinpath(left).mkdir()
+        run.files.peers.write_text("[]")  # the first thing that a start would remove
+        before = listing(run.files.path)
         refused = w.launch(w.spec(mode))
         ended = await refused.until_ended()
         assert (ended.cause, ended.code, refused.ready) == ("data_foreign", None, None)
-        assert str(run.place.rqlite) in ended.detail
+        assert str(run.files.rqlite) in ended.detail
         assert ended.detail.endswith("into a new database"), "it says what to do, to the end"
-        assert files(run.place.path) == before
-        run.place.rqlite.joinpath(left).rmdir()
+        assert listing(run.files.path) == before
+        run.files.rqlite.joinpath(left).rmdir()
         again = await w.start("restart")
         assert await again.rows() == [[1]]
         await again.stop()
@@ -146,7 +146,7 @@ async def test_P54_a_founder_never_builds_on_foreign_remains_and_deletes_nothing
         run = await w.start("found")
         await run.insert(1)
         await run.stop()
-        run.place.marker.unlink()
+        run.files.marker.unlink()
         again = await w.start("found")
         async with again.client() as client:
             assert await client.query("SELECT count(*) FROM sqlite_master", 5, "strong") == [[0]]
@@ -176,7 +176,7 @@ async def test_R61_a_binary_that_vanished_or_is_no_program_is_named(tmp_path: Pa
             ended = await run.until_ended()
             assert (ended.cause, ended.code) == ("binary_missing", None)
             assert str(path) in ended.detail
-            assert not run.place.run.exists()
+            assert not run.files.run.exists()
 
 
 async def test_F9_a_directory_that_cannot_be_made_is_a_fault_of_the_disk(tmp_path: Path) -> None:
@@ -193,7 +193,7 @@ async def test_F9_a_directory_that_rqlited_cannot_use_is_a_fault_of_the_disk(
     async with world(tmp_path) as w:
         run = await w.start("found")
         await run.stop()
-        snapshots = run.place.rqlite / "rsnapshots"
+        snapshots = run.files.rqlite / "rsnapshots"
         for each in sorted(snapshots.rglob("*"), reverse=True):
             each.unlink() if each.is_file() else each.rmdir()
         snapshots.rmdir()
@@ -234,7 +234,7 @@ def test_the_flags_of_a_start() -> None:
             spec,
             Timers(0.25),
             Path("/data/n/i/rqlite"),
-            Instance("n", "i", Path("/data/n/i")),
+            ReplicaFiles("n", "i", Path("/data/n/i")),
         )
         assert line[0] == "/rqlited"
         assert line[-1] == "/data/n/i/rqlite"
@@ -286,4 +286,4 @@ def test_F115_every_rqlited_lives_in_one_time_zone(monkeypatch: pytest.MonkeyPat
 
 def test_F82_a_start_with_a_name_that_leads_out_is_refused(tmp_path: Path) -> None:
     with pytest.raises(ValueError, match="cannot be"):
-        Directories(tmp_path).instance("..", "x")
+        Directories(tmp_path).replica("..", "x")

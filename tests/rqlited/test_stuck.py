@@ -14,7 +14,7 @@ from structlog.testing import capture_logs
 from runtime.machine.directories import Directories
 from runtime.rqlited import credentials
 from runtime.rqlited.monitors import stuck as rqlited_stuck
-from runtime.rqlited.monitors.stuck import StuckWatch
+from runtime.rqlited.monitors.stuck import StuckMonitor
 from tests.cli.command import answer, torpor
 from tests.node.node_world import APP, event
 from tests.node.node_world import world as node_world
@@ -42,11 +42,16 @@ async def write(url: str, sql: str) -> None:
 
 @pytest.fixture
 def soon(monkeypatch: pytest.MonkeyPatch) -> None:
-    for name, value in (("LOOK_S", 0.1), ("CORES", 0.02), ("ANSWER_S", 0.3), ("PATIENCE_S", 0.6)):
+    for name, value in (
+        ("INTERVAL_S", 0.1),
+        ("CORES", 0.02),
+        ("REQUEST_TIMEOUT_S", 0.3),
+        ("REPORT_AFTER_S", 0.6),
+    ):
         monkeypatch.setattr(rqlited_stuck, name, value)
 
 
-async def named(watch: StuckWatch) -> None:
+async def named(watch: StuckMonitor) -> None:
     with trio.fail_after(30):
         while INCARNATION not in watch.found():  # noqa: ASYNC110  it is what `torpor status` shows
             await trio.sleep(0.05)
@@ -58,11 +63,11 @@ async def test_F393_a_process_that_is_about_to_hibernate_gets_no_entry_in_its_lo
     monkeypatch.setattr(rqlited_stuck, "CORES", 0)
     async with world(tmp_path) as w:
         await w.start("found")
-        watch = StuckWatch(w.supervisor)
+        watch = StuckMonitor(w.supervisor)
         for quiet in (True, False):
             w.supervisor.keep_quiet(INCARNATION, quiet=quiet)
             before = await w.supervisor.probe(INCARNATION)
-            await watch.look()
+            await watch.check()
             after = await w.supervisor.probe(INCARNATION)
             assert (after.applied_index == before.applied_index) == quiet
 
@@ -75,7 +80,7 @@ async def test_F90_a_write_without_end_is_named_after_a_restart_too_and_a_busy_n
         run = await w.start("found")
         other: Run = await w.start("found", name="app_other", incarnation="s1-2-abcd")
         assert run.ready is not None
-        watch = StuckWatch(w.supervisor)
+        watch = StuckMonitor(w.supervisor)
         nursery.start_soon(watch.run)
         nursery.start_soon(busy, other)
         async with run.client() as client:
@@ -120,7 +125,7 @@ async def test_F90_a_write_that_ends_after_all_is_named_no_more(tmp_path: Path) 
         assert run.ready is not None
         async with run.client() as client:
             await client.execute("CREATE TABLE t (n)", within=5)
-        watch = StuckWatch(w.supervisor)
+        watch = StuckMonitor(w.supervisor)
         nursery.start_soon(watch.run)
         with capture_logs() as said:
             nursery.start_soon(write, run.ready.http_url, LONG.format(rows=20_000_000))
@@ -138,8 +143,8 @@ async def test_F90_the_status_of_a_node_names_the_database(tmp_path: Path) -> No
         for database in ("orders", "stock"):
             await w.execute(database, "CREATE TABLE t (n)")
         (orders,) = await answer(w, "inspect", f"{APP}/orders")
-        (place,) = [one for one in Directories(w.data).instances() if one.name == f"{APP}_orders"]
-        password = credentials.password_of(place)
+        (files,) = [one for one in Directories(w.data).replicas() if one.name == f"{APP}_orders"]
+        password = credentials.password_of(files)
         url = credentials.url(f"127.0.0.1:{orders['http']}", password)
         nursery.start_soon(write, url, ENDLESS)
         await w.until(event("database stuck"), within=60)

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from runtime.machine.directories import Directories
-from runtime.rqlited.monitors.sizes import LEAST
+from runtime.rqlited.monitors.sizes import MIN_BYTES
 from runtime.rqlited.trash import FILES, TrashLimit
 
 MIB = 1 << 20
@@ -17,10 +17,10 @@ MIB = 1 << 20
 def dropped(directories: Directories, *names: str, size: int = MIB - 4096) -> list[str]:
     """Databases that went to the trash in this order; their incarnations."""
     for name in names:
-        place = directories.create(name, f"s1-{name}", f"Qm.s1-{name}.1")
-        with place.raft_log.open("wb") as log:
+        files = directories.create(name, f"s1-{name}", f"Qm.s1-{name}.1")
+        with files.raft_log.open("wb") as log:
             log.truncate(size * FILES)
-        directories.to_trash(place)
+        directories.to_trash(files)
         time.sleep(0.001)  # the order is that of the file system's clock
     return [f"s1-{name}" for name in names]
 
@@ -67,5 +67,5 @@ def test_F186_an_empty_database_counts_too_and_without_a_limit_nothing_goes(
 ) -> None:
     dropped(directories, "a_1", "a_2", "a_3", size=0)
     assert TrashLimit(directories, lambda _: 0).apply(set(), set()) == []
-    TrashLimit(directories, lambda _: 2 * LEAST).apply(set(), set())
+    TrashLimit(directories, lambda _: 2 * MIN_BYTES).apply(set(), set())
     assert left(directories) == {"a_2", "a_3"}

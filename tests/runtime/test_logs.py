@@ -17,7 +17,7 @@ from libp2p.utils.logging import setup_logging
 
 from runtime import logs
 from runtime.settings.load import SettingsError
-from runtime.settings.watching import LoggingSettings
+from runtime.settings.sections import LoggingSettings
 
 PEER = "12D3KooWALS2dL1iEXrnkZstqd3PSgaBcJNVaFa7G753e4c3EP8T"
 
@@ -112,7 +112,7 @@ def test_R60_libp2p_writes_nothing_past_the_settings(
         file = tmp_path / settings.level
         logs.configure(evolve(settings, format="json", file=file))
         setup_logging()  # as importing libp2p does, after the node's logs were configured
-        logs.take_libp2p_over()
+        logs.capture_libp2p()
         theirs.error("Failed to open TCP stream")
         assert len(file.read_text().splitlines()) == lines
     assert capsys.readouterr().err == ""

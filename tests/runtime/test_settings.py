@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 from runtime.settings import __main__ as settings_page
 from runtime.settings import file as settings_file
 from runtime.settings import load as settings
-from runtime.settings.kinds import Unfit, duration, size, written_duration, written_size
+from runtime.settings.kinds import InvalidValue, duration, format_duration, format_size, size
 from runtime.settings.load import Address, ApiKey, JwtIssuer, Settings, SettingsError, load
 from runtime.settings.sections import NodeSettings
 from runtime.settings.security import JWT_ISSUERS
@@ -597,19 +597,19 @@ def _value(data: object) -> settings_file.Value:
 @given(st.integers(min_value=1, max_value=10**9))
 def test_R13_durations_are_read_back_as_they_are_written(milliseconds: int) -> None:
     seconds = milliseconds / 1000
-    text = written_duration(seconds)
+    text = format_duration(seconds)
     read = duration(0.0, 1e7).read(_value(text))
     assert read == pytest.approx(seconds, rel=1e-5)
 
 
 @given(st.integers(min_value=0, max_value=1 << 34))
 def test_R13_sizes_are_read_back_as_they_are_written(number: int) -> None:
-    assert size(0, 1 << 40).read(_value(written_size(number))) == number
+    assert size(0, 1 << 40).read(_value(format_size(number))) == number
 
 
 @given(st.text() | st.integers() | st.floats() | st.booleans() | st.none())
 def test_R13_no_value_whatever_breaks_a_kind(data: object) -> None:
     for default in settings.sections().values():
         for _, kind, _, _ in settings.fields_of(default):
-            with suppress(Unfit):
+            with suppress(InvalidValue):
                 kind.read(_value(data))

@@ -27,7 +27,7 @@ from multiaddr import Multiaddr
 
 from protocol.wire import codec
 from protocol.wire.messages import Heartbeat
-from runtime.transport import asking, direct
+from runtime.transport import direct, rpc
 from runtime.transport.gossip import PROTOCOL as GOSSIP
 from runtime.transport.gossip import TOPIC
 
@@ -138,7 +138,7 @@ class Attack:
         async with host.run(listen_addrs=HERE):
             for protocol in (
                 direct.PROTOCOL,
-                asking.PROTOCOL,
+                rpc.PROTOCOL,
                 GOSSIP,
                 "/ipfs/id/1.0.0",
                 "/no/such",

@@ -14,20 +14,20 @@ from hypothesis import strategies as st
 from runtime.rates import Rates
 from runtime.transport import bounds
 from runtime.transport.addresses import (
-    ListenTaken,
+    CannotListen,
     PeerAddress,
     advertised,
     advertised_host,
+    check_listen,
     dialable,
     parse,
-    settle,
 )
-from runtime.transport.admission import Pending, Places, Refused
-from runtime.transport.bans import Bans
+from runtime.transport.admission import Pending, Rejected, Slots
 from runtime.transport.book import AddressBook
+from runtime.transport.duplicates import SeenBroadcasts, new_series
 from runtime.transport.framing import HEAD, Frames, FrameTooLong, framed
+from runtime.transport.inbox import Bans
 from runtime.transport.outbox import Outbox
-from runtime.transport.repeats import Repeats, new_series
 from tests.transport.transport_world import beat
 
 ME = "12D3KooW" + "m" * 44
@@ -101,7 +101,7 @@ def test_F92_the_oldest_of_the_most_crowded_address_gives_way() -> None:
 
 class Doorkeeper:
     def __init__(self, most: int, *known: str) -> None:
-        self.places = Places(most, lambda: known)
+        self.places = Slots(most, lambda: known)
         self.closed: list[str] = []
 
     def enter(self, handle: str, peer: str) -> None:
@@ -120,20 +120,20 @@ def test_F92_places_are_kept_for_known_peers_and_each_keeps_one() -> None:
     door = Doorkeeper(8, *"abcdefghi")
     door.enter("s1", "stranger 1")
     door.enter("s2", "stranger 2")
-    with pytest.raises(Refused, match="unknown"):
+    with pytest.raises(Rejected, match="unknown"):
         door.enter("s3", "stranger 3")
     for peer in "abcdef":
         door.enter(peer, peer)
     door.enter("g", "g")
     door.enter("h", "h")
     assert door.closed == ["s1", "s2"]
-    with pytest.raises(Refused, match="max_connections"):
+    with pytest.raises(Rejected, match="max_connections"):
         door.enter("i", "i")
     door.places.leave("a")
     door.enter("h2", "h")
     door.enter("i", "i")
     assert door.closed[2:] == ["h"]
-    with pytest.raises(Refused):
+    with pytest.raises(Rejected):
         door.enter("s4", "stranger 4")
 
 
@@ -197,16 +197,16 @@ def test_R12_the_address_book_outlives_the_process_and_a_damaged_one_is_no_obsta
 def test_R10_free_ports_are_chosen_taken_ones_are_named_and_wildcards_are_not_advertised() -> None:
     import socket
 
-    (chosen,) = settle(["/ip4/127.0.0.1/tcp/0"])
+    (chosen,) = check_listen(["/ip4/127.0.0.1/tcp/0"])
     assert chosen.port
     with socket.socket() as taken:
         taken.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
         taken.bind(("127.0.0.1", 0))
         taken.listen()
-        with pytest.raises(ListenTaken, match=r"node\.listen_addresses"):
-            settle([f"/ip4/127.0.0.1/tcp/{taken.getsockname()[1]}"])
-    with pytest.raises(ListenTaken, match=r"node\.listen_addresses"):
-        settle(["/ip4/192.0.2.7/tcp/4001"])
+        with pytest.raises(CannotListen, match=r"node\.listen_addresses"):
+            check_listen([f"/ip4/127.0.0.1/tcp/{taken.getsockname()[1]}"])
+    with pytest.raises(CannotListen, match=r"node\.listen_addresses"):
+        check_listen(["/ip4/192.0.2.7/tcp/4001"])
     listen = (PeerAddress("ip4", "0.0.0.0", 4001), PeerAddress("ip4", "127.0.0.1", 4002))
     assert advertised(listen, "db1.example.org", PEER) == (
         f"/dns/db1.example.org/tcp/4001/p2p/{PEER}",
@@ -260,7 +260,7 @@ async def test_F92_frames_come_in_any_number_of_pieces_and_none_above_its_bound(
 
 @given(st.lists(st.integers(1, 3 * bounds.REORDERED) | st.integers(1, 20)))
 def test_F351_a_broadcast_is_new_once_and_only_if_it_is_not_far_behind(counts: list[int]) -> None:
-    repeats, series, had = Repeats(), new_series(), {0}
+    repeats, series, had = SeenBroadcasts(), new_series(), {0}
     for count in counts:
         late = max(had) - count >= bounds.REORDERED
         assert repeats.has(b"a", series + count) == (count in had or late)
@@ -270,7 +270,7 @@ def test_F351_a_broadcast_is_new_once_and_only_if_it_is_not_far_behind(counts: l
 
 
 def test_F351_each_start_of_an_author_is_heard_and_the_oldest_ones_are_forgotten() -> None:
-    repeats = Repeats()
+    repeats = SeenBroadcasts()
     firsts = [(series << 32) + 1 for series in range(bounds.SERIES + 1, 0, -1)]
     for number in firsts:
         assert not repeats.has(b"a", number)

@@ -106,13 +106,13 @@ async def test_F92_two_hundred_and_fifty_connections_of_one_peer_leave_it_three(
         assert (await says()).startswith("ready")
         await newcomer(tmp_path, a, known=False)
         await served(a, b, "x")
-        assert a.network.places <= bounds.CONNECTIONS_PER_PEER * 3
+        assert a.network.slots <= bounds.CONNECTIONS_PER_PEER * 3
 
 
 async def test_F92_a_crowd_of_unknown_peers_leaves_the_places_of_known_ones(tmp_path: Path) -> None:
     async with a_pair(tmp_path) as (a, b), hostile("crowd", a, b) as says:
         assert await says() == "ready"
-        assert len(a.network.connected()) <= 50 // bounds.STRANGERS + 1
+        assert len(a.network.connected()) <= 50 // bounds.UNKNOWN_SHARE + 1
         await newcomer(tmp_path, a, known=True)
         await served(a, b, "x")
 

@@ -10,8 +10,8 @@ import trio
 
 from protocol.wire.messages import Dropped
 from runtime.transport import bounds
-from runtime.transport.addresses import ListenTaken
-from runtime.transport.network import PeerRefused, PeerUnreachable
+from runtime.transport.addresses import CannotListen
+from runtime.transport.network import PeerRejected, PeerUnreachable
 from tests.transport.transport_world import WITHIN, Station, beat, station, stations
 
 
@@ -72,7 +72,10 @@ async def test_F177_where_all_are_connected_only_heartbeats_go_by_gossip_too(
 
 @pytest.mark.parametrize(
     "memory",
-    ["libp2p.pubsub.pubsub.Pubsub._mark_msg_seen", "runtime.transport.repeats.Repeats.add"],
+    [
+        "libp2p.pubsub.pubsub.Pubsub._mark_msg_seen",
+        "runtime.transport.duplicates.SeenBroadcasts.add",
+    ],
 )
 @pytest.mark.slow
 async def test_F351_F353_a_broadcast_does_not_go_round_when_one_memory_has_lost_it(
@@ -153,7 +156,7 @@ async def test_a_port_that_another_node_has_is_refused_though_libp2p_would_share
     async with stations(tmp_path, 1) as (a,):
         other = station(tmp_path, "other")
         other.listen = a.listen
-        with pytest.RaisesGroup(ListenTaken, flatten_subgroups=True):
+        with pytest.RaisesGroup(CannotListen, flatten_subgroups=True):
             async with trio.open_nursery() as nursery:
                 await other.start(nursery)
                 nursery.cancel_scope.cancel()
@@ -167,7 +170,7 @@ async def test_a_request_is_answered_refused_or_unreachable(tmp_path: Path) -> N
             return payload[::-1]
 
         async def refuse(_sender: str, _payload: bytes) -> bytes:
-            raise PeerRefused("not today")
+            raise PeerRejected("not today")
 
         async def fail(_sender: str, _payload: bytes) -> bytes:
             raise ZeroDivisionError
@@ -181,11 +184,11 @@ async def test_a_request_is_answered_refused_or_unreachable(tmp_path: Path) -> N
         assert await b.network.request(a.peer, "turn", b"abc", 20) == b"cba"
         whole = b"x" * (bounds.REQUEST_BYTES - 1) + b"y"
         assert await b.network.request(a.peer, "turn", whole, 20) == whole[::-1]
-        with pytest.raises(PeerRefused, match="not today"):
+        with pytest.raises(PeerRejected, match="not today"):
             await b.network.request(a.peer, "refuse", b"", 20)
-        with pytest.raises(PeerRefused, match="not served"):
+        with pytest.raises(PeerRejected, match="not served"):
             await b.network.request(a.peer, "what?", b"", 20)
-        with pytest.raises(PeerRefused, match="failed there"):
+        with pytest.raises(PeerRejected, match="failed there"):
             await b.network.request(a.peer, "fail", b"", 20)
         with pytest.raises(PeerUnreachable, match="within"):
             await b.network.request(a.peer, "hang", b"", 0.2)

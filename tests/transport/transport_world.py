@@ -16,7 +16,7 @@ from attrs import define, evolve, field
 from protocol.inputs import Input, PeerConnected, Received
 from protocol.wire.messages import Heartbeat, Message
 from runtime.transport import identity
-from runtime.transport.addresses import PeerAddress, advertised, settle
+from runtime.transport.addresses import PeerAddress, advertised, check_listen
 from runtime.transport.book import FILE, AddressBook
 from runtime.transport.identity import Identity
 from runtime.transport.network import Network
@@ -138,7 +138,7 @@ def station(directory: Path, name: str, *bootstrap: Station, secret: bytes = SEC
     identity.mint(place)
     who = evolve(identity.load(place), secret=secret)
     addresses = tuple(address for one in bootstrap for address in one.addresses)
-    return Station(who, settle(["/ip4/127.0.0.1/tcp/0"]), place, addresses)
+    return Station(who, check_listen(["/ip4/127.0.0.1/tcp/0"]), place, addresses)
 
 
 @asynccontextmanager

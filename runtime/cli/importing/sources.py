@@ -28,7 +28,7 @@ from runtime.gateway.sandbox.file_process import check_whole, definitions
 from runtime.gateway.sandbox.file_statements import statements
 from runtime.gateway.sql.lexer import quoted
 from runtime.rqlited.binary import RqlitedMissing, find_binary
-from runtime.rqlited.salvage import RAFT_LOG, NotSalvaged, replay, stopped
+from runtime.rqlited.salvage import RAFT_LOG, SalvageFailed, replay, stopped
 
 _RQLITES: Final = "db.sqlite"
 _LOGS: Final = ("-wal", "-journal")
@@ -80,7 +80,7 @@ def opened(path: Path, trust: Trust | None = None) -> Generator[Source]:
                 yield Source(database, path, stamps)
     except Refusal as refusal:
         raise Failed(f"{path}: {refusal.type}: {refusal.detail}") from None
-    except (NotSalvaged, RqlitedMissing) as error:
+    except (SalvageFailed, RqlitedMissing) as error:
         raise Failed(str(error)) from None
     except (apsw.Error, OSError, EOFError, zlib.error, ValueError) as error:
         raise Failed(f"{path} cannot be read: {error}") from None

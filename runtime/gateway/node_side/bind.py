@@ -12,7 +12,7 @@ from typing import Final
 
 import trio
 
-from runtime.machine.ports import cause_of, probe
+from runtime.machine.ports import listen_error, probe
 from runtime.settings.kinds import Address
 
 PORT_RETRY_S: Final = 2.0
@@ -34,7 +34,7 @@ def check(address: Address, setting: str) -> None:
 
 
 def _failed(listen: str, host: str, setting: str, error: OSError) -> GatewayFailed:
-    cause = cause_of(error, host, setting)
+    cause = listen_error(error, host, setting)
     return GatewayFailed(f"the {setting.partition('.')[0]} cannot listen on {listen}: {cause}")
 
 

@@ -25,7 +25,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 from cryptography.x509.oid import NameOID
 
-from runtime.machine.directories import write_whole
+from runtime.machine.directories import write_atomic
 
 FILE: Final = "gateway.pem"
 """This file in the directory ``identity/`` (mode 0600) holds the private key and the
@@ -67,7 +67,7 @@ def provide(identity: Path, secret: bytes, peer: str) -> Certificate:
             serialization.NoEncryption(),
         )
         # This needs no fsync: if a crash loses the file, it is made again.
-        write_whole(
+        write_atomic(
             file, private + certificate.public_bytes(serialization.Encoding.PEM), private=True
         )
     pem = authority.public_bytes(serialization.Encoding.PEM).decode()

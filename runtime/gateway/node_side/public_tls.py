@@ -20,7 +20,7 @@ import trio
 from cryptography import x509
 
 from runtime.settings import tls_pair
-from runtime.settings.tls_pair import Pair, PairUnfit
+from runtime.settings.tls_pair import InvalidPair, Pair
 
 LOOK_S: Final = 1.0
 _SOON: Final = dt.timedelta(days=14)
@@ -33,7 +33,7 @@ _Signature = tuple[tuple[int, int, int] | None, ...]
 
 
 class PublicTls:
-    """The certificate and key in two files. Raises :class:`PairUnfit` when they cannot be used at
+    """The certificate and key in two files. Raises :class:`InvalidPair` when they cannot be used at
     the start."""
 
     def __init__(self, certificate: Path, key: Path) -> None:
@@ -78,7 +78,7 @@ class PublicTls:
         """Read the files. True when they contain another pair."""
         try:
             pair = tls_pair.read(*self._files)
-        except PairUnfit as unfit:
+        except InvalidPair as unfit:
             file = self._files[unfit.of == "key"]
             self.problem = (
                 f"gateway.tls_{unfit.of} {file} {unfit}; the certificate that it had "

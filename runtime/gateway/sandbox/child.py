@@ -54,7 +54,7 @@ async def spawn(theirs: socket.socket, module: str, *arguments: str) -> asyncio.
         )
     finally:
         theirs.close()
-    priority.step_back(process.pid, priority.RQLITED)
+    priority.lower(process.pid, priority.RQLITED)
     return process
 
 

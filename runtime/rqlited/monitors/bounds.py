@@ -23,22 +23,22 @@ import trio
 
 from protocol.cluster.placement import BYTES_PER_REPLICA
 from runtime.machine import processes
-from runtime.machine.reserve import Reserve
+from runtime.machine.reserve import DiskReserve
 from runtime.rqlited.running import Run
 from runtime.rqlited.supervisor import Supervisor
 
-LOOK_S: Final = 0.25
+INTERVAL_S: Final = 0.25
 """Seconds between two looks. In this time a statement can take half a gigabyte of memory, and a
 copy as much of the disk, so the reserve has to be larger."""
 GROWTH: Final = 1.5
 """A process may always have this many times the memory that it has when it is ready."""
-MUCH: Final = 1 / 32
+REPORT_CHANGE: Final = 1 / 32
 """By this part the room on the disk has to change before the engine is told."""
 
 log = structlog.stdlib.get_logger("rqlited")
 
 
-class BoundsWatch:
+class BoundsMonitor:
     """Watches all processes of a supervisor. ``max_memory`` is in bytes for one process.
     ``on_shortage`` gets the reason why no writes are taken here, or an empty text, whenever that
     changes. ``on_room`` gets whether there is one, the bytes that are free beyond the reserve, and
@@ -47,7 +47,7 @@ class BoundsWatch:
     def __init__(
         self,
         supervisor: Supervisor,
-        reserve: Reserve,
+        reserve: DiskReserve,
         max_memory: int,
         on_shortage: Callable[[str], None],
         on_room: Callable[[bool, int, int], None] = lambda _short, _spare, _stored: None,
@@ -59,20 +59,20 @@ class BoundsWatch:
         self._on_shortage = on_shortage
         self._on_room = on_room
         self._stored = stored
-        self._told: tuple[bool, int, int] | None = None
+        self._reported: tuple[bool, int, int] | None = None
         self.shortage = ""
         """Why no writes were taken at the last look, or empty."""
 
     async def run(self) -> None:
         """Watch until cancelled."""
         while True:
-            self.look()
-            await trio.sleep(LOOK_S)
+            self.check()
+            await trio.sleep(INTERVAL_S)
 
-    def look(self) -> None:
+    def check(self) -> None:
         """Look once at the disk and at all processes."""
         shortage = self._reserve.shortage()
-        if shortage and self._end_greedy(shortage):
+        if shortage and self._kill_disk_hogs(shortage):
             return  # there may be enough room again at the next look
         if bool(shortage) != bool(self.shortage):
             if shortage:
@@ -81,54 +81,54 @@ class BoundsWatch:
                 log.info("writes are taken again")
             self._on_shortage(shortage)
         self.shortage = shortage
-        self._tell_room(bool(shortage))
-        need = self._reserve.need()
+        self._report_space(bool(shortage))
+        need = self._reserve.critical()
         for run in self._supervisor.running():
             if need and run.spec.replicated:
-                run.give_up("disk", need)
+                run.abort("disk", need)
             elif run.ready:
-                self._bound(run)
+                self._limit_memory(run)
 
-    def _tell_room(self, short: bool) -> None:
+    def _report_space(self, short: bool) -> None:
         """The next snapshot writes what is in a write-ahead log twice more."""
-        due = 2 * sum(run.place.wal_bytes for run in self._supervisor.running())
+        due = 2 * sum(run.files.wal_bytes for run in self._supervisor.running())
         spare = max(0, self._reserve.spare() - due)
-        told, stored = self._told, self._stored()
+        reported, stored = self._reported, self._stored()
         if (
-            told is None
-            or short != told[0]
-            or abs(spare - told[1]) > spare * MUCH
-            or stored // BYTES_PER_REPLICA != told[2] // BYTES_PER_REPLICA
+            reported is None
+            or short != reported[0]
+            or abs(spare - reported[1]) > spare * REPORT_CHANGE
+            or stored // BYTES_PER_REPLICA != reported[2] // BYTES_PER_REPLICA
         ):
-            self._told = short, spare, stored
+            self._reported = short, spare, stored
             self._on_room(short, spare, stored)
 
-    def _end_greedy(self, shortage: str) -> bool:
+    def _kill_disk_hogs(self, shortage: str) -> bool:
         """End the processes that hold so much that it may be why the disk runs short. Returns
         whether to wait for the room that this makes."""
-        greedy = {
+        hogs = {
             run: taken
             for run in self._supervisor.running()
-            if run.spec.replicated and (taken := _taken(run)) >= self._reserve.wanted // 2
+            if run.spec.replicated and (taken := _temporary_bytes(run)) >= self._reserve.wanted // 2
         }
-        living = [run for run in greedy if not run.killed]
+        living = [run for run in hogs if not run.killed]
         for run in living:
-            run.give_up("disk", f"its statements took {greedy[run] >> 20} MiB; {shortage}")
-        return bool(living) or (bool(greedy) and not self._reserve.need())
+            run.abort("disk", f"its statements took {hogs[run] >> 20} MiB; {shortage}")
+        return bool(living) or (bool(hogs) and not self._reserve.critical())
 
-    def _bound(self, run: Run) -> None:
+    def _limit_memory(self, run: Run) -> None:
         assert run.process is not None
-        used = processes.resident(run.process.pid)
-        run.most = run.most or max(self._max_memory, round(GROWTH * used))
-        if used > run.most:
-            run.give_up(
+        used = processes.rss_bytes(run.process.pid)
+        run.memory_limit = run.memory_limit or max(self._max_memory, round(GROWTH * used))
+        if used > run.memory_limit:
+            run.abort(
                 "crashed",
                 f"a statement took {used >> 20} MiB of memory; rqlite.max_memory is "
                 f"{self._max_memory >> 20} MiB",
             )
 
 
-def _taken(run: Run) -> int:
+def _temporary_bytes(run: Run) -> int:
     """Bytes of the disk that statements hold until they end, or until the next snapshot."""
     assert run.process is not None
-    return run.place.wal_bytes + processes.unlinked(run.process.pid)
+    return run.files.wal_bytes + processes.unlinked_bytes(run.process.pid)

@@ -13,57 +13,57 @@ from typing import Final
 import structlog
 import trio
 
-from runtime.machine.directories import Instance
+from runtime.machine.directories import ReplicaFiles
 from runtime.rqlited.running import Run
 from runtime.rqlited.supervisor import Supervisor
 
-LOOK_S: Final = 1.0
-LOOKS: Final = 2
+INTERVAL_S: Final = 1.0
+CONFIRMATIONS: Final = 2
 """How many looks in a row must find its files gone. An import replaces them, which takes a
 moment."""
-TURN: Final = 5
+STAGGER: Final = 5
 """If several members have lost their files, each next one waits so many looks longer. So the first
 copy can be made anew before the next process ends."""
 
 log = structlog.stdlib.get_logger("rqlited")
 
 
-class DeletedWatch:
+class DeletedFilesMonitor:
     """Watches all processes of a supervisor."""
 
     def __init__(self, supervisor: Supervisor) -> None:
         self._supervisor = supervisor
-        self._looks: dict[int, int] = {}
+        self._checks: dict[int, int] = {}
         """Run → how many looks in a row found its files gone."""
 
     async def run(self) -> None:
         """Watch until cancelled."""
         while True:
-            await trio.sleep(LOOK_S)
-            self.look()
+            await trio.sleep(INTERVAL_S)
+            self.check()
 
-    def look(self) -> None:
+    def check(self) -> None:
         """Look once at all processes."""
-        odd = [run for run in self._supervisor.running() if run.ready and _gone(run.place)]
-        self._looks = {run.spec.run: self._looks.get(run.spec.run, 0) + 1 for run in odd}
-        for run in odd:
-            looks = self._looks[run.spec.run]
+        damaged = [run for run in self._supervisor.running() if run.ready and _missing(run.files)]
+        self._checks = {run.spec.run: self._checks.get(run.spec.run, 0) + 1 for run in damaged}
+        for run in damaged:
+            checks = self._checks[run.spec.run]
             if len(run.spec.sources) > 1:
-                if looks >= LOOKS + TURN * _rank(run):
-                    run.give_up("data_missing", f"{run.place.path} was deleted while it ran")
-            elif looks == LOOKS:
+                if checks >= CONFIRMATIONS + STAGGER * _rank(run):
+                    run.abort("data_missing", f"{run.files.path} was deleted while it ran")
+            elif checks == CONFIRMATIONS:
                 log.error(
                     "files deleted",
-                    database=run.place.name,
-                    directory=str(run.place.path),
+                    database=run.files.name,
+                    directory=str(run.files.path),
                     because="its process may have the only whole copy, until it ends: copy "
                     "db.sqlite and db.sqlite-wal from its /proc/PID/fd now, and import them",
                     invariant="F120",
                 )
 
 
-def _gone(place: Instance) -> bool:
-    return not (place.marker.exists() and place.raft_log.exists() and place.database.exists())
+def _missing(files: ReplicaFiles) -> bool:
+    return not (files.marker.exists() and files.raft_log.exists() and files.database.exists())
 
 
 def _rank(run: Run) -> int:

@@ -24,14 +24,14 @@ from typing import Final
 import structlog
 import trio
 
-from runtime.machine.directories import Instance
-from runtime.rqlited.process_life import LONGER
-from runtime.rqlited.readers import Readers, readers
+from runtime.machine.directories import ReplicaFiles
+from runtime.rqlited.lifecycle import FORCE_SNAPSHOT_FACTOR
 from runtime.rqlited.running import Run
 from runtime.rqlited.snapshot_files import snapshot_index
 from runtime.rqlited.supervisor import Supervisor
+from runtime.rqlited.wal import Readers, readers
 
-LOOK_S: Final = 5.0
+INTERVAL_S: Final = 5.0
 ENTRIES_EVERY: Final = 12
 """Every so many looks rqlited is asked for its applied index. It walks through its directory to
 answer that."""
@@ -39,15 +39,15 @@ LONG_ENTRIES: Final = 8_192
 """Log entries since the last snapshot. Strong reads make some too, although they write nothing."""
 TOO_LONG: Final = 16
 """At this multiple of a long log the reads give way to the snapshot."""
-PATIENCE_S: Final = 4.0
+READER_WAIT_S: Final = 4.0
 """Seconds that each look waits for a moment without a long read."""
 SNAPSHOT_S: Final = 8.0
-_AGAIN_S: Final = 0.02
+_POLL_S: Final = 0.02
 
 log = structlog.stdlib.get_logger("rqlited")
 
 
-class LogWatch:
+class LogMonitor:
     """Watches all processes of a supervisor. ``unpinned``: waits for a moment in which no session
     reads an old state of the database at a path, and says whether there was one."""
 
@@ -58,65 +58,69 @@ class LogWatch:
     ) -> None:
         self._supervisor = supervisor
         self._unpinned = unpinned
-        self._looks = 0
+        self._checks = 0
 
     async def run(self) -> None:
         """Watch until cancelled."""
         while True:
-            await trio.sleep(LOOK_S)
-            await self.look()
+            await trio.sleep(INTERVAL_S)
+            await self.check()
 
-    async def look(self) -> None:
+    async def check(self) -> None:
         """Look once at all processes."""
-        self._looks += 1
+        self._checks += 1
         async with trio.open_nursery() as nursery:
             for run in self._supervisor.running():
-                if run.ready and not run.snapping.locked():
-                    nursery.start_soon(self._shorten, run, self._looks % ENTRIES_EVERY == 0)
+                if run.ready and not run.snapshot_lock.locked():
+                    nursery.start_soon(self._shorten, run, self._checks % ENTRIES_EVERY == 0)
 
     async def _shorten(self, run: Run, count: bool) -> None:
-        place, long = run.place, self._supervisor.long_log
-        size = run.unfolded
+        files, long = run.files, self._supervisor.long_log
+        size = run.unsnapshotted_bytes
         if size < long and not (count and await _many_entries(run)):
             return
-        if size < LONGER * long and run.spec.replicated and not await run.faultless(PATIENCE_S):
+        if (
+            size < FORCE_SNAPSHOT_FACTOR * long
+            and run.spec.replicated
+            and not await run.no_failed_statements(READER_WAIT_S)
+        ):
             return
-        if await _moment(place):
+        if await _wait_for_short_readers(files):
             # Sessions hold no lock, so the snapshot cannot fail because of them. They lose their
             # state, which they accept only when the log is very long.
             if self._unpinned is not None and size < TOO_LONG * long:
-                if not await self._unpinned(str(place.database)):
+                if not await self._unpinned(str(files.database)):
                     return
-            taken = await self._supervisor.snapshot(place.incarnation, SNAPSHOT_S)
+            taken = await self._supervisor.snapshot(files.incarnation, SNAPSHOT_S)
             if not taken.ok:
                 log.warning(
-                    "snapshot failed", database=place.name, because=taken.error, invariant="P36"
+                    "snapshot failed", database=files.name, because=taken.error, invariant="P36"
                 )
         elif size >= TOO_LONG * long:
-            run.give_up(
+            run.abort(
                 "crashed",
                 f"its log has {size >> 20} MiB, and long reads left no moment for a snapshot",
             )
 
 
 async def _many_entries(run: Run) -> bool:
-    seen = await run.probe(strong=False, within=PATIENCE_S)
-    return seen.ok and seen.applied_index - snapshot_index(run.place) >= LONG_ENTRIES
+    seen = await run.probe(strong=False, within=READER_WAIT_S)
+    return seen.ok and seen.applied_index - snapshot_index(run.files) >= LONG_ENTRIES
 
 
-async def _moment(place: Instance) -> bool:
+async def _wait_for_short_readers(files: ReplicaFiles) -> bool:
     """Wait until nobody reads, or until all present readers have begun after this look did. While
     nothing is written the second case cannot be recognised, but then there is no hurry either."""
     first: Readers | None = None
-    with trio.move_on_after(PATIENCE_S):
+    with trio.move_on_after(READER_WAIT_S):
         while True:
             try:
-                now = readers(place)
+                now = readers(files)
             except OSError:
                 return False  # it is ending, or has only just begun
             first = first or now
             written = now.newest != first.newest
             if now.oldest is None or (written and now.oldest >= first.newest):
                 return True
-            await trio.sleep(_AGAIN_S)
+            await trio.sleep(_POLL_S)
     return False

@@ -18,38 +18,38 @@ from protocol.state.node import Replica
 from runtime.machine.directories import Directories
 from runtime.machine.quota import NOTHING, TRIGGERED, Full, Quota
 from runtime.rqlited.running import Run
-from runtime.rqlited.size import size
 from runtime.rqlited.supervisor import Supervisor
+from runtime.rqlited.wal import size
 
-LOOK_S: Final = 0.25
-LEAST: Final = 128 << 10
+INTERVAL_S: Final = 0.25
+MIN_BYTES: Final = 128 << 10
 """Bytes that an empty database takes on the disk, with Raft's log. So many empty ones count too."""
-FREE: Final = 4
+FILE_DIVISOR: Final = 4
 """Only its own database can use a free page again. So for its application, a file counts at least
 with this fraction of its size (F316)."""
-ASLEEP: Final = 500
+SLEEPING_BATCH: Final = 500
 """How many sleeping databases are looked at in one look. After a start none is known."""
-TOLD: Final = 10_000
+MAX_REPORTED: Final = 10_000
 """How many full databases the gateway is told of, so that a message to it stays small."""
-ANSWER_S: Final = 1.0
+REQUEST_TIMEOUT_S: Final = 1.0
 
 
-class SizeWatch:
-    """Watches all databases that have a copy here. ``hosted``: these, by incarnation. ``on_full``
+class SizeMonitor:
+    """Watches all databases that have a copy here. ``replicas``: these, by incarnation. ``on_full``
     is called whenever somebody becomes full, or has room again."""
 
     def __init__(
         self,
         supervisor: Supervisor,
         directories: Directories,
-        hosted: Mapping[str, Replica],
+        replicas: Mapping[str, Replica],
         databases: Quota,
         applications: Quota,
         on_full: Callable[[Full], None],
     ) -> None:
         self._supervisor = supervisor
         self._directories = directories
-        self._hosted = hosted
+        self._replicas = replicas
         self._databases = databases
         self._applications = applications
         self._on_full = on_full
@@ -75,15 +75,15 @@ class SizeWatch:
     async def run(self) -> None:
         """Watch until cancelled."""
         while True:
-            await self.look()
-            await trio.sleep(LOOK_S)
+            await self.check()
+            await trio.sleep(INTERVAL_S)
 
-    async def look(self) -> None:
+    async def check(self) -> None:
         """Look once at all databases."""
         running = {
             run.spec.incarnation: run
             for run in self._supervisor.running()
-            if run.spec.incarnation in self._hosted
+            if run.spec.incarnation in self._replicas
         }
         self._measure_running(running)
         await self._measure_sleeping(running)
@@ -99,45 +99,45 @@ class SizeWatch:
     def _measure_running(self, running: Mapping[str, Run]) -> None:
         for key, run in running.items():
             with contextlib.suppress(OSError):  # it has only just begun, or changes: look again
-                log = run.place.log.stat()
+                log = run.files.wal.stat()
                 written = (log.st_size, log.st_mtime_ns)
                 if written != self._logs.get(key):
-                    self._note(key, size(run.place))
+                    self._record(key, size(run.files))
                     self._logs[key] = written
 
     async def _measure_sleeping(self, running: Mapping[str, Run]) -> None:
         changed = [*(self._logs.keys() - running.keys())]  # those that have ended
-        if len(self.sizes) != len(self._hosted):
-            for key in self.sizes.keys() - self._hosted.keys():
+        if len(self.sizes) != len(self._replicas):
+            for key in self.sizes.keys() - self._replicas.keys():
                 self._forget(key)
-            new = (key for key in self._hosted if key not in self.sizes and key not in running)
-            changed += islice(new, ASLEEP)
+            new = (key for key in self._replicas if key not in self.sizes and key not in running)
+            changed += islice(new, SLEEPING_BATCH)
         for key in changed:
             self._logs.pop(key, None)
-            if (one := self._hosted.get(key)) is None:
+            if (one := self._replicas.get(key)) is None:
                 continue
-            place = self._directories.instance(one.internal, key)
+            files = self._directories.replica(one.internal, key)
             try:
-                found = await trio.to_thread.run_sync(size, place)
+                found = await trio.to_thread.run_sync(size, files)
             except OSError:  # it has no copy yet, or its process was killed
                 found = self.sizes.get(key, 0)
-            if key in self._hosted:
-                self._note(key, found)
+            if key in self._replicas:
+                self._record(key, found)
 
-    def _note(self, key: str, count: int) -> None:
+    def _record(self, key: str, count: int) -> None:
         self._forget(key)
         self.sizes[key] = count
         self.total += count
-        if 0 < self._databases.most(key) <= count:
+        if 0 < self._databases.limit(key) <= count:
             self._large[key] = count
-        app = self._apps[key] = self._hosted[key].record.creation.app
-        self._counts[key] = max(LEAST, count, self._file(key) // FREE)
+        app = self._apps[key] = self._replicas[key].record.creation.app
+        self._counts[key] = max(MIN_BYTES, count, self._file(key) // FILE_DIVISOR)
         self._held[app] += self._counts[key]
 
     def _file(self, key: str) -> int:
         try:
             return (
-                self._directories.instance(self._hosted[key].internal, key).database.stat().st_size
+                self._directories.replica(self._replicas[key].internal, key).database.stat().st_size
             )
         except OSError:
             return 0
@@ -155,22 +155,22 @@ class SizeWatch:
         applications: Mapping[str, int],
     ) -> list[str]:
         """The databases in which deletes must not write anything any more, and triggers would."""
-        self._triggers = {key for key in self._triggers if key in self._hosted}
+        self._triggers = {key for key in self._triggers if key in self._replicas}
         growing = [
             key
             for key in {*running, *self._triggers}
-            if key in self._hosted
+            if key in self._replicas
             if databases.get(key) == TRIGGERED
-            or applications.get(self._hosted[key].record.creation.app) == TRIGGERED
+            or applications.get(self._replicas[key].record.creation.app) == TRIGGERED
         ]
         async with trio.open_nursery() as nursery:
             for key in growing:
                 if key in running:
-                    nursery.start_soon(self._ask_for_triggers, key, running[key])
+                    nursery.start_soon(self._query_triggers, key, running[key])
         return [key for key in growing if key in self._triggers]
 
-    async def _ask_for_triggers(self, key: str, run: Run) -> None:
-        if await run.has_triggers(ANSWER_S):
+    async def _query_triggers(self, key: str, run: Run) -> None:
+        if await run.has_triggers(REQUEST_TIMEOUT_S):
             self._triggers.add(key)
         else:
             self._triggers.discard(key)
@@ -178,4 +178,4 @@ class SizeWatch:
 
 def _last(full: dict[str, int]) -> dict[str, int]:
     """Those that were written last, if there are more than the gateway is told of."""
-    return full if len(full) <= TOLD else dict([*full.items()][-TOLD:])
+    return full if len(full) <= MAX_REPORTED else dict([*full.items()][-MAX_REPORTED:])

@@ -19,22 +19,22 @@ import trio
 from attrs import frozen
 
 from runtime.machine import processes
-from runtime.machine.processes import Wait
+from runtime.machine.processes import BlockedThread
 from runtime.rqlited.http import RqliteError
 from runtime.rqlited.running import Run
 from runtime.rqlited.supervisor import Supervisor
 
-LOOK_S: Final = 2.5
-NAMED_S: Final = 5.0
-PATIENCE_S: Final = 10.0
+INTERVAL_S: Final = 2.5
+REPORT_AFTER_S: Final = 5.0
+KILL_AFTER_S: Final = 10.0
 """Seconds in one wait until the process has to answer a strong read, or ends."""
-ANSWER_S: Final = 3.0
+REQUEST_TIMEOUT_S: Final = 3.0
 
 log = structlog.stdlib.get_logger("rqlited")
 
 
 @frozen
-class Standstill:
+class Stall:
     """A process of which a part stands still."""
 
     pid: int
@@ -48,37 +48,37 @@ class StallMonitor:
 
     def __init__(self, supervisor: Supervisor) -> None:
         self._supervisor = supervisor
-        self._waits: dict[tuple[Run, Wait], float] = {}
+        self._waits: dict[tuple[Run, BlockedThread], float] = {}
         """When each wait was first seen."""
 
     async def run(self) -> None:
         """Watch until cancelled."""
         while True:
-            await self.look()
-            await trio.sleep(LOOK_S)
+            await self.check()
+            await trio.sleep(INTERVAL_S)
 
-    def found(self) -> dict[str, Standstill]:
+    def found(self) -> dict[str, Stall]:
         """The processes that stand still, by incarnation."""
         now, runs = trio.current_time(), set(self._supervisor.running())
         return {
-            run.spec.incarnation: Standstill(run.process.pid, now - since, run.killed)
+            run.spec.incarnation: Stall(run.process.pid, now - since, run.killed)
             for run, since in self._since().items()
-            if now - since >= NAMED_S and run.process is not None and run in runs
+            if now - since >= REPORT_AFTER_S and run.process is not None and run in runs
         }
 
-    async def look(self) -> None:
+    async def check(self) -> None:
         """Look once at all processes."""
         now = trio.current_time()
         self._waits = {
             (run, wait): self._waits.get((run, wait), now)
             for run in self._supervisor.running()
             if run.ready and run.process is not None
-            for wait in processes.waits(run.process.pid)
+            for wait in processes.blocked_threads(run.process.pid)
         }
         async with trio.open_nursery() as nursery:
             for run, since in self._since().items():
-                if now - since >= PATIENCE_S and not run.killed:
-                    nursery.start_soon(self._end, run, now - since)
+                if now - since >= KILL_AFTER_S and not run.killed:
+                    nursery.start_soon(self._kill_if_unresponsive, run, now - since)
 
     def _since(self) -> dict[Run, float]:
         """Since when each process has stood still."""
@@ -87,15 +87,15 @@ class StallMonitor:
             found[run] = min(since, found.get(run, since))
         return found
 
-    async def _end(self, run: Run, seconds: float) -> None:
+    async def _kill_if_unresponsive(self, run: Run, seconds: float) -> None:
         try:
-            await run.strong_read(ANSWER_S)
+            await run.strong_read(REQUEST_TIMEOUT_S)
         except RqliteError as error:
             because = f"it stood still for {seconds:.0f} s, or its disk did not answer"
             log.warning(
                 "rqlited stands still",
-                database=run.place.name,
+                database=run.files.name,
                 because=f"{because}; {error}",
                 invariant="F161",
             )
-            run.give_up("crashed", because)
+            run.abort("crashed", because)

@@ -18,12 +18,12 @@ from attrs import define, frozen
 
 from runtime.rqlited.supervisor import Supervisor
 
-LOOK_S: Final = 5.0
+INTERVAL_S: Final = 5.0
 CORES: Final = 0.2
 """Processors in use between two looks that make a process suspicious. (An idle one uses 0.01 to
 0.12.)"""
-ANSWER_S: Final = 3.0
-PATIENCE_S: Final = 10.0
+REQUEST_TIMEOUT_S: Final = 3.0
+REPORT_AFTER_S: Final = 10.0
 """Seconds without an answer until the process is reported."""
 
 log = structlog.stdlib.get_logger("rqlited")
@@ -41,68 +41,70 @@ class Stuck:
 
 
 @define(eq=False)
-class _Seen:
+class _Sample:
     pid: int
     at: float
     cpu: float
     cores: float = 0.0
-    silent: float | None = None
-    named: bool = False
+    unresponsive_since: float | None = None
+    reported: bool = False
 
 
-class StuckWatch:
+class StuckMonitor:
     """Watches all processes of a supervisor."""
 
     def __init__(self, supervisor: Supervisor) -> None:
         self._supervisor = supervisor
-        self._seen: dict[str, _Seen] = {}
+        self._seen: dict[str, _Sample] = {}
 
     async def run(self) -> None:
         """Watch until cancelled."""
         while True:
-            await self.look()
-            await trio.sleep(LOOK_S)
+            await self.check()
+            await trio.sleep(INTERVAL_S)
 
     def found(self) -> dict[str, Stuck]:
         """The reported processes, by incarnation."""
         now = trio.current_time()
         return {
-            incarnation: Stuck(seen.pid, now - seen.silent, seen.cores)
+            incarnation: Stuck(seen.pid, now - seen.unresponsive_since, seen.cores)
             for incarnation, seen in self._seen.items()
-            if seen.silent is not None and seen.named
+            if seen.unresponsive_since is not None and seen.reported
         }
 
-    async def look(self) -> None:
+    async def check(self) -> None:
         """Look once at all processes."""
         now, pids = trio.current_time(), self._supervisor.pids()
         used = self._supervisor.resources()
         for run in self._supervisor.running():
-            if run.quiet or now - run.progressed < LOOK_S:  # it hibernates, or restores (F391)
+            if run.quiet or now - run.progressed < INTERVAL_S:  # it hibernates, or restores (F391)
                 used.pop(run.spec.incarnation, None)
-        for gone in [key for key, seen in self._seen.items() if pids.get(key) != seen.pid]:
-            del self._seen[gone]
+        for exited in [key for key, seen in self._seen.items() if pids.get(key) != seen.pid]:
+            del self._seen[exited]
         async with trio.open_nursery() as nursery:
             for incarnation, resources in used.items():
                 seen = self._seen.setdefault(
-                    incarnation, _Seen(pids[incarnation], now, resources.cpu)
+                    incarnation, _Sample(pids[incarnation], now, resources.cpu)
                 )
                 if now > seen.at:
                     seen.cores = (resources.cpu - seen.cpu) / (now - seen.at)
                     seen.at, seen.cpu = now, resources.cpu
-                if seen.cores >= CORES or seen.silent is not None:
-                    nursery.start_soon(self._ask, incarnation, seen)
+                if seen.cores >= CORES or seen.unresponsive_since is not None:
+                    nursery.start_soon(self._probe, incarnation, seen)
 
-    async def _ask(self, incarnation: str, seen: _Seen) -> None:
+    async def _probe(self, incarnation: str, seen: _Sample) -> None:
         began = trio.current_time()
-        answer = await self._supervisor.probe(incarnation, strong=True, timeout=ANSWER_S)
+        answer = await self._supervisor.probe(incarnation, strong=True, timeout=REQUEST_TIMEOUT_S)
         if answer.ok:
-            if seen.named:
+            if seen.reported:
                 log.info("database answers again", incarnation=incarnation, pid=seen.pid)
-            seen.silent, seen.named = None, False
+            seen.unresponsive_since, seen.reported = None, False
             return
-        seen.silent = began if seen.silent is None else seen.silent
-        if not seen.named and trio.current_time() - seen.silent >= PATIENCE_S:
-            seen.named = True
+        seen.unresponsive_since = (
+            began if seen.unresponsive_since is None else seen.unresponsive_since
+        )
+        if not seen.reported and trio.current_time() - seen.unresponsive_since >= REPORT_AFTER_S:
+            seen.reported = True
             log.warning(
                 "database stuck",
                 incarnation=incarnation,

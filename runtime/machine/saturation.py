@@ -10,10 +10,10 @@ from typing import Final
 
 from attrs import define
 
-SPARE: Final = 0.1
+MIN_IDLE_CORES: Final = 0.1
 """A machine is short if less than this part of one core was idle."""
-LOOK_S: Final = 0.5
-SHORT_FOR_S: Final = 2.0
+SAMPLE_INTERVAL_S: Final = 0.5
+HOLD_S: Final = 2.0
 """It counts as short for so long afterwards, since those who held back may be why it is not."""
 
 
@@ -24,7 +24,7 @@ def idle_seconds() -> float:
 
 
 @define
-class Spare:
+class CpuSaturation:
     """It looks only when it is asked."""
 
     clock: Callable[[], float]
@@ -33,14 +33,16 @@ class Spare:
     """When it has looked, and what it has seen."""
     _until: float = -math.inf
 
-    def short(self) -> bool:
+    def saturated(self) -> bool:
         now = self.clock()
-        if self._last is None or now - self._last[0] >= LOOK_S:
+        if self._last is None or now - self._last[0] >= SAMPLE_INTERVAL_S:
             try:
                 idle = self.idle()
             except OSError:
                 return False
-            if self._last is not None and idle - self._last[1] < SPARE * (now - self._last[0]):
-                self._until = now + SHORT_FOR_S
+            if self._last is not None and idle - self._last[1] < MIN_IDLE_CORES * (
+                now - self._last[0]
+            ):
+                self._until = now + HOLD_S
             self._last = now, idle
         return now < self._until

@@ -35,7 +35,7 @@ async def test_F12_ready_means_that_a_strong_read_passed_and_data_outlives_resta
                 await client.execute(f"INSERT INTO t VALUES ({n})", within=5)
             ended = await run.stop()
             assert (ended.cause, ended.code, ended.run) == ("stopped", 0, run.spec.run)
-            assert not run.place.run.exists()
+            assert not run.files.run.exists()
             run = await w.start("restart")
             assert run.ready is not None
             assert run.ready.applied_index > applied
@@ -63,7 +63,7 @@ async def test_P34_snapshot_then_SIGTERM_leaves_exit_0_an_empty_WAL_and_the_whol
             ended = await run.stop()
             assert (ended.cause, ended.code, ended.wal_empty) == ("stopped", 0, True)
             with sqlite3.connect(
-                f"file:{run.place.database}?mode=ro&immutable=1", uri=True
+                f"file:{run.files.database}?mode=ro&immutable=1", uri=True
             ) as reader:
                 assert reader.execute("SELECT count(*) FROM t").fetchone() == (2000,)
             reader.close()
@@ -116,7 +116,7 @@ async def test_F60_cancelling_the_supervisor_kills_and_reaps(tmp_path: Path) -> 
         assert run.ready is not None
         w.nursery.cancel_scope.cancel()
     assert not psutil.pid_exists(run.ready.pid)
-    assert not run.place.run.exists()
+    assert not run.files.run.exists()
 
 
 async def test_P32_a_stop_of_another_run_changes_nothing_and_the_same_stop_twice_is_one(
@@ -208,5 +208,5 @@ async def test_R62_pids_and_resources_of_what_runs(tmp_path: Path) -> None:
         assert run.ready is not None
         assert w.supervisor.pids() == {run.spec.incarnation: run.ready.pid}
         assert w.supervisor.resources()[run.spec.incarnation].rss > 10_000_000
-        assert processes.command(run.ready.pid)[-1] == str(run.place.rqlite)
+        assert processes.command(run.ready.pid)[-1] == str(run.files.rqlite)
         await run.stop()

@@ -2,7 +2,7 @@
 
 - Ready means that a strong read passed, nothing less (F12).
 - Cancellation ends the process before the caller sees it.
-- No rqlited starts without its database's TLS identity (:mod:`runtime.rqlited.certificates`).
+- No rqlited starts without its database's TLS identity (:mod:`runtime.rqlited.tls`).
 
 A start is fast because it waits for events, not for a time. rqlited reports on stderr when a leader
 is known, and that line triggers a strong read at once. Slow polling covers a version that words
@@ -28,14 +28,12 @@ from attrs import frozen
 
 from runtime.machine import confined_start, priority, processes
 from runtime.machine.directories import Directories, make_durable
-from runtime.machine.reserve import Reserve
+from runtime.machine.reserve import DiskReserve
 from runtime.rqlited import credentials, orphans
 from runtime.rqlited.binary import Binary
-from runtime.rqlited.certificates import server_name
 from runtime.rqlited.confinement import confinement
-from runtime.rqlited.exit import DETAIL, Cause, Exit, cause_of
 from runtime.rqlited.http import RqliteError, Store
-from runtime.rqlited.outcomes import Ready
+from runtime.rqlited.outcomes import DETAIL, Cause, Exit, Ready, cause_of
 from runtime.rqlited.preparation import (
     JOIN_WITHIN,
     LOOPBACK,
@@ -48,10 +46,10 @@ from runtime.rqlited.preparation import (
     identify,
     prepare,
 )
-from runtime.rqlited.quorum import TooFewMembers, await_quorum
+from runtime.rqlited.raft import TooFewMembers, await_quorum
 from runtime.rqlited.relay import Relay
 from runtime.rqlited.running import Run
-from runtime.rqlited.tls import Fetch, KeyMissing
+from runtime.rqlited.tls import Fetch, KeyMissing, server_name
 
 _POLL: Final = 0.1
 """Seconds before the first strong read, and between two while no line of rqlited triggers one. With
@@ -81,13 +79,13 @@ TIMER_SLACK: Final = 0.001
 thread polls every 20 µs. With the default slack of 50 µs that takes a quarter of all the CPU time
 of a mostly idle rqlited. Raft's shortest timer is 50 ms."""
 
-LONGER: Final = 4
+FORCE_SNAPSHOT_FACTOR: Final = 4
 """At this multiple of a long log a snapshot is taken in any case, even if it may make a missing
 statement of this copy final."""
 
 
 @frozen
-class Conditions:
+class ProcessConfig:
     """What all processes of a node have in common. :class:`runtime.rqlited.supervisor.Supervisor`
     explains the fields."""
 
@@ -95,7 +93,7 @@ class Conditions:
     directories: Directories
     timers: Timers
     extra_environment: Mapping[str, str]
-    reserve: Reserve
+    reserve: DiskReserve
     long_log: int
     confine: bool
     fetch: Fetch | None
@@ -112,9 +110,9 @@ class _NotStarted(Exception):
         self.cause: Cause = cause
 
 
-async def live(
+async def supervise(
     run: Run,
-    conditions: Conditions,
+    config: ProcessConfig,
     on_ready: Callable[[Ready], None],
     on_progress: Callable[[], None],
 ) -> Exit:
@@ -123,45 +121,45 @@ async def live(
     kills and reaps the process."""
     with ExitStack() as stack:
         if (spec := run.spec).relayed:
-            assert conditions.relay is not None
+            assert config.relay is not None
             public, name = (spec.raft_host, spec.raft_port), server_name(spec.incarnation)
             try:
-                stack.enter_context(conditions.relay.route(public, name, spec.raft_bind))
+                stack.enter_context(config.relay.route(public, name, spec.raft_bind))
             except OSError as error:
                 taken = f"cannot listen at {spec.raft_address}: {error.strerror}"
                 return Exit(spec.run, None, "port_taken", taken, wal_empty=False)
-        return await _live(run, conditions, on_ready, on_progress)
+        return await _supervise(run, config, on_ready, on_progress)
 
 
-async def _live(
+async def _supervise(
     run: Run,
-    conditions: Conditions,
+    config: ProcessConfig,
     on_ready: Callable[[Ready], None],
     on_progress: Callable[[], None],
 ) -> Exit:
     try:
-        await _prepare(run, conditions)
+        await _prepare(run, config)
         try:
-            stderr = await _spawn(run, conditions)
+            stderr = await _spawn(run, config)
         except OSError as error:
-            orphans.erase(run.place)
-            missing = f"{conditions.binary.path}: {error.strerror}"
+            orphans.erase(run.files)
+            missing = f"{config.binary.path}: {error.strerror}"
             raise _NotStarted("binary_missing", missing) from error
     except _NotStarted as error:
         return Exit(run.spec.run, None, error.cause, str(error)[:DETAIL], wal_empty=False)
     assert run.process is not None
     try:
-        _remember(run, conditions)
+        _record_pid(run, config)
         run.signal()  # a stop may have come before there was a process to signal
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(run.enforce)
+            nursery.start_soon(run.kill_at_deadline)
             if run.spec.join:
                 nursery.start_soon(_bound_join, run)
-            nursery.start_soon(_await_ready, run, conditions, on_ready)
+            nursery.start_soon(_await_ready, run, config, on_ready)
             if run.spec.mode == "restart" and not run.spec.incomplete:
-                nursery.start_soon(_watch_progress, run, on_progress)
+                nursery.start_soon(_monitor_progress, run, on_progress)
             drained = trio.Event()
-            nursery.start_soon(_drain, run, stderr, conditions, drained)
+            nursery.start_soon(_drain, run, stderr, config, drained)
             await run.process.wait()
             with trio.move_on_after(_LAST_LINES):
                 await drained.wait()
@@ -173,47 +171,47 @@ async def _live(
                 run.process.kill()
             await run.process.wait()
             await stderr.aclose()
-        orphans.erase(run.place)
+        orphans.erase(run.files)
     ended = _exit(run, run.process.returncode)
-    if run.trouble and ended.cause == "disk" and run.spec.replicated:
-        await trio.to_thread.run_sync(run.place.drop_database)
+    if run.abort_reason and ended.cause == "disk" and run.spec.replicated:
+        await trio.to_thread.run_sync(run.files.drop_database)
     return ended
 
 
 def _exit(run: Run, code: int | None) -> Exit:
     assert code is not None
-    cause, detail = run.trouble or cause_of(
-        code, tuple(run.said), terminated=run.terminated, killed=run.killed
+    cause, detail = run.abort_reason or cause_of(
+        code, tuple(run.stderr_tail), terminated=run.terminated, killed=run.killed
     )
-    return Exit(run.spec.run, code, cause, detail[:DETAIL], run.place.wal_empty)
+    return Exit(run.spec.run, code, cause, detail[:DETAIL], run.files.wal_empty)
 
 
 # --- before there is a process --------------------------------------------------------------------
 
 
-async def _prepare(run: Run, conditions: Conditions) -> None:
+async def _prepare(run: Run, config: ProcessConfig) -> None:
     """Make the files that the process needs, and wait for the members that it joins. Raises
     _NotStarted if it must not start."""
-    spec, place = run.spec, run.place
+    spec, files = run.spec, run.files
     fresh = spec.replicated or spec.mode != "restart"
     try:
-        if fresh and (shortage := conditions.reserve.shortage()):
+        if fresh and (shortage := config.reserve.shortage()):
             raise _NotStarted("disk", shortage)
-        if others := orphans.living(place):
+        if others := orphans.running(files):
             raise _NotStarted(
                 "crashed", f"refused: process {others[0].pid} already runs on this directory"
             )
-        prepare(conditions.directories, spec)
-        with run.before:
-            run.new_files = await identify(place, spec, conditions.fetch)
-            run.http.password = credentials.admit(place)
+        prepare(config.directories, spec)
+        with run.preparing:
+            run.new_files = await identify(files, spec, config.fetch)
+            run.http.password = credentials.admit(files)
             if spec.join and spec.mode == "restart":
                 await await_quorum(
-                    spec.join, place.tls, server_name(spec.incarnation), QUORUM_WITHIN
+                    spec.join, files.tls, server_name(spec.incarnation), QUORUM_WITHIN
                 )
-        if run.before.cancelled_caught:
+        if run.preparing.cancelled_caught:
             raise _NotStarted("killed", "before it was started")
-        orphans.record(place, spec.run, str(conditions.binary.path), None)
+        orphans.record(files, spec.run, str(config.binary.path), None)
     except DataMissing as error:
         raise _NotStarted(error.cause, str(error)) from error
     except KeyMissing as error:
@@ -221,31 +219,31 @@ async def _prepare(run: Run, conditions: Conditions) -> None:
     except TooFewMembers as error:
         raise _NotStarted("crashed", str(error)) from error
     except OSError as error:
-        raise _NotStarted("disk", _why(error)) from error
+        raise _NotStarted("disk", _describe(error)) from error
 
 
-async def _spawn(run: Run, conditions: Conditions) -> trio.lowlevel.FdStream:
+async def _spawn(run: Run, config: ProcessConfig) -> trio.lowlevel.FdStream:
     """Create the process. Returns its stderr."""
-    spec, place, binary = run.spec, run.place, conditions.binary
-    timers = conditions.timers.yielding() if spec.yields else conditions.timers
+    spec, files, binary = run.spec, run.files, config.binary
+    timers = config.timers.yielding() if spec.yields else config.timers
     left = JOIN_WITHIN - (trio.current_time() - run.began)
     reading, writing = os.pipe()
     try:
         # Shielded: otherwise a process could be created that this code never learns of.
         with trio.CancelScope(shield=True):
             run.process = process = await confined_start.open_process(
-                confinement(binary, place, spec) if conditions.confine else None,
-                arguments(binary, spec, timers, place.rqlite, place, left),
+                confinement(binary, files, spec) if config.confine else None,
+                arguments(binary, spec, timers, files.rqlite, files, left),
                 timer_slack=TIMER_SLACK,
                 stdin=reading,
                 stdout=subprocess.DEVNULL,
                 stderr=writing,
-                env=environment(conditions.extra_environment, place.temporary),
+                env=environment(config.extra_environment, files.temporary),
                 # Ctrl-C reaches only the node, which then stops its children in order.
                 start_new_session=True,
             )
-            processes.end_rather_than_refuse(process.pid)
-            priority.step_back(process.pid, priority.RQLITED)
+            processes.prefer_oom_kill(process.pid)
+            priority.lower(process.pid, priority.RQLITED)
     except BaseException:
         os.close(reading)
         raise
@@ -254,19 +252,19 @@ async def _spawn(run: Run, conditions: Conditions) -> trio.lowlevel.FdStream:
     return trio.lowlevel.FdStream(reading)
 
 
-def _remember(run: Run, conditions: Conditions) -> None:
+def _record_pid(run: Run, config: ProcessConfig) -> None:
     """Write down which process runs on the directory, so that a later process of this node can end
     it (F61)."""
     assert run.process is not None
     try:
         identity = processes.identity(run.process.pid)
         if identity is not None:  # None: it has ended already
-            orphans.record(run.place, run.spec.run, str(conditions.binary.path), identity)
+            orphans.record(run.files, run.spec.run, str(config.binary.path), identity)
     except OSError as error:
-        run.give_up("disk", _why(error))
+        run.abort("disk", _describe(error))
 
 
-def _why(error: OSError) -> str:
+def _describe(error: OSError) -> str:
     """The cause as an operator reads it."""
     return f"{error.strerror}: {error.filename}" if error.filename else str(error)
 
@@ -277,75 +275,75 @@ def _why(error: OSError) -> str:
 async def _drain(
     run: Run,
     stderr: trio.lowlevel.FdStream,
-    conditions: Conditions,
+    config: ProcessConfig,
     drained: trio.Event,
 ) -> None:
     """Read stderr to its end. If nobody read the pipe, rqlited would stop as soon as it is full."""
 
-    def heard(line: bytes) -> None:
+    def on_line(line: bytes) -> None:
         text = line[:_LINE].decode(errors="replace").rstrip()
-        run.said.append(text)
+        run.stderr_tail.append(text)
         leader = run.leader
         if named := _LEADER.search(text):
             leader = named[1]
-            run.cue.set()
+            run.leader_logged.set()
         elif text.endswith(_NO_LEADER) or (leader is None and _OPEN in text):
             leader = ""
         if named or _JOINED in line:
             run.joined.set()
-        if conditions.on_line is not None:
-            conditions.on_line(run.spec.incarnation, text)
+        if config.on_line is not None:
+            config.on_line(run.spec.incarnation, text)
         if leader is not None and (named or leader != run.leader):
-            _note_leader(run, conditions, leader)
+            _note_leader(run, config, leader)
 
     rest = b""
     while chunk := await stderr.receive_some(_CHUNK):
         *lines, rest = (rest + chunk).split(b"\n")
         for line in lines:
-            heard(line)
+            on_line(line)
         rest = rest[-_CHUNK:]
     if rest:
-        heard(rest)
+        on_line(rest)
     drained.set()
 
 
-def _note_leader(run: Run, conditions: Conditions, leader: str) -> None:
+def _note_leader(run: Run, config: ProcessConfig, leader: str) -> None:
     run.leader = leader
-    if conditions.on_leader is not None:
-        conditions.on_leader(run.spec, leader)
+    if config.on_leader is not None:
+        config.on_leader(run.spec, leader)
 
 
 # --- until it is ready ----------------------------------------------------------------------------
 
 
-async def _await_ready(run: Run, conditions: Conditions, on_ready: Callable[[Ready], None]) -> None:
+async def _await_ready(run: Run, config: ProcessConfig, on_ready: Callable[[Ready], None]) -> None:
     assert run.process is not None
-    spec, place = run.spec, run.place
+    spec, files = run.spec, run.files
     async with trio.open_nursery() as nursery:
         if spec.mode != "restart" or run.new_files:
-            nursery.start_soon(_force_files, run)
+            nursery.start_soon(_sync_files, run)
         eager = 0
         with trio.move_on_after(_POLL):
-            await run.cue.wait()
-        while (store := await _arrived(run)) is None:
+            await run.leader_logged.wait()
+        while (store := await _ready_state(run)) is None:
             with trio.move_on_after(_POLL_AFTER_LINE if eager > 0 else _POLL):
-                await run.cue.wait()
+                await run.leader_logged.wait()
             eager -= 1
-            if run.cue.is_set():
-                run.cue, eager = trio.Event(), _EAGER
+            if run.leader_logged.is_set():
+                run.leader_logged, eager = trio.Event(), _EAGER
     if store.leader_id and not run.leader:
         # rqlited does not log a leader that it hears in the very moment in which Raft starts.
-        _note_leader(run, conditions, store.leader_id)
-    if place.wal_bytes >= LONGER * conditions.long_log:
+        _note_leader(run, config, store.leader_id)
+    if files.wal_bytes >= FORCE_SNAPSHOT_FACTOR * config.long_log:
         # Now, while nobody reads yet: later it may take long to find such a moment.
         await run.snapshot(_READ_TIMEOUT)
-    run.logged = place.raft_log_bytes
+    run.raft_bytes_at_snapshot = files.raft_log_bytes
     run.ready = True
     url = credentials.url(f"{LOOPBACK}:{spec.http_port}", run.http.password)
     on_ready(Ready(url, store.fsm_index, store.voters, store.leads, run.process.pid))
 
 
-async def _arrived(run: Run) -> Store | None:
+async def _ready_state(run: Run) -> Store | None:
     """The state of rqlited's store, once a strong read passed. A member that joins may lead its
     group before the configuration has its address. It has arrived only when the configuration has
     it (P42). So may one that has gone back to a port that the configuration has no more (F295)."""
@@ -362,7 +360,7 @@ async def _arrived(run: Run) -> Store | None:
     return None if elsewhere else store
 
 
-async def _watch_progress(run: Run, on_progress: Callable[[], None]) -> None:
+async def _monitor_progress(run: Run, on_progress: Callable[[], None]) -> None:
     """Rqlited prints nothing while it restores its snapshot or applies its log, but its files grow
     (F391)."""
     before = 0
@@ -371,17 +369,17 @@ async def _watch_progress(run: Run, on_progress: Callable[[], None]) -> None:
         if run.ready:
             return
         with suppress(OSError):
-            written = run.place.restored_bytes
+            written = run.files.restored_bytes
             if written != before:
                 before, run.progressed = written, trio.current_time()
                 on_progress()
 
 
-async def _force_files(run: Run) -> None:
+async def _sync_files(run: Run) -> None:
     try:
-        await trio.to_thread.run_sync(make_durable, run.place)
+        await trio.to_thread.run_sync(make_durable, run.files)
     except OSError as error:
-        run.give_up("disk", _why(error))
+        run.abort("disk", _describe(error))
         await trio.sleep_forever()  # never ready; the process is about to end
 
 
@@ -393,6 +391,6 @@ async def _bound_join(run: Run) -> None:
         with trio.move_on_at(deadline):
             await run.joined.wait()
             return
-    run.give_up(
-        "crashed", f"not joined within {JOIN_WITHIN:g} s: {' | '.join(list(run.said)[-2:])}"
+    run.abort(
+        "crashed", f"not joined within {JOIN_WITHIN:g} s: {' | '.join(list(run.stderr_tail)[-2:])}"
     )

@@ -14,7 +14,7 @@ import trio
 from libp2p.io.exceptions import ConnectionClosedError
 from libp2p.peer.id import ID
 
-from runtime.transport import asking, bounds
+from runtime.transport import bounds, rpc
 from runtime.transport.host import _close
 from runtime.transport.muxer import Muxer
 from tests.transport.transport_world import beat, stations
@@ -27,7 +27,7 @@ async def test_F131_streams_are_given_up_and_every_later_message_arrives(tmp_pat
         for number in range(100):
             # Long enough to open a stream, mostly too short to agree on its protocol.
             with trio.move_on_after(chance.uniform(0, 0.003)):
-                stream = await host.open_stream(b.peer, asking.PROTOCOL)
+                stream = await host.open_stream(b.peer, rpc.PROTOCOL)
                 await stream.reset()
             a.network.send(b.peer, beat(f"after {number}"))
             await b.until(lambda number=number: b.heard(f"after {number}"))
@@ -91,8 +91,8 @@ async def test_F131_a_connection_whose_goodbye_hangs_is_closed_all_the_same(
 ) -> None:
     connection, muxed = hung
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(_ends, lambda: muxed._write_frame(b"x"), bounds.GOODBYE)
+        nursery.start_soon(_ends, lambda: muxed._write_frame(b"x"), bounds.GRACEFUL_CLOSE)
         await trio.testing.wait_all_tasks_blocked()
-        with trio.move_on_after(bounds.GOODBYE):  # the node ends
+        with trio.move_on_after(bounds.GRACEFUL_CLOSE):  # the node ends
             await _close(muxed)
         assert connection.closed.is_set()

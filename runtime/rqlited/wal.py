@@ -5,23 +5,26 @@ file grows, so they do not count.
 
 The first page of a database says how many pages there are, and how many of them are free. Its
 newest version may be in the write-ahead log, and the index of that log tells where. SQLite does not
-notice these looks, as in :mod:`runtime.rqlited.readers`. See https://sqlite.org/walformat.html."""
+notice these looks, as in :mod:`runtime.rqlited.wal`. See https://sqlite.org/walformat.html."""
 
 from __future__ import annotations
 
+import fcntl
 import os
 import struct
 from array import array
 from pathlib import Path
 from typing import Final
 
-from runtime.machine.directories import Instance
+from attrs import frozen
+
+from runtime.machine.directories import ReplicaFiles
 
 _INDEX: Final = struct.Struct("=14xHI")
 """From the index: page size, last frame."""
 _FIRST_PAGE: Final = struct.Struct(">16sH10xI4xI")
 """From the first page: its first words, page size, pages, free pages."""
-_WORDS: Final = b"SQLite format 3\0"
+_MAGIC: Final = b"SQLite format 3\0"
 _NUMBERS: Final = 4_096
 """Each block of the index begins with the page numbers of so many frames."""
 _BLOCK: Final = 32_768
@@ -32,17 +35,17 @@ _LOG_HEADER: Final = 32
 _FRAME_HEADER: Final = 24
 
 
-def size(place: Instance) -> int:
+def size(files: ReplicaFiles) -> int:
     """In bytes. Raises OSError when there is no database, or when it changes just now."""
-    frame, page = _newest_first_page(place.log_index) if place.wal_bytes else (0, 0)
+    frame, page = _newest_first_page(files.wal_index) if files.wal_bytes else (0, 0)
     if frame:
         at = _LOG_HEADER + (frame - 1) * (_FRAME_HEADER + page) + _FRAME_HEADER
-        found = _read(place.log, at, _FIRST_PAGE.size)
+        found = _read(files.wal, at, _FIRST_PAGE.size)
     else:
-        found = _read(place.database, 0, _FIRST_PAGE.size)
-    if len(found) != _FIRST_PAGE.size or not found.startswith(_WORDS):
-        raise OSError(f"{place.database} changes while it is read")
-    _words, page, pages, free = _FIRST_PAGE.unpack(found)
+        found = _read(files.database, 0, _FIRST_PAGE.size)
+    if len(found) != _FIRST_PAGE.size or not found.startswith(_MAGIC):
+        raise OSError(f"{files.database} changes while it is read")
+    _magic, page, pages, free = _FIRST_PAGE.unpack(found)
     return (pages - free) * _page_bytes(page)
 
 
@@ -79,3 +82,42 @@ def _read(source: Path, at: int, count: int) -> bytes:
         return os.pread(file, count, at)
     finally:
         os.close(file)
+
+
+_HEADER: Final = struct.Struct("=16xI")
+_MARKS: Final = struct.Struct("=5I")
+_MARKS_AT: Final = 100
+_LOCKS_AT: Final = 123
+"""The byte of the first mark. Those of the other four follow."""
+_FLOCK: Final = struct.Struct("hhqqi4x")
+
+
+@frozen
+class Readers:
+    """Who reads a database at one moment."""
+
+    newest: int
+    """The last frame of the write-ahead log."""
+    oldest: int | None
+    """The last frame that the reader with the oldest state sees; None if nobody reads."""
+
+
+def readers(files: ReplicaFiles) -> Readers:
+    """The readers of this moment. Raises OSError when the database is not open."""
+    descriptor = os.open(files.wal_index, os.O_RDONLY | os.O_CLOEXEC)
+    try:
+        index = os.pread(descriptor, _MARKS_AT + _MARKS.size, 0)
+        (newest,) = _HEADER.unpack_from(index)
+        marks = _MARKS.unpack_from(index, _MARKS_AT)
+        seen = [mark for slot, mark in enumerate(marks) if _locked(descriptor, _LOCKS_AT + slot)]
+    except struct.error as error:
+        raise OSError("the index of the write-ahead log is not made yet") from error
+    finally:
+        os.close(descriptor)  # this would release locks of this process, but it has none
+    return Readers(newest, min(seen, default=None))
+
+
+def _locked(descriptor: int, byte: int) -> bool:
+    request = _FLOCK.pack(fcntl.F_WRLCK, os.SEEK_SET, byte, 1, 0)
+    kind, *_ = _FLOCK.unpack(fcntl.fcntl(descriptor, fcntl.F_GETLK, request))
+    return kind != fcntl.F_UNLCK

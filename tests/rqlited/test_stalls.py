@@ -22,7 +22,12 @@ ENDLESS = "WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c) SELEC
 
 @pytest.fixture(autouse=True)
 def soon(monkeypatch: pytest.MonkeyPatch) -> None:
-    for name, value in (("LOOK_S", 0.1), ("NAMED_S", 0.3), ("PATIENCE_S", 1.0), ("ANSWER_S", 1.0)):
+    for name, value in (
+        ("INTERVAL_S", 0.1),
+        ("REPORT_AFTER_S", 0.3),
+        ("KILL_AFTER_S", 1.0),
+        ("REQUEST_TIMEOUT_S", 1.0),
+    ):
         monkeypatch.setattr(stall, name, value)
 
 
@@ -66,8 +71,8 @@ async def test_F161_one_that_answers_strong_reads_is_only_named(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The disk of a follower may hang: the others commit without it."""
-    wait = processes.Wait(1, 1)
-    monkeypatch.setattr(processes, "waits", lambda _pid: frozenset([wait]))
+    wait = processes.BlockedThread(1, 1)
+    monkeypatch.setattr(processes, "blocked_threads", lambda _pid: frozenset([wait]))
     async with world(tmp_path) as w, trio.open_nursery() as nursery:
         run = await w.start("found")
         watch = StallMonitor(w.supervisor)

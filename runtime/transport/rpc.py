@@ -23,7 +23,7 @@ PROTOCOL: Final = "/torpor/ask/1"
 Handler = Callable[[str, bytes], Awaitable[bytes]]
 
 _DONE: Final = b"\x00"
-_REFUSED: Final = b"\x01"
+_REJECTED: Final = b"\x01"
 
 log = structlog.stdlib.get_logger("transport")
 
@@ -33,18 +33,18 @@ class PeerUnreachable(Exception):
     request may have been carried out."""
 
 
-class PeerRefused(Exception):
+class PeerRejected(Exception):
     """The peer refused, for the reason in the text. A handler raises this to refuse."""
 
 
-class Asking:
-    """``serve`` registers what this node answers. ``ask`` takes ``open_stream``, which opens a new
-    stream to a connected peer."""
+class Rpc:
+    """``serve`` registers what this node answers. ``request`` takes ``open_stream``, which opens a
+    new stream to a connected peer."""
 
     def __init__(self) -> None:
         self._handlers: dict[str, Handler] = {}
         self._serving: Counter[str] = Counter()
-        self._turns: dict[str, trio.Semaphore] = {}
+        self._limits: dict[str, trio.Semaphore] = {}
 
     def serve(self, kind: str, handler: Handler) -> None:
         """Answer requests of ``kind``, until the node ends."""
@@ -52,7 +52,7 @@ class Asking:
         assert kind not in self._handlers, f"{kind} is served already"
         self._handlers[kind] = handler
 
-    async def ask(
+    async def request(
         self,
         open_stream: Callable[[str], Awaitable[Any]],
         peer: str,
@@ -61,43 +61,43 @@ class Asking:
         within: float,
     ) -> bytes:
         """Send one request and return its answer. Raises :class:`PeerUnreachable`,
-        :class:`PeerRefused`."""
+        :class:`PeerRejected`."""
         assert _named(kind), kind
         assert len(payload) <= bounds.REQUEST_BYTES, (
             f"{len(payload)} bytes are too many for one request"
         )
-        turn = self._turns.setdefault(peer, trio.Semaphore(bounds.ASKED_PER_PEER))
+        limit = self._limits.setdefault(peer, trio.Semaphore(bounds.REQUESTS_PER_PEER))
         try:
             with trio.fail_after(within):
-                async with turn:
-                    answer = await self._exchange(await open_stream(peer), kind, payload)
+                async with limit:
+                    response = await self._exchange(await open_stream(peer), kind, payload)
         except trio.TooSlowError:
             raise PeerUnreachable(f"{peer} did not answer {kind} within {within:g} s") from None
         except Exception as error:
             raise PeerUnreachable(f"{peer} cannot be asked for {kind}: {error!r:.200}") from error
-        if answer[:1] == _REFUSED:
-            raise PeerRefused(answer[1 : 1 + bounds.DETAIL].decode(errors="replace"))
-        if answer[:1] != _DONE:
+        if response[:1] == _REJECTED:
+            raise PeerRejected(response[1 : 1 + bounds.DETAIL].decode(errors="replace"))
+        if response[:1] != _DONE:
             raise PeerUnreachable(f"{peer} answered {kind} with something else than an answer")
-        return answer[1:]
+        return response[1:]
 
     async def _exchange(self, stream: Any, kind: str, payload: bytes) -> bytes:
-        whole = False
+        complete = False
         try:
             name = kind.encode()
             await stream.write(framed(bytes([len(name)]) + name + payload))
-            answer = await Frames(stream, bounds.REQUEST_BYTES + 1).next()
-            whole = True
+            response = await Frames(stream, bounds.REQUEST_BYTES + 1).next()
+            complete = True
         finally:
-            with trio.CancelScope(shield=True), trio.move_on_after(bounds.GOODBYE):
-                await (stream.close() if whole else stream.reset())
-        return answer
+            with trio.CancelScope(shield=True), trio.move_on_after(bounds.GRACEFUL_CLOSE):
+                await (stream.close() if complete else stream.reset())
+        return response
 
     async def on_stream(self, sender: str, stream: Any) -> None:
         """Serve one request. An exception resets the stream."""
         if self._serving[sender] >= bounds.SERVED_PER_PEER:
-            busy = _REFUSED + b"busy: too many requests of this peer are being served"
-            with trio.fail_after(bounds.GOODBYE):
+            busy = _REJECTED + b"busy: too many requests of this peer are being served"
+            with trio.fail_after(bounds.GRACEFUL_CLOSE):
                 await stream.write(framed(busy))
                 await stream.close()
             return
@@ -105,28 +105,30 @@ class Asking:
         try:
             with trio.fail_after(bounds.SERVE_TIMEOUT):
                 request = await Frames(stream, 1 + bounds.KIND_LENGTH + bounds.REQUEST_BYTES).next()
-                await stream.write(framed(await self._answer(sender, request)))
+                await stream.write(framed(await self._respond(sender, request)))
                 await stream.close()
         finally:
             self._serving[sender] -= 1
             if not self._serving[sender]:
                 del self._serving[sender]
 
-    async def _answer(self, sender: str, request: bytes) -> bytes:
+    async def _respond(self, sender: str, request: bytes) -> bytes:
         size = request[0] if request else 0
         kind, payload = request[1 : 1 + size].decode("ascii", "replace"), request[1 + size :]
         handler = self._handlers.get(kind)
         if handler is None:
-            return _REFUSED + f"{kind!r:.80} is not served here".encode()
+            return _REJECTED + f"{kind!r:.80} is not served here".encode()
         try:
-            answer = await handler(sender, payload)
-        except PeerRefused as refusal:
-            return _REFUSED + str(refusal).encode()[: bounds.DETAIL]
+            response = await handler(sender, payload)
+        except PeerRejected as rejection:
+            return _REJECTED + str(rejection).encode()[: bounds.DETAIL]
         except Exception:
             log.exception("request failed", kind=kind, peer=sender)
-            return _REFUSED + b"failed there; its log says why"
-        assert len(answer) <= bounds.REQUEST_BYTES, f"an answer of {len(answer)} bytes to {kind}"
-        return _DONE + answer
+            return _REJECTED + b"failed there; its log says why"
+        assert len(response) <= bounds.REQUEST_BYTES, (
+            f"an answer of {len(response)} bytes to {kind}"
+        )
+        return _DONE + response
 
 
 def _named(kind: str) -> bool:

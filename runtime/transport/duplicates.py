@@ -25,7 +25,7 @@ def new_series() -> int:
     return secrets.randbits(31) << _COUNT_BITS
 
 
-class Repeats:
+class SeenBroadcasts:
     """Of each series the highest number, and one bit for it and for each of those just below."""
 
     def __init__(self) -> None:

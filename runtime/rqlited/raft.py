@@ -1,0 +1,186 @@
+"""Checks whether enough other members of a database listen for a change of its Raft configuration.
+
+A member gets a new Raft address only while the others are a quorum without it (P42). The leader
+first removes the old address from the Raft configuration, then adds the new one. If only one of two
+members lives in between, no leader can be elected any more; and if the other one is dead for good,
+there will never be one.
+
+A member counts as listening only after a TLS handshake with the database's identity, so a stranger
+on its port does not count."""
+
+from __future__ import annotations
+
+import ssl
+from collections.abc import Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+import trio
+from attrs import frozen
+
+from runtime.rqlited.http import RqliteError
+from runtime.rqlited.running import Run
+from runtime.rqlited.tls import server_name
+
+_HANDSHAKE_TIMEOUT: Final = 1.0
+"""Seconds for one member. One that takes longer counts as absent."""
+_POLL: Final = 0.05
+
+
+class TooFewMembers(Exception):
+    """No quorum of the others listens. The text is one line."""
+
+
+async def await_quorum(
+    addresses: Sequence[str], identity: Path, name: str, within: float, *, with_us: bool = False
+) -> None:
+    """Wait until a majority of ``addresses`` listens as members. ``addresses`` are those of all
+    other members. ``with_us``: this member counts as well, since it serves; so an only member needs
+    nobody. The file ``identity`` has the TLS identity, and ``name`` is its server name. Raises
+    :class:`TooFewMembers` after ``within`` seconds."""
+    context = client_context(identity)
+    needed = (len(addresses) + with_us) // 2 + 1 - with_us
+    reached: set[str] = set()
+
+    async def wait_for(address: str, enough: trio.CancelScope) -> None:
+        while not await listens(address, context, name):  # noqa: ASYNC110 (another process starts to listen)
+            await trio.sleep(_POLL)
+        reached.add(address)
+        if len(reached) >= needed:
+            enough.cancel()
+
+    with trio.move_on_after(within):
+        async with trio.open_nursery() as nursery:
+            for address in addresses:
+                nursery.start_soon(wait_for, address, nursery.cancel_scope)
+    if len(reached) >= needed:
+        return
+    raise TooFewMembers(
+        f"{len(reached)} of the {len(addresses)} other members listen, and a change of their "
+        f"Raft group takes {needed}"
+    )
+
+
+def client_context(identity: Path) -> ssl.SSLContext:
+    """For connections to the Raft ports of the database with this TLS identity. Raises OSError."""
+    context = ssl.create_default_context(ssl.Purpose.SERVER_AUTH, cafile=str(identity))
+    context.load_cert_chain(identity)
+    return context
+
+
+async def listens(address: str, context: ssl.SSLContext, name: str) -> bool:
+    """Whether a member completes a TLS handshake at this Raft address within a second."""
+    host, _, port = address.rpartition(":")
+    with trio.move_on_after(_HANDSHAKE_TIMEOUT):
+        try:
+            stream = await trio.open_tcp_stream(host.strip("[]"), int(port))
+            async with trio.SSLStream(
+                stream, context, server_hostname=name, https_compatible=True
+            ) as secure:
+                await secure.do_handshake()
+                return True
+        except (OSError, trio.BrokenResourceError):
+            return False
+    return False
+
+
+TIMEOUT_NOW: Final = b"\x01\x03\x81\xafProtocolVersion\x03"
+"""rqlite's header byte for Raft, the type of the RPC, and its header in MessagePack."""
+_TIMEOUT: Final = 1.0
+_STEPS: Final = 8
+
+
+async def campaign(run: Run, deadline: float) -> bool:
+    """Make this rqlited start an election, unless it learns of a new leader first, or ``deadline``
+    (trio's clock) passes. Returns whether it has taken the request."""
+    known = run.leader
+    with trio.move_on_at(deadline) as scope, suppress(OSError, trio.BrokenResourceError):
+        context, name = client_context(run.files.tls), server_name(run.spec.incarnation)
+        plain = await trio.open_tcp_stream(*run.spec.raft_bind)
+        async with plain:
+            stream = trio.SSLStream(plain, context, server_hostname=name, https_compatible=True)
+            await stream.do_handshake()
+            if run.leader in (known, "") and trio.current_time() < deadline:
+                scope.deadline = trio.current_time() + _TIMEOUT
+                await stream.send_all(TIMEOUT_NOW)
+                return bool(await stream.receive_some())
+    return False
+
+
+async def reachable(run: Run, address: str, seconds: float) -> bool:
+    """Whether a member of this database completes a TLS handshake at ``address`` within so many
+    seconds. False comes only after the whole time, even if connections are refused: by then a
+    leader that is cut off has lost its lease, and answers no more reads."""
+    try:
+        context = client_context(run.files.tls)
+    except OSError:
+        return True  # nothing is known against it
+    answered = False
+
+    async def connect(scope: trio.CancelScope) -> None:
+        nonlocal answered
+        while not await listens(address, context, server_name(run.spec.incarnation)):  # noqa: ASYNC110 (another process)
+            await trio.sleep(seconds / _STEPS)
+        answered = True
+        scope.cancel()
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(connect, nursery.cancel_scope)
+        for _ in range(_STEPS):  # in steps, so that a pause of this process does not count
+            await trio.sleep(seconds / _STEPS)
+        nursery.cancel_scope.cancel()
+    return answered
+
+
+_QUORUM_TIMEOUT: Final = 1.0
+"""Seconds in which the others have to listen: all of them were ready a moment ago."""
+
+
+@frozen
+class Removal:
+    """The result of a removal."""
+
+    ok: bool
+    """None of the nodes is a voter, and a strong read has passed since."""
+    applied_index: int = 0
+    """The leader's own index after that read."""
+    error: str = ""
+
+
+async def remove(run: Run, node_ids: tuple[str, ...], within: float) -> Removal:
+    """Remove these nodes, as the leader. All of it may take ``within`` seconds; after that a change
+    that was begun may still happen."""
+    try:
+        with trio.fail_after(within):
+            return await _remove(run, node_ids, within)
+    except trio.TooSlowError:
+        return Removal(ok=False, error=f"not done within {within:g} s")
+    except (RqliteError, TooFewMembers, OSError) as error:
+        return Removal(ok=False, error=str(error))
+
+
+async def _remove(run: Run, node_ids: tuple[str, ...], within: float) -> Removal:
+    store = await run.http.store(within)
+    if not store.leads or run.spec.node_id in node_ids:
+        return Removal(ok=False, error="another member leads")
+    removed = [node_id for node_id in node_ids if node_id in store.addresses]
+    owners = {_owner(node_id) for node_id in node_ids}
+    copying = [node_id for node_id in store.copying if _owner(node_id) in owners]
+    if removed:
+        stay = store.addresses.keys() - {*removed, run.spec.node_id}
+        others = [store.addresses[node_id] for node_id in sorted(stay)]
+        name = server_name(run.spec.incarnation)
+        await await_quorum(others, run.files.tls, name, _QUORUM_TIMEOUT, with_us=True)
+    for node_id in (*removed, *copying):
+        await run.http.remove(node_id, within)
+    await run.strong_read(within)
+    store = await run.http.store(within)
+    if not store.leads or store.addresses.keys() & set(node_ids):
+        return Removal(ok=False, error="another member leads by now")
+    return Removal(True, store.fsm_index)
+
+
+def _owner(node_id: str) -> str:
+    """The node id without its join stamp."""
+    return node_id.rpartition(".")[0]
