@@ -116,9 +116,10 @@ bench: install ## Ours beside the raw baseline, and the simulator's speed (ARGS=
 	@$(PY) -m tests.bench lifecycle $(ARGS)
 	@$(PY) -m sim bench $(ARGS)
 
-dist: install ## Into dist/: wheels for `pip install dist/*.whl`, with rqlited; and the source distribution
+dist: install ## Into dist/: wheels for `pip install dist/*.whl`, with rqlited; and the source distributions
 	rm -rf dist
 	$(UV) build --quiet --sdist --python $(PY) --build-constraints $(LOCK)/build.txt --require-hashes
+	$(UV) build --quiet --sdist --python $(PY) --build-constraints $(LOCK)/build.txt --require-hashes --out-dir dist runtime/client
 	$(PY) configs/install/wheels.py dist
 
 lock: $(UV) ## Write the lock files again from pyproject.toml (UPGRADE=1: with the newest versions)

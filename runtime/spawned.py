@@ -1,6 +1,7 @@
-"""A node in a process of its own, as ``torpor up``, the benchmark and the tests start it: exactly
-as an operator would, by ``python -m runtime.node`` and a configuration file. Whoever starts one
-ends it, whatever happens in between.
+"""Runs a node in a subprocess, for ``torpor up``, the demo and the tests.
+
+The node starts exactly as an operator would start it, with ``python -m runtime.node`` and a
+configuration file. Context managers stop it on every exit path.
 """
 
 from __future__ import annotations
@@ -37,12 +38,12 @@ _HIGHEST: Final = 32_000
 
 
 class NodeDidNotStart(Exception):
-    """The node's exit code and what it said."""
+    """A node exited or timed out before it served, or there were no ports for it."""
 
 
 @frozen
 class PortBlock:
-    """Two ranges of ports for the databases of one node, first and last of each."""
+    """The HTTP and Raft ports for the databases of one node, as inclusive ranges."""
 
     http: Range
     raft: Range
@@ -51,10 +52,19 @@ class PortBlock:
 
 
 def port_blocks(count: int, http: int = _BLOCK, raft: int = _BLOCK) -> list[PortBlock]:
-    """Blocks for ``count`` nodes of one machine, of ``http`` and ``raft`` ports each, most of which
-    are free now and which no two of them share: a hibernating database returns to its Raft port, so
-    no other node may take it. What is taken nevertheless, each node finds out by its own probes.
-    Raises :class:`NodeDidNotStart`."""
+    """Choose disjoint, mostly free port ranges for several nodes of one machine.
+
+    A hibernating database returns to its Raft port, so no other node may take that port. Only every
+    eighth port is probed here; each node skips the ones that turn out to be in use.
+
+    Args:
+        count: The number of nodes.
+        http: HTTP ports for each node.
+        raft: Raft ports for each node.
+
+    Raises:
+        NodeDidNotStart: No free range is large enough.
+    """
     size = count * (http + raft)
     for _ in range(100 if _LOWEST + size <= _HIGHEST else 0):
         first = random.randrange(_LOWEST, _HIGHEST - size + 1)
@@ -75,8 +85,15 @@ def sections(
     log: Path | None = None,
     block: PortBlock | None = None,
 ) -> dict[str, dict[str, Any]]:
-    """Settings of a node that is alone, on free ports, with its data in ``directory/data``.
-    ``keys``: SHA-256 of an API key → application."""
+    """Return the settings of a single node on free ports, by section.
+
+    Args:
+        directory: Names the node. Its data goes into ``directory/data``.
+        keys: The application of each API key, by the key's SHA-256.
+        hibernation_timeout: A duration such as ``"60s"``; ``"0"`` never hibernates.
+        log: The log file. Defaults to standard error.
+        block: Ports for its databases. Defaults to a new block.
+    """
     block = block or port_blocks(1)[0]
     return {
         "node": {
@@ -115,9 +132,11 @@ def write_settings(path: Path, settings: Mapping[str, Mapping[str, Any]]) -> Pat
 
 
 def children(pid: int, program: str) -> list[psutil.Process]:
-    """Children of a process, zombies included, that ``program`` names. One that ends between being
-    listed and being asked for its name is gone: whoever waits for an end looks at just that moment.
-    Raises psutil.NoSuchProcess when ``pid`` itself is gone."""
+    """Return the children of ``pid``, zombies included, whose name or command has ``program``.
+
+    A child that exits while it is inspected is skipped: callers poll at exactly that moment (F91).
+    Raises ``psutil.NoSuchProcess`` if ``pid`` itself has exited.
+    """
     found: list[psutil.Process] = []
     for child in psutil.Process(pid).children():
         try:
@@ -130,7 +149,7 @@ def children(pid: int, program: str) -> list[psutil.Process]:
 
 @define(eq=False)
 class SpawnedNode:
-    """``gateway``: ``http://host:port``. ``data``: its data directory."""
+    """A running node. ``gateway`` is ``http://host:port``, and ``data`` its data directory."""
 
     process: trio.Process
     gateway: str
@@ -145,15 +164,14 @@ class SpawnedNode:
         return children(self.pid, "rqlited")
 
     def status(self) -> dict[str, Any]:
-        """What the node says of itself while it serves; empty when it was stopped."""
+        """The contents of the node's status file, or nothing if it has stopped."""
         try:
             return json.loads((self.data / STATUS).read_bytes())
         except FileNotFoundError:
             return {}
 
     async def stop(self) -> int:
-        """SIGTERM; gives the exit code. A node that does not end within :data:`STOP_TIMEOUT` is
-        killed (then: -9)."""
+        """Send SIGTERM, then SIGKILL after :data:`STOP_TIMEOUT`. Returns the exit code."""
         self.process.terminate()
         with trio.move_on_after(STOP_TIMEOUT):
             return await self.process.wait()
@@ -162,23 +180,23 @@ class SpawnedNode:
 
 
 async def first_ended(nodes: Sequence[SpawnedNode]) -> int:
-    """Wait until one of the nodes has ended; its place in the list."""
+    """Wait until one of the nodes exits, and return its index."""
     ended: list[int] = []
     async with trio.open_nursery() as nursery:
 
-        async def watch(place: int, node: SpawnedNode) -> None:
+        async def wait(index: int, node: SpawnedNode) -> None:
             await node.process.wait()
-            ended.append(place)
+            ended.append(index)
             nursery.cancel_scope.cancel()
 
-        for place, node in enumerate(nodes):
-            nursery.start_soon(watch, place, node)
+        for index, node in enumerate(nodes):
+            nursery.start_soon(wait, index, node)
     return ended[0]
 
 
 async def until_interrupted(work: Callable[[], Awaitable[None]]) -> None:
-    """Do this work. Ctrl-C and SIGTERM cancel it at any moment. So does the end of the terminal,
-    except under nohup: nodes have sessions of their own, and would stay behind (F253)."""
+    """Run ``work`` until it returns, or until SIGINT, SIGTERM or SIGHUP (except under nohup). Nodes
+    have sessions of their own, and would outlive a closed terminal (F253)."""
     hangup = [] if signal.getsignal(signal.SIGHUP) == signal.SIG_IGN else [signal.SIGHUP]
     with trio.open_signal_receiver(signal.SIGINT, signal.SIGTERM, *hangup) as signals:
         async with trio.open_nursery() as nursery:
@@ -199,8 +217,7 @@ async def command(
     *,
     inside: Sequence[str] = (),
 ) -> trio.Process:
-    """``python -m runtime.node``. ``inside``: a command that becomes the one after it, such as
-    nsenter for a network of its own."""
+    """Start ``python -m runtime.node``. ``inside`` is a prefix that execs it, such as nsenter."""
     return await trio.lowlevel.open_process(
         [*inside, sys.executable, "-P", "-m", "runtime.node", *arguments],
         stdin=subprocess.DEVNULL,
@@ -219,8 +236,18 @@ async def spawned(
     stderr: int | None = subprocess.DEVNULL,
     start: Start = command,
 ) -> AsyncGenerator[SpawnedNode]:
-    """A node that serves, until the block ends. Raises :class:`NodeDidNotStart`. ``stderr``: a
-    descriptor, None for ours."""
+    """Start a node, yield it once it serves, and stop it when the block ends.
+
+    Args:
+        config: Its configuration file.
+        *arguments: Further arguments of ``python -m runtime.node``.
+        data: The data directory that ``config`` names.
+        stderr: A file descriptor for its standard error; None inherits ours.
+        start: Creates the process.
+
+    Raises:
+        NodeDidNotStart: It exited, or did not serve within :data:`START_TIMEOUT`.
+    """
     process = await start(["--config", str(config), *arguments], same_release(), stderr)
     node = SpawnedNode(process, "", data)
     try:
@@ -237,12 +264,12 @@ async def spawned(
 async def _serving(process: trio.Process) -> str:
     """The address in the one line that a node prints once it serves."""
     assert process.stdout is not None
-    said = b""
+    output = b""
     with trio.move_on_after(START_TIMEOUT):
         while chunk := await process.stdout.receive_some():
-            said += chunk
-            words = said.decode(errors="replace").split()
-            if b"\n" in said and "serving" in words:
+            output += chunk
+            words = output.decode(errors="replace").split()
+            if b"\n" in output and "serving" in words:
                 return words[words.index("serving") + 1]
         raise NodeDidNotStart(f"the node ended with exit code {await process.wait()}")
     raise NodeDidNotStart(f"the node does not serve after {START_TIMEOUT:g} s")

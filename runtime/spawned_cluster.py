@@ -1,6 +1,5 @@
-"""Several nodes as an operator would make a cluster of them: the first founds it, the others get a
-copy of its secret and its address. Law: whoever starts them ends them, whatever happens in between;
-they are given away when each hears all others, and listens no more (P61)."""
+"""Runs a cluster of nodes in subprocesses, formed as an operator would form it: the first node
+founds it, and the others get its secret and its address."""
 
 from __future__ import annotations
 
@@ -11,7 +10,7 @@ from typing import Any, Final
 
 import trio
 
-from runtime.node.rpc import request as ask_node
+from runtime.node.rpc import request
 from runtime.spawned import (
     NodeDidNotStart,
     PortBlock,
@@ -24,7 +23,7 @@ from runtime.spawned import (
 from runtime.transport.identity import DIRECTORY, SECRET
 
 FORMED_WITHIN: Final = 60.0
-_LOOK: Final = 0.05
+_POLL_INTERVAL: Final = 0.05
 
 
 @asynccontextmanager
@@ -37,10 +36,19 @@ async def spawned_cluster(
     hibernation_timeout: str = "60s",
     blocks: Sequence[PortBlock] = (),
 ) -> AsyncGenerator[list[SpawnedNode]]:
-    """``size`` nodes below ``directory``, ``node1`` and so on, each with its ``node.yaml``,
-    ``node.log`` and ``data``. ``settings`` come over those of :func:`runtime.spawned.sections`.
-    ``blocks``: ports for the databases of each node, if not any. Raises
-    :class:`NodeDidNotStart`."""
+    """Start a cluster, yield its nodes once it has formed, and stop them when the block ends.
+
+    Args:
+        directory: Gets ``node1``, ``node2``, …, each with ``node.yaml``, ``node.log`` and ``data``.
+        size: The number of nodes.
+        keys: The application of each API key, by the key's SHA-256.
+        settings: Overrides for :func:`runtime.spawned.sections`.
+        hibernation_timeout: A duration such as ``"60s"``.
+        blocks: Ports for the databases of each node. Defaults to free ones.
+
+    Raises:
+        NodeDidNotStart: A node did not start, or the cluster did not form.
+    """
     blocks = blocks or port_blocks(size)
     async with AsyncExitStack() as stack:
 
@@ -74,22 +82,22 @@ def join(its: dict[str, dict[str, Any]], founder: SpawnedNode) -> None:
 
 
 async def formed(nodes: Sequence[SpawnedNode]) -> None:
-    """Wait until each of the nodes hears all others and listens no more. Raises
-    :class:`NodeDidNotStart`."""
+    """Wait until every node sees all others as live and has finished syncing (P61). Raises
+    :class:`NodeDidNotStart` after :data:`FORMED_WITHIN` seconds."""
     with trio.move_on_after(FORMED_WITHIN):
         for node in nodes:
-            # Polled: a node does not call back when it has heard the others.
-            while not await _in_step(node, len(nodes)):  # noqa: ASYNC110
-                await trio.sleep(_LOOK)
+            while not await _in_step(node, len(nodes)):  # noqa: ASYNC110 (no callback)
+                await trio.sleep(_POLL_INTERVAL)
         return
-    raise NodeDidNotStart(f"the nodes do not hear each other after {FORMED_WITHIN:g} s")
+    raise NodeDidNotStart(f"the nodes do not see each other as live after {FORMED_WITHIN:g} s")
 
 
 async def _in_step(node: SpawnedNode, size: int) -> bool:
-    status = await ask(node, "status")
+    status = await node_rpc(node, "status")
     return not status["syncing"] and sum(peer["eligible"] for peer in status["peers"]) == size
 
 
-async def ask(node: SpawnedNode, do: str, **arguments: str) -> Any:
-    """What ``torpor`` would be told by this node."""
-    return await trio.to_thread.run_sync(lambda: ask_node(node.data, do, **arguments))
+async def node_rpc(node: SpawnedNode, do: str, **arguments: str) -> Any:
+    """Send an operator's request to a node's control socket, as the CLI does, and return the
+    response."""
+    return await trio.to_thread.run_sync(lambda: request(node.data, do, **arguments))

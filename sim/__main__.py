@@ -60,7 +60,7 @@ def _scenario(arguments: argparse.Namespace) -> int:
     keep = arguments.trace is not None
     story = Story()
     on_step = story.step if arguments.html else None
-    outcome = play.play(scenario, arguments.engine, Trace(keep), arguments.until, on_step=on_step)
+    outcome = play.play(scenario, trace=Trace(keep), until=arguments.until, on_step=on_step)
     if arguments.html:
         timeline.write(timeline.of_scenario(story, outcome), arguments.html)
     if keep:
@@ -112,7 +112,7 @@ def _diff(arguments: argparse.Namespace) -> int:
 
 
 def _replay(arguments: argparse.Namespace) -> int:
-    replayed = replay.Replay(arguments.engine, print, arguments.story, arguments.until)
+    replayed = replay.Replay(print, arguments.story, arguments.until)
     try:
         replayed.run(Path(arguments.where))
     except replay.Diverged as diverged:
@@ -267,12 +267,6 @@ def _parser() -> argparse.ArgumentParser:
     one.add_argument(
         "--until", type=_duration, metavar="TIME", help="stop there, e.g. 12s, and judge nothing"
     )
-    one.add_argument(
-        "--engine",
-        choices=("table", "library"),
-        default="table",
-        help="what runs the lifecycle chart",
-    )
     one.add_argument("--json", action="store_true", help="one JSON object instead of the story")
     one.add_argument("--html", type=Path, metavar="FILE", help="write a timeline to FILE too")
     one.set_defaults(run=_scenario)
@@ -302,12 +296,6 @@ def _parser() -> argparse.ArgumentParser:
         default=0,
         metavar="N",
         help="stop after N steps, and show the last one whole",
-    )
-    again.add_argument(
-        "--engine",
-        choices=("table", "library"),
-        default="table",
-        help="what runs the lifecycle chart",
     )
     again.set_defaults(run=_replay)
 

@@ -17,14 +17,12 @@ from typing import Any, Final, cast
 import attrs
 from attrs import define
 
-from protocol.charts.lifecycle import CHARTS
 from protocol.effects import Effects
 from protocol.inputs import Input
 from protocol.node import Node
 from protocol.report import recording
 from protocol.report.recording import RecordingError, Segment, Step, Unbegun
 from sim.scenario import tale
-from sim.scenario.play import Engine
 from sim.world.environment import StoryLine
 from sim.world.trace import INPUTS, Trace
 
@@ -55,7 +53,6 @@ class Replay:
     so many steps, and show the last one; 0: never. ``steps``, ``segments``: how many were
     replayed."""
 
-    engine: Engine
     tell: Callable[[str], None]
     story: bool = False
     until: int = 0
@@ -112,7 +109,7 @@ class Replay:
                     f"{before[0].name} does not lead to the state with which {path.name} begins:"
                 )
                 raise Diverged("\n".join([heading, *parting]))
-        self._node = recording.restored(segment.state, CHARTS[self.engine])
+        self._node = recording.restored(segment.state)
         if not continues:
             self._began = header.clock
             if header.follows:

@@ -14,7 +14,7 @@ from typing import Any
 import httpx
 import pytest
 
-from runtime.spawned_cluster import ask
+from runtime.spawned_cluster import node_rpc
 from tests.cluster.cluster_world import (
     SharedCluster,
     die,
@@ -84,7 +84,7 @@ def test_a_hibernating_database_answers_reads_and_a_write_wakes_it(three: Shared
 def test_the_status_shows_zones_and_replicas_that_share_one(three: SharedCluster) -> None:
     first, second, third = three.nodes
     execute(first, "zoned", TABLE)
-    status = three.run(ask, first.node, "status")
+    status = three.run(node_rpc, first.node, "status")
     zones = {peer["peer"]: peer["zone"] for peer in status["peers"]}
     assert zones == {first.peer: "east", second.peer: "east", third.peer: "west"}
     assert any("(east, east, west); add a node in another" in line for line in status["advice"])

@@ -4,7 +4,7 @@
 
     torpor            the server; on Linux x86-64 with the pinned rqlited and its licence
     torpor_client     the package ``torpor``, built from runtime/client
-    libp2p            the locked code, unchanged, which asks for a fastecdsa that has wheels
+    libp2p            the locked code, unchanged, but requiring a fastecdsa that has wheels
     python_baseconv, varint     the locked code, of which there are only source distributions
     constraints.txt   the locked versions of all other packages, for ``pip install -c``
 

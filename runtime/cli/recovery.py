@@ -94,7 +94,7 @@ def _check_key(where: Target) -> None:
     """A step without an id is refused as soon as the gateway has accepted the key for it."""
     try:
         with where.client() as client:
-            client.carry_out(calls.import_step(where.database, "begin"))
+            client.request(calls.import_step(where.database, "begin"))
     except TorporError as error:
         if error.type != "bad-request":
             raise failed(error) from None

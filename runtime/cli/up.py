@@ -37,7 +37,7 @@ from runtime.spawned import (
     until_interrupted,
     write_settings,
 )
-from runtime.spawned_cluster import ask, formed, join
+from runtime.spawned_cluster import formed, join, node_rpc
 from runtime.transport.identity import DIRECTORY, SECRET
 
 APP: Final = "app"
@@ -182,5 +182,5 @@ async def _greet(
     say(f"  torpor sql {APP}/first")
     say(f"\nTry each request in a browser: {url}/docs")
     with suppress(Rejected):  # somebody has switched it off
-        say(f"Watch your databases:          {(await ask(nodes[0], 'console'))['link']}")
+        say(f"Watch your databases:          {(await node_rpc(nodes[0], 'console'))['link']}")
     say("Ctrl-C ends it." + (" The next `torpor up` goes on with the same data." * stays))

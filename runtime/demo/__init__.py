@@ -1,1 +1,1 @@
-"""``make run``: a node, and a walk through a database's life."""
+"""``make run``: three nodes, and one database's lifecycle timed against plain rqlited."""

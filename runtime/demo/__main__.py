@@ -1,10 +1,9 @@
-"""``make run``: three nodes on fresh ports and data, and a walk through one database's life, each
-step beside the time of three raw rqlited for the same step in the same run. Law: what is shown is
-measured or looked up in this very run, and exit code 0 means that every step held.
+"""The command behind ``make run``. It starts three nodes on fresh ports and data, takes one
+database through its lifecycle, and times each step against three plain rqlited. Everything shown is
+measured in this run, and exit code 0 means that every step passed its checks.
 
-Each node is a process of its own, started as an operator would; what it needs is in its directory,
-``node1`` to ``node3``: ``node.yaml``, ``node.log``, ``data/``. Beside them is ``cluster.json``
-(gateways, pids, data directories, the API key; mode 0600) for tools.
+The directories ``node1`` to ``node3`` each have ``node.yaml``, ``node.log`` and ``data/``. Next to
+them, ``cluster.json`` (mode 0600) lists gateways, pids, data directories and the API key for tools.
 """
 
 from __future__ import annotations
@@ -109,7 +108,7 @@ def _invite(console: Console, nodes: Sequence[SpawnedNode], key: str, cluster: P
 
 @define
 class Result:
-    """What the exit code says."""
+    """Whether every step passed. It is mutable, because Ctrl-C cancels the code that sets it."""
 
     held: bool = False
 
@@ -142,7 +141,7 @@ async def _demo(console: Console, directory: Path, result: Result, *, once: bool
                 for node in nodes:
                     await client.get(f"{node.gateway}/healthz")
             took = time.perf_counter() - began
-            console.print(f"{NODES} nodes hear each other and serve after {took:.1f} s:")
+            console.print(f"{NODES} nodes are live and serve after {took:.1f} s:")
             for number, node in enumerate(nodes, 1):
                 line = (
                     f"  node {number}: {node.gateway}, pid {node.pid}, {node.status()['node_id']}"
@@ -171,7 +170,7 @@ async def _demo(console: Console, directory: Path, result: Result, *, once: bool
 
 
 async def _walked(walk: Walk) -> bool:
-    """Walk; whether all held. The raw rqlited is gone afterwards."""
+    """Run all steps, stop the baseline, and return whether all passed."""
     try:
         await walk.run()
     except (DidNotHold, BaselineFailed, httpx.HTTPError) as failure:
@@ -187,7 +186,7 @@ async def _walked(walk: Walk) -> bool:
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
-    """The demonstration; gives the exit code: 0 when every step held."""
+    """Run the demo. Returns 0 if every step passed, 1 if not, and 2 if it could not start."""
     parser = argparse.ArgumentParser(
         prog="python -m runtime.demo", description="A walk through a database's life."
     )

@@ -1,11 +1,9 @@
-"""The raw baseline for the benchmark: the same rqlited, started by hand in the
-fastest way known, with nothing of ours around it: no marker, no record, no supervision. What the
-node needs beyond this is what it costs.
+"""The baseline of the demo and the benchmarks: the same rqlited, started by hand in the fastest
+known way. Whatever a node needs beyond this is Torpor's overhead.
 
-Fastest known: spawn (vfork), read stderr until rqlited says that a leader is known, then ask at
-once, on a bare socket, and again without a pause until the answer is right. Three members: the
-first elects itself, the others try to join it as often as ours do. Nothing is encrypted here; ours
-is.
+It spawns rqlited, reads its stderr until a leader is known, and then retries a request on a bare
+socket until it succeeds. With three members, the first elects itself and the others retry their
+join as often as ours do. The baseline uses no TLS, although Torpor does.
 """
 
 from __future__ import annotations
@@ -33,8 +31,8 @@ INSERT: Final = "INSERT INTO bench (value) VALUES ('x')"
 PLAIN: Final = Timers(0.25)
 """For rqlited without ``TimeoutNow``. It waits for its timer at each start, so it gets a short one:
 with our default, it would be four times as easy to beat."""
-_AGAIN: Final = 0.001
-_SAID: Final = (b"is now Leader", b"HTTP API available")
+_RETRY_INTERVAL: Final = 0.001
+_READY: Final = (b"is now Leader", b"HTTP API available")
 
 
 class BaselineFailed(Exception):
@@ -43,8 +41,7 @@ class BaselineFailed(Exception):
 
 @define
 class Baseline:
-    """Raw processes of one database: their directory, their ports, and they themselves while they
-    run."""
+    """The plain rqlited processes of one database. ``addresses``: each one's HTTP and Raft port."""
 
     binary: Binary
     directory: Path
@@ -65,9 +62,9 @@ async def baseline_create(
     timeout_now: bool = False,
     deadline: float = 30.0,
 ) -> tuple[Baseline, float]:
-    """Found a cluster of ``n`` in ``directory`` (made anew); gives it and the seconds until the
-    first acknowledged write, which follows a strong read on each member: a joiner answers one when
-    it is a voter."""
+    """Bootstrap a cluster of ``n`` members in ``directory``, which is emptied first. Returns it,
+    and the seconds until the first acknowledged write. That write follows a strong read on each
+    member, which proves that the member votes. Raises :class:`BaselineFailed`."""
     _empty(directory)
     addresses = tuple(ports.reserve(-1 - member) for member in range(n))
     baseline = Baseline(binary, directory, timers, addresses, timeout_now=timeout_now)
@@ -78,8 +75,8 @@ async def baseline_create(
 
 
 async def baseline_wake(baseline: Baseline, *, deadline: float = 30.0) -> float:
-    """Restart a stopped baseline on its data: the seconds until its first member has acknowledged a
-    write. Returns when each member has given a strong answer."""
+    """Restart a stopped baseline, and wait for a strong read on each follower. Returns the seconds
+    until the first member acknowledged a write."""
     start = time.perf_counter()
     return await _start(baseline, found=False, deadline=deadline) - start
 
@@ -100,8 +97,7 @@ async def baseline_snapshot(baseline: Baseline, *, deadline: float = 120.0) -> N
 async def baseline_join(
     baseline: Baseline, ports: Ports, rows: int, *, deadline: float = 120.0
 ) -> float:
-    """One more member joins the running baseline: the seconds until it gave a strong answer and
-    has so many rows itself."""
+    """Add a member. Returns the seconds until it answered a strong read and has ``rows`` rows."""
     member = len(baseline.addresses)
     baseline.addresses += (ports.reserve(-1 - member),)
     start = time.perf_counter()
@@ -205,14 +201,14 @@ async def _member(
     assert process.stderr is not None
     # A copy of the descriptor: trio closes its own. The few lines after these fit in the pipe.
     async with trio.lowlevel.FdStream(os.dup(process.stderr.fileno())) as stderr:
-        heard = b""
+        output = b""
         with trio.move_on_after(until - time.perf_counter()):
-            while not all(words in heard for words in _SAID):
+            while not all(words in output for words in _READY):
                 chunk = await stderr.receive_some(65536)
                 if not chunk:
-                    raise BaselineFailed(heard[-500:].decode(errors="replace"))
-                heard += chunk
-                if _SAID[1] in heard:
+                    raise BaselineFailed(output[-500:].decode(errors="replace"))
+                output += chunk
+                if _READY[1] in output:
                     opened()
     if write:
         await baseline_write(baseline, INSERT, deadline=until - time.perf_counter())
@@ -224,7 +220,7 @@ async def _member(
 async def _until(
     baseline: Baseline, member: int, target: bytes, body: bytes, wanted: bytes, until: float
 ) -> None:
-    """Ask until the answer is a 200 without an error that holds ``wanted``."""
+    """Retry until the response is a 200 without an error that contains ``wanted``."""
     head = (
         b"%s HTTP/1.1\r\nHost: baseline\r\nContent-Type: application/json\r\nContent-Length: "
         b"%d\r\n\r\n"
@@ -246,5 +242,5 @@ async def _until(
                     return
             except OSError:
                 pass
-        await trio.sleep(_AGAIN)
+        await trio.sleep(_RETRY_INTERVAL)
     raise BaselineFailed(f"member {member} did not answer within the deadline")

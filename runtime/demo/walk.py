@@ -1,9 +1,8 @@
-"""The walk of ``make run`` through one database's life on several nodes, each step beside the same
-step of raw rqliteds, by hand. Law: a step that does not hold ends the walk with what was seen
-instead.
+"""The steps of ``make run``: create, write, read, hibernate and wake one database.
 
-It writes through one node and reads through another; it looks at what runs, not at what nodes say
-of themselves, except for who the members are, which is asked as ``torpor inspect`` does.
+It writes through one node and reads through another. Hibernation is checked from outside, by
+processes, sockets and open files, so that a wrong status cannot pass. The first failed check ends
+the walk.
 """
 
 from __future__ import annotations
@@ -23,13 +22,13 @@ from runtime.demo.baseline import PLAIN, Baseline, baseline_create, baseline_sto
 from runtime.machine.ports import Ports, can_bind
 from runtime.rqlited.binary import find_binary
 from runtime.spawned import SpawnedNode, port_blocks
-from runtime.spawned_cluster import ask
+from runtime.spawned_cluster import node_rpc
 
 APP: Final = "demo"
 DATABASE: Final = "notes"
 HIBERNATION: Final = "2s"
 ASLEEP_WITHIN: Final = 20.0
-_LOOK: Final = 0.02
+_POLL_INTERVAL: Final = 0.02
 
 CREATE: Final = "CREATE TABLE IF NOT EXISTS notes (id INTEGER PRIMARY KEY, text TEXT)"
 INSERT: Final = "INSERT INTO notes (text) VALUES (?)"
@@ -43,8 +42,7 @@ class DidNotHold(Exception):
 
 @define
 class Step:
-    """One line of the result: milliseconds of ours and of the raw rqliteds (None: there is no such
-    step there)."""
+    """One line of the result, in milliseconds. ``raw`` is None if rqlited has no such step."""
 
     name: str
     ours: float
@@ -54,7 +52,7 @@ class Step:
 
 @define(eq=False)
 class Walk:
-    """On running nodes, one for each replica, and as many raw rqliteds."""
+    """Needs one running node for each replica, and starts as many plain rqlited."""
 
     console: Console
     nodes: list[SpawnedNode]
@@ -99,7 +97,7 @@ class Walk:
         self._add(Step("awake with the next write", ours, raw_wake, "node 3"))
 
     async def _members(self) -> None:
-        (seen,) = await ask(self.nodes[0], "inspect", app=APP, name=DATABASE)
+        (seen,) = await node_rpc(self.nodes[0], "inspect", app=APP, name=DATABASE)
         numbers = {node.status()["node_id"]: number for number, node in enumerate(self.nodes, 1)}
         members = [
             f"node {numbers[member['peer']]} (…{member['peer'][-8:]}, Raft "
@@ -119,10 +117,10 @@ class Walk:
             for text in process.cmdline()
             if "-addr=" in text
         ]
-        with self.console.status(f"idle: it goes to sleep after {HIBERNATION} of silence"):
+        with self.console.status(f"idle: it goes to sleep after {HIBERNATION} without a query"):
             with trio.move_on_after(ASLEEP_WITHIN):
                 while self._awake():  # noqa: ASYNC110 (children of another process announce their end to it alone)
-                    await trio.sleep(_LOOK)
+                    await trio.sleep(_POLL_INTERVAL)
         _held(not self._awake(), f"not asleep after {ASLEEP_WITHIN:g} s")
         _held(
             all(can_bind("127.0.0.1", port) for port in ports),
@@ -139,7 +137,7 @@ class Walk:
         ]
         size = sum(path.stat().st_size for path in files if path.is_file())
         note = (
-            f"after {HIBERNATION} of silence: no process, no socket, no open file; "
+            f"after {HIBERNATION} without a query: no process, no socket, no open file; "
             f"{size // 1024} KiB on three disks"
         )
         self._add(Step("asleep", took, None, note))

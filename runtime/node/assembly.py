@@ -21,7 +21,7 @@ import structlog
 import trio
 from attrs import asdict, evolve, frozen
 
-from protocol.charts.lifecycle import TABLE, Chart
+from protocol.charts.lifecycle import TABLE
 from protocol.inputs import Boot, DiskChanged, Input, LeaderChanged
 from protocol.node import Config, Node
 from protocol.replica import admission
@@ -94,7 +94,6 @@ class Prerequisites:
     binary: Binary
     directories: Directories
     walls: ConfinementStatus
-    chart: Chart = TABLE
 
 
 @frozen
@@ -190,7 +189,7 @@ async def assemble(means: Prerequisites, instances: trio.Nursery) -> Parts:
     config = evolve(
         config, gateway=reached_at(internal, config.host), fingerprint=certificate.fingerprint
     )
-    engine = Node(config, means.chart)
+    engine = Node(config, TABLE)
 
     # The driver gives effects to parts whose outcomes come back to the driver. These functions
     # close the ring.

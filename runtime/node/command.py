@@ -18,7 +18,6 @@ from typing import Final, cast
 import structlog
 import trio
 
-from protocol.charts.lifecycle import TABLE, LibraryChart
 from protocol.wire.codec import CodecError
 from runtime import logs
 from runtime.gateway.node_side import bind
@@ -76,12 +75,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
             _rqlited(settings)
             sys.stdout.write("torpor: the configuration is valid\n")
             return 0
-        return _run(
-            settings,
-            found=given.found or given.init,
-            serve=not given.init,
-            library=given.engine == "library",
-        )
+        return _run(settings, found=given.found or given.init, serve=not given.init)
     except _WILL_NOT_START as refusal:
         return _refuse(refusal)
 
@@ -112,16 +106,10 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument(
         "--check", action="store_true", help="only validate the settings and their rqlited"
     )
-    parser.add_argument(
-        "--engine",
-        choices=("table", "library"),
-        default="table",
-        help="what steps the lifecycle (library: the slow reference)",
-    )
     return parser
 
 
-def _run(settings: Settings, *, found: bool, serve: bool, library: bool) -> int:
+def _run(settings: Settings, *, found: bool, serve: bool) -> int:
     binary = _rqlited(settings)
     walls = rqlited_confined.choose(settings.rqlite.confine, binary)
     directories = Directories(settings.node.data_dir)
@@ -175,7 +163,6 @@ def _run(settings: Settings, *, found: bool, serve: bool, library: bool) -> int:
                 "restore the identity/ directory that belongs to this store"
             )
         logs.configure(settings.logging, who.peer)
-        chart = LibraryChart() if library else TABLE
         try:
             means = Prerequisites(
                 settings,
@@ -187,7 +174,6 @@ def _run(settings: Settings, *, found: bool, serve: bool, library: bool) -> int:
                 binary,
                 directories,
                 walls,
-                chart,
             )
             trio.run(life.live, means)
         except Halted as halted:

@@ -1,8 +1,6 @@
-"""``python -m tests.bench``: what the node costs, measured on real processes of this machine,
-with the objective of each figure beside it (R63). Law: whatever a bench starts, it ends, however it
-ends itself.
+"""Benchmarks on real processes, each figure shown with its objective (R63).
 
-Reading order: :mod:`figures` (the one form in which all are told), :mod:`cluster` (the nodes that
-are measured), then a bench each: :mod:`lifecycle` with :mod:`messages`, :mod:`thousand`,
-:mod:`scale`, :mod:`hop`.
+``python -m tests.bench --help`` lists them; each has a module of its name. :mod:`figures` is their
+common output format, :mod:`cluster` starts and stops the nodes, and :mod:`load` is the client. The
+baseline is :mod:`runtime.demo.baseline`.
 """

@@ -70,8 +70,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
 
 
 def _parsed(arguments: Sequence[str] | None) -> Any:
-    """With ``run``, the bench itself; ``shown``, what the JSON tells of it; ``beside``, a
-    heading."""
+    """The result has ``run`` (the benchmark), ``shown`` (options for the JSON) and ``beside`` (a
+    column heading)."""
     parser = argparse.ArgumentParser(prog="python -m tests.bench")
     commands = parser.add_subparsers(dest="bench", required=True)
 
@@ -127,12 +127,12 @@ def _parsed(arguments: Sequence[str] | None) -> Any:
         "--window",
         type=_at_least(1),
         default=65,
-        help="seconds for which the idle node is watched (default: 65, for what runs each minute)",
+        help="seconds for which the idle node is observed (default: 65, for what runs each minute)",
     )
     command.set_defaults(run=_scale, shown=("databases", "window"), beside="beside")
 
     command = commands.add_parser(
-        "heal", help="until databases have all their copies again after a machine is gone"
+        "heal", help="until databases have all their replicas again after a machine is lost"
     )
     command.add_argument(
         "--databases", type=_at_least(1), default=1_000, help="how many sleep (default: 1000)"

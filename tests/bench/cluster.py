@@ -1,5 +1,5 @@
-"""The nodes that a bench measures, and a client that asks them as an application would. Law: what
-does not answer as it should ends the bench, with what it said instead."""
+"""The cluster that a benchmark measures, and an HTTP client for it. An unexpected response ends the
+benchmark, so that a failure is never timed as a success."""
 
 from __future__ import annotations
 
@@ -17,13 +17,13 @@ from rich.console import Console
 from runtime.demo.baseline import CREATE
 from runtime.gateway.callers.key_ring import new_key
 from runtime.spawned import PortBlock, SpawnedNode
-from runtime.spawned_cluster import ask, spawned_cluster
+from runtime.spawned_cluster import node_rpc, spawned_cluster
 from tests.bench.figures import BenchFailed
 
 APP: Final = "bench"
 HEARTBEAT: Final = "1s"
 TRIES: Final = 5
-_LOOK: Final = 0.05
+_POLL_INTERVAL: Final = 0.05
 
 
 def name_of(number: int) -> str:
@@ -59,21 +59,21 @@ class Measured:
         return await self.client.post(url, json={"database": database, "sql": sql} | members)
 
     async def created(self, number: int, console: Console) -> int:
-        """Create one of many databases; how often it had to be asked for again, each time through
-        another gateway. Raises :class:`BenchFailed`."""
+        """Create a numbered database, retrying through other gateways. Returns the number of
+        retries. Raises :class:`BenchFailed`."""
         name = name_of(number)
         for again in range(TRIES):
             reply = await self.send((number + again) % len(self.nodes), "exec", name, CREATE)
             if reply.status_code == 200:
                 return again
-            said = f"{name}: HTTP {reply.status_code} {reply.text[:300]}"
-            console.print(said, soft_wrap=True, markup=False)
+            output = f"{name}: HTTP {reply.status_code} {reply.text[:300]}"
+            console.print(output, soft_wrap=True, markup=False)
             await trio.sleep(1 + again)
         raise BenchFailed(f"{name} is not created after {TRIES} requests; see node*/node.log")
 
-    async def asked(self, do: str, **arguments: str) -> list[Any]:
-        """What each node answers its operator."""
-        return [await ask(node, do, **arguments) for node in self.nodes]
+    async def rpc_all(self, do: str, **arguments: str) -> list[Any]:
+        """Send an operator's request to every node, and return the responses."""
+        return [await node_rpc(node, do, **arguments) for node in self.nodes]
 
     async def asleep(self, within: float) -> None:
         """Wait until no rqlited of the nodes runs."""
@@ -88,7 +88,7 @@ class Measured:
         """As an operator does it. Returns once every node knows that the database sleeps."""
         await self.phase(database, "active", within)
         for _ in range(TRIES):
-            await ask(self.nodes[0], "sleep", app=APP, name=database)
+            await node_rpc(self.nodes[0], "sleep", app=APP, name=database)
             with suppress(BenchFailed):
                 return await self.phase(database, "hibernating", within / TRIES, sealed=sealed)
         raise BenchFailed(f"{database} does not sleep after {within:g} s")
@@ -97,34 +97,34 @@ class Measured:
         self, database: str, phase: str, within: float, *, sealed: bool = False
     ) -> None:
         """Wait until every node knows that a database is in this phase. ``sealed``: and that its
-        copies can be read."""
+        replicas can be read."""
 
         async def there() -> bool:
-            answers = await self.asked("inspect", app=APP, name=database)
+            answers = await self.rpc_all("inspect", app=APP, name=database)
             known = [one for answer in answers for one in answer]
             return all(one["phase"] == phase and (one["seal"] or not sealed) for one in known)
 
-        await eventually(there, within, f"{database} is not {phase} on every node", _LOOK)
+        await eventually(there, within, f"{database} is not {phase} on every node", _POLL_INTERVAL)
 
 
 async def eventually(
-    holds: Callable[[], Awaitable[bool]], within: float, otherwise: str, look: float
+    holds: Callable[[], Awaitable[bool]], within: float, otherwise: str, interval: float
 ) -> None:
-    """Ask again and again, every ``look`` seconds. Raises :class:`BenchFailed`."""
+    """Poll every ``interval`` seconds. Raises :class:`BenchFailed` after ``within`` seconds."""
     with trio.move_on_after(within):
         while not await holds():  # noqa: ASYNC110 (a node calls nobody back)
-            await trio.sleep(look)
+            await trio.sleep(interval)
         return
     raise BenchFailed(f"{otherwise} after {within:g} s")
 
 
 async def until(holds: Callable[[], bool], within: float, otherwise: str) -> None:
-    """The same, for what can be seen without asking anybody."""
+    """The same for a synchronous condition."""
 
     async def seen() -> bool:
         return holds()
 
-    await eventually(seen, within, otherwise, _LOOK)
+    await eventually(seen, within, otherwise, _POLL_INTERVAL)
 
 
 @asynccontextmanager
@@ -137,7 +137,7 @@ async def measured(
     database: Mapping[str, Any] | None = None,
     blocks: Sequence[PortBlock] = (),
 ) -> AsyncGenerator[Measured]:
-    """``size`` nodes that hear each other and whose gateways answer. Raises
+    """Start ``size`` nodes, and wait until their gateways respond. Raises
     :class:`runtime.spawned.NodeDidNotStart`."""
     key, digest = new_key()
     settings = {

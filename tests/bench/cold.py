@@ -1,7 +1,7 @@
 """The part of ``python -m tests.bench lifecycle`` that reads sleeping databases (R39).
 
 There is one node more than there are replicas. Each turn makes a database and puts it to sleep. One
-strong read goes to a member, and one to the node without a copy, which sends it on. They take turns
+strong read goes to a member, and one to the node without a replica, which sends it on. They take turns
 in being the first. Beside them stands the read that waits for a wake.
 """
 
@@ -55,7 +55,7 @@ async def _made(ours: Measured, database: str) -> None:
 async def _turn(ours: Measured, database: str, *, hop_first: bool) -> dict[str, list[float]]:
     await _made(ours, database)
     await ours.put_to_sleep(database, ASLEEP_WITHIN, sealed=True)
-    states = [view[0]["state"] for view in await ours.asked("inspect", app=APP, name=database)]
+    states = [view[0]["state"] for view in await ours.rpc_all("inspect", app=APP, name=database)]
     nodes = {"member": states.index("hibernating"), "other": states.index("")}
 
     def side(node: int, name: str, *, wake: bool = False) -> Side:

@@ -99,7 +99,7 @@ def _cpu_ms(ours: Measured) -> Counter[str]:
     used = Counter[str]()
     for node in ours.nodes:
         if node.rqliteds():
-            raise BenchFailed("a database woke although no client asked for it")
+            raise BenchFailed("a database woke although no client queried it")
         process = psutil.Process(node.process.pid)
         times = process.cpu_times()
         used["nodes"] += round(1e3 * (times.user + times.system))

@@ -1,7 +1,7 @@
 """``python -m tests.bench failover``: how long a write waits when its database's leader fails.
 
 The client sends its write to a follower's node, with an idempotency key, right after the fault. A
-frozen process stands for one that is silent, as after a loss of power: no connection ends."""
+frozen process stands for one that is unreachable, as after a loss of power: no connection ends."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from tests.bench.cluster import Measured, measured
 from tests.bench.figures import BenchFailed, Figure
 
 DATABASE: Final = "failover"
-SETTLE: Final = 6.0
+STABLE_AFTER: Final = 6.0
 """Seconds between two faults. After that a process does not count as having died young."""
 
 
@@ -57,7 +57,7 @@ async def failover(directory: Path, runs: int, console: Console) -> list[Figure]
 async def _once(
     ours: Measured, victims: Callable[[SpawnedNode], list[psutil.Process]], action: str
 ) -> float:
-    await trio.sleep(SETTLE)
+    await trio.sleep(STABLE_AFTER)
     leader = await leader_of(ours.nodes)
     follower = ours.nodes[ours.nodes.index(leader) - 1]
     await _write(ours, follower)
@@ -85,7 +85,7 @@ async def leader_of(nodes: Sequence[SpawnedNode]) -> SpawnedNode:
             async with RqliteHttp(host, int(port)) as http:
                 (user,) = json.loads(await trio.Path(flags["-auth"]).read_bytes())
                 http.password = user["password"]
-                if (await http.store(SETTLE)).leads:
+                if (await http.store(STABLE_AFTER)).leads:
                     return node
     raise BenchFailed("no member leads")
 

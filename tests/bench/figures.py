@@ -1,9 +1,8 @@
-"""The one form of every bench: a figure, what it is measured beside, and what is accepted. Law: an
-objective is shown with its figure, and one that is *binding* decides the exit code; what varies
-with the machine's mood is shown, not asserted.
+"""The output format of all benchmarks: a figure, its baseline, and its objective. Only a *binding*
+objective decides the exit code. Figures that vary with the machine's load are shown, not asserted.
 
-With ``--json``: ``{"bench": …, what it was given, "figures": {name: {"value", "unit", "beside",
-"ratio", "accepted", "held", details}}}``, where what does not apply is left out.
+With ``--json``: ``{"bench": …, its options, "figures": {name: {"value", "unit", "beside", "ratio",
+"accepted", "held", details}}}``. Members that do not apply are left out.
 """
 
 from __future__ import annotations

@@ -1,13 +1,14 @@
-"""``python -m tests.bench heal``: how long databases have fewer copies than they should, after a
-machine is gone for good. Four nodes, three replicas of each database.
+"""``python -m tests.bench heal``: how long databases stay under-replicated after a machine is lost.
+Four nodes, three replicas of each database.
 
-A node is killed. Once the others have missed it, it is retired, and counts as dead. From then on
-three things are measured. A database that is awake gets its third copy, beside a member that joins
-an rqlite cluster that was started by hand. Many databases that sleep get theirs. Meanwhile a client
-wakes one of them again and again, beside the same before the machine was gone.
+A node is killed. Once the others see it as down, it is retired and counts as dead. Three things are
+measured from then on: the third replica of an awake database, against a member that joins a plain
+rqlite cluster; the third replicas of many hibernating databases; and the wakes of one of them
+meanwhile, against its wakes before the loss.
 
 rqlited sends a new member either its whole log or a snapshot, which takes about three times as
-long. The member that joins by hand gets its data in the same way as ours did."""
+long. The baseline's member gets its data in the same way as ours did.
+"""
 
 from __future__ import annotations
 
@@ -38,7 +39,7 @@ from runtime.rqlited.preparation import Timers
 from runtime.rqlited.snapshot_files import snapshot_index
 from runtime.settings.load import load
 from runtime.spawned import port_blocks
-from runtime.spawned_cluster import ask
+from runtime.spawned_cluster import node_rpc
 from tests.bench.cluster import APP, Measured, eventually, measured
 from tests.bench.figures import Figure, Objective
 
@@ -47,10 +48,10 @@ REPLICAS: Final = 3
 HIBERNATION: Final = "8s"
 """Long enough for a repair to begin before its database sleeps again."""
 WAKES: Final = 9
-"""Wakes before the machine is gone."""
+"""Wakes before the machine is lost."""
 HEALED_WITHIN: Final = 900.0
 ASLEEP_WITHIN: Final = 60.0
-_LOOK: Final = 0.02
+_POLL_INTERVAL: Final = 0.02
 AT_ONCE: Final = 2
 ROW_BYTES: Final = 50_000
 
@@ -65,7 +66,7 @@ class Healed:
     """What was measured after the loss of the machine."""
 
     one: float
-    """Seconds until the database that is awake had three copies again."""
+    """Seconds until the database that is awake had three replicas again."""
     by_snapshot: bool
     """Its new member was sent a snapshot."""
     many: float
@@ -90,7 +91,7 @@ async def heal(directory: Path, databases: int, megabytes: int, console: Console
         for sql in _inserts(rows):
             await ours.timed(0, "exec", busy, sql)
         lost = await _member_elsewhere(ours, busy)
-        with console.status("a machine is gone"):
+        with console.status("a machine is lost"):
             healed = await _lose(ours, lost, busy)
     baseline, _ = await baseline_create(
         find_binary(), directory / "raw", timers, Ports(raw.http, raw.raft), n=REPLICAS - 1
@@ -105,9 +106,9 @@ async def heal(directory: Path, databases: int, megabytes: int, console: Console
         await baseline_stop(baseline)
     way = f"{megabytes} MB, {'as a snapshot' if healed.by_snapshot else 'from the log'}"
     return [
-        Figure("third_copy_of_one_awake", healed.one * 1e3, "ms", joined * 1e3, JOIN, way),
+        Figure("third_replica_of_one_awake", healed.one * 1e3, "ms", joined * 1e3, JOIN, way),
         Figure(
-            "copies_of_all_that_sleep",
+            "replicas_of_all_that_sleep",
             healed.many,
             "s",
             objective=SLEEPING,
@@ -153,8 +154,8 @@ async def _wake(ours: Measured) -> float:
 
 
 async def _member_elsewhere(ours: Measured, database: str) -> int:
-    """The number of a node that has a copy of the database, and is not the first one."""
-    (view,) = await ask(ours.nodes[0], "inspect", app=APP, name=database)
+    """The number of a node that has a replica of the database, and is not the first one."""
+    (view,) = await node_rpc(ours.nodes[0], "inspect", app=APP, name=database)
     members = {member["peer"] for member in view["members"]}
     peers = [node.status()["node_id"] for node in ours.nodes]
     return next(number for number in range(NODES - 1, 0, -1) if peers[number] in members)
@@ -170,20 +171,20 @@ async def _lose(ours: Measured, number: int, busy: str) -> Healed:
         async def use() -> None:
             while True:
                 await ours.timed(0, "query", busy, "SELECT 1")
-                await trio.sleep(_LOOK)
+                await trio.sleep(_POLL_INTERVAL)
 
         async def wake() -> None:
             while True:
                 wakes.append(await _wake(ours))
 
         nursery.start_soon(use)
-        its = node.rqliteds()  # asked first: a dead node has no children any more
+        its = node.rqliteds()  # listed first: a dead node has no children any more
         node.process.kill()
         for process in its:
             process.kill()
         await _until_missed(ours)
         began = time.perf_counter()
-        await ask(ours.nodes[0], "retire", peer=peer)
+        await node_rpc(ours.nodes[0], "retire", peer=peer)
         await _until_whole(ours, peer, busy)
         one = time.perf_counter() - began
         by_snapshot = _all_have_a_snapshot(ours, busy)
@@ -191,7 +192,7 @@ async def _lose(ours: Measured, number: int, busy: str) -> Healed:
         await _until_whole(ours, peer, "")
         many = time.perf_counter() - began
         while not wakes:  # noqa: ASYNC110 (a client of its own, which calls nobody back)
-            await trio.sleep(_LOOK)
+            await trio.sleep(_POLL_INTERVAL)
         nursery.cancel_scope.cancel()
     return Healed(one, by_snapshot, many, wakes)
 
@@ -205,16 +206,16 @@ def _all_have_a_snapshot(ours: Measured, database: str) -> bool:
 
 async def _until_missed(ours: Measured) -> None:
     async def missed() -> bool:
-        heard = [
-            sum(peer["eligible"] for peer in one["peers"]) for one in await ours.asked("status")
+        live = [
+            sum(peer["eligible"] for peer in one["peers"]) for one in await ours.rpc_all("status")
         ]
-        return max(heard) == len(ours.nodes)
+        return max(live) == len(ours.nodes)
 
-    await eventually(missed, HEALED_WITHIN, "the dead node is still heard", 0.5)
+    await eventually(missed, HEALED_WITHIN, "the dead node still counts as live", 0.5)
 
 
 async def _until_whole(ours: Measured, lost: str, database: str) -> None:
-    """Wait until this database, or each one, has its copies on nodes that are there."""
+    """Wait until this database, or each one, has its replicas on live nodes."""
 
     def whole(one: dict[str, Any]) -> bool:
         members = one["members"]
@@ -223,11 +224,11 @@ async def _until_whole(ours: Measured, lost: str, database: str) -> None:
 
     async def healed() -> bool:
         if not database:
-            return all(whole(one) for one in await ask(ours.nodes[0], "databases", app=APP))
-        views = [one for (one,) in await ours.asked("inspect", app=APP, name=database)]
+            return all(whole(one) for one in await node_rpc(ours.nodes[0], "databases", app=APP))
+        views = [one for (one,) in await ours.rpc_all("inspect", app=APP, name=database)]
         serving = sum(one["state"] in ("active", "idle") for one in views)
         return whole(views[0]) and serving == REPLICAS
 
     # A list of all databases takes a node some time, which its clients would miss.
-    otherwise = f"{database or 'a database'} lacks a copy"
-    await eventually(healed, HEALED_WITHIN, otherwise, _LOOK if database else 3)
+    otherwise = f"{database or 'a database'} lacks a replica"
+    await eventually(healed, HEALED_WITHIN, otherwise, _POLL_INTERVAL if database else 3)

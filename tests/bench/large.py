@@ -48,7 +48,7 @@ async def large(directory: Path, megabytes: int, console: Console) -> list[Figur
             statistics.median(cold or [write]),
             "ms",
             write,
-            note=f"{len(cold)} came from the sealed copy; beside is the wake",
+            note=f"{len(cold)} came from the sealed replica; beside is the wake",
         ),
         Figure("slowest_read_during_the_wake", slowest, "ms", write, note="beside is the wake"),
     ]
@@ -75,7 +75,7 @@ async def _hibernate(ours: Measured) -> float:
 
 
 async def _write_while_reading(ours: Measured) -> tuple[float, list[float], float]:
-    """Milliseconds of the write, of each read from the sealed copy, and of the slowest read."""
+    """Milliseconds of the write, of each read from the sealed replica, and of the slowest read."""
     written: list[float] = []
     cold, slowest = list[float](), 0.0
 

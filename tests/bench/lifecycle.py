@@ -41,7 +41,7 @@ from tests.bench.figures import Figure, Objective
 from tests.bench.messages import counted
 
 HIBERNATION: Final = "0"
-"""Databases sleep only when they are told to, so never in the middle of what is measured."""
+"""Databases sleep only on request, so never in the middle of what is measured."""
 OF_PLAIN: Final = 0.4
 OF_LIMIT: Final = 1.5
 """The targets, as ratios to the two baselines (R63)."""

@@ -1,6 +1,6 @@
 """``python -m tests.bench.load``: the client of the benches of queries and transactions. It is a
 process of its own, so that neither the bench nor a node takes turns with it in one interpreter.
-Law: every side is asked by the same code, and an answer that is not the expected one ends the
+Every side gets its requests from the same code, and an unexpected response ends the
 measurement.
 
 On standard input one JSON object ``{"do": "turns" | "rate" | "flood", "sides": {name: Side}, …}``;
@@ -39,7 +39,7 @@ TOKEN: Final = "<token>"
 """In a body: the transaction that the last answer has named."""
 _NUMBERS: Final = itertools.count(2)
 _MOST_BYTES: Final = 1 << 20
-_PATIENCE_S: Final = 60.0
+_TIMEOUT_S: Final = 60.0
 
 
 class _Wrong(Exception):
@@ -60,14 +60,14 @@ class Side:
 
 
 @define
-class _Asker:
+class _Requester:
     """One user of a client."""
 
     client: Upstream
     number: int = 1
     token: str = ""
 
-    async def ask(self, side: Side) -> float:
+    async def send(self, side: Side) -> float:
         """Milliseconds until it was answered."""
         text = side.body.replace(FRESH, str(next(_NUMBERS))).replace(OWN, str(self.number))
         body = text.replace(TOKEN, self.token).encode()
@@ -85,11 +85,11 @@ class _Asker:
 
 
 async def turns(sides: dict[str, Side], count: int, warm: int) -> dict[str, list[float]]:
-    asker = _Asker(Upstream(1))
+    requester = _Requester(Upstream(1))
     took: dict[str, list[float]] = {name: [] for name in sides}
     for _ in range(warm + count):
         for name, side in sides.items():
-            took[name].append(await asker.ask(side))
+            took[name].append(await requester.send(side))
     return {name: each[warm:] for name, each in took.items()}
 
 
@@ -99,32 +99,32 @@ async def rate(sides: dict[str, Side], seconds: float, connections: int) -> dict
         client = Upstream(connections)
         until = time.perf_counter() + seconds / 2
 
-        async def one(asker: _Asker, name: str = name, until: float = until) -> None:
+        async def one(requester: _Requester, name: str = name, until: float = until) -> None:
             while time.perf_counter() < until:
                 for side in (sides[name], *sides[name].then):
-                    await asker.ask(side)
+                    await requester.send(side)
                 done[name] += 1
 
         async with asyncio.TaskGroup() as tasks:
             for number in range(1, connections + 1):
-                tasks.create_task(one(_Asker(client, number)))
+                tasks.create_task(one(_Requester(client, number)))
     return {name: count / seconds for name, count in done.items()}
 
 
 async def flood(sides: dict[str, Side], count: int) -> dict[str, list[float]]:
     ((name, side),) = sides.items()
-    asker = _Asker(Upstream(count))
-    return {name: await asyncio.gather(*(asker.ask(side) for _ in range(count)))}
+    requester = _Requester(Upstream(count))
+    return {name: await asyncio.gather(*(requester.send(side) for _ in range(count)))}
 
 
-async def main(asked: dict[str, Any]) -> int:
-    do = {"turns": turns, "rate": rate, "flood": flood}[asked.pop("do")]
-    sides = msgspec.convert(asked.pop("sides"), dict[str, Side])
+async def main(options: dict[str, Any]) -> int:
+    do = {"turns": turns, "rate": rate, "flood": flood}[options.pop("do")]
+    sides = msgspec.convert(options.pop("sides"), dict[str, Side])
     found: dict[str, Any] = {}
     failures: list[Exception] = []
     try:
-        async with asyncio.timeout(_PATIENCE_S + asked.get("seconds", 0)):
-            found = await do(sides, **asked)
+        async with asyncio.timeout(_TIMEOUT_S + options.get("seconds", 0)):
+            found = await do(sides, **options)
     except* (_Wrong, NotSent, Broken, TimeoutError) as failed:
         failures += failed.exceptions
     if failures:

@@ -1,6 +1,6 @@
-"""What each operation costs in messages, counted by the nodes themselves as they send. Laws: an
+"""What each operation costs in messages, counted by the nodes themselves as they send. An
 operation's messages are all those from its first one until every node knows its outcome;
-heartbeats, which are said whether anything happens or not, and what they lead to (the comparison of
+heartbeats, which are sent whether anything happens or not, and what they lead to (the comparison of
 directories) are counted apart.
 
 Broadcasts are what a protocol for many nodes has to save: they have a bound; direct messages grow
@@ -21,7 +21,7 @@ from tests.bench.figures import Figure, Objective
 BOUNDS: Final = {"create": 3, "hibernation": 3, "asleep": 0, "wake": 2}
 """Broadcasts, all nodes together."""
 DATABASES: Final = 3
-SETTLED_WITHIN: Final = 60.0
+PHASE_TIMEOUT: Final = 60.0
 ASLEEP: Final = 5.0
 """Seconds that an idle, sleeping database is watched."""
 
@@ -37,16 +37,16 @@ async def counted(ours: Measured) -> list[Figure]:
         database = f"counted-{number}"
         at = await _sent(ours)
         await ours.timed(0, "exec", database, CREATE)
-        await ours.phase(database, "active", SETTLED_WITHIN)
+        await ours.phase(database, "active", PHASE_TIMEOUT)
         at = await _note(ours, at, found["create"])
-        await ours.put_to_sleep(database, SETTLED_WITHIN)
+        await ours.put_to_sleep(database, PHASE_TIMEOUT)
         at = await _note(ours, at, found["hibernation"])
         await trio.sleep(ASLEEP / DATABASES)
         at = await _note(ours, at, found["asleep"])
         await ours.timed(number % len(ours.nodes), "query", database, "SELECT 1")
-        await ours.phase(database, "active", SETTLED_WITHIN)
+        await ours.phase(database, "active", PHASE_TIMEOUT)
         await _note(ours, at, found["wake"])
-        await ours.put_to_sleep(database, SETTLED_WITHIN)
+        await ours.put_to_sleep(database, PHASE_TIMEOUT)
     return [_figure(name, found[name]) for name in BOUNDS]
 
 
@@ -54,13 +54,13 @@ def _figure(name: str, lives: list[Sent]) -> Figure:
     """The dearest of them."""
     broadcasts = max(lives, key=lambda sent: sent["broadcast"].total())["broadcast"]
     direct = max(lives, key=lambda sent: sent["direct"].total())["direct"]
-    said = f"{_listed(broadcasts) or 'nothing'}; directly {direct.total()}"
+    output = f"{_listed(broadcasts) or 'nothing'}; directly {direct.total()}"
     return Figure(
         f"{name}_broadcasts",
         broadcasts.total(),
         "",
         objective=Objective(most=BOUNDS[name], binding=True),
-        note=f"{said}: {_listed(direct)}" if direct else said,
+        note=f"{output}: {_listed(direct)}" if direct else output,
         details={"broadcast": dict(broadcasts), "direct": dict(direct), "runs": len(lives)},
     )
 
@@ -72,7 +72,7 @@ def _listed(types: Counter[str]) -> str:
 async def _sent(ours: Measured) -> Sent:
     """By all nodes together since they began."""
     total: Sent = {"broadcast": Counter(), "direct": Counter()}
-    for status in await ours.asked("status"):
+    for status in await ours.rpc_all("status"):
         for way, types in status["sent"].items():
             total[way].update(
                 {name: count for name, count in types.items() if not name.startswith(_ASIDE)}

@@ -1,6 +1,5 @@
 """``python -m tests.bench query``: what a query costs beyond the raw rqlited, all measured in one
-run on this machine. Law: the raw side is the rqlited that leads the same database, asked for the
-very statement that its gateway asks it for, by the same client.
+run on this machine. The baseline is the rqlited that leads the same database. The same client sends it the very statement that its gateway would send.
 
 Four nodes, a database on three of them. A read and a write with parameters, one at a time: raw,
 through the leader's own gateway, and through the gateway of the node that is no member, which sends
@@ -30,7 +29,7 @@ from tests.bench.load import FRESH, Side
 
 NODES: Final = 4
 REPLICAS: Final = 3
-DATABASE: Final = "asked"
+DATABASE: Final = "queried"
 WARM: Final = 50
 """Queries of each side that do not count: the first ones open connections."""
 CONNECTIONS: Final = 16
@@ -62,17 +61,17 @@ async def query(directory: Path, reads: int, seconds: int, console: Console) -> 
         await ours.timed(0, "exec", DATABASE, CREATE)
         await ours.timed(0, "exec", DATABASE, _INSERT.replace("?", "'a value'"))
         await ours.phase(DATABASE, "active", 30.0)
-        asks, tells = await _sides(ours)
+        readers, writers = await _sides(ours)
         with console.status(f"{reads} reads and {reads // 2} writes, one at a time"):
-            read = await by_client(do="turns", sides=asks, count=reads, warm=WARM)
-            write = await by_client(do="turns", sides=tells, count=reads // 2, warm=WARM)
-            first_sight = await _first_sight(asks["member"], reads // 2)
+            read = await by_client(do="turns", sides=readers, count=reads, warm=WARM)
+            write = await by_client(do="turns", sides=writers, count=reads // 2, warm=WARM)
+            first_sight = await _first_sight(readers["member"], reads // 2)
         with console.status(f"{CONNECTIONS} connections"):
             loaded = {"seconds": seconds, "connections": CONNECTIONS}
-            read_rate = await by_client(do="rate", sides=_pair(asks), **loaded)
-            write_rate = await by_client(do="rate", sides=_pair(tells), **loaded)
+            read_rate = await by_client(do="rate", sides=_pair(readers), **loaded)
+            write_rate = await by_client(do="rate", sides=_pair(writers), **loaded)
         with console.status(f"{FLOOD} queries on a sleeping database"):
-            flood = await _flood(ours, asks)
+            flood = await _flood(ours, readers)
     return [
         _beside("read", read["member"], read["raw"], "raw rqlited", OBJECTIVES["read"]),
         _beside("write", write["member"], write["raw"], "raw rqlited", OBJECTIVES["write"]),
@@ -151,14 +150,14 @@ async def _flood(ours: Measured, sides: Mapping[str, Side]) -> list[Figure]:
 
 async def _intents(ours: Measured) -> int:
     return sum(
-        status["sent"]["broadcast"].get("WakeIntent", 0) for status in await ours.asked("status")
+        status["sent"]["broadcast"].get("WakeIntent", 0) for status in await ours.rpc_all("status")
     )
 
 
 async def leader_of(ours: Measured, database: str) -> tuple[int, str]:
     """The node whose rqlited leads its only database, and where that is. Raises
     :class:`BenchFailed`."""
-    views = [answer[0] for answer in await ours.asked("inspect", app=APP, name=database)]
+    views = [answer[0] for answer in await ours.rpc_all("inspect", app=APP, name=database)]
     leader = next((number for number, one in enumerate(views) if one["leader"]), None)
     if leader is None:
         raise BenchFailed(f"{database} has no leader: {[one['state'] for one in views]}")
@@ -171,7 +170,7 @@ async def _sides(ours: Measured) -> tuple[dict[str, Side], dict[str, Side]]:
     """For reads and for writes: ``raw``, the rqlited of the leader; ``member``, its gateway;
     ``other``, that of the node without a replica."""
     leader, raw = await leader_of(ours, DATABASE)
-    views = [answer[0] for answer in await ours.asked("inspect", app=APP, name=DATABASE)]
+    views = [answer[0] for answer in await ours.rpc_all("inspect", app=APP, name=DATABASE)]
     other = next((number for number, one in enumerate(views) if not one["state"]), None)
     if other is None:
         raise BenchFailed(f"no node is without {DATABASE}")
@@ -180,12 +179,12 @@ async def _sides(ours: Measured) -> tuple[dict[str, Side], dict[str, Side]]:
     def sides(
         raw_target: str, target: str, sql: str, argument: Any, expect: Mapping[str, str]
     ) -> dict[str, Side]:
-        asked = {"database": DATABASE, "sql": sql, "args": [argument]}
+        members = {"database": DATABASE, "sql": sql, "args": [argument]}
         return {
             "raw": Side(raw, raw_target, json.dumps([[sql, argument]]), "", expect["raw"]),
             **{
                 name: Side(
-                    url, f"/v1/database/{target}", json.dumps(asked), ours.by_key, expect["ours"]
+                    url, f"/v1/database/{target}", json.dumps(members), ours.by_key, expect["ours"]
                 )
                 for name, url in gateways.items()
             },
@@ -199,9 +198,9 @@ async def _sides(ours: Measured) -> tuple[dict[str, Side], dict[str, Side]]:
     )
 
 
-async def by_client(*, sides: Mapping[str, Side], **asked: Any) -> dict[str, Any]:
+async def by_client(*, sides: Mapping[str, Side], **members: Any) -> dict[str, Any]:
     """What the client process measured. Raises :class:`BenchFailed`."""
-    request = json.dumps({"sides": {name: asdict(side) for name, side in sides.items()}, **asked})
+    request = json.dumps({"sides": {name: asdict(side) for name, side in sides.items()}, **members})
     done = await trio.run_process(
         [sys.executable, "-m", "tests.bench.load"],
         stdin=request.encode(),

@@ -35,7 +35,7 @@ from runtime.machine.directories import Directories
 from runtime.node.recorder import DIRECTORY as RECORDINGS
 from runtime.node.store import Store
 from runtime.spawned import PortBlock, SpawnedNode, port_blocks, sections, spawned, write_settings
-from runtime.spawned_cluster import ask, formed, join
+from runtime.spawned_cluster import formed, join, node_rpc
 from tests.bench.cluster import APP, Measured, eventually, measured
 from tests.bench.figures import BenchFailed, Figure, Objective
 
@@ -79,7 +79,7 @@ async def scale(directory: Path, databases: int, window: float, console: Console
             await ours.timed(0, "query", MODEL, "SELECT count(*) FROM bench")
             first_query = time.perf_counter() - began
         pauses: dict[str, float] = {}
-        with console.status("idle, and then looked at"):
+        with console.status("idle, and then inspected"):
             async with _timed(ours.nodes[0], pauses, "idle"):
                 await trio.sleep(window)
             await formed(ours.nodes)
@@ -168,7 +168,7 @@ async def _timed(node: SpawnedNode, pauses: dict[str, float], what: str) -> Asyn
     async def probe() -> None:
         while True:
             began = time.perf_counter()
-            await ask(node, "names")
+            await node_rpc(node, "names")
             pauses[what] = max(pauses.get(what, 0), (time.perf_counter() - began) * 1e3)
             await trio.sleep(_POLL_S)
 
@@ -180,7 +180,7 @@ async def _timed(node: SpawnedNode, pauses: dict[str, float], what: str) -> Asyn
 
 async def _use_views(ours: Measured, databases: int) -> None:
     node = ours.nodes[0]
-    console = (await ask(node, "console"))["url"]
+    console = (await node_rpc(node, "console"))["url"]
     (await ours.client.get(f"{console}/metrics")).raise_for_status()
     counts = {
         url: len((await ours.client.get(url)).raise_for_status().json()["databases"])
@@ -213,10 +213,10 @@ async def _join(
     ours.nodes.append(node)
 
     async def connected() -> bool:
-        return bool((await ask(node, "status"))["connected"])
+        return bool((await node_rpc(node, "status"))["connected"])
 
     async def merged() -> bool:
-        status = await ask(node, "status")
+        status = await node_rpc(node, "status")
         return not status["syncing"] and status["databases"] >= databases
 
     # Until it is connected it loads libp2p, which does not depend on the databases.
@@ -246,6 +246,6 @@ async def _run(module: str, *arguments: str) -> str:
         check=False,
     )
     if done.returncode:
-        said = (done.stderr + done.stdout).decode(errors="replace")[:300]
-        raise BenchFailed(f"{module} {' '.join(arguments)} ended with {done.returncode}: {said}")
+        output = (done.stderr + done.stdout).decode(errors="replace")[:300]
+        raise BenchFailed(f"{module} {' '.join(arguments)} ended with {done.returncode}: {output}")
     return done.stdout.decode()

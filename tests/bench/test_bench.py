@@ -124,7 +124,7 @@ async def test_R21_R63_open_transactions_beside_raw_writes(tmp_path: Path) -> No
     assert figures["together"]["value"] > 0
 
 
-def test_R63_a_figure_is_told_with_what_is_accepted_of_it() -> None:
+def test_R63_a_figure_is_shown_with_its_objective() -> None:
     free = Figure("files", 3, "")
     slow = Figure("wake", 300.0, "ms", beside=200.0, objective=Objective(most=1.3, of="ratio"))
     few = Figure(
@@ -175,14 +175,14 @@ def test_F84_port_blocks_of_one_machine_never_share_a_port() -> None:
 @pytest.mark.real
 @pytest.mark.slow
 @pytest.mark.long
-async def test_R44_R63_databases_have_their_copies_again_after_a_machine_is_gone(
+async def test_R44_R63_databases_have_their_replicas_again_after_a_machine_is_lost(
     tmp_path: Path,
 ) -> None:
     code, report = await bench(tmp_path, "heal", "--databases", "6", "--megabytes", "1")
     assert code == 0, report
     figures = report["figures"]
-    assert figures["third_copy_of_one_awake"]["beside"] > 0
-    assert figures["copies_of_all_that_sleep"]["value"] > 0
+    assert figures["third_replica_of_one_awake"]["beside"] > 0
+    assert figures["replicas_of_all_that_sleep"]["value"] > 0
     assert figures["wake_meanwhile"]["ratio"] > 0
 
 

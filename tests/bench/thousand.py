@@ -1,11 +1,11 @@
-"""``python -m tests.bench thousand``: what databases cost that nobody asks for. Three nodes, a
+"""``python -m tests.bench thousand``: what databases cost that nobody uses. Three nodes, a
 thousand databases of three replicas each, all asleep but ten, beside the same nodes while they were
-empty. Law: all of it is there for real: each database was created through a gateway, holds a table,
+empty. Nothing is cloned: each database was created through a gateway, holds a table,
 fell asleep by itself, and the ten were woken by a query.
 
 Sleeping databases have to cost disk and a little memory, nothing else: heartbeats of the same size,
-a node as quiet as an empty one, a start about as fast. In order: the empty nodes are watched and
-started anew, the databases created, the nodes started anew, watched, watched with the ten awake.
+a node as quiet as an empty one, a start about as fast. In order: the empty nodes are observed and
+started anew, the databases created, the nodes started anew, observed, observed with the ten awake.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from attrs import define, field, frozen
 from rich.console import Console
 
 from runtime.spawned import SpawnedNode, children, port_blocks, spawned
-from runtime.spawned_cluster import ask, formed
+from runtime.spawned_cluster import formed, node_rpc
 from tests.bench.cluster import APP, Measured, eventually, measured, name_of
 from tests.bench.figures import Figure, Objective
 
@@ -33,14 +33,14 @@ MOST_AWAKE: Final = 64
 WHILE_CREATING: Final = "1s"
 """Hibernation timeout: a database goes to sleep soon after its creation."""
 WHILE_WATCHED: Final = "1h"
-"""Those that were woken stay awake without being asked, and are looked at as seldom as in real
+"""Those that were woken stay awake without queries, and are polled as seldom as in real
 life."""
 AT_ONCE: Final = 4
 """Creations under way."""
 ASLEEP_WITHIN: Final = 120.0
 QUIET: Final = 3.0
 """Seconds between what happened and watching: what it led to is over."""
-_LOOK: Final = 0.02
+_POLL_INTERVAL: Final = 0.02
 
 CPU: Final = {"asleep": Objective(most=1.2, of="ratio"), "awake": Objective(most=3, of="ratio")}
 MEMORY: Final = Objective(most=1.5, of="ratio")
@@ -49,7 +49,7 @@ RATE: Final = Objective(least=1)
 DISK: Final = Objective(most=1024)
 """What is accepted of figures that depend on the machine."""
 CONSTANT: Final = 16.0
-"""Bytes by which a heartbeat may grow: counters in it (births, promises) get longer as numbers
+"""Bytes by which a heartbeat may grow: counters in it (creations, promises) get longer as numbers
 do."""
 
 
@@ -83,7 +83,7 @@ class Found:
 async def thousand(
     directory: Path, databases: int, awake: int, window: float, console: Console
 ) -> list[Figure]:
-    """``window``: seconds for which nodes are watched, each time. Raises :class:`BenchFailed`."""
+    """``window``: seconds for which nodes are observed, each time. Raises :class:`BenchFailed`."""
     blocks = port_blocks(NODES, http=2 * MOST_AWAKE, raft=databases + databases // 10 + MOST_AWAKE)
     found = Found()
     settings = {"max_databases": MOST_AWAKE}
@@ -97,7 +97,7 @@ async def thousand(
     )
     async with cluster as ours, AsyncExitStack() as restarted:
         with console.status("the empty nodes"):
-            found.costs["empty"] = await _watched(ours, window)
+            found.costs["empty"] = await _observed(ours, window)
             found.starts["empty"] = await _restart(ours, restarted, WHILE_CREATING)
             await _heartbeats(ours, found, 0)
         await _create(ours, found, databases, console)
@@ -108,14 +108,14 @@ async def thousand(
             found.disk = _disk(ours) / databases / NODES
         with console.status("the full nodes are started anew"):
             found.starts["full"] = await _restart(ours, restarted, WHILE_WATCHED)
-        with console.status("watched: all asleep"):
-            found.costs["asleep"] = await _watched(ours, window)
-        with console.status(f"watched: {awake} awake"):
+        with console.status("observed: all asleep"):
+            found.costs["asleep"] = await _observed(ours, window)
+        with console.status(f"observed: {awake} awake"):
             for number in range(awake):
                 await ours.timed(
                     number % NODES, "query", name_of(number * databases // awake), "SELECT 1"
                 )
-            found.costs["awake"] = await _watched(ours, window)
+            found.costs["awake"] = await _observed(ours, window)
             await _all(ours, databases - awake, "hibernating")
             await _all(ours, awake, "active")
     return list(_figures(found, databases, awake))
@@ -150,7 +150,7 @@ async def _all(ours: Measured, count: int, phase: str) -> None:
     """Each node knows so many databases in this phase."""
 
     async def agree() -> bool:
-        answers = await ours.asked("databases", app=APP)
+        answers = await ours.rpc_all("databases", app=APP)
         return all(sum(one["phase"] == phase for one in answer) == count for answer in answers)
 
     await eventually(
@@ -159,19 +159,19 @@ async def _all(ours: Measured, count: int, phase: str) -> None:
 
 
 async def _heartbeats(ours: Measured, found: Found, databases: int) -> None:
-    """The largest that a node sent last. Each names whom its sender heard by then: on a busy
+    """The largest that a node sent last. Each names the nodes that its sender saw as live: on a busy
     machine some are missing for a while."""
 
-    async def all_heard() -> bool:
-        sent = [status["heartbeat"] for status in await ours.asked("status")]
+    async def all_live() -> bool:
+        sent = [status["heartbeat"] for status in await ours.rpc_all("status")]
         found.heartbeats[databases] = max(one["bytes"] for one in sent)
         return all(one["live"] == NODES for one in sent)
 
-    await eventually(all_heard, ASLEEP_WITHIN, "not every heartbeat names all nodes as heard", 0.1)
+    await eventually(all_live, ASLEEP_WITHIN, "not every heartbeat names all nodes as live", 0.1)
 
 
-async def _watched(ours: Measured, window: float) -> Cost:
-    """The mean of the nodes, while nobody asks them for anything."""
+async def _observed(ours: Measured, window: float) -> Cost:
+    """The mean of the nodes, while they get no requests."""
     await trio.sleep(QUIET)
     nodes = [psutil.Process(node.pid) for node in ours.nodes]
     workers = [
@@ -208,10 +208,12 @@ async def _restart(
         node = await stack.enter_async_context(spawned(config, data=old.data, stderr=None))
         serves = time.perf_counter() - began
 
-        async def heard(node: SpawnedNode = node) -> bool:
-            return not (await ask(node, "status"))["syncing"]
+        async def synced(node: SpawnedNode = node) -> bool:
+            return not (await node_rpc(node, "status"))["syncing"]
 
-        await eventually(heard, ASLEEP_WITHIN, "a node that was started anew still listens", _LOOK)
+        await eventually(
+            synced, ASLEEP_WITHIN, "a node that was started anew is still syncing", _POLL_INTERVAL
+        )
         starts.append((serves, time.perf_counter() - began))
         ours.nodes[number] = node
         await formed(ours.nodes)
@@ -255,7 +257,7 @@ def _figures(found: Found, databases: int, awake: int) -> Iterator[Figure]:
         note = "until it serves" if not at else "until it has the directories of a majority"
         figure = statistics.median(full) * 1e3, "ms", statistics.median(fresh) * 1e3
         yield Figure(name, *figure, START, f"{note}; {min(full):.2f} to {max(full):.2f} s")
-    note = f"all {databases}, {AT_ONCE} at once; {found.repeated} had to be asked for again"
+    note = f"all {databases}, {AT_ONCE} at once; {found.repeated} were retried"
     yield Figure("creation", found.creation, "s", note=note, details={"repeated": found.repeated})
     yield Figure("creation_rate", databases / found.creation, "/s", objective=RATE)
     yield Figure(

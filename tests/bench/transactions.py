@@ -1,6 +1,5 @@
 """``python -m tests.bench transactions``: what an open transaction costs, beside writes of the
-raw rqlited. Law: the raw side is the rqlited that leads the same database, asked by the same
-client.
+raw rqlited. The baseline is the rqlited that leads the same database, with the same client.
 
 First one client alone: the first step, a further one, and the commit beside a raw write. Then eight
 clients at the same time, each on a row of its own: read it, change it, commit. Beside them stand

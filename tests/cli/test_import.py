@@ -153,7 +153,7 @@ def what_fails_changes_nothing(where: Target, place: Path) -> None:
 
 
 def an_interrupted_finish_is_told_as_it_was(where: Target, place: Path) -> None:
-    carry_out = Client.carry_out
+    request = Client.request
 
     def interrupted(*, arrives: bool) -> Callable[..., Any]:
         first = iter([True])
@@ -161,19 +161,19 @@ def an_interrupted_finish_is_told_as_it_was(where: Target, place: Path) -> None:
         def instead(client: Client, call: calls.Call[Any], *more: Any) -> Any:
             if b'"do":"finish"' in call.body and next(first, False):
                 if arrives:
-                    carry_out(client, call)
+                    request(client, call)
                     execute(where, "INSERT INTO t VALUES (4)")
                 raise KeyboardInterrupt
-            return carry_out(client, call, *more)
+            return request(client, call, *more)
 
         return instead
 
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(Client, "carry_out", interrupted(arrives=False))
+        patch.setattr(Client, "request", interrupted(arrives=False))
         with pytest.raises(Failed, match="nothing was imported"):
             bring(where, made(place, NEW))
         assert values(where) == [1]
-        patch.setattr(Client, "carry_out", interrupted(arrives=True))
+        patch.setattr(Client, "request", interrupted(arrives=True))
         bring(where, made(place, NEW))
     assert values(where) == [2, 3, 4]
 
@@ -184,7 +184,7 @@ def a_stranger_brings_in_nothing_else(where: Target, place: Path) -> None:
             members["outline"] = base64.b64encode(made(place, script).read_bytes()).decode()
         usual = {"id": 16 * "a", "table": "t", "columns": ["rowid", "a"], "counts": {"t": 1}}
         try:
-            client.carry_out(calls.import_step("other", do, **usual | members))
+            client.request(calls.import_step("other", do, **usual | members))
         except TorporError as error:
             return error.type
         return "done"

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 
 
-def problem(kind: str, status: int, *, unsure: bool = False, detail: str = "as told") -> bytes:
+def problem(kind: str, status: int, *, unsure: bool = False, detail: str = "as reported") -> bytes:
     document = {
         "type": f"urn:torpor:problem:{kind}",
         "title": "t",

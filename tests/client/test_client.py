@@ -193,7 +193,7 @@ def test_what_sqlite_cannot_store_is_refused_before_it_is_sent(value: object) ->
         client.database("users").execute("INSERT INTO t VALUES (?)", [value])
 
 
-async def test_R36_a_wrong_key_is_said_at_once(tmp_path: Path, rqlited_path: Path) -> None:
+async def test_R36_a_wrong_key_is_reported_at_once(tmp_path: Path, rqlited_path: Path) -> None:
     async with users(tmp_path) as world:
         with pytest.raises(Unauthorized):
             async with AsyncClient("one", [world.address], world.keys["one"][:-1] + "!"):
@@ -242,16 +242,16 @@ async def test_an_idempotency_key_makes_one_write_of_two(
         assert caught.value.type == "idempotency-key-reused"
 
 
-async def test_the_next_gateway_is_asked_where_one_is_gone(
+async def test_the_next_gateway_is_tried_when_one_is_down(
     tmp_path: Path, rqlited_path: Path
 ) -> None:
     async with users(tmp_path) as world:
-        gone = f"http://127.0.0.1:{free_port('127.0.0.1')}"
-        async with AsyncClient("one", [gone, world.address], world.keys["one"]) as client:
+        down = f"http://127.0.0.1:{free_port('127.0.0.1')}"
+        async with AsyncClient("one", [down, world.address], world.keys["one"]) as client:
             assert (await client.database("users").query("SELECT 1")).scalar() == 1
         with pytest.raises(Unreachable) as caught:
-            await AsyncClient("one", [gone], world.keys["one"], patience=0).list()
-        assert gone in caught.value.detail
+            await AsyncClient("one", [down], world.keys["one"], retry_timeout=0).list()
+        assert down in caught.value.detail
 
 
 async def test_F86_a_connection_that_ends_under_a_write_is_not_tried_again() -> None:
@@ -264,7 +264,7 @@ async def test_F86_a_connection_that_ends_under_a_write_is_not_tried_again() -> 
     async with trio.open_nursery() as nursery:
         listeners = await nursery.start(trio.serve_tcp, take_and_leave, 0)
         port = listeners[0].socket.getsockname()[1]
-        client = AsyncClient("one", [f"http://127.0.0.1:{port}"], "torpor_key", patience=0.5)
+        client = AsyncClient("one", [f"http://127.0.0.1:{port}"], "torpor_key", retry_timeout=0.5)
         with pytest.raises(MayHaveCommitted):
             await client.database("users").execute("DELETE FROM t")
         assert len(taken) == 1

@@ -36,8 +36,8 @@ class Network(Client):
     """Raised in place of the next answer."""
     _last: Any = None
 
-    def carry_out(self, call: Call[Any], timeout: float | None = None) -> Any:
-        answer = super().carry_out(call, timeout)
+    def request(self, call: Call[Any], timeout: float | None = None) -> Any:
+        answer = super().request(call, timeout)
         self._last = answer
         error, self.lose = self.lose, None
         if error is not None:
@@ -48,7 +48,7 @@ class Network(Client):
         answer = self._last
         assert answer.session is not None
         given = {"state": answer.state, "session": answer.session, "number": 1 << 50}
-        super().carry_out(session_step("users", [], **given, consistency=None, close=True))
+        super().request(session_step("users", [], **given, consistency=None, close=True))
 
 
 class Connections(ExitStack):
@@ -219,13 +219,13 @@ def _what_sqlite3_does_not_have(connect: Connections) -> None:
     it, _, other = connect.counter()
     it.row_factory = dbapi.Row
     with it:
-        it.execute("CREATE TABLE d (id INTEGER, name TEXT, born DATE, photo BLOB)")
-        it.execute("INSERT INTO d (born) VALUES (?)", [dbapi.Date(1815, 12, 10)])
+        it.execute("CREATE TABLE d (id INTEGER, name TEXT, hired DATE, photo BLOB)")
+        it.execute("INSERT INTO d (hired) VALUES (?)", [dbapi.Date(1815, 12, 10)])
         cursor = it.execute("SELECT * FROM d")
         types = [column[1] for column in cursor.description or ()]
         assert types == [dbapi.ROWID, dbapi.STRING, dbapi.DATETIME, dbapi.BINARY]
         row = cursor.fetchone()
-        assert row["BORN"] == row[2] == dict(row)["born"] == "1815-12-10"
+        assert row["HIRED"] == row[2] == dict(row)["hired"] == "1815-12-10"
         with pytest.raises(dbapi.NotSupportedError):
             it.execute("ATTACH 'x' AS y")
         with pytest.raises(dbapi.OperationalError, match="no such table"):

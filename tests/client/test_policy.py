@@ -87,28 +87,30 @@ def play(
     now: float = 100.0,
     takes: float = 0.01,
     timeout: float = 30.0,
-    patience: float = 5.0,
+    retry_timeout: float = 5.0,
 ) -> Played:
     """The conversation with these outcomes, the last of which repeats for ever. Each request takes
     ``takes`` seconds."""
     played = Played()
     left = list(outcomes)
     gateways = gateways or Gateways([ONE, TWO])
-    talk = conversation(call, gateways, now=now, timeout=timeout, patience=patience, chance=0.5)
+    exchange = conversation(
+        call, gateways, now=now, timeout=timeout, retry_timeout=retry_timeout, chance=0.5
+    )
     try:
-        step = next(talk)
+        step = next(exchange)
         while True:
             if isinstance(step, Pause):
                 played.pauses.append(step.seconds)
                 now += step.seconds
-                step = talk.send(Rested(now))
+                step = exchange.send(Rested(now))
                 continue
             assert isinstance(step, Send)
             assert step.timeout > 0
             played.sent.append(step.peer)
             outcome = (left.pop(0) if len(left) > 1 else left[0])(now + takes)
             now = outcome.now
-            step = talk.send(outcome)
+            step = exchange.send(outcome)
     except StopIteration as end:
         played.value = end.value
     except TorporError as error:
@@ -143,7 +145,9 @@ UNCLEAR = [
 ]
 
 
-@pytest.mark.parametrize("unclear", UNCLEAR, ids=["broken", "told", "told timeout", "proxy"])
+@pytest.mark.parametrize(
+    "unclear", UNCLEAR, ids=["broken", "reported", "reported timeout", "proxy"]
+)
 def test_F86_a_write_of_which_nothing_is_known_is_never_sent_again(unclear: Any) -> None:
     played = play(WRITE, unclear, done)
     assert played.sent == [ONE]
@@ -151,7 +155,9 @@ def test_F86_a_write_of_which_nothing_is_known_is_never_sent_again(unclear: Any)
     assert played.error.may_have_committed
 
 
-@pytest.mark.parametrize("unclear", UNCLEAR, ids=["broken", "told", "told timeout", "proxy"])
+@pytest.mark.parametrize(
+    "unclear", UNCLEAR, ids=["broken", "reported", "reported timeout", "proxy"]
+)
 def test_F86_with_an_idempotency_key_it_is(unclear: Any) -> None:
     played = play(KEYED, unclear, done)
     assert played.sent == [ONE, TWO]
@@ -198,7 +204,7 @@ def test_a_read_that_runs_out_of_time_says_so() -> None:
         (lambda now: Answered(now, 500, {}, b"[]"), TorporError),
     ],
 )
-def test_a_final_answer_is_not_asked_for_twice(final: Any, expected: type[TorporError]) -> None:
+def test_a_final_answer_is_not_retried(final: Any, expected: type[TorporError]) -> None:
     played = play(READ, final)
     assert played.sent == [ONE]
     assert isinstance(played.error, expected)
@@ -211,35 +217,37 @@ def test_a_good_answer_that_is_not_understood_may_be_of_a_write() -> None:
     )
 
 
-def test_rounds_through_all_gateways_end_with_the_patience() -> None:
-    played = play(WRITE, unsent, patience=5.0)
+def test_rounds_through_all_gateways_end_with_the_retry_timeout() -> None:
+    played = play(WRITE, unsent, retry_timeout=5.0)
     assert isinstance(played.error, Unreachable)
     assert played.sent == [ONE, TWO] * (len(played.pauses) + 1)
     assert sum(played.pauses) + 0.01 * len(played.sent) <= 5.0
     assert played.pauses == sorted(played.pauses)
 
 
-def test_without_patience_each_gateway_is_asked_once() -> None:
-    played = play(WRITE, unsent, patience=0)
+def test_without_a_retry_timeout_each_gateway_is_tried_once() -> None:
+    played = play(WRITE, unsent, retry_timeout=0)
     assert played.sent == [ONE, TWO]
     assert played.pauses == []
 
 
 def test_no_try_begins_after_the_total_time() -> None:
-    played = play(READ, broken, takes=8.0, timeout=10.0, patience=60.0)
+    played = play(READ, broken, takes=8.0, timeout=10.0, retry_timeout=60.0)
     assert played.sent == [ONE, TWO]
     assert isinstance(played.error, Timeout)
 
 
 def test_a_pause_is_as_long_as_the_gateway_asks() -> None:
-    played = play(READ, says("busy", retry_after="2"), patience=5.0)
+    played = play(READ, says("busy", retry_after="2"), retry_timeout=5.0)
     assert played.pauses == [2.0, 2.0]
-    played = play(READ, says("busy", retry_after="Wed, 21 Oct 2026 07:28:00 GMT"), patience=0.2)
+    played = play(
+        READ, says("busy", retry_after="Wed, 21 Oct 2026 07:28:00 GMT"), retry_timeout=0.2
+    )
     assert played.error is not None
     assert played.error.retry_after is None
 
 
-def test_who_answered_is_asked_first_and_who_failed_last() -> None:
+def test_the_gateway_that_answered_is_tried_first_and_one_that_failed_last() -> None:
     gateways = Gateways([ONE, TWO])
     assert play(READ, unsent, rows, gateways=gateways).sent == [ONE, TWO]
     assert play(READ, rows, gateways=gateways, now=100.1).sent == [TWO]

@@ -16,7 +16,6 @@ import trio
 from alembic.migration import MigrationContext
 from alembic.operations import Operations
 from sqlalchemy import Engine, ForeignKey, create_engine, exc, inspect, select, text
-from sqlalchemy.dialects import registry
 from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column, relationship
 
@@ -49,7 +48,6 @@ class Pet(Named):
 
 
 def engine(world: World, options: str = "", **more: Any) -> Engine:
-    registry.register("torpor", "torpor.sqlalchemy", "TorporDialect")
     host = world.address.removeprefix("http://")
     made = create_engine(f"torpor://{world.keys['one']}@{host}/one/users{options}", **more)
     Named.metadata.create_all(made)
@@ -96,7 +94,6 @@ def _transactions(world: World) -> None:
 
 
 def _asynchronous(world: World) -> None:
-    registry.register("torpor.async", "torpor.sqlalchemy.awaiting", "AsyncTorporDialect")
     host = world.address.removeprefix("http://")
 
     async def story() -> None:
@@ -212,6 +209,5 @@ def test_the_package_announces_the_dialects() -> None:
     "address", ["torpor://host/a/b", "torpor://key@host/a", "torpor://key@host/a/b?x=y"]
 )
 def test_an_address_that_is_not_understood_is_an_argument_error(address: str) -> None:
-    registry.register("torpor", "torpor.sqlalchemy", "TorporDialect")
     with pytest.raises(exc.ArgumentError):
         create_engine(address).connect()

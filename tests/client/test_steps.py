@@ -45,11 +45,11 @@ async def count(database: AsyncDatabase) -> Any:
 
 def failing(client: AsyncClient, error: TorporError, *, sent: bool) -> Callable[..., Any]:
     """A way to the gateway that loses each request, or each answer."""
-    carry_out = client.carry_out
+    request = client.request
 
     async def lossy(call: Any) -> None:
         if sent:
-            await carry_out(call)
+            await request(call)
         raise error
 
     return lossy
@@ -71,7 +71,7 @@ async def test_F313_a_statement_without_an_answer_never_commits(
         await transaction.execute(ADD)
         with monkeypatch.context() as late, pytest.raises(Timeout):  # noqa: PT012
             lossy = failing(client, Timeout(Problem("timeout", "")), sent=True)
-            late.setattr(client, "carry_out", lossy)
+            late.setattr(client, "request", lossy)
             await transaction.execute(ADD)
         with pytest.raises(Conflict, match="no answer"):
             await transaction.execute(ADD)
@@ -89,14 +89,14 @@ async def test_F313_a_commit_that_has_failed_can_be_repeated(
         transaction = database.begin()
         await transaction.execute(ADD)
         with monkeypatch.context() as cut, pytest.raises(kind):  # noqa: PT012
-            cut.setattr(client, "carry_out", failing(client, kind(Problem("", "")), sent=sent))
+            cut.setattr(client, "request", failing(client, kind(Problem("", "")), sent=sent))
             await transaction.commit()
         if sent:  # "run it again" would do it twice
             with pytest.raises(MayHaveCommitted):
                 await transaction.execute(ADD)
         with monkeypatch.context() as cut, pytest.raises(kind):  # noqa: PT012
             nowhere = failing(client, Unreachable(Problem("", "")), sent=False)
-            cut.setattr(client, "carry_out", nowhere)
+            cut.setattr(client, "request", nowhere)
             await transaction.commit()
         await transaction.commit()
         assert await count(database) == 1
@@ -110,7 +110,7 @@ async def test_a_rollback_after_a_lost_commit_is_an_error(
         await transaction.execute(ADD)
         with monkeypatch.context() as cut, pytest.raises(MayHaveCommitted):  # noqa: PT012
             lossy = failing(client, MayHaveCommitted(Problem("", "")), sent=True)
-            cut.setattr(client, "carry_out", lossy)
+            cut.setattr(client, "request", lossy)
             await transaction.commit()
         with pytest.raises(AlreadyCommitted):
             await transaction.rollback()

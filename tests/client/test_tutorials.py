@@ -24,9 +24,9 @@ async def output_of(program: str, address: str) -> str:
         stderr=subprocess.STDOUT,
         check=False,
     )
-    said = done.stdout.decode(errors="replace")
-    assert done.returncode == 0, said[-5000:]
-    return said
+    output = done.stdout.decode(errors="replace")
+    assert done.returncode == 0, output[-5000:]
+    return output
 
 
 def address_of(world: World) -> str:

@@ -18,7 +18,7 @@ import trio
 from attrs import frozen
 
 from runtime.node.recorder import DIRECTORY as RECORDINGS
-from runtime.spawned_cluster import ask
+from runtime.spawned_cluster import node_rpc
 from runtime.transport import identity
 from runtime.transport.addresses import check_listen
 from runtime.transport.identity import DIRECTORY, SECRET
@@ -159,7 +159,7 @@ def replays(node: World) -> None:
     """All that the node has recorded leads to the same effects again, byte for byte, and names
     nothing that is secret."""
     recordings = node.data / RECORDINGS
-    Replay("table", lambda _line: None).run(recordings)
+    Replay(lambda _line: None).run(recordings)
     who = identity.load(node.data)
     secrets = [key.encode() for key in node.keys.values()]
     for key in (who.key, who.secret):
@@ -288,5 +288,5 @@ async def until_named(node: World, *names: str) -> None:
 async def _until_nodes(node: World, seen: Callable[[list[dict[str, Any]]], bool]) -> None:
     """What ``torpor nodes`` would show there is so."""
     with trio.fail_after(20):
-        while not seen(await ask(node.node, "nodes")):  # noqa: ASYNC110 (another process)
+        while not seen(await node_rpc(node.node, "nodes")):  # noqa: ASYNC110 (another process)
             await trio.sleep(LOOK)

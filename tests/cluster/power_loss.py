@@ -27,7 +27,7 @@ import psutil
 import trio
 from attrs import Factory, define
 
-from runtime.spawned_cluster import ask
+from runtime.spawned_cluster import node_rpc
 from tests.cluster.machines_world import APP, Machine, machines
 from tests.harness.network import alone
 
@@ -101,7 +101,7 @@ async def leader(cluster: list[Machine]) -> tuple[Machine, list[Machine], list[M
             told = {
                 machine: one
                 for machine in cluster
-                for one in await ask(machine.node, "inspect", app=APP, name="users")
+                for one in await node_rpc(machine.node, "inspect", app=APP, name="users")
             }
             leads = [machine for machine in told if machine.leads()]
             if len(leads) == 1:

@@ -11,7 +11,7 @@ import trio
 from click.testing import CliRunner
 
 from runtime.cli.torpor import main
-from runtime.spawned_cluster import ask
+from runtime.spawned_cluster import node_rpc
 from tests.cli.command import answer, torpor
 from tests.cluster.cluster_world import cluster, die, lose_disk
 from tests.gateway.gateway_world import kind_of
@@ -24,7 +24,7 @@ pytestmark = pytest.mark.real
 async def until_limits(node: World, **limits: int | None) -> None:
     with trio.fail_after(20):
         while True:
-            found = [one for one in await ask(node.node, "apps") if one["app"] == APP]
+            found = [one for one in await node_rpc(node.node, "apps") if one["app"] == APP]
             if found and limits.items() <= found[0].items():
                 return
             await trio.sleep(LOOK)
@@ -70,7 +70,7 @@ async def test_R69_size_and_rate_of_one_application_leave_the_others_alone(tmp_p
         await answer(w, "app", "set", APP, "--max-size", "default")
         await until(w, "users", INSERT, "done")
         await answer(w, "app", "set", APP, "--max-rate", "1")
-        await ask(w.node, "restart-gateway")  # a new worker knows it too
+        await node_rpc(w.node, "restart-gateway")  # a new worker knows it too
         await until(w, "users", "DELETE FROM t", "rate-limited")
         await w.execute("orders", TABLE)  # another database has a share of its own
         for _ in range(5):
@@ -109,9 +109,9 @@ async def test_R69_limits_reach_a_node_that_was_away_and_one_that_lost_its_disk(
     tmp_path: Path,
 ) -> None:
     async with cluster(tmp_path) as (first, second, away):
-        await ask(second.node, "app set", app=APP, rate="500")
+        await node_rpc(second.node, "app set", app=APP, rate="500")
         await die(away)
-        said = await ask(first.node, "app set", app=APP, databases="1")
+        said = await node_rpc(first.node, "app set", app=APP, databases="1")
         assert "to learn of them once they answer" in said["detail"]
         await first.execute("users", TABLE)
         await die(first)

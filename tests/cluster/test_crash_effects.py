@@ -16,7 +16,7 @@ import trio
 
 from runtime.node.rpc import Rejected, Unreachable
 from runtime.spawned import NodeDidNotStart
-from runtime.spawned_cluster import ask
+from runtime.spawned_cluster import node_rpc
 from tests.cluster.cluster_world import cluster, die, merged
 from tests.node.node_world import APP, LOOK, World, action, inspected
 
@@ -134,7 +134,7 @@ async def dropped(nodes: list[World], database: str) -> None:
     async def gone() -> bool:
         for node in nodes:
             if await inspected(node, database):
-                await ask(node.node, "drop", app=APP, name=database)
+                await node_rpc(node.node, "drop", app=APP, name=database)
                 return False
         return not any(node.rqliteds(f"{APP}_{database}") for node in nodes)
 
@@ -151,7 +151,7 @@ async def test_R8_F165_a_kill_at_each_effect_of_a_drop(tmp_path: Path, most: int
             since = {node.peer: len(node.lines) for node in nodes}
             async with struck(nodes, kind):
                 with contextlib.suppress(Rejected, Unreachable):
-                    await ask(nodes[0].node, "drop", app=APP, name=database)
+                    await node_rpc(nodes[0].node, "drop", app=APP, name=database)
 
             async def decided() -> bool:
                 reply = await nodes[1].post("query", database, "SELECT n FROM t")

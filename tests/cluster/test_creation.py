@@ -13,7 +13,7 @@ import pytest
 import trio
 
 from runtime.node.command import main
-from runtime.spawned_cluster import ask
+from runtime.spawned_cluster import node_rpc
 from tests.cluster.cluster_world import cluster, die, is_live, joining, merged
 from tests.node.node_world import World, event, inspected, until_one
 
@@ -130,6 +130,6 @@ async def test_F16_F34_the_first_node_loses_its_disk_right_after_a_birth_and_joi
             20
         ):  # its old self is known, and missed, as soon as the others have told of it
             while not any(
-                expected in advice for advice in (await ask(first.node, "status"))["advice"]
+                expected in advice for advice in (await node_rpc(first.node, "status"))["advice"]
             ):
                 await trio.lowlevel.checkpoint()

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from runtime.spawned_cluster import ask
+from runtime.spawned_cluster import node_rpc
 from tests.bench.failover import leader_of
 from tests.cluster.cluster_world import cluster, write_on
 from tests.node.node_world import APP, World, event, outcome, until_asleep
@@ -37,7 +37,7 @@ async def test_F361_F362_every_leader_is_called_and_none_is_deposed(tmp_path: Pa
             return [node.count(lambda line: line.get("line", "").endswith(won)) for node in nodes]
 
         await nodes[0].execute("users", "CREATE TABLE t (n)")
-        await ask(nodes[0].node, "sleep", app=APP, name="users")
+        await node_rpc(nodes[0].node, "sleep", app=APP, name="users")
         await until_asleep(nodes)
         for node in nodes:
             await node.execute("users", "INSERT INTO t VALUES (-1)")

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 import trio
 
-from runtime.spawned_cluster import ask
+from runtime.spawned_cluster import node_rpc
 from tests.cluster.cluster_world import cluster, members
 from tests.node.node_world import (
     APP,
@@ -66,7 +66,7 @@ async def test_R1_R2_R3_R40_R41_R42_R43_two_databases_live_their_lives_on_three_
                 assert "falling asleep" in [why["event"] for why in one["decisions"]]
         assert [port for port in ports if listening(port)] == []
         for node in nodes:
-            status = await ask(node.node, "status")
+            status = await node_rpc(node.node, "status")
             assert (status["awake"], status["replicas"], status["advice"]) == (0, 2, [])
 
         since = [len(node.lines) for node in nodes]

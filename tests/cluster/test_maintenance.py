@@ -12,7 +12,7 @@ import trio
 
 from runtime.gateway.callers.key_ring import new_key
 from runtime.machine.ports import free_port
-from runtime.spawned_cluster import ask
+from runtime.spawned_cluster import node_rpc
 from tests.cluster.cluster_world import cluster, merged, write_on
 from tests.node.node_world import APP, event, until_asleep, until_one
 from torpor import AsyncClient
@@ -34,7 +34,7 @@ async def test_R68_the_leader_s_machine_drains_and_no_query_fails(tmp_path: Path
             for node in (*nodes, *nodes):
                 nursery.start_soon(write_on, node, written)
             await trio.sleep(1)
-            await ask(other.node, "decommission", peer=leader.peer)
+            await node_rpc(other.node, "decommission", peer=leader.peer)
             await other.until(event("copy complete"), within=60)
             await leader.until(event("replaced here"))
             await trio.sleep(1)
@@ -43,13 +43,13 @@ async def test_R68_the_leader_s_machine_drains_and_no_query_fails(tmp_path: Path
         assert [row["n"] for row in rows] == list(range(len(written)))
         rest = await until_asleep(nodes, sealed=True)
         assert leader.peer not in {member["peer"] for member in rest["members"]}
-        (advice,) = (await ask(leader.node, "status"))["advice"]
+        (advice,) = (await node_rpc(leader.node, "status"))["advice"]
         assert f"stop it, then torpor node retire {leader.peer}" in advice
         leader.node.process.terminate()
         await leader.node.process.wait()
         await other.until(event("node says goodbye", peer=leader.peer))
-        await ask(other.node, "retire", peer=leader.peer)
-        assert (await ask(other.node, "status"))["advice"] == []
+        await node_rpc(other.node, "retire", peer=leader.peer)
+        assert (await node_rpc(other.node, "status"))["advice"] == []
 
 
 async def test_R68_all_nodes_are_restarted_in_turn_and_no_query_fails(tmp_path: Path) -> None:

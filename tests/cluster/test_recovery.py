@@ -21,7 +21,7 @@ from runtime.machine.directories import Directories
 from runtime.node.rpc import Rejected
 from runtime.node.store import FILE, Store
 from runtime.rqlited.raft_log import BATCH
-from runtime.spawned_cluster import ask
+from runtime.spawned_cluster import node_rpc
 from tests.cli.command import answer, torpor
 from tests.cluster.cluster_world import (
     cluster,
@@ -101,7 +101,7 @@ async def test_F67_F297_F299_a_database_comes_back_from_one_copy_while_its_clien
         await features.check(others[0], "users")
         assert (await answer(one, "inspect", NAME))[0]["sleep_after"] == 0
         with pytest.raises(Rejected, match="no incarnation"):  # another command had waited
-            await ask(
+            await node_rpc(
                 one.node, "recovery begin", app=APP, name="users", incarnation=view["incarnation"]
             )
         late = {"database": "users", "do": "abandon", "id": 16 * "0"}
@@ -122,7 +122,9 @@ async def test_F297_F298_a_recovery_goes_on_after_its_end_where_two_disks_were_l
         await until_asleep(nodes, sealed=True)
         for node in wiped:
             await again(node, wiped=True)
-        await ask(one.node, "recovery begin", app=APP, name="users")  # and the command is killed
+        await node_rpc(
+            one.node, "recovery begin", app=APP, name="users"
+        )  # and the command is killed
         await die(one, wiped[1])
         (wiped[1].data / "recoveries.json").unlink(missing_ok=True)  # as if it had been away
         await again(wiped[1])
@@ -141,7 +143,7 @@ async def test_F297_F298_a_recovery_goes_on_after_its_end_where_two_disks_were_l
         assert f"torpor recover {NAME}" in (await torpor(wiped[0], "status"))[1]
         await die(wiped[1])
         await until_unheard(one, wiped[1])
-        await ask(one.node, "recovery imports", database=NAME)
+        await node_rpc(one.node, "recovery imports", database=NAME)
         copy = Directories(one.data).in_trash()[0]
         where = Target(APP, "users", one.node.gateway, one.key)
         await trio.to_thread.run_sync(lambda: restore(where, copy, keys=RECOVERY))  # killed again
@@ -212,7 +214,7 @@ async def test_F324_F325_the_only_node_with_the_last_writes_is_not_retired_and_r
         ends: dict[str, list[int]] = {}
         with trio.fail_after(20):  # until it has connections to both
             while not {first.peer, last.peer} <= ends.keys():
-                ends = await ask(behind.node, "log ends", **{key: view[key] for key in WHICH})
+                ends = await node_rpc(behind.node, "log ends", **{key: view[key] for key in WHICH})
         first, last = sorted((first, last), key=lambda node: ends[node.peer])
 
         await answer(behind, "node", "retire", first.peer, "--yes", "--force")
@@ -243,7 +245,7 @@ async def test_F324_F326_F328_an_only_member_loses_its_store(tmp_path: Path) -> 
             frozen.resume()
         assert (code, "does not say which writes" in text) == (1, True), text
         await until_heard(nodes)
-        await ask(alone.node, "recovery begin", app=APP, name="users")  # and is interrupted
+        await node_rpc(alone.node, "recovery begin", app=APP, name="users")  # and is interrupted
         for more in ((), ("--force",)):
             code, text = await torpor(other, "node", "retire", alone.peer, "--yes", *more)
             assert (code, "First finish there" in text) == (1, True), text
@@ -363,7 +365,7 @@ async def test_F311_an_incomplete_copy_that_has_the_last_writes_is_taken(tmp_pat
             store.write([Write(f"joining/{row.incarnation}", codec.encode(row))])
         await new.start()
         for node in (one, other):
-            await ask(new.node, "retire", peer=node.peer, force="yes")
+            await node_rpc(new.node, "retire", peer=node.peer, force="yes")
         code, text = await recover(new)
         assert (code, "let other machines join first" in text) == (1, True), text
 
@@ -412,7 +414,7 @@ async def test_F297_a_name_stays_closed_when_the_node_that_recovers_it_is_retire
     async with cluster(tmp_path) as nodes:
         one, other, _ = nodes
         await fill(one, 1)
-        await ask(one.node, "recovery begin", app=APP, name="users")
+        await node_rpc(one.node, "recovery begin", app=APP, name="users")
         code, text = await recover(other, "--abandon")
         assert (code, "recovered on" in text) == (1, True), text
         await lose(other, one)
@@ -434,13 +436,13 @@ async def test_F297_a_database_above_its_limit_comes_back_also_after_a_second_lo
         rows = ", ".join(f"({n}, zeroblob(200000))" for n in range(40))
         await one.execute("users", f"INSERT INTO t VALUES {rows}")
         await until_rows(one, range(40))
-        await ask(one.node, "recovery begin", app=APP, name="users")
-        await ask(one.node, "recovery imports", database=NAME)
+        await node_rpc(one.node, "recovery begin", app=APP, name="users")
+        await node_rpc(one.node, "recovery imports", database=NAME)
         where = Target(APP, "users", one.node.gateway, one.key)
         await undropped(one, tmp_path / "seen.sqlite")
         copy = Directories(one.data).in_trash()[0]
         await trio.to_thread.run_sync(lambda: restore(where, copy, keys=RECOVERY))  # and is killed
-        theirs, _ = members(nodes, (await ask(one.node, "inspect", app=APP, name="users"))[0])
+        theirs, _ = members(nodes, (await node_rpc(one.node, "inspect", app=APP, name="users"))[0])
         await lose(one, *[node for node in theirs if node is not one][:2])
         code, text = await recover(one)
         assert (code, "back again" in text) == (0, True), text
@@ -454,7 +456,7 @@ async def test_F297_two_nodes_never_both_recover_one_name(tmp_path: Path) -> Non
 
         async def begin(node: World) -> None:
             with suppress(Rejected):
-                await ask(node.node, "recovery begin", app=APP, name="users")
+                await node_rpc(node.node, "recovery begin", app=APP, name="users")
                 begun.append(node)
 
         async with trio.open_nursery() as nursery:

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 import trio
 
-from runtime.spawned_cluster import ask
+from runtime.spawned_cluster import node_rpc
 from tests.cluster.cluster_world import cluster, die, members, until_rows
 from tests.node.node_world import LOOK, World, event, until_asleep, until_one
 
@@ -45,7 +45,7 @@ async def test_R44_P51_P53_a_dead_machine_is_replaced_and_its_old_copy_is_set_as
         await dead.until(event("replaced here"))
         rows = await dead.rows("users", "SELECT DISTINCT n FROM t ORDER BY n")
         assert [row["n"] for row in rows] == [7, 8]
-        assert (await ask(dead.node, "status"))["advice"] == []
+        assert (await node_rpc(dead.node, "status"))["advice"] == []
 
 
 @pytest.mark.parametrize("step", ["new member", "copy complete"])

@@ -15,7 +15,7 @@ import psutil
 import pytest
 import trio
 
-from runtime.spawned_cluster import ask
+from runtime.spawned_cluster import node_rpc
 from tests.cluster.cluster_world import cluster, until_leader
 from tests.node.node_world import LOOK, World, event, until_asleep
 
@@ -112,13 +112,13 @@ async def test_F160_F161_an_rqlited_that_stands_still_costs_seconds_and_is_start
         written |= later
 
         with trio.fail_after(WITHIN):
-            while not (shown := (await ask(still.node, "status"))["stalled"]):  # noqa: ASYNC110
+            while not (shown := (await node_rpc(still.node, "status"))["stalled"]):  # noqa: ASYNC110
                 await trio.sleep(LOOK)
         assert [(one["database"], one["pid"]) for one in shown] == [("shop/users", process.pid)]
         died = await still.until(event("instance died"), since=since, within=40)
         assert "stood still" in died["because"]
         await still.until(event("instance started"), since=since)
-        assert (await ask(still.node, "status"))["stalled"] == []
+        assert (await node_rpc(still.node, "status"))["stalled"] == []
         async with still.client() as client:
             there = await read(client, "strong")
         assert max(there.values()) == 1, "nothing has happened twice"

@@ -21,7 +21,7 @@ from protocol.wire.records import Attempt, Creation, Member, Record, Stamp, Vers
 from protocol.wire.rows import EpochPromise, ReplicaPorts, Seen
 from runtime.machine.directories import Directories
 from runtime.node.store import Store
-from runtime.spawned_cluster import ask
+from runtime.spawned_cluster import node_rpc
 from tests.node.node_world import World
 
 CONFIGS = Path(__file__).parents[2] / "configs" / "monitoring"
@@ -42,7 +42,7 @@ def promtool(*arguments: str | Path, given: str = "") -> None:
 
 async def request(w: World, path: str, **options: Any) -> httpx.Response:
     """A GET, or a POST if it has ``json``."""
-    url = (await ask(w.node, "console"))["url"]
+    url = (await node_rpc(w.node, "console"))["url"]
     async with httpx.AsyncClient(timeout=60, verify=False) as client:
         return await client.request("POST" if "json" in options else "GET", url + path, **options)
 

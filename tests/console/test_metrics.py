@@ -18,7 +18,7 @@ from runtime.console.app import WAITING, Console
 from runtime.console.cache import Shared
 from runtime.monitoring.monitor import NAMES, USAGE
 from runtime.spawned import children
-from runtime.spawned_cluster import ask
+from runtime.spawned_cluster import node_rpc
 from tests.cli.command import answer, torpor
 from tests.cluster import cluster_world
 from tests.cluster.cluster_world import cluster, die, members, until_named
@@ -65,7 +65,7 @@ async def test_R62_metrics_agree_with_clients_over_workers_hops_and_restarts(
             for _ in range(4):
                 nursery.start_soon(use, outsider, counted)
             nursery.start_soon(use, member, Counter())
-            await ask(outsider.node, "restart-gateway")
+            await node_rpc(outsider.node, "restart-gateway")
         total = before("requests_total") + counted["all"]
         after = await until_metrics(outsider, lambda m: m("requests_total") >= total)
         for name, labels, expected in (
@@ -77,7 +77,7 @@ async def test_R62_metrics_agree_with_clients_over_workers_hops_and_restarts(
         ):
             assert after(name, **labels) - before(name, **labels) == expected > 0, name
 
-        await ask(member.node, "sleep", all="all")
+        await node_rpc(member.node, "sleep", all="all")
         await until_asleep(nodes)
         assert await torpor(outsider, "wake", f"{APP}/users") == (0, f"{APP}/users is awake\n")
         its = await until_metrics(member, lambda m: m("wake_duration_seconds_count") == 1)
@@ -110,7 +110,7 @@ async def test_F200_F201_strangers_at_the_console_change_and_stop_nothing(tmp_pa
     async with world(tmp_path) as w:
         await w.execute("users", TABLE)
         assert children(w.node.pid, "runtime.console") == [], "nobody has looked yet"
-        link = await ask(w.node, "console")
+        link = await node_rpc(w.node, "console")
         drop = {"do": "drop", "app": APP, "name": "users"}
         for key, order, status in (
             ("none", drop, 401),

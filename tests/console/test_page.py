@@ -8,7 +8,7 @@ import pytest
 import trio
 from playwright.sync_api import Page, expect, sync_playwright
 
-from runtime.spawned_cluster import ask
+from runtime.spawned_cluster import node_rpc
 from tests.console.console_world import TABLE, add_sleepers, program, until_metrics
 from tests.node.node_world import APP, World, world
 
@@ -107,4 +107,4 @@ async def test_R62_R67_five_thousand_databases_on_a_phone_and_by_keyboard(tmp_pa
         await add_sleepers(w, SLEEPERS)
         metrics = await until_metrics(w)
         assert (metrics("databases"), len(metrics.samples)) == (SLEEPERS + 1, series)
-        await trio.to_thread.run_sync(look, w, await ask(w.node, "console"))
+        await trio.to_thread.run_sync(look, w, await node_rpc(w.node, "console"))

@@ -13,7 +13,7 @@ import pytest
 import trio
 
 from runtime.gateway.api.tour import PASTED
-from runtime.spawned_cluster import ask
+from runtime.spawned_cluster import node_rpc
 from tests.cli.command import answer, torpor
 from tests.cluster.cluster_world import cluster
 from tests.gateway.gateway_world import kind_of, post
@@ -53,7 +53,7 @@ async def listed(client: httpx.AsyncClient) -> list[str]:
 
 
 async def as_rqlite(node: World, database: str, key: str, sql: str) -> int:
-    url = (await ask(node.node, "status"))["rqlite"]
+    url = (await node_rpc(node.node, "status"))["rqlite"]
     async with httpx.AsyncClient(auth=(database, key), timeout=40, verify=False) as client:
         return (await client.post(f"{url}/db/request", json=[sql])).status_code
 

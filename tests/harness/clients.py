@@ -76,7 +76,7 @@ class Gateways:
         peers = tuple(machine.gateway for machine in machines)
         if peers not in self._clients:
             self._clients[peers] = AsyncClient(
-                APP, peers, self._key, timeout=TIMEOUT, patience=PATIENCE
+                APP, peers, self._key, timeout=TIMEOUT, retry_timeout=PATIENCE
             )
         return self._clients[peers]
 

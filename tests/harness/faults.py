@@ -16,7 +16,7 @@ from attrs import evolve
 
 from runtime.node.rpc import Rejected, Unreachable
 from runtime.spawned import PortBlock
-from runtime.spawned_cluster import ask
+from runtime.spawned_cluster import node_rpc
 from tests.harness.journal import Journal
 from tests.harness.machines import Machine, send
 from tests.harness.schedule import Fault, Kind, What
@@ -195,7 +195,7 @@ class Faults:
         try:
             for gone, left in product(machines, repeat=2):
                 if gone.gone and not left.gone and left.node is not None:
-                    await ask(left.node, "retire", peer=gone.peer)
+                    await node_rpc(left.node, "retire", peer=gone.peer)
         except (Rejected, Unreachable):
             return False
         return True

@@ -13,7 +13,7 @@ from typing import Any, Final
 import psutil
 
 from runtime.node.rpc import Rejected, Unreachable
-from runtime.spawned_cluster import ask
+from runtime.spawned_cluster import node_rpc
 from tests.harness.clients import APP, Database
 from tests.harness.faults import RQLITED, until
 from tests.harness.journal import Journal
@@ -68,8 +68,8 @@ async def whole(machines: Mapping[int, Machine], databases: Sequence[Database]) 
     if len(nodes) < len(left):
         return False
     try:
-        found = await ask(nodes[0], "databases", app=APP)
-        lacking = [(await ask(node, "status"))["lacking"] for node in nodes]
+        found = await node_rpc(nodes[0], "databases", app=APP)
+        lacking = [(await node_rpc(node, "status"))["lacking"] for node in nodes]
     except (Rejected, Unreachable):
         return False
     peers = {one.peer for one in left}

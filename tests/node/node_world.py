@@ -22,7 +22,7 @@ from attrs import define, field
 from runtime.gateway.callers.key_ring import new_key
 from runtime.node.rpc import Rejected
 from runtime.spawned import SpawnedNode, children, sections, spawned, write_settings
-from runtime.spawned_cluster import ask
+from runtime.spawned_cluster import node_rpc
 from tests.node.fork_server import fork
 
 APP = "shop"
@@ -238,7 +238,7 @@ class World:
 async def inspected(node: World, database: str = "users", app: str = APP) -> dict[str, Any]:
     """What ``torpor inspect`` would show; empty while the node knows of no such database."""
     try:
-        (one,) = await ask(node.node, "inspect", app=app, name=database)
+        (one,) = await node_rpc(node.node, "inspect", app=app, name=database)
     except Rejected:
         return {}
     return one

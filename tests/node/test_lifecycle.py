@@ -158,16 +158,6 @@ async def test_a_second_signal_hurries(tmp_path: Path) -> None:
         assert w.leftovers() == []
 
 
-async def test_the_library_engine_runs_a_real_life(tmp_path: Path) -> None:
-    async with world(tmp_path, hibernation_timeout="300ms", found=True) as w:
-        assert await w.node.stop() == 0
-        await w.start("--engine=library")
-        await w.execute("orders", "CREATE TABLE t (n INT)")
-        await w.execute("orders", "INSERT INTO t VALUES (3)")
-        await until_asleep([w], "orders")
-        assert await w.rows("orders", "SELECT n FROM t") == [{"n": 3}]
-
-
 async def test_R40_too_few_nodes_are_told_with_numbers_and_leave_nothing(tmp_path: Path) -> None:
     async with world(tmp_path, database={"replication_factor": 3}) as w:
         reply = await w.post("exec", "orders", "CREATE TABLE t (n INT)")

@@ -33,7 +33,7 @@ async def demo(directory: Path, **environment: str) -> trio.Process:
     )
 
 
-async def said(process: trio.Process, until: str = "") -> str:
+async def printed(process: trio.Process, until: str = "") -> str:
     assert process.stdout is not None
     text = ""
     with trio.fail_after(90):
@@ -48,7 +48,7 @@ async def test_R65_once_walks_leaves_nothing_running_and_replays_byte_for_byte(
     tmp_path: Path,
 ) -> None:
     process = await demo(tmp_path / "run", ONCE="1")
-    text = await said(process)
+    text = await printed(process)
     assert await process.wait() == 0, text
     for step in ("first access creates", "insert", "query", "asleep", "answers in its sleep"):
         assert step in text
@@ -57,11 +57,10 @@ async def test_R65_once_walks_leaves_nothing_running_and_replays_byte_for_byte(
     stories = ""
     for number in (1, 2, 3):
         recording = str(tmp_path / "run" / f"node{number}" / "data" / "recorder")
-        for engine in ("table", "library"):
-            done = command("replay", recording, "--story", "--engine", engine, seed="77")
-            assert done.returncode == 0, done.stdout + done.stderr
-            assert "every effect is the one recorded, byte for byte" in done.stdout
-            assert "demo_notes  woken — " in done.stdout, "each node woke its own member"
+        done = command("replay", recording, "--story", seed="77")
+        assert done.returncode == 0, done.stdout + done.stderr
+        assert "every effect is the one recorded, byte for byte" in done.stdout
+        assert "demo_notes  woken — " in done.stdout, "each node woke its own member"
         stories += done.stdout
     for decided in ("database created", "hibernated"):  # by whoever coordinated
         assert f"demo_notes  {decided} — " in stories
@@ -69,7 +68,7 @@ async def test_R65_once_walks_leaves_nothing_running_and_replays_byte_for_byte(
 
 async def test_it_stays_up_for_tools_until_ctrl_c(tmp_path: Path) -> None:
     process = await demo(tmp_path / "run", ONCE="")
-    text = await said(process, until="Ctrl-C stops them")
+    text = await printed(process, until="Ctrl-C stops them")
     path = tmp_path / "run" / "cluster.json"
     assert path.stat().st_mode & 0o777 == 0o600
     cluster = json.loads(path.read_text())
@@ -83,23 +82,23 @@ async def test_it_stays_up_for_tools_until_ctrl_c(tmp_path: Path) -> None:
         reply = await client.get("/v1/database/list")
         assert reply.json() == {"databases": [cluster["database"]]}
     process.send_signal(signal.SIGINT)
-    text += await said(process)
+    text += await printed(process)
     assert await process.wait() == 0, text
     assert leftovers(tmp_path) == []
 
 
 async def test_ctrl_c_during_the_walk_leaves_nothing(tmp_path: Path) -> None:
     process = await demo(tmp_path / "run")
-    await said(process, until="first access creates")
+    await printed(process, until="first access creates")
     process.send_signal(signal.SIGINT)
-    text = await said(process)
+    text = await printed(process)
     assert await process.wait() == 1, text
     assert leftovers(tmp_path) == []
 
 
 async def test_R61_a_missing_rqlited_is_one_line(tmp_path: Path) -> None:
     process = await demo(tmp_path / "run", TORPOR_RQLITED="/nowhere/rqlited")
-    text = await said(process)
+    text = await printed(process)
     assert await process.wait() == 2
     assert text.startswith("torpor: ")
     assert text.count("\n") == 1

@@ -1,5 +1,4 @@
-"""Watching a node from outside: a process that ends while it is looked at is gone, and not an error
-(F91)."""
+"""Inspecting a node from outside: a child that exits meanwhile is skipped, and is no error (F91)."""
 
 from __future__ import annotations
 
@@ -32,7 +31,7 @@ def test_F91_children_are_found_by_what_they_run(sleepers: list[subprocess.Popen
     assert children(os.getpid(), "no-such-program") == []
 
 
-def test_F91_a_child_that_ends_between_being_listed_and_asked_is_gone(
+def test_F91_a_child_that_ends_between_being_listed_and_inspected_is_skipped(
     sleepers: list[subprocess.Popen[bytes]], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     listed = psutil.Process().children()

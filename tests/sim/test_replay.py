@@ -103,11 +103,10 @@ def replayed(capsys: pytest.CaptureFixture[str], *arguments: object) -> tuple[in
     return code, said.out + said.err
 
 
-@pytest.mark.parametrize("engine", ["table", "library"])
 def test_R65_every_step_is_the_one_recorded(
-    engine: str, recorded: Recorded, capsys: pytest.CaptureFixture[str]
+    recorded: Recorded, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    code, said = replayed(capsys, recorded.directory, "--engine", engine)
+    code, said = replayed(capsys, recorded.directory)
     assert code == 0, said
     assert (
         f"segments: {recorded.number}, steps: {recorded.steps}; every effect is the one recorded"

@@ -10,7 +10,7 @@ import httpx
 import psutil
 import pytest
 
-from runtime.spawned_cluster import ask
+from runtime.spawned_cluster import node_rpc
 from tests.cluster.cluster_world import SharedCluster, until_leader
 from tests.sql.database import Database, Problem, Session, plain, query
 from tests.sql.scripts import ALL, COUNT, FAMILY, REBUILD, ROWS, T
@@ -100,7 +100,7 @@ def test_a_commit_may_be_repeated_and_cannot_be_rolled_back(
     leader = three.run(until_leader, three.nodes, db.name)
     for forgotten in (False, True):
         if forgotten:
-            three.run(ask, leader.node, "restart-gateway")
+            three.run(node_rpc, leader.node, "restart-gateway")
         assert db.must("transaction/commit", **one) == {"committed": True}
         assert db.must("transaction/outcome", **one) == {"committed": True}
         assert problem(db.must, "transaction/rollback", **one).type == "already-committed"

@@ -1,7 +1,8 @@
 """What ``make dist`` builds, installed into new environments, far from this folder.
 
 No test here has a container engine, or a systemd that runs. So the commands of the unit and of the
-container file are started as they stand, below a temporary root. Their users and walls are not."""
+container file are started as they stand, below a temporary root. Their users and sandboxes are not
+tested."""
 
 from __future__ import annotations
 
@@ -12,6 +13,7 @@ import shlex
 import shutil
 import subprocess
 import sys
+import zipfile
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -19,8 +21,9 @@ from typing import Any
 
 import pytest
 
+from runtime import __version__
 from runtime.gateway.callers.key_ring import new_key
-from runtime.rqlited.binary import PINNED, VARIABLE, find_binary
+from runtime.rqlited.binary import BUNDLED, PINNED, VARIABLE, find_binary
 from runtime.spawned import sections, write_settings
 from tests.runtime.leftovers import REPOSITORY
 
@@ -33,7 +36,9 @@ HAS_PINNED = (Path(sys.prefix) / PINNED).exists()
 """Otherwise this machine has its own rqlited, and the wheel has none."""
 FIRST_ROW = """
 import sys
+from runtime import OWNER
 from torpor import Client, dbapi
+assert OWNER == "the project"
 with Client("app", [sys.argv[1]], sys.argv[2]) as client:
     client.database("first").execute("CREATE TABLE t AS SELECT 'a row' AS a")
     print(client.database("first").query("SELECT a FROM t").scalar())
@@ -78,10 +83,21 @@ def serving(command: list[str], word: str, **options: Any) -> Iterator[list[str]
     assert process.returncode == 0
 
 
+@pytest.fixture(scope="module")
+def wheels(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    built = tmp_path_factory.mktemp("dist")
+    run(sys.executable, DIST / "wheels.py", built)
+    return built
+
+
 @pytest.fixture
-def root(tmp_path: Path) -> Path:
-    """A machine with the wheels in /opt/dist, and the client alone in /opt/client."""
-    run(sys.executable, DIST / "wheels.py", tmp_path / "opt/dist")
+def root(tmp_path: Path, wheels: Path) -> Path:
+    """A machine with the wheels in /opt/dist, the client alone in /opt/client, and a user's project
+    in /project that has its own package ``runtime``."""
+    shutil.copytree(wheels, tmp_path / "opt/dist")
+    (tmp_path / "project/runtime").mkdir(parents=True)
+    (tmp_path / "project/runtime/__init__.py").write_text('OWNER = "the project"')
+    (tmp_path / "project/main.py").write_text(FIRST_ROW)
     install(tmp_path, "client", "torpor_client-*.whl")
     for place in ("var/lib/torpor", "etc/torpor"):
         (tmp_path / place).mkdir(parents=True)
@@ -98,15 +114,15 @@ def install(root: Path, name: str, wheels: str) -> None:
 
 
 def first_row(root: Path, url: str, key: str) -> str:
-    return run(root / "opt/client/bin/python", "-Ic", FIRST_ROW, url, key).strip()
+    return run(root / "opt/client/bin/python", root / "project/main.py", url, key, env={}).strip()
 
 
 def as_a_container(root: Path) -> None:
     (variables,) = instructions(root, "ENV")
     inside = bare(root, **dict(one.split("=") for one in variables.split()))
     entry, rest = (json.loads(*instructions(root, kind)) for kind in ("ENTRYPOINT", "CMD"))
-    with serving([*entry, *rest], "export", **inside) as (_export, *told):
-        assert first_row(root, *(one.partition("=")[2] for one in told)) == "a row"
+    with serving([*entry, *rest], "export", **inside) as (_export, *exports):
+        assert first_row(root, *(one.partition("=")[2] for one in exports)) == "a row"
         assert "app/first" in run("torpor", "databases", **inside)
     assert Path(*instructions(root, "VOLUME"), "key").exists()
     run("torpor", "inspect", "app/first", "--html", root / "first.html", **inside)
@@ -125,10 +141,51 @@ def as_a_service(root: Path) -> None:
     key, digest = new_key()
     config = write_settings(root / "etc/torpor/node.yaml", sections(Path(), {digest: "app"}))
     assert "founded" in run(start[0], "init", "--config", config, **bare(root))
-    with serving(start, "serving", **bare(root)) as said:
+    with serving(start, "serving", **bare(root)) as output:
         assert "workers are new" in run(*reload, **bare(root))
-        assert first_row(root, said[2], key) == "a row"
+        assert first_row(root, output[2], key) == "a row"
     assert Path(unit["Service"]["WorkingDirectory"], "data", "identity").exists()
+
+
+def unpacked(wheels: Path, name: str) -> tuple[dict[str, bytes], dict[str, str]]:
+    """The files that a wheel installs, and those of its metadata."""
+    (wheel,) = wheels.glob(f"{name}-{__version__}-*.whl")
+    with zipfile.ZipFile(wheel) as archive:
+        files = {path: archive.read(path) for path in archive.namelist()}
+    about = f"{name}-{__version__}.dist-info/"
+    metadata = {
+        path.removeprefix(about): files.pop(path).decode()
+        for path in list(files)
+        if path.startswith(about)
+    }
+    return files, metadata
+
+
+def sources(root: Path, *packages: str) -> dict[str, bytes]:
+    return {
+        str(path.relative_to(root)): path.read_bytes()
+        for package in packages
+        for path in (root / package).rglob("*")
+        if path.is_file() and "__pycache__" not in path.parts
+    }
+
+
+def test_R66_the_client_wheel_is_the_package_torpor_byte_for_byte(wheels: Path) -> None:
+    files, metadata = unpacked(wheels, "torpor_client")
+    assert files == sources(REPOSITORY / "runtime/client", "torpor")
+    assert "torpor = torpor.sqlalchemy:TorporDialect" in metadata["entry_points.txt"]
+    assert metadata["licenses/LICENSE"] == (REPOSITORY / "LICENSE").read_text()
+
+
+def test_R66_the_server_wheel_has_no_client_and_no_tests_and_requires_the_client(
+    wheels: Path,
+) -> None:
+    files, metadata = unpacked(wheels, "torpor")
+    ours = sources(REPOSITORY, "protocol", "runtime", "sim")
+    expected = {path for path in ours if not path.startswith("runtime/client/")}
+    assert set(files) == expected | ({f"runtime/rqlited/{BUNDLED}"} if HAS_PINNED else set())
+    assert f"Requires-Dist: torpor-client=={__version__}\n" in metadata["METADATA"]
+    assert "Requires-Dist: uvicorn==" in metadata["METADATA"]
 
 
 def test_R66_F231_the_wheels_serve_by_the_commands_of_the_container_and_the_unit(
@@ -136,8 +193,6 @@ def test_R66_F231_the_wheels_serve_by_the_commands_of_the_container_and_the_unit
 ) -> None:
     install(root, "torpor", "*.whl")
     (packages,) = root.glob("opt/torpor/lib/*/site-packages")
-    ours = [one for one in (REPOSITORY / "runtime").rglob("*.*") if "__pycache__" not in one.parts]
-    assert [one for one in ours if not (packages / one.relative_to(REPOSITORY)).exists()] == []
     assert any(packages.glob("torpor-*/licenses/rqlited/LICENSE")) == HAS_PINNED
     assert len(list(root.glob("opt/client/lib/*/site-packages/*.dist-info"))) <= 12
     as_a_container(root)

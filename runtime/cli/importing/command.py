@@ -67,7 +67,7 @@ def import_(
     try:
         with where.client(LATE_S) as client:  # a wrong key is found before a large file is read
             if abandon:
-                client.carry_out(calls.import_step(where.database, "abandon"))
+                client.request(calls.import_step(where.database, "abandon"))
                 click.echo(f"{database}: no import is under way any more")
                 return
         with opened(sources[0], trust) as source:

@@ -52,19 +52,19 @@ def send(
     try:
         with target.client(LATE_S) as client:
             try:
-                client.carry_out(step("begin", **whole))
+                client.request(step("begin", **whole))
                 begun()
                 for table in contents.counts:
                     columns = columns_of(source.database, table)
                     for count, values in values_of(source.database, table, columns):
-                        client.carry_out(step("rows", table=table, columns=columns, values=values))
+                        client.request(step("rows", table=table, columns=columns, values=values))
                         progress(count)
                         gc.collect(1)  # httpx keeps each request in a cycle of references
                 source.check_unchanged()
             except BaseException:
                 # If this fails too, the next import removes them.
                 with suppress(TorporError), target.client(_TIDY_S) as hurried:
-                    hurried.carry_out(step("abandon"))
+                    hurried.request(step("abandon"))
                 raise
             _finish(client, step("finish", counts=contents.counts, **whole), step("abandon"))
     except TorporError as error:
@@ -79,15 +79,15 @@ def send(
 def _finish(client: Client, finish: calls.Call[bool], abandon: calls.Call[bool]) -> None:
     """Raises TorporError or KeyboardInterrupt only if it has not happened, and never will."""
     try:
-        client.carry_out(finish)
+        client.request(finish)
     except (TorporError, KeyboardInterrupt) as cause:
         if isinstance(cause, TorporError) and not cause.may_have_committed:
             with suppress(TorporError):
-                client.carry_out(abandon)
+                client.request(abandon)
             raise
         try:
-            client.carry_out(abandon)
-            client.carry_out(finish)  # now this succeeds only if it repeats one that has happened
+            client.request(abandon)
+            client.request(finish)  # now this succeeds only if it repeats one that has happened
         except (TorporError, KeyboardInterrupt) as error:
             if isinstance(error, TorporError) and error.type == "import-over":
                 raise cause from None

@@ -1,13 +1,17 @@
-"""The client library for Python (R20), for threads, asyncio and trio.
+"""The Python client of Torpor (R20).
 
-:class:`Client` is the synchronous client, and :class:`AsyncClient` the one for asyncio and trio.
-All exceptions of a call are subclasses of :class:`TorporError`. Results are frozen values. The
-library imports no event loop, server or libp2p.
+:class:`Client` is synchronous, and :class:`AsyncClient` runs on asyncio and trio. A failed call
+raises a subclass of :class:`TorporError`. Results are immutable. The package depends on nothing of
+the server.
 
+>>> from torpor import Client
 >>> with Client(app="myapp", peers=["http://127.0.0.1:8080"], key=key) as client:
 ...     users = client.database("users")
 ...     users.execute("INSERT INTO people (name) VALUES (?)", ["Ada"], idempotency_key=True)
 ...     users.query("SELECT * FROM people").dicts()
+
+:mod:`torpor.dbapi` is the DB-API 2.0 driver, :mod:`torpor.sqlalchemy` the SQLAlchemy dialect, and
+:mod:`torpor.django` the Django backend. All other modules are internal.
 """
 
 from torpor.awaiting import AsyncClient, AsyncDatabase, AsyncStream, AsyncTransaction

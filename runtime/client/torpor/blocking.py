@@ -1,7 +1,5 @@
-"""The synchronous client.
-
-Several threads may use it at the same time. All decisions are made in :mod:`torpor.policy`.
-"""
+"""The synchronous client. It only does I/O: :mod:`torpor.policy` decides what to retry, so that
+this client and the asynchronous one behave alike."""
 
 from __future__ import annotations
 
@@ -20,7 +18,7 @@ from torpor import calls
 from torpor.calls import Call, Consistency, Key, Statement
 from torpor.errors import Conflict, Problem, Refused, TorporError
 from torpor.policy import Answered, Failed, Gateways, Pause, Rested, Send, conversation
-from torpor.steps import TRIES, Steps, Talk, pauses
+from torpor.steps import TRIES, Exchange, Steps, pauses
 from torpor.stream import Pages
 from torpor.values import (
     Arguments,
@@ -38,54 +36,99 @@ T = TypeVar("T")
 
 
 class Transaction:
-    """An open transaction, from :meth:`Database.begin`. It begins with its first statement. In a
-    ``with`` block it commits at the end, or is rolled back after an exception."""
+    """An interactive, serializable transaction, from :meth:`Database.begin`.
+
+    It begins on the server with its first statement. A ``with`` block commits it at the end, and
+    rolls it back after an exception. The server rolls back a transaction that stays idle for too
+    long.
+    """
 
     def __init__(self, client: Client, steps: Steps) -> None:
         self._client = client
         self._steps = steps
-        self._turn = threading.Lock()
+        self._lock = threading.Lock()
 
     def query(self, sql: str, args: Arguments = None) -> Rows:
-        """Read, and see what this transaction has written. Raises
-        :class:`~torpor.errors.TorporError`."""
+        """Run one statement that reads. It sees this transaction's own writes.
+
+        Args:
+            sql: One SQLite statement, with ``?`` or ``:name`` for parameters.
+            args: Their values, as a sequence or a mapping.
+
+        Returns:
+            All rows of the result.
+
+        Raises:
+            SQLError: SQLite rejected the statement. The transaction can continue.
+            Conflict: The transaction was rolled back. Run it again from the start.
+        """
         return as_rows((self.run([(sql, args)]))[-1])
 
     def execute(self, sql: str, args: Arguments = None) -> Written:
-        """Write. Nobody else sees it before the commit. The first write waits for the write lock,
-        and raises :class:`~torpor.errors.Conflict` if earlier reads are no longer true."""
+        """Run one statement that writes. The first write waits for the database's write lock.
+
+        Args:
+            sql: One SQLite statement, with ``?`` or ``:name`` for parameters.
+            args: Their values, as a sequence or a mapping.
+
+        Returns:
+            The number of changed rows, and the id of the last inserted one.
+
+        Raises:
+            SQLError: SQLite rejected the statement. The transaction can continue.
+            Conflict: Rows that the transaction has read have changed, or the lock was not granted
+                in time. Run it again from the start.
+        """
         return as_written((self.run([(sql, args)]))[-1])
 
     def run(self, statements: Iterable[Statement]) -> tuple[Rows | Written, ...]:
-        """Carry out several statements at once. The first that fails is the last one."""
-        return self._carry_out(self._steps.run(statements))
+        """Run several statements in one round trip, and stop at the first that fails.
+
+        Args:
+            statements: Each is SQL text, or a pair of SQL text and arguments.
+
+        Returns:
+            One result for each statement.
+
+        Raises:
+            TorporError: As for :meth:`execute`.
+        """
+        return self._drive(self._steps.run(statements))
 
     def commit(self) -> None:
-        """Commit. Raises :class:`~torpor.errors.Conflict` if the transaction was rolled
-        back. After any other error, call it again to learn the outcome."""
-        self._carry_out(self._steps.commit())
+        """Commit. If the response is lost, the client asks the server for the outcome.
+
+        Raises:
+            Conflict: The transaction was rolled back. Run it again from the start.
+            TorporError: Any other failure, such as ``MayHaveCommitted``. Call ``commit`` again to
+                learn the outcome.
+        """
+        self._drive(self._steps.commit())
 
     def rollback(self) -> None:
-        """Roll back. Raises :class:`~torpor.errors.AlreadyCommitted` if an earlier commit,
-        whose answer was lost, has succeeded."""
-        self._carry_out(self._steps.rollback())
+        """Roll back. This does nothing if no statement has run.
 
-    def _carry_out(self, talk: Talk[T]) -> T:
-        # It cannot wait for its turn: greenlets of one thread use this class too.
-        if not self._turn.acquire(blocking=False):
+        Raises:
+            AlreadyCommitted: An earlier commit, whose response was lost, has succeeded.
+        """
+        self._drive(self._steps.rollback())
+
+    def _drive(self, exchange: Exchange[T]) -> T:
+        # Waiting for the lock could deadlock: greenlets of one thread use this class too.
+        if not self._lock.acquire(blocking=False):
             raise Refused(Problem("in-use", "this transaction is busy with another statement"))
         try:
             reply: Any = None
             while True:
-                call = talk.send(reply)
+                call = exchange.send(reply)
                 try:
-                    reply = self._client.carry_out(call)
+                    reply = self._client.request(call)
                 except TorporError as error:
                     reply = error
         except StopIteration as end:
             return end.value
         finally:
-            self._turn.release()
+            self._lock.release()
 
     def __enter__(self) -> Self:
         return self
@@ -104,10 +147,12 @@ class Transaction:
 
 
 class Stream:
-    """The rows of a query, from :meth:`Database.stream`.
+    """An iterator over the rows of one query, from :meth:`Database.stream`.
 
-    Use it in a ``with`` block, which runs the query and finally frees the server's cursor.
-    Iteration raises :class:`~torpor.errors.TorporError`."""
+    Use it in a ``with`` block, which runs the query and frees the server's cursor at the end.
+    Iteration never ends early without an error: it raises ``Conflict`` if the cursor has expired or
+    the database's leader has failed.
+    """
 
     def __init__(self, client: Client, pages: Pages) -> None:
         self._client = client
@@ -115,10 +160,12 @@ class Stream:
 
     @property
     def columns(self) -> tuple[str, ...]:
+        """The column names. Empty until the query has run."""
         return self._pages.columns
 
     @property
     def types(self) -> tuple[str, ...]:
+        """The declared column types, with "" for a column that has none."""
         return self._pages.types
 
     def __iter__(self) -> Self:
@@ -132,12 +179,13 @@ class Stream:
 
     def _fill(self) -> None:
         while not self._pages.rows and (call := self._pages.request()) is not None:
-            self._pages.receive(self._client.carry_out(call))
+            self._pages.receive(self._client.request(call))
 
     def close(self) -> None:
+        """Free the server's cursor, and discard the unread rows."""
         if (call := self._pages.close()) is not None:
             with contextlib.suppress(TorporError):  # then it expires
-                self._client.carry_out(call, calls.CLOSE_S)
+                self._client.request(call, calls.CLOSE_S)
 
     def __enter__(self) -> Self:
         self._fill()
@@ -153,7 +201,12 @@ class Stream:
 
 
 class Database:
-    """One database of the application, from :meth:`Client.database`. A first write creates it."""
+    """One database of the application, from :meth:`Client.database`.
+
+    Every request can raise :class:`TorporError`; the methods list the subclasses that a caller
+    usually handles. An argument that SQLite cannot store raises ``TypeError`` or ``ValueError``
+    before anything is sent.
+    """
 
     def __init__(self, client: Client, name: str) -> None:
         self._client = client
@@ -172,13 +225,30 @@ class Database:
         wake: bool | None = None,
         timeout: float | None = None,
     ) -> Rows:
-        """Carry out one statement that reads. Raises :class:`~torpor.errors.TorporError`.
+        """Run one statement that reads. A hibernating database answers without starting first.
 
-        ``max_stale``: seconds, or a text such as "30s". While the database sleeps, the answer may
-        come from its copy and be this old, and the database is not woken. ``wake``: a sleeping
-        database answers with its newest rows, and is woken a second later. With False it sleeps on.
-        With True the read waits until it is awake."""
-        return self._client.carry_out(
+        Args:
+            sql: One SQLite statement, with ``?`` or ``:name`` for parameters.
+            args: Their values, as a sequence or a mapping.
+            consistency: ``"weak"`` (the default) reads from the leader. ``"strong"`` also sees
+                every acknowledged write across a change of leader. ``"none"`` reads from any
+                replica, which may lag.
+            max_stale: Seconds, or a duration such as ``"30s"``. A hibernating database may return
+                rows that are this old, and is not woken.
+            wake: By default a hibernating database returns its newest rows, and wakes a second
+                later. ``False`` lets it sleep on. ``True`` waits until it is awake.
+            timeout: Seconds for the whole call, retries included. Defaults to the client's.
+
+        Returns:
+            All rows of the result.
+
+        Raises:
+            SQLError: SQLite rejected the statement.
+            NoSuchDatabase: The database has not been created.
+            TooLarge: The result exceeds the gateway's limits. Use :meth:`stream`.
+            Unavailable: No gateway could run it in time.
+        """
+        return self._client.request(
             calls.query(self.name, sql, args, consistency, max_stale, wake), timeout
         )
 
@@ -190,11 +260,25 @@ class Database:
         idempotency_key: Key = False,
         timeout: float | None = None,
     ) -> Written:
-        """Carry out one statement that writes. Raises :class:`~torpor.errors.TorporError`.
+        """Run one statement that writes. The first write creates the database.
 
-        With an ``idempotency_key`` (True makes a new one), it is tried again even when nobody knows
-        whether it has happened, and still takes effect only once."""
-        return self._client.carry_out(calls.execute(self.name, sql, args, idempotency_key), timeout)
+        Args:
+            sql: One SQLite statement, with ``?`` or ``:name`` for parameters.
+            args: Their values, as a sequence or a mapping.
+            idempotency_key: Makes retries safe: the write takes effect once, however often it is
+                sent. ``True`` generates a key. A string has 1 to 128 printable ASCII characters and
+                no space.
+            timeout: Seconds for the whole call, retries included. Defaults to the client's.
+
+        Returns:
+            The number of changed rows, the id of the last inserted one, and any ``RETURNING`` rows.
+
+        Raises:
+            SQLError: SQLite rejected the statement.
+            Unavailable: No gateway could run it in time. Nothing was written.
+            MayHaveCommitted: The outcome is unknown. Repeat the write only with the same key.
+        """
+        return self._client.request(calls.execute(self.name, sql, args, idempotency_key), timeout)
 
     def transaction(
         self,
@@ -203,9 +287,22 @@ class Database:
         idempotency_key: Key = False,
         timeout: float | None = None,
     ) -> tuple[Rows | Written, ...]:
-        """Carry out all statements or none, and return a result for each. Raises
-        :class:`~torpor.errors.TorporError`."""
-        return self._client.carry_out(
+        """Run a fixed list of statements atomically, in one request.
+
+        Args:
+            statements: Each is SQL text, or a pair of SQL text and arguments.
+            idempotency_key: As for :meth:`execute`.
+            timeout: Seconds for the whole call, retries included. Defaults to the client's.
+
+        Returns:
+            One result for each statement: ``Rows`` for a read, ``Written`` for a write.
+
+        Raises:
+            SQLError: SQLite rejected a statement. None of them took effect.
+            Unavailable: No gateway could run it in time. Nothing was written.
+            MayHaveCommitted: The outcome is unknown. Repeat the write only with the same key.
+        """
+        return self._client.request(
             calls.transaction(self.name, statements, idempotency_key), timeout
         )
 
@@ -217,23 +314,56 @@ class Database:
         consistency: Consistency | None = None,
         page: int = calls.PAGE,
     ) -> Stream:
-        """Read any number of rows from one snapshot, with at most ``page`` of them in memory.
-        Raises ValueError unless ``sql`` is one statement that only reads."""
+        """Read a result of any size from one snapshot, page by page.
+
+        Args:
+            sql: One SQLite statement, with ``?`` or ``:name`` for parameters.
+            args: Their values, as a sequence or a mapping.
+            consistency: As for :meth:`query`.
+            page: The number of rows that are fetched and held in memory at a time.
+
+        Returns:
+            An iterator over the rows, for use in a ``with`` block. Nothing has been sent yet.
+
+        Raises:
+            ValueError: ``sql`` is not exactly one statement that only reads.
+        """
         return Stream(self._client, Pages(self.name, sql, args, consistency, page))
 
     def begin(
         self, *, consistency: Consistency | None = None, immediate: bool = False
     ) -> Transaction:
-        """A transaction that stays open while the program reads, decides and writes. With
-        ``strong``, it sees all that was acknowledged before its first statement. ``immediate``: it
-        takes the write lock before its first statement, so nobody can invalidate its reads."""
+        """Begin a transaction that stays open while the program reads, decides and writes.
+
+        Args:
+            consistency: With ``"strong"``, it sees every write that was acknowledged before its
+                first statement.
+            immediate: Take the write lock before the first statement, so that no other writer can
+                invalidate its reads.
+
+        Returns:
+            The transaction, for use in a ``with`` block. Nothing has been sent yet.
+        """
         return Transaction(self._client, Steps(self.name, consistency, immediate))
 
     def atomically(
         self, work: Callable[[Transaction], T], *, tries: int = TRIES, immediate: bool = True
     ) -> T:
-        """Run ``work`` in a transaction, commit, and return its result. After a conflict, run it
-        again from the beginning. Work that only reads needs no write lock: ``immediate=False``."""
+        """Run a function in a transaction and commit, retrying after a conflict.
+
+        Args:
+            work: Called with the transaction. It may run several times, so it should have no
+                effects outside the database.
+            tries: The maximum number of attempts.
+            immediate: As for :meth:`begin`. Pass ``False`` if ``work`` only reads.
+
+        Returns:
+            What ``work`` returned in the attempt that committed.
+
+        Raises:
+            Conflict: The last attempt conflicted too.
+            MayHaveCommitted: The outcome of the commit is unknown. It is not retried.
+        """
         for pause in pauses(tries):
             try:
                 with self.begin(immediate=immediate) as transaction:
@@ -245,45 +375,112 @@ class Database:
         raise AssertionError
 
     def create(self, *, timeout: float | None = None) -> None:
-        """Create the database, unless it exists."""
-        self._client.carry_out(calls.create(self.name), timeout)
+        """Create the database, unless it exists.
+
+        Args:
+            timeout: Seconds for the whole call, retries included. Defaults to the client's.
+
+        Raises:
+            Unavailable: Too few nodes are live or have room for its replicas.
+        """
+        self._client.request(calls.create(self.name), timeout)
 
     def create_table(
         self, schema: str, *, idempotency_key: Key = False, timeout: float | None = None
     ) -> int:
-        """Create a table. ``schema``: the whole CREATE TABLE statement. Returns the rows affected:
-        0."""
-        return self._client.carry_out(
-            calls.create_table(self.name, schema, idempotency_key), timeout
-        )
+        """Create a table.
+
+        Args:
+            schema: The whole ``CREATE TABLE`` statement.
+            idempotency_key: As for :meth:`execute`.
+            timeout: Seconds for the whole call, retries included. Defaults to the client's.
+
+        Returns:
+            The number of changed rows, which is 0.
+
+        Raises:
+            TorporError: As for :meth:`execute`.
+        """
+        return self._client.request(calls.create_table(self.name, schema, idempotency_key), timeout)
 
     def drop_table(
         self, table: str, *, idempotency_key: Key = False, timeout: float | None = None
     ) -> int:
-        """Drop a table. Returns the rows affected: 0."""
-        return self._client.carry_out(calls.drop_table(self.name, table, idempotency_key), timeout)
+        """Drop a table.
+
+        Args:
+            table: Its name, without quotes.
+            idempotency_key: As for :meth:`execute`.
+            timeout: Seconds for the whole call, retries included. Defaults to the client's.
+
+        Returns:
+            The number of changed rows, which is 0.
+
+        Raises:
+            TorporError: As for :meth:`execute`.
+        """
+        return self._client.request(calls.drop_table(self.name, table, idempotency_key), timeout)
 
     def schema(self, *, timeout: float | None = None) -> Schema:
-        """The tables of the database, and their columns."""
-        return self._client.carry_out(calls.schema(self.name), timeout)
+        """Return the tables and their columns, as in ``schema()["people"].columns``.
+
+        Args:
+            timeout: Seconds for the whole call, retries included. Defaults to the client's.
+
+        Raises:
+            NoSuchDatabase: The database has not been created.
+        """
+        return self._client.request(calls.schema(self.name), timeout)
 
     def settings(self, *, timeout: float | None = None) -> Settings:
-        """The settings of the database."""
-        return self._client.carry_out(calls.settings(self.name), timeout)
+        """Return the database's settings.
+
+        Args:
+            timeout: Seconds for the whole call, retries included. Defaults to the client's.
+
+        Raises:
+            NoSuchDatabase: The database has not been created.
+        """
+        return self._client.request(calls.settings(self.name), timeout)
 
     def configure(self, *, foreign_keys: bool, timeout: float | None = None) -> Settings:
-        """Change the settings of the database, and return them. The key needs the scope admin."""
-        return self._client.carry_out(calls.configure(self.name, foreign_keys), timeout)
+        """Change the database's settings.
+
+        Args:
+            foreign_keys: Whether foreign keys are enforced, unless a connection's pragma overrides
+                it.
+            timeout: Seconds for the whole call, retries included. Defaults to the client's.
+
+        Returns:
+            The new settings.
+
+        Raises:
+            Forbidden: The API key does not have the scope ``admin``.
+        """
+        return self._client.request(calls.configure(self.name, foreign_keys), timeout)
 
 
 class Client:
-    """A client of one application (R20).
+    """A client for the databases of one application. Threads can share it.
 
-    ``app``: the name of the application; a key of another one is refused (F142). ``peers``: the
-    addresses of one or more gateways, ``http://host:port``; each of them can answer every call.
-    ``timeout``: seconds for a whole call, including tries and pauses. ``patience``: for so many
-    seconds, a call that certainly did not happen is tried again. ``tls``: which certificates to
-    trust at https addresses; by default those that the system trusts."""
+    It fails over between gateways, and retries a request only where that cannot repeat a write. A
+    ``with`` block calls :meth:`connect` and :meth:`disconnect`.
+
+    Args:
+        app: The application's name. A key of another application is rejected, so that a program
+            never works on the wrong databases (F142).
+        peers: The addresses of one or more gateways, as ``http://host:port`` or
+            ``https://host:port``. Any gateway can serve any database.
+        key: An API key of the application.
+        timeout: Seconds for a whole call, retries included.
+        retry_timeout: Seconds for which a call is retried while every gateway fails. Each gateway
+            is tried once even with 0.
+        tls: The certificates to trust for https addresses. Defaults to the system's.
+        connections: The maximum number of open connections.
+
+    Raises:
+        ValueError: An address or the key is malformed.
+    """
 
     def __init__(
         self,
@@ -292,7 +489,7 @@ class Client:
         key: str,
         *,
         timeout: float = 40.0,
-        patience: float = 5.0,
+        retry_timeout: float = 5.0,
         tls: ssl.SSLContext | None = None,
         connections: int = 100,
     ) -> None:
@@ -300,7 +497,7 @@ class Client:
         self._gateways = Gateways(peers)
         self._wire = wire(app, peers, key, tls, connections)
         self._timeout = timeout
-        self._patience = patience
+        self._retry_timeout = retry_timeout
         self._opening = threading.Lock()
         self._http: httpx.Client | None = None
 
@@ -308,8 +505,15 @@ class Client:
         return f"<Client of {self.app!r}>"
 
     def connect(self) -> Self:
-        """Ask a gateway with the key, so that a wrong address or key is noticed now. This is not
-        needed before a call."""
+        """Check the addresses and the key now. Calls also work without this.
+
+        Returns:
+            This client.
+
+        Raises:
+            Unauthorized: The key is not valid.
+            Unreachable: No gateway could be reached.
+        """
         self.list(limit=1)
         return self
 
@@ -336,7 +540,11 @@ class Client:
         self.disconnect()
 
     def database(self, name: str) -> Database:
-        """One of the application's databases. It need not exist yet."""
+        """Return a handle for a database. This sends nothing.
+
+        Args:
+            name: The database's name within the application. It need not exist yet.
+        """
         return Database(self, name)
 
     def list(
@@ -347,25 +555,43 @@ class Client:
         limit: int | None = None,
         timeout: float | None = None,
     ) -> tuple[str, ...]:
-        """The names of the application's databases that begin with ``prefix`` and come after
-        ``cursor``, in ascending order: all, or the first ``limit``. The last name of a full page
-        is the cursor of the next one."""
-        return self.carry_out(calls.databases(prefix, cursor, limit), timeout)
+        """List the application's databases. This wakes none of them.
 
-    def carry_out(self, call: Call[T], timeout: float | None = None) -> T:
-        """Carry out any call, to its end."""
-        talk = conversation(
+        Args:
+            prefix: Only names that begin with this.
+            cursor: Only names after this one. Pass the last name of a page to get the next page.
+            limit: The maximum number of names. Defaults to all.
+            timeout: Seconds for the whole call, retries included. Defaults to the client's.
+
+        Returns:
+            The names, in ascending order.
+        """
+        return self.request(calls.databases(prefix, cursor, limit), timeout)
+
+    def request(self, call: Call[T], timeout: float | None = None) -> T:
+        """Send a request with failover and retries. All other methods go through this one.
+
+        Args:
+            call: The request, from :mod:`torpor.calls`.
+            timeout: Seconds for the whole call, retries included. Defaults to the client's.
+
+        Returns:
+            The decoded response.
+        """
+        exchange = conversation(
             call,
             self._gateways,
             now=time.monotonic(),
             timeout=self._timeout if timeout is None else timeout,
-            patience=self._patience,
+            retry_timeout=self._retry_timeout,
             chance=random.random(),
         )
         try:
-            step = next(talk)
+            step = next(exchange)
             while True:
-                step = talk.send(self._send(call, step) if isinstance(step, Send) else _rest(step))
+                step = exchange.send(
+                    self._send(call, step) if isinstance(step, Send) else _rest(step)
+                )
         except StopIteration as end:
             return end.value
 

@@ -75,7 +75,7 @@ class Call(Generic[T]):
 
     @property
     def repeatable(self) -> bool:
-        """Whether it may be sent again when nobody knows if it has happened."""
+        """Whether it may be sent again when its outcome is unknown."""
         return not self.writes or self.once or self.idempotency_key is not None
 
 
@@ -131,7 +131,7 @@ def transaction(
 
 @frozen
 class Stepped:
-    """Some statements of an open transaction were carried out."""
+    """The response to one step of an interactive transaction."""
 
     transaction: str
     results: tuple[Rows | Written, ...]
@@ -206,8 +206,8 @@ def session_step(
 ) -> Call[SessionStep]:
     """``commits``: it may commit a write. Then it is repeatable only with a ``session``, which
     recognizes it by its ``number``. ``fetch``: the most rows of the last statement, or without
-    statements, of the next page. ``implicit``: the program has not asked for the open
-    transaction, so ``PRAGMA foreign_keys`` takes effect inside it."""
+    statements, of the next page. ``implicit``: the program did not begin the open
+    transaction itself, so ``PRAGMA foreign_keys`` takes effect inside it."""
     members: dict[str, Any] = {
         "database": database,
         "queries": _queries(statements),

@@ -131,15 +131,34 @@ def connect(
     check_same_thread: bool = True,  # noqa: ARG001
     client_factory: Callable[..., Client] = Client,
 ) -> Connection:
-    """Make a connection from a ``dsn`` (:mod:`torpor.dsn`) or from its parts. The options
-    in a ``dsn`` replace the arguments. This sends nothing yet.
+    """Open a connection to one database. This sends nothing yet.
 
-    ``autocommit``: as in sqlite3. By default INSERT, UPDATE and DELETE begin a transaction; with
-    False any statement does, so that reads and writes are serializable together; with True only
-    BEGIN does. ``isolation_level``: with ``IMMEDIATE``, each transaction takes the write lock when
-    it begins; None means ``autocommit``. ``foreign_keys``: overrides the database's setting for
-    this connection. ``create``: even a read creates the database, if the key may do that. Raises
-    :class:`InterfaceError`."""
+    Args:
+        dsn: ``torpor://KEY@HOST:PORT/APP/DATABASE?OPTIONS``, see :mod:`torpor.dsn`. What it gives
+            overrides the arguments below.
+        app: The application's name.
+        database: The database's name.
+        key: An API key of the application.
+        peers: Gateway addresses, as ``http://host:port``.
+        autocommit: As in sqlite3. By default INSERT, UPDATE and DELETE begin a transaction. With
+            ``False`` every statement does, so that reads and writes are serializable together. With
+            ``True`` only BEGIN does.
+        isolation_level: With ``"IMMEDIATE"``, each transaction takes the write lock when it begins.
+            ``None`` means autocommit.
+        timeout: Seconds for each request, retries included.
+        consistency: As for :meth:`torpor.Database.query`.
+        foreign_keys: Overrides the database's setting for this connection.
+        create: Create the database even if the first statement is a read, provided that the key
+            may.
+        check_same_thread: Ignored. It is accepted for code written for sqlite3.
+        client_factory: Builds the underlying client.
+
+    Returns:
+        The connection. Threads must not use it at the same time.
+
+    Raises:
+        InterfaceError: The address or an option is malformed.
+    """
     try:
         if dsn is not None:
             where = parsed(dsn)

@@ -81,6 +81,7 @@ class Connection:
 
     @property
     def total_changes(self) -> int:
+        """The number of rows that this connection has inserted, updated or deleted."""
         return self.session.state.get("total_changes", 0)
 
     @property
@@ -91,16 +92,20 @@ class Connection:
         return self._session
 
     def cursor(self, factory: Callable[[Connection], Cursor] | None = None) -> Cursor:
+        """Return a new cursor. ``factory`` builds it from the connection, if given."""
         _ = self.session
         return (factory or Cursor)(self)
 
     def execute(self, operation: str, parameters: Any = None) -> Cursor:
+        """Call :meth:`Cursor.execute` on a new cursor, and return the cursor."""
         return self.cursor().execute(operation, parameters)
 
     def executemany(self, operation: str, seq_of_parameters: Iterable[Any]) -> Cursor:
+        """Call :meth:`Cursor.executemany` on a new cursor, and return the cursor."""
         return self.cursor().executemany(operation, seq_of_parameters)
 
     def executescript(self, script: str) -> Cursor:
+        """Call :meth:`Cursor.executescript` on a new cursor, and return the cursor."""
         return self.cursor().executescript(script)
 
     def begin(self) -> None:
@@ -118,14 +123,19 @@ class Connection:
     def commit(self) -> None:
         """Commit the transaction, if there is one.
 
-        Raises :class:`OperationalError` if nothing was committed: roll back, and run it again.
-        Raises :class:`InternalError` if the outcome is unknown: call this again to learn it."""
+        Raises:
+            OperationalError: Nothing was committed. Roll back, and run the transaction again.
+            InternalError: The outcome is unknown. Call ``commit`` again to learn it.
+        """
         with _errors():
             self.session.commit()
 
     def rollback(self) -> None:
-        """Undo the transaction, if there is one. Raises :class:`InternalError` if the outcome of
-        its commit is unknown; the connection can be used again afterwards."""
+        """Roll back the transaction, if there is one.
+
+        Raises:
+            InternalError: The outcome of its commit is unknown. The connection remains usable.
+        """
         with _errors():
             self.session.rollback()
 
@@ -167,8 +177,22 @@ class Cursor:
         self._closed = False
 
     def execute(self, operation: str, parameters: Any = None) -> Self:
-        """Run one statement. ``parameters``: a sequence for ``?``, a mapping for ``:name``.
-        Raises :class:`Error`."""
+        """Run one statement.
+
+        Args:
+            operation: One SQLite statement, with ``?`` or ``:name`` for parameters.
+            parameters: Their values, as a sequence or a mapping. Dates and times become ISO text.
+
+        Returns:
+            This cursor, from which the rows are fetched.
+
+        Raises:
+            IntegrityError: The statement violates a constraint.
+            OperationalError: SQLite cannot run it, the transaction was rolled back, or no gateway
+                responded.
+            ProgrammingError: There are several statements, or a parameter has an unsupported type.
+            InternalError: The server failed, or the outcome of a write is unknown.
+        """
         session = self._reset()
         if (sql := _single(operation)) is None:
             return self
@@ -187,8 +211,18 @@ class Cursor:
         return self
 
     def executemany(self, operation: str, seq_of_parameters: Iterable[Any]) -> Self:
-        """Run a write once for each of the parameters, up to the first failure. Raises
-        :class:`Error`."""
+        """Run one write for each set of parameters, in batches, and stop at the first failure.
+
+        Args:
+            operation: One statement that writes.
+            seq_of_parameters: A sequence or a mapping for each execution.
+
+        Returns:
+            This cursor. Its ``rowcount`` is the total of changed rows.
+
+        Raises:
+            Error: As for :meth:`execute`.
+        """
         session = self._reset()
         sql = _single(operation)
         if sql is None or sql.kind not in (Kind.DML, Kind.WRITE):
@@ -201,8 +235,18 @@ class Cursor:
         return self
 
     def executescript(self, script: str) -> Self:
-        """Commit, then run the statements up to the first failure. They begin no transaction
-        unless the script has a BEGIN. Raises :class:`Error`."""
+        """Commit, then run a script, and stop at the first failure.
+
+        Args:
+            script: Statements separated by semicolons. Each commits by itself, unless the script
+                has a BEGIN.
+
+        Returns:
+            This cursor.
+
+        Raises:
+            Error: As for :meth:`execute`.
+        """
         session = self._reset()
         with _errors():
             session.commit()
@@ -229,13 +273,16 @@ class Cursor:
         return row if self.row_factory is None else self.row_factory(self, row)
 
     def fetchone(self) -> Any:
+        """Return the next row, or None after the last one."""
         return next(self, None)
 
     def fetchmany(self, size: int | None = None) -> list[Any]:
+        """Return up to ``size`` rows: ``arraysize`` by default, all if it is negative."""
         size = self.arraysize if size is None else size
         return list(islice(self, size if size >= 0 else None))
 
     def fetchall(self) -> list[Any]:
+        """Return all remaining rows."""
         return list(self)
 
     def setinputsizes(self, sizes: Sequence[Any]) -> None:
@@ -245,6 +292,7 @@ class Cursor:
         """Does nothing: values are never truncated."""
 
     def close(self) -> None:
+        """Discard the unread rows, and free the server's cursor."""
         buffer, self._buffer, self._closed = self._buffer, RowBuffer(()), True
         with contextlib.suppress(ProgrammingError):
             self.connection.session.discard(buffer)

@@ -28,7 +28,7 @@ class Error(Exception):
     """The base of all exceptions of this module."""
 
     problem: Problem | None = None
-    """What the gateway reported; None when it was not asked."""
+    """What the gateway reported; None if no request was sent."""
     sqlite_errorname: str | None = None
     """SQLite's extended result code, such as ``SQLITE_CONSTRAINT_UNIQUE``. A conflict has
     ``SQLITE_BUSY``. None for an error that SQLite does not have."""
@@ -44,7 +44,7 @@ class InterfaceError(Error):
 
 
 class DatabaseError(Error):
-    pass
+    """The base of all errors that concern the database rather than the driver."""
 
 
 class DataError(DatabaseError):

@@ -5,7 +5,7 @@ It has the form ``torpor://KEY@HOST:PORT/APP/DATABASE``. Options follow after a 
 ``timeout=SECONDS``, ``consistency=strong``, ``transaction_mode=immediate``,
 ``foreign_keys=false``.
 
-An unknown option is refused. If it were ignored, a safeguard could be off without notice.
+An unknown option is an error. If it were ignored, a misspelt ``tls`` would send the key in clear.
 """
 
 from __future__ import annotations

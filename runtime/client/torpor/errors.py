@@ -1,8 +1,7 @@
-"""The exceptions of the client library, one for each kind of problem.
+"""The client's exceptions. They are grouped by what the caller can do next.
 
-The class of an exception shows what the caller can do next. When a write may have happened although
-its call failed, the exception is always :class:`MayHaveCommitted`, and its ``may_have_committed``
-is true (F86). With all others, nothing was written.
+If a write may have happened although its call failed, the exception is always
+:class:`MayHaveCommitted` (F86). After any other, nothing was written.
 """
 
 from __future__ import annotations
@@ -16,8 +15,7 @@ PREFIX: Final = "urn:torpor:problem:"
 
 @frozen
 class Problem:
-    """The problem that an answer reports (RFC 9457), or that the client saw itself when there was
-    no answer."""
+    """A problem document (RFC 9457) from a gateway, or the client's own if none responded."""
 
     type: str
     """Without its prefix. The client's own types are ``unreachable``, ``broken`` and
@@ -35,7 +33,7 @@ class Problem:
 
 
 class TorporError(Exception):
-    """A call failed. Its attributes are those of its :class:`Problem`."""
+    """The base class of all failed calls. Its attributes are those of its :class:`Problem`."""
 
     def __init__(self, problem: Problem) -> None:
         super().__init__(problem)
@@ -79,11 +77,11 @@ class TorporError(Exception):
 
 
 class Refused(TorporError):
-    """This request will always be refused. Change it before you try again."""
+    """The request was rejected, and a retry would be too. Change it first."""
 
 
 class SQLError(Refused):
-    """SQLite refused a statement because of its syntax, a table or a constraint."""
+    """SQLite rejected a statement: bad syntax, an unknown table, or a violated constraint."""
 
 
 class SQLRefused(Refused):
@@ -115,7 +113,7 @@ class AlreadyCommitted(Refused):
 
 
 class Unavailable(TorporError):
-    """Nothing was done, and the cause may pass."""
+    """Nothing was written, and the cause may be transient. Try again later."""
 
 
 class Unreachable(Unavailable):
@@ -132,8 +130,8 @@ class Conflict(TorporError):
 
 
 class MayHaveCommitted(TorporError):
-    """Nobody knows whether a write has happened. Check before you repeat it, or repeat it with its
-    ``idempotency_key``."""
+    """The outcome of a write is unknown. Check the data before you repeat the write, or repeat it
+    with the ``idempotency_key`` of this exception."""
 
 
 class ServerFailed(TorporError):

@@ -1,15 +1,15 @@
-"""Decides which gateway to ask, how often, and until when.
+"""The retry policy: which gateway to try, how often, and until when.
 
 It does no I/O itself, in the manner of h11. :func:`conversation` is a generator. It yields what to
 do next (:class:`Send`, :class:`Pause`) and receives the outcome (:class:`Answered`,
-:class:`Failed`, :class:`Rested`). Its return value is the result of the call. The two clients carry
-out these steps, and decide nothing.
+:class:`Failed`, :class:`Rested`). Its return value is the result of the call. The two clients
+perform these steps, and decide nothing.
 
-A write must not happen twice when it was asked for once (F86). So a request is sent again only in
+A write must not happen twice when it was requested once (F86). So a request is sent again only in
 these cases:
 
 - No byte of it was sent, because the connection was not made.
-- A gateway answered that it did nothing, for a reason that passes (``stopping``, ``busy``,
+- A gateway answered that it did nothing, for a transient reason (``stopping``, ``busy``,
   ``unavailable``, …).
 - It only reads, or it carries an idempotency key.
 
@@ -41,7 +41,7 @@ PASSING: Final = frozenset(
         "rate-limited",
     }
 )
-"""Problems that pass, and with which a gateway reports that it did nothing. Another gateway, or
+"""Transient problems, with which a gateway reports that it did nothing. Another gateway, or
 soon the same one, may be able to answer."""
 _UNKNOWN: Final = frozenset({502, 503, 504})
 """A proxy between client and gateway may also answer with these statuses. Then nobody knows whether
@@ -52,7 +52,7 @@ LONGEST_PAUSE: Final = 1.0
 """Seconds between two rounds through all gateways. The pause doubles after each round, and a random
 part of it keeps clients apart."""
 AVOIDED: Final = 2.0
-"""For so many seconds, a gateway that has failed is asked last."""
+"""For so many seconds, a gateway that has failed is tried last."""
 
 
 @frozen
@@ -97,10 +97,11 @@ Conversation: TypeAlias = Generator[Send | Pause, Answered | Failed | Rested, T]
 
 
 class Gateways:
-    """The gateways of a client, and the order in which to ask them.
+    """The gateways of a client, and the order in which to try them.
 
-    The one that answered last comes first. Those that failed a moment ago come last. All threads
-    and tasks of a client share this object, so each change is a single assignment."""
+    The one that answered last comes first, and those that have just failed come last. All threads
+    and tasks of a client share this object, so each change is a single assignment.
+    """
 
     def __init__(self, peers: Sequence[str]) -> None:
         if isinstance(peers, str) or not peers:
@@ -130,15 +131,28 @@ class Gateways:
 
 
 def conversation(
-    call: Call[T], gateways: Gateways, *, now: float, timeout: float, patience: float, chance: float
+    call: Call[T],
+    gateways: Gateways,
+    *,
+    now: float,
+    timeout: float,
+    retry_timeout: float,
+    chance: float,
 ) -> Conversation[T]:
-    """Carry out one call, to its end. Raises :class:`~torpor.errors.TorporError`.
+    """Run one call to completion.
 
-    ``timeout``: seconds for the whole call. ``patience``: for so many seconds, a request that
-    certainly did not happen is tried again; each gateway is asked at least once. ``chance``: a
-    random number from 0 to 1, so that clients which failed at the same time do not try again at the
-    same time."""
-    deadline, patient = now + timeout, now + min(patience, timeout)
+    Args:
+        call: The request.
+        gateways: Where it may be sent.
+        now: Seconds of a monotonic clock.
+        timeout: Seconds for the whole call.
+        retry_timeout: Seconds after which no new round through the gateways begins.
+        chance: Jitter from 0 to 1, so that clients which failed together do not retry together.
+
+    Raises:
+        TorporError: The call failed.
+    """
+    deadline, retry_deadline = now + timeout, now + min(retry_timeout, timeout)
     pause = FIRST_PAUSE * (1 + chance)
     doubt = False  # an earlier try may have committed, and a later failure does not change that
     while True:
@@ -164,7 +178,7 @@ def conversation(
                 )
         assert problem is not None  # there is at least one gateway
         wait = max(pause, problem.retry_after or 0.0)
-        if now + wait > patient:
+        if now + wait > retry_deadline:
             raise error_of(problem)
         now = (yield Pause(wait)).now
         pause = min(2 * pause, LONGEST_PAUSE)

@@ -68,7 +68,7 @@ class _Seen:
     def add(self, rows: Iterable[Row]) -> None:
         for row in rows:
             self.count += 1
-            self.digest.update(repr(row).encode())  # repr tells 1 from 1.0
+            self.digest.update(repr(row).encode())  # repr distinguishes 1 from 1.0
 
 
 @define
@@ -399,7 +399,7 @@ class Session:
         if self._token is not None:
             call, self._token = self._call([], close=True), None
             with contextlib.suppress(TorporError):  # then it expires
-                self._client.carry_out(call, calls.CLOSE_S)
+                self._client.request(call, calls.CLOSE_S)
 
     # Requests.
 
@@ -473,15 +473,15 @@ class Session:
         """An ORM reads the schema before its first write, so a connection creates its database as
         sqlite3 creates its file. Only at first: a read must not bring a dropped database back."""
         try:
-            return self._client.carry_out(call)
+            return self._client.request(call)
         except NoSuchDatabase as missing:
             if not self._create:
                 raise
             try:
-                self._client.carry_out(calls.create(self._database))
+                self._client.request(calls.create(self._database))
             except Forbidden:
                 raise missing from None
-        return self._client.carry_out(call)
+        return self._client.request(call)
 
 
 def _in_doubt(advice: str) -> MayHaveCommitted:

@@ -1,4 +1,5 @@
-"""The calls of one open transaction, for both clients."""
+"""The protocol of an interactive transaction, as generators without I/O, so that both clients share
+it."""
 
 from __future__ import annotations
 
@@ -27,13 +28,13 @@ _FIRST_PAUSE: Final = 0.005
 _LONGEST_PAUSE: Final = 0.5
 
 Results = tuple[Rows | Written, ...]
-Talk = Generator[Call[Any], Any, T]
+Exchange = Generator[Call[Any], Any, T]
 """Yields calls, and takes the result or the :class:`~torpor.errors.TorporError` of each."""
 
 
 @define
 class Steps:
-    """What a client remembers of its transaction. One talk must end before the next one begins."""
+    """The client's state of one transaction. Exchanges must not overlap."""
 
     database: str
     consistency: Consistency | None = None
@@ -47,7 +48,7 @@ class Steps:
     _doubt: MayHaveCommitted | None = field(default=None, init=False)
     """A commit may have happened, whatever error a later one meets."""
 
-    def run(self, statements: Iterable[Statement]) -> Talk[Results]:
+    def run(self, statements: Iterable[Statement]) -> Exchange[Results]:
         """A first step that fails begins no transaction. But a program may go on because of an
         SQL error, so that one has to fail within the transaction (F313)."""
         given, first = list(statements), self.transaction is None
@@ -59,7 +60,7 @@ class Steps:
         yield from self._step(["SELECT 1"])
         return (yield from self._step(given))
 
-    def _step(self, statements: list[Statement]) -> Talk[Results]:
+    def _step(self, statements: list[Statement]) -> Exchange[Results]:
         """If a step gets no answer, nobody knows whether its statements would commit (F313)."""
         if (error := self._doubt or self._lost) is not None:
             raise error
@@ -69,7 +70,7 @@ class Steps:
             self.database, self.transaction, self._number, opening + statements, self.consistency
         )
         if self.transaction is not None:
-            self._lost = _gone("one of its statements has got no answer")
+            self._lost = _aborted("one of its statements has got no answer")
         stepped: Stepped | TorporError = yield call
         if not isinstance(stepped, TorporError):
             self.transaction, self._lost = stepped.transaction, None
@@ -80,7 +81,7 @@ class Steps:
             self._lost = stepped
         raise stepped
 
-    def rollback(self) -> Talk[None]:
+    def rollback(self) -> Exchange[None]:
         given_up = self.transaction
         self.transaction = self._lost = self._doubt = None
         if given_up is not None:
@@ -88,9 +89,9 @@ class Steps:
             if isinstance(done, TorporError):
                 raise done
 
-    def commit(self) -> Talk[None]:
-        """If the answer to the commit is lost, it asks for the outcome. After an error it may be
-        called again, and then tells what has become of the same transaction."""
+    def commit(self) -> Exchange[None]:
+        """If the answer to the commit is lost, it requests the outcome. After an error it may be
+        called again, and then reports the outcome of the same transaction."""
         if self._lost is not None:
             if self.transaction is not None:
                 yield calls.rollback(self.transaction)
@@ -101,23 +102,23 @@ class Steps:
         if isinstance(committed, MayHaveCommitted):
             self._doubt = committed
         if self._doubt is not None and isinstance(committed, TorporError):
-            settled = yield calls.outcome(self.transaction)
-            if isinstance(settled, TorporError):
+            outcome = yield calls.outcome(self.transaction)
+            if isinstance(outcome, TorporError):
                 raise self._doubt
-            if not settled:
-                raise _gone("its commit did not arrive")
+            if not outcome:
+                raise _aborted("its commit did not arrive")
         elif isinstance(committed, TorporError):
             raise committed
         self.transaction = self._doubt = None
 
 
-def _gone(because: str) -> Conflict:
+def _aborted(because: str) -> Conflict:
     return Conflict(Problem("transaction-gone", f"{because}: run it again"))
 
 
 def pauses(tries: int) -> Iterator[float | None]:
     """The seconds to wait after each try; None after the last one. They differ, so that two
-    transactions that are in each other's way do not meet again."""
+    conflicting transactions do not collide again."""
     for n in range(tries):
         longest = min(_LONGEST_PAUSE, _FIRST_PAUSE * 2**n)
         yield random.uniform(0, longest) if n + 1 < tries else None

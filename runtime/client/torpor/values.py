@@ -30,7 +30,7 @@ _LEAST, _MOST = -(1 << 63), (1 << 63) - 1
 
 @frozen
 class Rows:
-    """The result of a read."""
+    """The result of a read. Iterate over it or index it to get rows as tuples."""
 
     columns: tuple[str, ...]
     """A name may appear more than once."""
@@ -38,10 +38,10 @@ class Rows:
     """The declared types; "" for a column without one."""
     rows: tuple[Row, ...]
     age_s: float | None = None
-    """How old the answer may be, in seconds, if it is an old one from the copy of a sleeping
-    database; otherwise None."""
+    """How old the answer may be, in seconds, if a hibernating database answered under
+    ``max_stale``; otherwise None."""
     asleep: bool = False
-    """The database sleeps, and has answered with its newest rows."""
+    """The database is hibernating, and answered with its newest rows."""
 
     def __len__(self) -> int:
         return len(self.rows)
@@ -76,8 +76,7 @@ class Written:
     returned: Rows | None = None
     """The rows of RETURNING."""
     repeated: bool = False
-    """The write was already carried out with the same idempotency key, and not a second time
-    now."""
+    """The write had already run with this idempotency key, and was not run again."""
 
 
 @frozen
@@ -99,6 +98,8 @@ class Table:
 
 @frozen
 class Schema:
+    """The tables of a database. Supports ``schema[name]`` and ``name in schema``."""
+
     tables: tuple[Table, ...]
 
     def __getitem__(self, name: str) -> Table:

@@ -32,10 +32,10 @@ _KEY: Final = re.compile(r"[!-~]+")
 
 @frozen
 class Wire:
-    """How a client talks to its gateways."""
+    """The connection settings of a client."""
 
     app: str
-    """The gateway refuses the key of another application."""
+    """The gateway rejects the key of another application."""
     key: str
     tls: ssl.SSLContext | None
     """For gateways at https addresses."""

@@ -1,4 +1,4 @@
-"""What SQLAlchemy's dialect suite may ask of us. The law kept here: nothing is left out in silence.
+"""What SQLAlchemy's dialect suite may require of us. Every exclusion has a reason.
 ``WITHOUT`` names each thing that SQLite can do and a database of Torpor's cannot, with the reason;
 what is closed below those is beyond SQLite itself.
 """

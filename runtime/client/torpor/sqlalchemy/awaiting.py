@@ -19,7 +19,7 @@ from sqlalchemy.util import await_only
 from sqlalchemy.util.concurrency import greenlet_spawn, in_greenlet
 
 from torpor import dbapi
-from torpor.awaiting import FAREWELL_S, AsyncClient
+from torpor.awaiting import ROLLBACK_TIMEOUT_S, AsyncClient
 from torpor.blocking import Client
 from torpor.calls import Call
 from torpor.sqlalchemy.dialect import TorporDialect
@@ -34,8 +34,8 @@ class _Client(Client):
         super().__init__(app, peers, key, timeout=timeout)
         self._awaited = AsyncClient(app, peers, key, timeout=timeout)
 
-    def carry_out(self, call: Call[T], timeout: float | None = None) -> T:
-        return await_only(self._awaited.carry_out(call, timeout))
+    def request(self, call: Call[T], timeout: float | None = None) -> T:
+        return await_only(self._awaited.request(call, timeout))
 
     def disconnect(self) -> None:
         await_only(self._awaited.disconnect())
@@ -92,12 +92,12 @@ class AsyncTorporDialect(TorporDialect):
         return AsyncAdaptedQueuePool
 
     def do_terminate(self, dbapi_connection: Any) -> None:
-        """Its task was cancelled, or its gateway is gone. Where nobody can wait, or it takes long,
-        the transaction ends by itself, but keeps its place until then."""
+        """Close a connection whose task was cancelled, or whose gateway is down. Outside a
+        greenlet, or if closing is slow, the server holds the transaction until it expires."""
         if in_greenlet():
             await_only(_closed(dbapi_connection))
 
 
 async def _closed(connection: dbapi.Connection) -> None:
-    with anyio.move_on_after(FAREWELL_S, shield=True):
+    with anyio.move_on_after(ROLLBACK_TIMEOUT_S, shield=True):
         await greenlet_spawn(connection.close)

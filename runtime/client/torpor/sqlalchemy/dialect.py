@@ -1,7 +1,7 @@
 """SQLAlchemy's dialect for SQLite, on top of our DB-API module.
 
 A database is SQLite, so the dialect's name is ``sqlite``, and everything made for SQLite works.
-:mod:`torpor.dbapi` carries out the statements.
+:mod:`torpor.dbapi` runs the statements.
 
 Transactions are serializable. A write raises :class:`sqlalchemy.exc.OperationalError` if what the
 transaction has read is no longer true, and the transaction has to be run again. With
