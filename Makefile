@@ -103,14 +103,14 @@ mutants: dev ## Small mistakes are planted in the engine, one at a time: does an
 stalls: dev test-tools ## The tests of real processes, which are stopped for a moment again and again (SEED=1; half an hour)
 	TORPOR_REQUIRE_RQLITED=1 $(PY) -m tests.stalls --seed $(SEED) tests --ignore=tests/protocol --ignore=tests/sim --numprocesses $(JOBS) --dist worksteal $(ARGS)
 
-storm: dev ## More databases than the machine can keep awake, then silence (SEED=1; seven minutes)
-	$(PY) -m tests.storm --seed $(SEED) $(ARGS)
+storm: dev ## More databases than the machine can keep awake, then no load (SEED=1; seven minutes)
+	$(PY) -m tests.harness storm --seed $(SEED) $(ARGS)
 
-endure: dev ## Real nodes under clients and faults, every row compared with what clients were told (MINUTES=60 SEED=1)
-	$(PY) -m tests.endurance --minutes $(MINUTES) --seed $(SEED) $(ARGS)
+endure: dev ## Real nodes under clients and faults, every row compared with what was acknowledged (MINUTES=60 SEED=1)
+	$(PY) -m tests.harness endure --minutes $(MINUTES) --seed $(SEED) $(ARGS)
 
-chaos: dev ## Real nodes whose machines fail as a seed says; a checker judges what clients saw (MINUTES=60 SEED=1)
-	$(PY) -m tests.harness --minutes $(MINUTES) --seed $(SEED) $(ARGS)
+chaos: dev ## Real nodes whose machines fail as a seed says; porcupine checks what clients saw (MINUTES=60 SEED=1)
+	$(PY) -m tests.harness chaos --minutes $(MINUTES) --seed $(SEED) $(ARGS)
 
 bench: install ## Ours beside the raw baseline, and the simulator's speed (ARGS=--json: one object each)
 	@$(PY) -m tests.bench lifecycle $(ARGS)

@@ -29,7 +29,7 @@ from attrs import Factory, define
 
 from runtime.spawned_cluster import node_rpc
 from tests.cluster.machines_world import APP, Machine, machines
-from tests.harness.network import alone
+from tests.harness.network import unshare
 
 _BEFORE_S: Final = 1.0
 _PACE_S: Final = 0.1
@@ -208,7 +208,7 @@ if __name__ == "__main__":
     parser.add_argument("--still", choices=get_args(Still), default="")
     chosen = parser.parse_args()
     if _ALONE not in os.environ:
-        command = alone("--net")
+        command = unshare("--net")
         if not command:
             sys.exit("this machine gives no process a network of its own")
         os.environ[_ALONE] = "1"

@@ -10,8 +10,6 @@ import sys
 import pytest
 import trio
 
-from tests.harness.network import alone
-
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 
 UNNOTICED_S = 10.0
@@ -20,7 +18,7 @@ is gone for thirty."""
 
 
 async def test_F50_the_leader_s_machine_loses_its_power_and_clients_wait_for_seconds() -> None:
-    if not await trio.to_thread.run_sync(alone, "--net"):
+    if not await trio.to_thread.run_sync(unshare, "--net"):
         pytest.skip("this machine gives no process a network of its own")
     told = await trio.run_process(
         [sys.executable, "-m", "tests.cluster.power_loss"],

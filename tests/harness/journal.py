@@ -1,5 +1,5 @@
-"""What the run did and was told, in a file of its own, and the figures that it prints at the
-end."""
+"""The record of a run: events in a JSON Lines file, progress on standard output, and the counters
+and failures of the final report."""
 
 from __future__ import annotations
 
@@ -12,40 +12,39 @@ from typing import Any
 
 
 class Journal:
-    """``late``: what took longer than it may; it fails the run at its end, since rows may still be
-    compared after it."""
-
-    def __init__(self, place: Path) -> None:
-        self.began = time.monotonic()
+    def __init__(self, path: Path) -> None:
         self.counts: Counter[str] = Counter()
-        self.late: list[str] = []
+        self.failures: list[str] = []
         self.gap = (0.0, "")
-        self.recent: list[str] = []
-        self._file = place.open("a", encoding="utf-8")
+        """The longest wait for a success, in seconds, and where it occurred."""
+        self._began = time.monotonic()
+        self._file = path.open("a", encoding="utf-8")
 
     @property
     def now(self) -> float:
-        return time.monotonic() - self.began
+        """Seconds since the run began."""
+        return time.monotonic() - self._began
 
-    def write(self, **what: Any) -> None:
-        """A line in the file alone."""
-        self._file.write(json.dumps({"at": round(self.now, 3), **what}) + "\n")
+    def write(self, **event: Any) -> None:
+        """Write an event to the file only."""
+        self._file.write(json.dumps({"at": round(self.now, 3), **event}) + "\n")
 
-    def say(self, what: str) -> None:
-        """A line for whoever looks on."""
-        self.write(said=what)
+    def log(self, message: str) -> None:
+        """Write a message to the file and to standard output."""
+        self.write(message=message)
         self._file.flush()
-        self.recent.append(f"{self.now:7.1f} s  {what}")
-        sys.stdout.write(f"{self.recent[-1]}\n")
+        sys.stdout.write(f"{self.now:7.1f} s  {message}\n")
         sys.stdout.flush()
 
-    def is_late(self, what: str) -> None:
-        self.late.append(f"{self.now:.1f} s: {what}")
-        self.say(f"TOO LATE: {what}")
+    def fail(self, message: str) -> None:
+        """Record a failed check. The run continues, since later checks may show the cause."""
+        if message not in self.failures:
+            self.failures.append(message)
+            self.log(f"FAILED: {message}")
 
-    def answered(self, database: str, waited: float) -> None:
-        """``waited``: seconds in which somebody asked this database and nobody had an answer."""
-        self.gap = max(self.gap, (waited, f"{database}, until {self.now:.0f} s"))
+    def waited(self, database: str, seconds: float) -> None:
+        """Record for how long a database had requests and no success."""
+        self.gap = max(self.gap, (seconds, f"{database}, until {self.now:.0f} s"))
 
     def close(self) -> None:
         self._file.close()

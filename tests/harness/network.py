@@ -1,9 +1,9 @@
-"""Machines as far as the network sees them: each is a network namespace with a cable that can be
-pulled. A machine without its cable is as silent as one without power: nobody gets an end or a reset
-of a connection from it.
+"""Gives each machine a network namespace, with a cable that can be pulled.
 
-The cables meet in the namespace of the process that calls this. It must be a private one
-(:func:`alone`), which needs no privileges where users may have namespaces."""
+A machine without its cable behaves like one without power: its peers see no FIN and no reset. The
+cables meet in the caller's namespace, which must be a private one (:func:`unshare`). That needs no
+privileges where user namespaces are allowed.
+"""
 
 from __future__ import annotations
 
@@ -30,9 +30,9 @@ _PROOFS: Final[Mapping[Namespace, Sequence[str]]] = {
 }
 
 
-def alone(*kinds: Namespace) -> list[str]:
-    """The command that gives a process namespaces of its own, in which it may do what it likes.
-    Empty when this machine does not allow it."""
+def unshare(*kinds: Namespace) -> list[str]:
+    """The command prefix that runs a process in private namespaces of these kinds, with the right
+    to change them. Empty if this machine does not allow it."""
     for users in ((), ("--user", "--map-root-user")):
         command = ["unshare", *kinds, *users]
         if shutil.which("unshare") and all(_works([*command, *_PROOFS[kind]]) for kind in kinds):
@@ -51,7 +51,7 @@ def _ip(*arguments: str, inside: Sequence[str] = ()) -> None:
 
 
 def switch() -> None:
-    """What all cables lead to. This process is beside it, and reaches every machine."""
+    """Create the bridge that all cables lead to. This process is on it too."""
     _ip("link", "set", "lo", "up")
     _ip("link", "add", _SWITCH, "type", "bridge")
     _ip("address", "add", f"{_NETWORK}.254/24", "dev", _SWITCH)
@@ -81,12 +81,12 @@ class Cable:
         _ip("link", "set", f"cable{self.number}", "up")
 
     def lose(self, other: Cable) -> None:
-        """From now on, whatever this machine sends to the other one is lost. Nobody is told."""
+        """Silently drop all that this machine sends to the other one."""
         lost = ("lladdr", _NOBODY, "nud", "permanent", "dev", "eth0")
         _ip("neighbour", "replace", other.host, *lost, inside=self.inside)
 
     def reach(self, other: Cable) -> None:
-        """The end of :meth:`lose`. It may come twice."""
+        """Undo :meth:`lose`. This is idempotent."""
         forget = [*self.inside, "ip", "neighbour", "del", other.host, "dev", "eth0"]
         subprocess.run(forget, capture_output=True, check=False)
 
@@ -103,7 +103,7 @@ class Cable:
 
 @contextmanager
 def cable(number: int) -> Generator[Cable]:
-    """A machine in the network, until the block ends."""
+    """Connect a new machine to the switch, until the block ends."""
     # The keeper ends when its pipe does.
     reading, writing = os.pipe()
     keeper = subprocess.Popen(["unshare", "--net", "cat"], stdin=reading, stdout=subprocess.PIPE)
@@ -123,11 +123,6 @@ def cable(number: int) -> Generator[Cable]:
     finally:
         os.close(writing)
         keeper.communicate()
-
-
-def wall(one: Sequence[Cable], others: Sequence[Cable]) -> list[tuple[Cable, Cable]]:
-    """Each way from one side to the other, and back."""
-    return [pair for a in one for b in others for pair in ((a, b), (b, a))]
 
 
 def settings(host: str) -> dict[str, dict[str, object]]:

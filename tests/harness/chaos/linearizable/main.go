@@ -1,5 +1,5 @@
-// Says whether what clients saw fits together. It reads one operation in JSON from each line of its
-// input, as tests/harness/checker.py writes them, and prints a verdict for each object: Ok, Illegal,
+// Checks that a history is linearizable. It reads one operation in JSON from each line of its
+// input, as tests/harness/chaos/checker.py writes them, and prints a verdict for each object: Ok, Illegal,
 // or Unknown when the time was not enough. The search itself is porcupine's.
 package main
 
@@ -16,7 +16,7 @@ import (
 
 const (
 	accounts = 8
-	patience = 2 * time.Minute // for each object
+	timeout  = 2 * time.Minute // for each object
 )
 
 // operation is a write if Value is not 0, and otherwise a read.
@@ -95,6 +95,6 @@ func main() {
 		})
 	}
 	for name, history := range objects {
-		fmt.Printf("%s\t%s\n", porcupine.CheckOperationsTimeout(model, history, patience), name)
+		fmt.Printf("%s\t%s\n", porcupine.CheckOperationsTimeout(model, history, timeout), name)
 	}
 }

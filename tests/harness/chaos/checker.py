@@ -1,7 +1,8 @@
-"""Judges a history with porcupine, a checker for linearizability that others made (decision 0033).
+"""Checks a history for linearizability with porcupine, so that the judge is not our own code
+(decision 0033).
 
-The program around it is in ``linearizable/``. It is built when it is needed: its sources and the
-version of porcupine, with its hash, are part of the project.
+``linearizable/`` has the Go program around it, with the model. It is built for each run, and
+``go.sum`` pins porcupine by its hash.
 """
 
 from __future__ import annotations
@@ -19,11 +20,10 @@ from typing import Any, Final
 import attrs
 from attrs import evolve, frozen
 
-from tests.harness.history import Operation, Read, Write
+from tests.harness.chaos.history import Operation, Read, Write
 
 SOURCES: Final = Path(__file__).with_name("linearizable")
-PATIENCE: Final = 60.0
-"""Seconds to look for the shortest part of a history that is wrong by itself."""
+SHRINK_TIMEOUT: Final = 60.0
 
 
 class CheckerMissing(Exception):
@@ -37,16 +37,16 @@ class Checker:
     def verdicts(self, objects: Mapping[str, Sequence[Operation]]) -> dict[str, str]:
         """``Ok``, ``Illegal`` or ``Unknown`` for each object."""
         lines = "\n".join(json.dumps(_plain(one)) for its in objects.values() for one in its)
-        said = subprocess.run(
+        done = subprocess.run(
             [self.program], input=lines, stdout=subprocess.PIPE, text=True, check=True
         )
-        told = [line.partition("\t") for line in said.stdout.splitlines()]
-        return dict.fromkeys(objects, "Ok") | {name: verdict for verdict, _, name in told}
+        verdicts = [line.partition("\t") for line in done.stdout.splitlines()]
+        return dict.fromkeys(objects, "Ok") | {name: verdict for verdict, _, name in verdicts}
 
     def shortest(self, operations: Sequence[Operation]) -> list[Operation]:
-        """The least of an object's history that is still wrong by itself, as far as it is found in
-        :data:`PATIENCE`."""
-        name, until = operations[0].object, time.monotonic() + PATIENCE
+        """Shrink an illegal history to a small part that is still illegal, within
+        :data:`SHRINK_TIMEOUT`."""
+        name, until = operations[0].object, time.monotonic() + SHRINK_TIMEOUT
         left, size = list(operations), max(1, len(operations) // 2)
         while True:
             before, at = len(left), 0
@@ -62,8 +62,7 @@ class Checker:
 
 
 def without(operations: Sequence[Operation], some: Sequence[Operation]) -> list[Operation]:
-    """The same history as if some of its operations had never been. If it was right, it still is,
-    since what a write has done also vanishes from what others saw."""
+    """Remove operations, and their effects from what the others saw. A legal history stays legal."""
     out = {id(one) for one in some}
     writes = [one.did for one in some if isinstance(one.did, Write)]
     return [_unseen(one, writes) for one in operations if id(one) not in out]
@@ -78,8 +77,8 @@ def _unseen(operation: Operation, writes: Sequence[Write]) -> Operation:
         seen = [one for one in writes if 0 < one.position <= did.count]
     else:
         seen = [one for one in writes if one.value in did.values]
-    gone = {one.value for one in seen}
-    values = None if did.values is None else tuple(one for one in did.values if one not in gone)
+    removed = {one.value for one in seen}
+    values = None if did.values is None else tuple(one for one in did.values if one not in removed)
     balances = did.balances
     if balances is not None:
         before = list(balances)

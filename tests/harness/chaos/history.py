@@ -1,25 +1,22 @@
-"""What the clients did, and what they were told.
+"""The operations of all clients, in the form that the checker needs.
 
-An object is something that can be judged alone: a list to which values are appended, or the
-accounts of a bank. Both are a sequence of rows, and each write adds one. So a read sees how many
-there were, and what follows from them.
-
-Law: an operation whose outcome nobody knows may have happened, now or later, or never. It never
-counts as failed.
+An object is what can be checked on its own: a list, or the accounts of a bank. Both are a sequence
+of rows to which each write adds one, so a read shows how many writes came before it. A write of
+unknown outcome may take effect at any later time, or never. It never counts as failed.
 """
 
 from __future__ import annotations
 
 import json
-from collections import Counter, defaultdict
+from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from pathlib import Path
-from typing import Final, Literal, TypeAlias
+from typing import Final
 
 import attrs
 from attrs import define, evolve, field, frozen
 
-Outcome: TypeAlias = Literal["acknowledged", "unknown", "refused"]
+from tests.harness.clients import Outcome
 
 ACCOUNTS: Final = 5
 """Of each bank. All begin with 0, and may be overdrawn."""
@@ -34,13 +31,13 @@ class Write:
     target: int = 0
     amount: int = 0
     position: int = 0
-    """Which row of its object it has become, from 1. Clients are told it of transfers. 0: it is not
+    """Which row of its object it has become, from 1. Transfers return it. 0: it is not
     known."""
 
 
 @frozen
 class Read:
-    """``values`` and ``balances``: None if this read did not ask for them."""
+    """``values`` and ``balances`` are None if the read did not select them."""
 
     count: int
     values: tuple[int, ...] | None = None
@@ -74,15 +71,14 @@ class Operation:
 
 @define
 class History:
-    """``counts``: operations by kind and outcome."""
+    """``certain`` has the acknowledged operations, and ``unknown`` the writes of unknown outcome."""
 
     place: Path
     certain: list[Operation] = field(factory=list[Operation])
     unknown: list[Operation] = field(factory=list[Operation])
-    counts: Counter[tuple[str, Outcome]] = field(factory=Counter[tuple[str, Outcome]])
 
     def add(self, kind: str, operation: Operation, outcome: Outcome, because: str = "") -> None:
-        self.counts[kind, outcome] += 1
+
         did = operation.did
         if outcome == "acknowledged" and (isinstance(did, Write) or did.age is not None):
             self.certain.append(operation)

@@ -10,13 +10,12 @@ from typing import Any
 
 import trio.testing
 
-from tests.harness.faults import Faults
+from tests.harness.chaos.schedule import LOSSES, WEIGHTS, Fault, Injector, schedule
 from tests.harness.journal import Journal
-from tests.harness.schedule import LOSSES, WEIGHTS, Fault, schedule
 
 
 def lost(faults: list[Fault]) -> list[Fault]:
-    return [fault for fault in faults if fault.kind == "gone"]
+    return [fault for fault in faults if fault.kind == "loss"]
 
 
 def test_the_same_seed_gives_the_same_faults() -> None:
@@ -28,16 +27,16 @@ def test_every_fault_is_over_when_the_run_is_and_every_kind_comes() -> None:
     for seed in range(50):
         faults = schedule(seed, 600, 5)
         assert all(0 < fault.at <= fault.at + fault.seconds < 600 for fault in faults)
-        assert {fault.kind for fault in faults} == {*WEIGHTS, "gone", "join"}
+        assert {fault.kind for fault in faults} == {*WEIGHTS, "loss", "join"}
 
 
-def test_a_minute_has_a_machine_that_is_gone_for_good_and_one_that_joins() -> None:
+def test_a_minute_has_a_machine_that_is_lost_and_one_that_joins() -> None:
     for seed in range(50):
-        assert {fault.kind for fault in schedule(seed, 60, 5)} >= {"gone", "join"}
+        assert {fault.kind for fault in schedule(seed, 60, 5)} >= {"loss", "join"}
 
 
 def test_at_most_two_machines_are_disturbed_at_one_time() -> None:
-    """Those that are gone for good do not count, since others take their place."""
+    """Lost machines do not count, since others take their place."""
     for seed in range(50):
         passing = [fault for fault in schedule(seed, 600, 5) if fault.kind in WEIGHTS]
         for fault in passing:
@@ -45,13 +44,13 @@ def test_at_most_two_machines_are_disturbed_at_one_time() -> None:
             assert len(same) <= 2
 
 
-def test_the_databases_have_minutes_to_replace_a_machine_that_is_gone() -> None:
+def test_the_databases_have_minutes_to_replace_a_machine_that_is_lost() -> None:
     for seed in range(50):
         faults = schedule(seed, 3600, 5)
         assert all(b.at - a.at > LOSSES - 30 for a, b in pairwise(lost(faults)))
         for number in {fault.machines[0] for fault in lost(faults)}:
             its = [fault for fault in faults if number in fault.machines + fault.others]
-            assert its[-1].kind == "gone"
+            assert its[-1].kind == "loss"
 
 
 async def test_the_cluster_does_not_grow_and_grow_if_no_machine_can_be_spared(
@@ -60,16 +59,16 @@ async def test_the_cluster_does_not_grow_and_grow_if_no_machine_can_be_spared(
     machines: dict[int, Any] = {}
 
     def join(number: int) -> None:
-        machines[number] = SimpleNamespace(number=number, gone=False, cable="laid")
+        machines[number] = SimpleNamespace(number=number, lost=False, journal=journal)
 
     async def never() -> bool:
         return False
 
-    for number in range(1, 6):
-        join(number)
     changes = [fault for fault in schedule(1243, 3600, 5) if fault.kind not in WEIGHTS]
-    no_ports: Any = None
+
     with closing(Journal(tmp_path / "journal")) as journal:
-        await Faults(machines, journal, no_ports, join, never).play(changes)
+        for number in range(1, 6):
+            join(number)
+        await Injector(machines, journal, join, never).play(changes)
     assert len(lost(changes)) > 10
     assert len(machines) == 6

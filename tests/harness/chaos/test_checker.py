@@ -7,8 +7,8 @@ from collections.abc import Iterable
 
 import pytest
 
-from tests.harness.checker import Checker, build
-from tests.harness.history import Operation, Read, Write, bounded
+from tests.harness.chaos.checker import Checker, build
+from tests.harness.chaos.history import Operation, Read, Write, bounded
 
 pytestmark = pytest.mark.slow
 

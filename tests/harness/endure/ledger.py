@@ -1,23 +1,23 @@
-"""What the clients of one database were told, and what must therefore be in it. Nothing of the
-project is used here: this file says what is right, whatever the project believes.
+"""The oracle: which rows a database must have, given the responses to its writes. It uses nothing
+of Torpor, so it cannot share Torpor's mistakes.
 
-Every write carries a tag of its own, and leaves it in a row. So each copy of the database tells
-which writes happened, and how often:
+Every write leaves a unique tag in a row, so a replica shows which writes happened, and how often:
 
-- acknowledged: its tag is there once;
-- refused (the answer said that nothing happened): it is not there;
-- in doubt: once or not at all. What a strong read has shown stays there. What is not there after a
-  clean sleep never comes: then no process lives that could still have it.
+- acknowledged: its tag is there once.
+- rejected: its tag is not there.
+- unknown: once or not at all. What a strong read has shown must stay. What is missing after a clean
+  hibernation must never appear, since no process is left that could hold it.
 """
 
 from __future__ import annotations
 
 from collections import Counter
 from dataclasses import dataclass, field
-from typing import Any, Literal
+from typing import Any
 
-Verdict = Literal["acknowledged", "refused", "in doubt"]
-Copy = dict[str, list[list[Any]]]
+from tests.harness.clients import Outcome
+
+Tables = dict[str, list[list[Any]]]
 """The rows of each table, as one member gave them."""
 
 ACCOUNTS = 8
@@ -45,8 +45,8 @@ TABLES = {
 
 
 class RowsWrong(Exception):
-    """A copy is not what clients were told: the run ends. ``member``: the number of the node whose
-    copy it is; 0: of several."""
+    """A replica contradicts the ledger, which ends the run. ``member`` is its node's number, or 0
+    for several."""
 
     def __init__(self, database: str, member: int, how: str, rows: list[str]) -> None:
         super().__init__(f"{database}, node {member}, {how}: {len(rows)} differences")
@@ -55,19 +55,19 @@ class RowsWrong(Exception):
 
 @dataclass
 class Write:
-    """``values``: what its row must hold beside the tag; of ballast its ``id`` and how often its
-    filler repeats the tag. ``at``: seconds of the run, when the client was told."""
+    """``values`` is what its row must hold besides the tag; for ballast, the row's ``id`` and how
+    often the filler repeats the tag. ``at`` is when the response came, in seconds of the run."""
 
     tag: str
     table: str
     values: tuple[int, ...]
-    verdict: Verdict = "in doubt"
+    outcome: Outcome = "unknown"
     at: float = 0.0
     because: str = ""
 
     def __str__(self) -> str:
         return (
-            f"{self.table} {self.tag} {self.values}, {self.verdict} at {self.at:.1f} s "
+            f"{self.table} {self.tag} {self.values}, {self.outcome} at {self.at:.1f} s "
             f"({self.because})"
         )
 
@@ -77,8 +77,8 @@ class Ledger:
     """``slots``: the write that a row of ballast certainly had; a later one in doubt may have taken
     its place."""
 
-    writes: dict[str, Write] = field(default_factory=dict)
-    slots: dict[int, Write] = field(default_factory=dict)
+    writes: dict[str, Write] = field(default_factory=dict[str, Write])
+    slots: dict[int, Write] = field(default_factory=dict[int, Write])
     count: int = 0
 
     def begin(self, table: str, *values: int) -> Write:
@@ -88,9 +88,9 @@ class Ledger:
         self.writes[write.tag] = write
         return write
 
-    def end(self, write: Write, verdict: Verdict, at: float, because: str) -> None:
-        write.verdict, write.at, write.because = verdict, at, because
-        if write.table == "ballast" and verdict == "acknowledged":
+    def end(self, write: Write, outcome: Outcome, at: float, because: str) -> None:
+        write.outcome, write.at, write.because = outcome, at, because
+        if write.table == "ballast" and outcome == "acknowledged":
             self._hold(write)
 
     def _hold(self, write: Write) -> None:
@@ -101,16 +101,16 @@ class Ledger:
             self.writes.pop(before.tag, None)
         self.slots[write.values[0]] = write
 
-    def differences(self, copy: Copy) -> list[str]:
-        """What is wrong with a copy, a sentence for each row; empty when it is right."""
+    def differences(self, tables: Tables) -> list[str]:
+        """One sentence for each wrong row. Empty if the tables are right."""
         wrong: list[str] = []
-        found = [("entries", tag, (size,)) for _, tag, size in copy["entries"]]
+        found = [("entries", tag, (size,)) for _, tag, size in tables["entries"]]
         found += [
             ("notes", f"{tag}.", (row,))
-            for row, tags in copy["notes"]
+            for row, tags in tables["notes"]
             for tag in tags.split(".")[:-1]
         ]
-        found += [("moves", tag, tuple(values)) for _, tag, *values in copy["moves"]]
+        found += [("moves", tag, tuple(values)) for _, tag, *values in tables["moves"]]
         times = Counter(tag for _, tag, _ in found)
         for table, tag, values in found:
             write = self.writes.get(tag)
@@ -123,29 +123,29 @@ class Ledger:
                 continue
             if times[write.tag] > 1:
                 wrong.append(f"{times[write.tag]} times there: {write}")
-            elif write.verdict == "acknowledged" and not times[write.tag]:
+            elif write.outcome == "acknowledged" and not times[write.tag]:
                 wrong.append(f"missing: {write}")
-            elif write.verdict == "refused" and times[write.tag]:
+            elif write.outcome == "rejected" and times[write.tag]:
                 wrong.append(f"there, and should not be: {write}")
-        return wrong + self._sums(copy) + self._ballast(copy)
+        return wrong + self._sums(tables) + self._ballast(tables)
 
-    def _sums(self, copy: Copy) -> list[str]:
+    def _sums(self, tables: Tables) -> list[str]:
         """Each account has what it had at first and what the moves that are there brought and
         took."""
         due = dict.fromkeys(range(1, ACCOUNTS + 1), OPENING)
-        for _, _, source, target, amount in copy["moves"]:
+        for _, _, source, target, amount in tables["moves"]:
             due[source] -= amount
             due[target] += amount
-        has = dict(copy["accounts"])
+        has = {row[0]: row[1] for row in tables["accounts"]}
         return [] if has == due else [f"the accounts have {has}, by the moves that are there {due}"]
 
-    def _ballast(self, copy: Copy) -> list[str]:
+    def _ballast(self, tables: Tables) -> list[str]:
         wrong = (
-            [f"ballast has the rows {[row[0] for row in copy['ballast']]}"]
-            if len(copy["ballast"]) != SLOTS
+            [f"ballast has the rows {[row[0] for row in tables['ballast']]}"]
+            if len(tables["ballast"]) != SLOTS
             else []
         )
-        for slot, tag, size, odd in copy["ballast"]:
+        for slot, tag, size, odd in tables["ballast"]:
             write = self.writes.get(tag)
             if odd or (
                 write is not None and (write.values[0], write.values[1] * len(tag)) != (slot, size)
@@ -159,23 +159,23 @@ class Ledger:
                     f"ballast {slot} has {tag or 'nothing'}; the last that was "
                     f"acknowledged: {self.slots.get(slot)}"
                 )
-            elif write is not None and write.verdict == "refused":
+            elif write is not None and write.outcome == "rejected":
                 wrong.append(f"there, and should not be: {write}")
         return wrong
 
-    def settle(self, copy: Copy, *, slept: bool) -> None:
-        """A strong read gave this, and it was right. ``slept``: after a clean sleep, so that
-        nothing is on its way any more."""
-        there = {row[1] for table in ("entries", "moves", "ballast") for row in copy[table]}
-        there |= {f"{tag}." for _, tags in copy["notes"] for tag in tags.split(".")}
-        for write in [one for one in self.writes.values() if one.verdict == "in doubt"]:
+    def resolve(self, tables: Tables, *, slept: bool) -> None:
+        """Resolve unknown outcomes by a correct strong read. ``slept``: it followed a clean
+        hibernation, so no write is still in flight."""
+        there = {row[1] for table in ("entries", "moves", "ballast") for row in tables[table]}
+        there |= {f"{tag}." for _, tags in tables["notes"] for tag in tags.split(".")}
+        for write in [one for one in self.writes.values() if one.outcome == "unknown"]:
             if write.tag in there:
-                write.verdict = "acknowledged"
+                write.outcome = "acknowledged"
                 write.because += "; seen by a strong read"
                 if write.table == "ballast":
                     self._hold(write)
             elif slept:
-                write.verdict = "refused"
+                write.outcome = "rejected"
                 write.because += "; not there after a clean sleep"
 
     def swept(self) -> None:

@@ -1,0 +1,290 @@
+"""The clients of the chaos workload. They use the client library, and record each operation with
+its outcome. Busy and idle periods alternate, so that databases hibernate and wake throughout."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Final
+
+import trio
+from attrs import define, evolve
+
+from tests.harness.chaos.history import ACCOUNTS, History, Operation, Read, Write
+from tests.harness.clients import Outcome
+from tests.harness.cluster import APP, Cluster, Machine
+from tests.harness.journal import Journal
+from torpor import (
+    AsyncClient,
+    AsyncDatabase,
+    AsyncTransaction,
+    MayHaveCommitted,
+    Refused,
+    TorporError,
+    Value,
+    Written,
+)
+
+CLIENTS: Final = 3
+"""At one time, for each database."""
+TIMEOUT: Final = 10.0
+RETRY_TIMEOUT: Final = 2.0
+"""Seconds for a whole call, and for tries that certainly did nothing."""
+BUSY: Final = (0.5, 8.0)
+QUIET: Final = (0.0, 7.0)
+PAUSE: Final = 0.2
+"""The longest pause between two operations of a client, in seconds."""
+GIVE_UP_AFTER: Final = 150.0
+"""Seconds without a success after which a database counts as failed."""
+OLD: Final = 10.0
+"""Seconds that an answer may be old."""
+LIST: Final = 20.0
+"""Seconds after which clients go on with a new list, so that each is soon read and judged."""
+PAGE: Final = 5_000
+"""Rows of one answer."""
+
+TABLES: Final = (
+    "CREATE TABLE IF NOT EXISTS appends (id INTEGER PRIMARY KEY, list INTEGER, value INTEGER)",
+    "CREATE TABLE IF NOT EXISTS moves (id INTEGER PRIMARY KEY, value INTEGER)",
+    "CREATE TABLE IF NOT EXISTS accounts (id INTEGER PRIMARY KEY, amount INTEGER)",
+    "INSERT OR IGNORE INTO accounts VALUES (1, 0), (2, 0), (3, 0), (4, 0), (5, 0)",
+)
+"""Each may run twice, since the outcome of a try may be unknown."""
+BALANCES: Final = (
+    "SELECT 0 AS id, count(*) AS amount FROM moves "
+    "UNION ALL SELECT id, amount FROM accounts ORDER BY 1"
+)
+
+
+class Gateways:
+    """A client for each single gateway, and one that fails over between all of them."""
+
+    def __init__(self, cluster: Cluster, key: str) -> None:
+        self._cluster, self._key = cluster, key
+        self._clients: dict[tuple[str, ...], AsyncClient] = {}
+
+    def any(self, chance: random.Random) -> AsyncClient:
+        """A client of one random machine that is not lost."""
+        return self.of([chance.choice(self._cluster.present)])
+
+    def all(self) -> AsyncClient:
+        return self.of(self._cluster.present)
+
+    def of(self, machines: Sequence[Machine]) -> AsyncClient:
+        peers = tuple(machine.gateway for machine in machines)
+        if peers not in self._clients:
+            self._clients[peers] = AsyncClient(
+                APP, peers, self._key, timeout=TIMEOUT, retry_timeout=RETRY_TIMEOUT
+            )
+        return self._clients[peers]
+
+    async def close(self) -> None:
+        for client in self._clients.values():
+            await client.disconnect()
+
+
+@define(eq=False)
+class Database:
+    """The clients of one database."""
+
+    name: str
+    gateways: Gateways
+    history: History
+    chance: random.Random
+    journal: Journal
+    _values: int = 0
+
+    async def create(self) -> bool:
+        """Retry until the database exists. Returns False after :data:`GIVE_UP_AFTER`."""
+        with trio.move_on_after(GIVE_UP_AFTER):
+            while True:
+                try:
+                    database = self.gateways.any(self.chance).database(self.name)
+                    await database.transaction(TABLES, idempotency_key=True)
+                    return True
+                except TorporError as error:
+                    if isinstance(error, Refused):
+                        self.journal.fail(f"{self.name} cannot be created: {error}")
+                await trio.sleep(PAUSE)
+        self.journal.fail(f"{self.name} is not created after {GIVE_UP_AFTER:g} s")
+        return False
+
+    async def use(self, over: trio.Event) -> None:
+        """Alternate between busy and idle periods until ``over`` is set."""
+        while not over.is_set():
+            until = trio.current_time() + self.chance.uniform(*BUSY)
+            async with trio.open_nursery() as nursery:
+                for client in range(CLIENTS):
+                    nursery.start_soon(self._client, client, until)
+            with trio.move_on_after(self.chance.uniform(*QUIET)):
+                await over.wait()
+
+    async def insist(self, seconds: float) -> float:
+        """Send requests for ``seconds``, and longer until one succeeds. Returns the longest time
+        without a success, in seconds."""
+        gap, began, answered = 0.0, trio.current_time(), False
+        last = began
+        while (now := trio.current_time()) - began < (seconds if answered else GIVE_UP_AFTER):
+            if await self._client(0, 0):
+                answered, gap, last = (
+                    True,
+                    max(gap, trio.current_time() - last),
+                    trio.current_time(),
+                )
+        if not answered:
+            self.journal.fail(
+                f"{self.name} does not answer {GIVE_UP_AFTER:g} s after the last fault"
+            )
+        return max(gap, now - last)
+
+    async def _client(self, client: int, until: float) -> bool:
+        """One operation after the other, at least one. Returns whether the last one succeeded."""
+        while True:
+            operation = self.chance.choice(
+                [self._append, self._transfer, self._decide, self._read, self._balances]
+            )
+            good = await operation(client)
+            await trio.sleep(self.chance.uniform(0, PAUSE) if good else PAUSE)
+            if trio.current_time() >= until:
+                return good
+
+    # Each of these records one operation, and returns whether it succeeded.
+
+    async def _append(self, client: int) -> bool:
+        number = self.lists
+        write = self._write()
+
+        async def send(database: AsyncDatabase, key: bool) -> Write:
+            insert = "INSERT INTO appends (list, value) VALUES (?, ?)"
+            await database.execute(insert, [number, write.value], idempotency_key=key)
+            return write
+
+        return await self._sent("append", f"{self.name}, list {number}", client, write, send)
+
+    async def _transfer(self, client: int) -> bool:
+        write = self._move()
+
+        async def send(database: AsyncDatabase, key: bool) -> Write:
+            change = "UPDATE accounts SET amount = amount + ? WHERE id = ?"
+            results = await database.transaction(
+                [
+                    (change, [-write.amount, write.source]),
+                    ("INSERT INTO moves (value) VALUES (?)", [write.value]),
+                    (change, [write.amount, write.target]),
+                ],
+                idempotency_key=key,
+            )
+            assert isinstance(results[1], Written)
+            return evolve(write, position=results[1].last_insert_id)
+
+        return await self._sent("transfer", f"{self.name}, bank", client, write, send)
+
+    async def _decide(self, client: int) -> bool:
+        """A transfer in an open transaction: it reads all balances, and writes what they shall be.
+        So it would undo any other that it has not seen."""
+        write = self._move()
+
+        async def work(transaction: AsyncTransaction) -> Write:
+            rows = await transaction.query(BALANCES)
+            count, *balances = (_integer(amount) for _, amount in rows)
+            for account, more in ((write.source, -write.amount), (write.target, write.amount)):
+                change = "UPDATE accounts SET amount = ? WHERE id = ?"
+                await transaction.execute(change, [balances[account - 1] + more, account])
+            await transaction.execute("INSERT INTO moves VALUES (?, ?)", [count + 1, write.value])
+            return evolve(write, position=count + 1)
+
+        async def send(database: AsyncDatabase, _key: bool) -> Write:
+            return await database.atomically(work)
+
+        return await self._sent("open transfer", f"{self.name}, bank", client, write, send)
+
+    async def _read(self, client: int) -> bool:
+        """The present list or the one before. Some clients take an old answer, if the database
+        sleeps. If it is awake, they only get what the leader has."""
+        number = self.chance.randint(max(0, self.lists - 1), self.lists)
+        return await self.read_list(number, client, self.chance.choice([None, None, OLD]))
+
+    async def read_list(self, number: int, client: int = 0, old: float | None = None) -> bool:
+        async def send(database: AsyncDatabase, _key: bool) -> Read:
+            select = "SELECT value FROM appends WHERE list = ? ORDER BY id"
+            strong = None if old else "strong"
+            rows = await database.query(select, [number], consistency=strong, max_stale=old)
+            values = tuple(_integer(value) for (value,) in rows)
+            return Read(len(values), values, age=rows.age_s if old else 0.0)
+
+        return await self._sent("read of a list", f"{self.name}, list {number}", client, None, send)
+
+    async def _balances(self, client: int) -> bool:
+        async def send(database: AsyncDatabase, _key: bool) -> Read:
+            rows = await database.query(BALANCES, consistency="strong")
+            count, *balances = (_integer(amount) for _, amount in rows)
+            return Read(count, None, (0, *balances))
+
+        return await self._sent("read of balances", f"{self.name}, bank", client, None, send)
+
+    async def read_bank(self) -> bool:
+        """The balances, and each transfer by its name. Nobody may write meanwhile."""
+
+        async def send(database: AsyncDatabase, _key: bool) -> Read:
+            values: list[int] = []
+            select = f"SELECT value FROM moves WHERE id > ? ORDER BY id LIMIT {PAGE}"
+            while rows := (await database.query(select, [len(values)], consistency="strong")).rows:
+                values += (_integer(value) for (value,) in rows)
+            balances = await database.query(BALANCES, consistency="strong")
+            amounts = tuple(_integer(amount) for _, amount in balances)
+            return Read(len(values), tuple(values), (0, *amounts[1:]))
+
+        return await self._sent("read of a bank", f"{self.name}, bank", 0, None, send)
+
+    @property
+    def lists(self) -> int:
+        """The number of the list to which clients append now."""
+        return int(self.journal.now / LIST)
+
+    def _clock(self) -> int:
+        """Nanoseconds since the run began."""
+        return int(self.journal.now * 1e9)
+
+    def _write(self) -> Write:
+        self._values += 1
+        return Write(self._values)
+
+    def _move(self) -> Write:
+        source, target = self.chance.sample(range(1, ACCOUNTS + 1), 2)
+        amount = self.chance.randint(1, 9)
+        return evolve(self._write(), source=source, target=target, amount=amount)
+
+    async def _sent(
+        self,
+        kind: str,
+        of: str,
+        client: int,
+        write: Write | None,
+        send: Callable[[AsyncDatabase, bool], Awaitable[Write | Read]],
+    ) -> bool:
+        """Run one operation and record it. ``write`` is what may have happened if no response
+        comes. A write with an idempotency key may be retried through any gateway."""
+        key = write is not None and self.chance.random() < 0.5
+        through = self.gateways.all() if key else self.gateways.any(self.chance)
+        outcome: Outcome = "rejected"
+        did, because, begun = write or Read(0), "", self._clock()
+        try:
+            did, outcome = await send(through.database(self.name), key), "acknowledged"
+        except MayHaveCommitted as error:
+            outcome, because = "unknown", str(error)
+        except Refused as error:
+            because = str(error)
+            self.journal.fail(f"{of}: a {kind} is rejected: {error}")
+        except TorporError as error:
+            because = str(error)
+        ended = self._clock()
+        if isinstance(did, Read) and did.age:
+            begun -= int(did.age * 1e9)  # it owes only what was acknowledged before
+        self.history.add(kind, Operation(of, client, begun, ended, did), outcome, because)
+        self.journal.counts[f"{kind}: {outcome}"] += 1
+        return outcome == "acknowledged"
+
+
+def _integer(value: Value) -> int:
+    assert isinstance(value, int)
+    return value

@@ -1,0 +1,198 @@
+"""Derives the faults of a run from its seed, and injects them.
+
+No schedule exceeds what the cluster promises to survive. At most two machines are disturbed at a
+time, and a machine is only lost while every database has three replicas.
+"""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Awaitable, Callable, Iterable, Mapping
+from itertools import product
+from typing import Final, Literal, TypeAlias
+
+import trio
+from attrs import define, field, frozen
+
+from runtime.node.rpc import Rejected, Unreachable
+from runtime.spawned_cluster import node_rpc
+from tests.harness import faults
+from tests.harness.cluster import Machine, until
+from tests.harness.faults import Target
+from tests.harness.journal import Journal
+
+Kind: TypeAlias = Literal[
+    "kill", "freeze", "power", "one-way", "partition", "disk", "ports", "loss", "join"
+]
+
+
+WEIGHTS: Final[dict[Kind, int]] = {
+    "kill": 5,
+    "freeze": 3,
+    "power": 3,
+    "one-way": 3,
+    "partition": 2,
+    "disk": 2,
+    "ports": 2,
+}
+"""Of the transient faults. Losses and joins have fixed times."""
+TARGETS: Final[dict[Target, int]] = {"machine": 1, "node": 2, "worker": 1, "rqlited": 4}
+SHORT_OR_LONG: Final = (3.0, 15.0)
+"""The most seconds of a transient fault."""
+FIRST_LOSS: Final = 0.25
+"""So far into a short run, one machine is lost."""
+LOSSES: Final = 300.0
+"""Seconds between two such machines, and the latest time of the first."""
+JOIN_DELAY: Final = (10.0, 30.0)
+"""Seconds until another one takes its place in the cluster."""
+ALMOST_FULL: Final = (64 << 20, 1.0)
+"""Free bytes, and seconds, before a disk is full: less than half of what a node keeps free."""
+REPAIR_TIMEOUT: Final = 120.0
+
+
+@frozen
+class Fault:
+    """``at`` is in seconds of the run. ``machines`` are the numbers of those affected, or of one
+    side of a partition. ``others`` are the senders that a one-way partition blocks."""
+
+    at: float
+    kind: Kind
+    machines: tuple[int, ...]
+    seconds: float = 0.0
+    target: Target = "machine"
+    others: tuple[int, ...] = ()
+
+
+def schedule(seed: int, seconds: float, size: int) -> list[Fault]:
+    """All faults of a run of so many seconds, which begins with ``size`` machines, in the order of
+    their times. Each is over when the run is."""
+    chance = random.Random(f"faults of {seed}")
+    present = list(range(1, size + 1))
+    planned: list[Fault] = []
+    coming = _losses(chance, seconds)
+    at = chance.uniform(1, 4)
+    while at < seconds - 2:
+        if coming and at >= coming[0][0]:
+            kind = coming.pop(0)[1]
+            if kind == "loss":
+                planned.append(Fault(at, kind, (present.pop(chance.randrange(len(present))),)))
+            else:
+                size += 1
+                present.append(size)
+                planned.append(Fault(at, kind, (size,)))
+            at += chance.uniform(1, 3)
+            continue
+        some = chance.sample(present, 1 if chance.random() < 0.7 else 2)
+        room = min(seconds - 1, coming[0][0] if coming else seconds) - at
+        its = [_transient(chance, at, room, one, present) for one in some]
+        planned += its
+        at += max(fault.seconds for fault in its) + chance.uniform(0.5, 5)
+    return sorted(planned, key=lambda fault: fault.at)
+
+
+def _losses(chance: random.Random, seconds: float) -> list[tuple[float, Kind]]:
+    found: list[tuple[float, Kind]] = []
+    at = min(FIRST_LOSS * seconds, LOSSES)
+    while at < seconds:
+        found.append((at, "loss"))
+        found.append((at + chance.uniform(*JOIN_DELAY), "join"))
+        at += LOSSES
+    return found
+
+
+def _transient(
+    chance: random.Random, at: float, room: float, one: int, present: list[int]
+) -> Fault:
+    """A transient fault of the machine ``one`` that is over within ``room`` seconds."""
+    kind = chance.choices(list(WEIGHTS), list(WEIGHTS.values()))[0]
+    seconds = min(room, chance.choice(SHORT_OR_LONG) * chance.uniform(0.1, 1))
+    target = chance.choices(list(TARGETS), list(TARGETS.values()))[0]
+    others = tuple(sorted(chance.sample([each for each in present if each != one], 2)))
+    if kind == "partition":
+        return Fault(at, kind, (one, others[0]), seconds)
+    if kind == "one-way":
+        return Fault(at, kind, (one,), seconds, others=others[: chance.randint(1, 2)])
+    return Fault(at, kind, (one,), seconds, target)
+
+
+@define
+class Injector:
+    """Plays a schedule. ``join`` starts a new machine under a number, and ``replicated`` returns
+    whether every database has all its replicas."""
+
+    machines: Mapping[int, Machine]
+    journal: Journal
+    join: Callable[[int], None]
+    replicated: Callable[[], Awaitable[bool]]
+    _stayed: list[int] = field(init=False, factory=list[int])
+    _substitutes: dict[int, int] = field(init=False, factory=dict[int, int])
+    """A machine that could not be lost plays the part of the next one that would have joined."""
+
+    async def play(self, planned: Iterable[Fault]) -> None:
+        """Returns when the last fault has ended."""
+        began = trio.current_time()
+        async with trio.open_nursery() as nursery:
+            for fault in planned:
+                await trio.sleep_until(began + fault.at)
+                number = fault.machines[0]
+                if fault.kind != "join":
+                    nursery.start_soon(self._inject, fault)
+                elif self._stayed:
+                    self._substitutes[number] = stayed = self._stayed.pop(0)
+                    self.journal.log(f"node {number} does not join: node {stayed} has stayed")
+                else:
+                    self.join(number)
+                    faults.record(self.machines[number], "join", "joins")
+
+    def _resolve(self, numbers: Iterable[int]) -> list[Machine]:
+        return [self.machines[self._substitutes.get(number, number)] for number in numbers]
+
+    async def _inject(self, fault: Fault) -> None:
+        affected, seconds = self._resolve(fault.machines), fault.seconds
+        machine = affected[0]
+        if machine.lost:
+            return
+        match fault.kind:
+            case "kill":
+                faults.kill(machine, fault.target, seconds)
+            case "freeze":
+                await faults.freeze(machine, fault.target, seconds)
+            case "power":
+                await faults.cut_power(machine, seconds)
+            case "one-way":
+                await faults.one_way_partition(machine, self._resolve(fault.others), seconds)
+            case "partition":
+                others = [one for one in self.machines.values() if one not in affected]
+                await faults.partition(affected, others, seconds)
+            case "disk" if machine.node is None:
+                # A disk that fills while no node monitors it is a known fault (F134), and would
+                # hide others. For the same reason it fills in two steps.
+                self.journal.log(f"node {machine.number} is down, so its disk is not filled")
+            case "disk":
+                await faults.fill_disk(machine, ALMOST_FULL, (0, seconds))
+            case "ports":
+                await faults.take_ports(machine, seconds)
+            case _:
+                await self._lose(machine)
+
+    async def _lose(self, machine: Machine) -> None:
+        """Lose a machine once no repair is under way. If that moment never comes, it stays.
+
+        The previously lost machine was replaced without help. It is retired now, as an operator
+        would, or dead nodes would become the majority one day (P64)."""
+        await until(self._retire, REPAIR_TIMEOUT)
+        if await until(self.replicated, REPAIR_TIMEOUT) is None:
+            self.journal.log(f"node {machine.number} stays: a database lacks a replica")
+            self._stayed.append(machine.number)
+        else:
+            faults.lose_machine(machine)
+
+    async def _retire(self) -> bool:
+        """Retire all lost machines on every running node. Returns whether that succeeded."""
+        try:
+            for lost, other in product(self.machines.values(), repeat=2):
+                if lost.lost and not other.lost and other.node is not None:
+                    await node_rpc(other.node, "retire", peer=lost.peer)
+        except (Rejected, Unreachable):
+            return False
+        return True
