@@ -10,6 +10,8 @@ import sys
 import pytest
 import trio
 
+from tests.harness.network import unshare
+
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 
 UNNOTICED_S = 10.0
