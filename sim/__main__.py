@@ -20,9 +20,9 @@ from sim import bench, replay
 from sim.explore import command
 from sim.generators import cluster
 from sim.plan import command as plan
-from sim.scenario import loader, play, tale, writer
-from sim.scenario.scenario import MOST_NODES
-from sim.search import ablate, coverage, fuzz, shrink, sweep, twice, workers
+from sim.scenario import loader, play, report, writer
+from sim.scenario.scenario import MAX_NODES
+from sim.search import ablate, coverage, determinism, fuzz, shrink, sweep, workers
 from sim.timeline import command as timeline
 from sim.timeline.story import Story
 from sim.world.trace import Trace, first_divergence
@@ -42,8 +42,8 @@ def _positive(text: str) -> int:
 
 
 def _nodes(text: str) -> int:
-    if _positive(text) > MOST_NODES:
-        raise argparse.ArgumentTypeError(f"expected at most {MOST_NODES} nodes, got {text}")
+    if _positive(text) > MAX_NODES:
+        raise argparse.ArgumentTypeError(f"expected at most {MAX_NODES} nodes, got {text}")
     return int(text)
 
 
@@ -68,7 +68,7 @@ def _scenario(arguments: argparse.Namespace) -> int:
     if arguments.json:
         print(json.dumps(_as_json(outcome), ensure_ascii=False))
     else:
-        print("\n".join(tale.lines(outcome)))
+        print("\n".join(report.lines(outcome)))
     return 0 if outcome.held else 1
 
 
@@ -90,7 +90,7 @@ def _as_json(outcome: play.Outcome) -> dict[str, object]:
                 "database": t.database,
                 "event": t.event,
                 "because": t.because,
-                "law": t.invariant,
+                "invariant": t.invariant,
             }
             for t in outcome.story
         ],
@@ -106,9 +106,9 @@ def _diff(arguments: argparse.Namespace) -> int:
     except OSError as error:
         print(f"{error.filename}: {error.strerror}", file=sys.stderr)
         return 2
-    parting = first_divergence(left, right)
-    print(parting or "the traces are the same")
-    return 1 if parting else 0
+    divergence = first_divergence(left, right)
+    print(divergence or "the traces are the same")
+    return 1 if divergence else 0
 
 
 def _replay(arguments: argparse.Namespace) -> int:
@@ -184,9 +184,9 @@ def _same(arguments: argparse.Namespace) -> int:
     except loader.ScenarioError as error:
         print(error, file=sys.stderr)
         return 2
-    parting = twice.parting(path)
-    print(parting or "both processes played the same, to the byte")
-    return 1 if parting else 0
+    divergence = determinism.divergence(path)
+    print(divergence or "both processes played the same, to the byte")
+    return 1 if divergence else 0
 
 
 def _shrink(arguments: argparse.Namespace) -> int:
@@ -234,7 +234,7 @@ def _explore(arguments: argparse.Namespace) -> int:
             arguments.jobs,
             lambda text: print(text, flush=True),
         )
-    except command.Unknown as error:
+    except command.UnknownName as error:
         print(error, file=sys.stderr)
         return 2
     return 1 if broken else 0
@@ -243,7 +243,7 @@ def _explore(arguments: argparse.Namespace) -> int:
 def _ablate(arguments: argparse.Namespace) -> int:
     try:
         return 0 if ablate.run(arguments, lambda text: print(text, flush=True)) else 1
-    except ablate.Unknown as error:
+    except ablate.NoMatch as error:
         print(error, file=sys.stderr)
         return 2
 
@@ -277,7 +277,7 @@ def _parser() -> argparse.ArgumentParser:
 
     needs = commands.add_parser("plan", prog="torpor plan", help="what machines a load needs")
     plan.arguments(needs)
-    needs.set_defaults(run=partial(plan.run, tell=print))
+    needs.set_defaults(run=partial(plan.run, echo=print))
 
     again = commands.add_parser(
         "replay", help="step the engine through what a node's flight recorder kept"
@@ -367,7 +367,7 @@ def _parser() -> argparse.ArgumentParser:
         "--without",
         action="append",
         default=[],
-        metavar="LAW",
+        metavar="INVARIANT",
         help="switch its safeguards off, e.g. P31",
     )
     search.add_argument(
@@ -412,10 +412,10 @@ def _parser() -> argparse.ArgumentParser:
 
 def main(arguments: list[str] | None = None) -> int:
     chosen = _parser().parse_args(arguments)
-    workers.calm_collector()
+    workers.tune_gc()
     try:
         return int(chosen.run(chosen))
-    except (timeline.NoPage, plan.NoPlan) as error:
+    except (timeline.TimelineError, plan.PlanError) as error:
         print(error, file=sys.stderr)
         return 2
     except KeyboardInterrupt:

@@ -86,18 +86,18 @@ def world(seed: int) -> World:
         seed,
         {f"n{i}": settings(machines, f"n{i}") for i in range(MACHINES)},
         Checks(),
-        telling=False,
+        keep_story=False,
     )
-    chance = built.streams["bench"]
+    rng = built.streams["bench"]
     traffic: list[Traffic] = []
     for node in built.machines:
         for number in range(DATABASES):
-            at = chance.randrange(1, 20_000) * MILLISECOND
-            every = chance.choice((25, 50, 100, 200, 400)) * MILLISECOND
+            at = rng.randrange(1, 20_000) * MILLISECOND
+            every = rng.choice((25, 50, 100, 200, 400)) * MILLISECOND
             while at < LASTS:
                 until = at + 10 * SECOND
                 traffic.append(Traffic(f"bench/d{number}", at, node, until, every, writes=0.3))
-                at = until + chance.randrange(7_000, 30_000) * MILLISECOND
+                at = until + rng.randrange(7_000, 30_000) * MILLISECOND
     Workload(built, tuple(traffic))
     built.start()
     return built
@@ -166,7 +166,7 @@ def lines(found: dict[str, Measured]) -> list[str]:
         ),
         (
             f"{first.seeds_per_s} seeds/s: {NODES} nodes, heartbeats every 10 s, at least "
-            f"{cluster.FEWEST} faults in 60 s, then a healed world"
+            f"{cluster.MIN_FAULTS} faults in 60 s, then a healed world"
         ),
         (
             f"{first.events:,} events in {first.seeds} seeds, "

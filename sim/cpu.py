@@ -24,7 +24,7 @@ Work = tuple[float, int, object, Call, tuple[Any, ...]]
 """When it is done, its order, the process that does it, and what is called then."""
 
 
-class Processor:
+class Cpu:
     """``cores``: how many processes can run at one time."""
 
     def __init__(self, schedule: Schedule, cores: int) -> None:
@@ -44,7 +44,7 @@ class Processor:
         ``_served``."""
         self._databases: set[object] = set()
         """Every rqlited that runs."""
-        self._look_at: int | None = None
+        self._next_check: int | None = None
 
     def started(self, rqlited: object) -> None:
         """This rqlited runs from now on."""
@@ -99,12 +99,12 @@ class Processor:
         if self._work:
             left = max(0.0, self._work[0][0] - self._served)
             at = self._schedule.now + ceil(left / self._share)
-            if self._look_at is None or at < self._look_at:
-                self._look_at = at
-                self._schedule.at(at, self._look, at)
+            if self._next_check is None or at < self._next_check:
+                self._next_check = at
+                self._schedule.at(at, self._check, at)
 
-    def _look(self, at: int) -> None:
-        if at != self._look_at:
+    def _check(self, at: int) -> None:
+        if at != self._next_check:
             return  # an earlier look was planned meanwhile
         self._serve()
         while self._work and self._work[0][0] <= self._served + ROUNDING:
@@ -112,5 +112,5 @@ class Processor:
             if self._busy[process] == end:
                 del self._busy[process]
             call(*arguments)
-        self._look_at = None
+        self._next_check = None
         self._plan()

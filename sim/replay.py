@@ -22,7 +22,7 @@ from protocol.inputs import Input
 from protocol.node import Node
 from protocol.report import recording
 from protocol.report.recording import RecordingError, Segment, Step, Unbegun
-from sim.scenario import tale
+from sim.scenario import report
 from sim.world.environment import StoryLine
 from sim.world.trace import INPUTS, Trace
 
@@ -49,11 +49,11 @@ def files(where: Path) -> list[Path]:
 
 @define
 class Replay:
-    """``tell`` gets each line of output. ``story``: also tell every decision. ``until``: stop after
+    """``echo`` gets each line of output. ``story``: also tell every decision. ``until``: stop after
     so many steps, and show the last one; 0: never. ``steps``, ``segments``: how many were
     replayed."""
 
-    tell: Callable[[str], None]
+    echo: Callable[[str], None]
     story: bool = False
     until: int = 0
     steps: int = 0
@@ -77,12 +77,12 @@ class Replay:
             except Unbegun as unbegun:
                 if len(paths) == 1:
                     raise
-                self.tell(f"{path.name}: {unbegun}")
+                self.echo(f"{path.name}: {unbegun}")
             except RecordingError as error:
                 raise RecordingError(f"{path.name}: {error}") from error
             else:
                 if segment.torn:
-                    self.tell(
+                    self.echo(
                         f"{path.name}: its last {segment.torn} bytes are half a step, "
                         "cut off by a crash"
                     )
@@ -103,12 +103,12 @@ class Replay:
                 )
             if recording.checkpoint(self._node) != segment.state:
                 then = _facts("", recording.restored(segment.state).state)
-                parting = _parting([*then], [*_facts("", self._node.state)])
-                parting = [line for line in parting if not line.startswith(" ")]
+                divergence = _diff([*then], [*_facts("", self._node.state)])
+                divergence = [line for line in divergence if not line.startswith(" ")]
                 heading = (
                     f"{before[0].name} does not lead to the state with which {path.name} begins:"
                 )
-                raise Diverged("\n".join([heading, *parting]))
+                raise Diverged("\n".join([heading, *divergence]))
         self._node = recording.restored(segment.state)
         if not continues:
             self._began = header.clock
@@ -120,7 +120,7 @@ class Replay:
                     if self._node.state.store
                     else "a process begins"
                 )
-            self.tell(f"{path.name}: torpor {header.version}, {_date(header.wall)}, {begins}")
+            self.echo(f"{path.name}: torpor {header.version}, {_date(header.wall)}, {begins}")
         self._last = path, segment
         self.segments += 1
 
@@ -145,9 +145,7 @@ class Replay:
                 _lines(step.input, data, error, at),
             )
             raise Diverged(
-                "\n".join(
-                    [f"{heading}: {INPUTS[type(step.input)](step.input)}", *_parting(then, now)]
-                )
+                "\n".join([f"{heading}: {INPUTS[type(step.input)](step.input)}", *_diff(then, now)])
             )
         self.steps += 1
         if self.story and effects is not None:
@@ -161,12 +159,12 @@ class Replay:
                     decision.because,
                     decision.invariant,
                 )
-                self.tell(tale.line(entry))
+                self.echo(report.line(entry))
         if error:
-            self.tell(f"{heading}: the engine failed, as it did then: {error} [{at}]")
+            self.echo(f"{heading}: the engine failed, as it did then: {error} [{at}]")
         if self.steps == self.until:
             shown = _lines(step.input, step.effects, step.error)
-            self.tell("\n".join([f"{heading}: {INPUTS[type(step.input)](step.input)}", *shown]))
+            self.echo("\n".join([f"{heading}: {INPUTS[type(step.input)](step.input)}", *shown]))
 
 
 def _date(wall: int) -> str:
@@ -200,6 +198,6 @@ def _facts(name: str, value: Any) -> Iterator[str]:
         yield f"{name}: {value!r}"
 
 
-def _parting(then: list[str], now: list[str]) -> list[str]:
+def _diff(then: list[str], now: list[str]) -> list[str]:
     """Both lists in one: ``-`` marks what was recorded, ``+`` what happens now."""
     return [line for line in difflib.ndiff(then, now) if not line.startswith("?")]

@@ -39,9 +39,9 @@ BOUNDS_POLL: Final = 250 * MILLISECOND
 """The time between two looks of a node at the room on its disk."""
 BUSY: Final = 5 * SECOND
 """So long a snapshot waits for running reads; then it fails."""
-READ_COPY: Final[Range] = (1 * MILLISECOND, 20 * MILLISECOND)
+READ_CONTENTS: Final[Range] = (1 * MILLISECOND, 20 * MILLISECOND)
 """A small database's digest, with a look at its index before and after."""
-SYNC_COPY: Final = 20 * MILLISECOND
+SYNC_FILE: Final = 20 * MILLISECOND
 """The fsync of a small database's file after a clean stop. An estimate."""
 PROGRESS: Final = 500 * MILLISECOND
 """The time between two checks whether a start has advanced."""
@@ -118,7 +118,7 @@ STAND_IN_AFTER: Final = 500 * MILLISECOND
 """When no gateway has answered as the leader for so long, a follower runs the query."""
 STAND_IN_TTL: Final = 5 * SECOND
 """How long a gateway sends queries to that follower before it searches for the leader again."""
-COPY_TIMEOUT: Final = 1 * SECOND
+APPLY_TIMEOUT: Final = 1 * SECOND
 """How long a member waits for its own copy to show a committed entry. An estimate."""
 STALL_TIMEOUT: Final = 1 * SECOND
 """A local rqlited that does not respond for so long is stalled (F160)."""

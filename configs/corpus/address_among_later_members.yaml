@@ -9,7 +9,7 @@ workload:
   - {database: shop/d1, at: 41748ms, node: n4, until: 70s, every: 2s, writes: 0.6}
   - {database: shop/d1, at: 33555ms, node: n3, until: 70s, every: 2s, writes: 0.6}
 faults:
-  - {double: node, at: 23333ms, node: n2}
+  - {duplicate: node, at: 23333ms, node: n2}
   - {create: key, at: 17335ms, node: n5, key: k0}
   - {revoke: key, at: 17340ms, node: n2, key: k0}
   - {create: key, at: 42195ms, node: n3, key: k1}

@@ -10,7 +10,7 @@ workload:
   - {database: shop/d1, at: 43445ms, node: n1}
   - {database: shop/d1, at: 16896ms, node: n2, until: 70s, every: 5s}
 faults:
-  - {double: node, at: 35554ms, node: n2}
+  - {duplicate: node, at: 35554ms, node: n2}
   - {partition: out, at: 18186ms, node: n2, side: [n2]}
   - {crash: machine, at: 27995ms, node: n1, back: 8s}
   - {hold: both, at: 35191ms, node: n2, for: 20s, side: [n2]}

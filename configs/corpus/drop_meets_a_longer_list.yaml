@@ -9,7 +9,7 @@ nodes: {count: 4, replication_factor: 3, health_interval: 2s, hibernation_timeou
 workload:
   - {database: shop/orders, at: 7485ms, node: n1}
 faults:
-  - {drain: node, at: 7657ms, node: n1, source: n2}
+  - {decommission: node, at: 7657ms, node: n1, source: n2}
   - {partition: in, at: {event: RemoveVoters, after: 50ms}, node: n1, for: 3686ms, side: [n1]}
   - {pause: node, at: {event: VotersRemoved}, node: n1}
   - {drop: database, at: {event: "new member", after: 50ms}, node: n4, database: shop/orders}

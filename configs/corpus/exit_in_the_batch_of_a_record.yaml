@@ -37,7 +37,7 @@ faults:
   - {remove: binary, at: {event: Used, nth: 3, after: 400ms}, node: n5, for: 45s}
   - {crash: machine, at: 57843ms, node: all, back: 5s}
   - {partition: both, at: 32621ms, node: n3, side: [n5]}
-  - {copy: disk, at: 16715ms, node: n3}
+  - {backup: disk, at: 16715ms, node: n3}
   - {create: key, at: 17378ms, node: n3, key: k0}
   - {revoke: key, at: 22045ms, node: n5, key: k0}
   - {create: key, at: 26675ms, node: n4, key: k1}

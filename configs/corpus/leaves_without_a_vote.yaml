@@ -11,6 +11,6 @@ workload:
   - {database: shop/orders, at: 12461ms, node: n1}
   - {database: shop/orders, at: {event: "woken for a repair", after: 50ms}, node: n2}
 faults:
-  - {drain: node, at: 8472ms, node: n3, source: n2}
+  - {decommission: node, at: 8472ms, node: n3, source: n2}
   - {partition: out, at: {event: "copy complete"}, node: n4, side: [n2, n4]}
   - {crash: machine, at: {event: VotersRemoved, after: 1ms}, node: n4}

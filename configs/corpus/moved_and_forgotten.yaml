@@ -16,4 +16,4 @@ faults:
   - {crash: machine, at: 25647ms, node: all, back: 5s}
   - {rollback: store, at: 35652ms, node: n2}
   - {steal: raft, at: 18308ms, node: n2, database: shop/orders, for: 25s}
-  - {copy: disk, at: 19288ms, node: n2}
+  - {backup: disk, at: 19288ms, node: n2}

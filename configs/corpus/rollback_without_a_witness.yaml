@@ -21,6 +21,6 @@ faults:
   - {crash: machine, at: 38360ms, node: n3, for: 8s, back: 20s, factor: 5}
   - {partition: both, at: 44925ms, node: n1, for: 8s, back: 20s, factor: 50, side: [n3]}
   - {kill: node, at: {event: ProcessReady, nth: 2}, node: n2, for: 2s, back: 20s, factor: 50}
-  - {copy: disk, at: 27310ms, node: n2}
+  - {backup: disk, at: 27310ms, node: n2}
   - {create: key, at: 30791ms, node: n1, key: k0}
   - {revoke: key, at: 53256ms, node: n3, key: k0}

@@ -11,7 +11,7 @@ workload:
   - {database: shop/d1, at: 40611ms, node: n4, until: 70s, every: 5s, writes: 0.6}
   - {database: shop/d1, at: 11029ms, node: n3, until: 70s, every: 2s, writes: 0.6}
 faults:
-  - {double: node, at: 28451ms, node: n1}
+  - {duplicate: node, at: 28451ms, node: n1}
   - {create: key, at: 45668ms, node: n4, key: k0}
   - {revoke: key, at: 46468ms, node: n3, key: k0}
   - {hold: out, at: 29773ms, node: n1, for: 3s}

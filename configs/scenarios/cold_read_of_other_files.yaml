@@ -10,7 +10,7 @@ workload:
   - {database: myapp/users, node: n2, at: 24s, writes: 0, cold: true}
   - {database: myapp/users, node: n3, at: 38s, writes: 0, cold: true}
 faults:
-  - {copy: disk, node: n2, at: 12s}
+  - {backup: disk, node: n2, at: 12s}
   - {rollback: databases, node: n2, at: 20s, back: 1s}
   - {stop: node, node: n3, at: 33s, back: 2s}
   - {damage: databases, node: n3, at: 34s}

@@ -13,4 +13,4 @@ faults:
 expect:
   - {seen: copy complete, node: n3, at: 45s, times: 1}
   - {seen: sleep sealed, after: 31s, times: 1}
-finally_from: [nobody]
+final_clients: [nobody]

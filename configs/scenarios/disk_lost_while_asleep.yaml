@@ -13,4 +13,4 @@ faults:
 expect:
   - {seen: copy complete, node: n3, at: 60s, times: 1}
   - {seen: sleep sealed, after: 40s, times: 1}
-finally_from: [nobody]
+final_clients: [nobody]

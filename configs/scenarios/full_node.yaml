@@ -11,7 +11,7 @@ workload:
   - {database: myapp/orders, at: 3s, writes: 1}
   - {database: myapp/orders, at: 15s, writes: 1}
 expect:
-  - {told: max-databases, database: myapp/orders}
+  - {error: max-databases, database: myapp/orders}
   - {failed: 2, database: myapp/orders}
   - {processes: 1, at: 4s}
   - {answered: all, database: myapp/users}

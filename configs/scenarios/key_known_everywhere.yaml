@@ -14,8 +14,8 @@ faults:
   - {crash: machine, node: all, at: 40s, back: 1s}
   - {wipe: disk, node: n1, at: 40500ms, back: 1s}
 expect:
-  - {admits: good, at: 35s}
-  - {refuses: stolen, at: 35s}
+  - {accepts: good, at: 35s}
+  - {rejects: stolen, at: 35s}
   - {seen: key revoked, node: n4, times: 0}
-  - {admits: good, at: 75s}
-  - {refuses: stolen, at: 75s}
+  - {accepts: good, at: 75s}
+  - {rejects: stolen, at: 75s}

@@ -8,10 +8,10 @@ nodes: {count: 4, replication_factor: 3}
 workload:
   - {database: shop/orders, at: 20s, writes: 1.0}
 faults:
-  - {copy: disk, node: n1, at: 15s}
+  - {backup: disk, node: n1, at: 15s}
   - {rollback: store, node: n1, at: 30s, back: 60s}
   - {drop: database, database: shop/orders, node: n4, at: 75s}
 expect:
   - {seen: database dropped, at: 85s}
   - {seen: old data set aside, node: n1, after: 60m, times: 1}
-finally_from: [nobody]
+final_clients: [nobody]

@@ -17,4 +17,4 @@ faults:
 expect:
   - {seen: copy complete, times: 2, at: 30s}
   - {never: epoch not granted, at: 39s}
-finally_from: [n2, n3]
+final_clients: [n2, n3]

@@ -13,6 +13,6 @@ workload:
 faults:
   - {crash: machine, node: n1, at: 8s, back: 30s}
 expect:
-  - {told: members-unheard, database: myapp/users, node: n3}
+  - {error: members-unheard, database: myapp/users, node: n3}
   - {failed: 1}
   - {acknowledged: 20, database: myapp/users}

@@ -20,7 +20,7 @@ workload:
   - {database: shop/orders, at: 24s, until: 70s, every: 500ms, node: n2}
 faults:
   - {crash: machine, at: 7540ms, node: n3, back: 23s}
-  - {drain: node, at: {event: "new member", after: 50ms}, node: n4, source: n4}
+  - {decommission: node, at: {event: "new member", after: 50ms}, node: n4, source: n4}
   - {partition: both, at: {event: RemoveVoters, after: 2ms}, node: n1, for: 7500ms, source: n2}
 expect:
   - {seen: member not taken in, at: 20s}

@@ -21,8 +21,8 @@ expect:
   - {seen: creation tried again, database: myapp/stolen}
   - {answered: 1, database: myapp/stolen}
   - {state: active, database: myapp/stolen, at: 3s}
-  - {told: disk, database: myapp/broken}
-  - {told: binary_missing, database: myapp/nobinary}
+  - {error: disk, database: myapp/broken}
+  - {error: binary_missing, database: myapp/nobinary}
   - {state: active, database: myapp/broken, at: 20s}
   - {state: active, database: myapp/nobinary, at: 20s}
   - {failed: 2}

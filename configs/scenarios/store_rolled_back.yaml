@@ -12,7 +12,7 @@ workload:
   - {database: myapp/users, node: n2, at: 20s, until: 21s, every: 50ms, writes: 1}
   - {database: myapp/users, node: n3, at: 45s, until: 46s, every: 50ms, writes: 1}
 faults:
-  - {copy: disk, node: n3, at: 8s}
+  - {backup: disk, node: n3, at: 8s}
   - {rollback: store, node: n3, at: 35s, back: 1s}
 expect:
   - {seen: store rolled back, node: n3, times: 1}

@@ -15,9 +15,9 @@ workload:
   - {database: storm/calm, at: 92s, node: n2}
 expect:
   - {answered: 110}
-  - {told: busy}
-  - {patience: 12s}
+  - {error: busy}
+  - {max_wait: 12s}
   - {processes: 0, at: 90s}
   - {answered: all, database: storm/calm}
   - {slowest: 1s, database: storm/calm}
-finally_from: [nobody]
+final_clients: [nobody]

@@ -21,10 +21,10 @@ faults:
   - {kill: node, node: all, at: 140s}
 expect:
   - {answered: 400}
-  - {told: busy}
-  - {patience: 12s}
+  - {error: busy}
+  - {max_wait: 12s}
   - {processes: 0, at: 110s}
   - {processes: 0, at: 230s}
   - {answered: all, database: old/calm}
   - {slowest: 1s, database: old/calm}
-finally_from: [nobody]
+final_clients: [nobody]

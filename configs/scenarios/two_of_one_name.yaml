@@ -16,8 +16,8 @@ workload:
   - {database: myapp/users, node: n3, at: 30s, until: 40s, every: 100ms, writes: 0.5}
   - {database: myapp/users, node: n1, at: 30s, until: 40s, every: 100ms, writes: 0.5}
 faults:
-  - {copy: disk, node: n1, at: 5500ms}
-  - {copy: disk, node: n2, at: 5500ms}
+  - {backup: disk, node: n1, at: 5500ms}
+  - {backup: disk, node: n2, at: 5500ms}
   - {stop: node, node: n3, at: 9s, back: 16s}
   - {rollback: disk, node: n1, at: 10s, back: 1s}
   - {rollback: disk, node: n2, at: 10s, back: 1s}

@@ -19,4 +19,4 @@ faults:
 expect:
   - {seen: member not taken in, at: 20s}
   - {seen: copy complete, at: 70s}
-finally_from: [nobody]
+final_clients: [nobody]

@@ -11,7 +11,7 @@ workload:
   - {database: shop/orders, at: 5s, until: 6900ms, every: 100ms, node: n1}
   - {database: shop/orders, at: 11186ms, node: n3}
 faults:
-  - {drain: node, at: 7979ms, node: n1, source: n3}
+  - {decommission: node, at: 7979ms, node: n1, source: n3}
   - {partition: out, at: {event: VotersRemoved, nth: 2}, node: n1, for: 200us}
 expect:
   - {seen: sleep vetoed, at: 10s}

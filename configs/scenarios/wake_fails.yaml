@@ -19,7 +19,7 @@ expect:
   - {seen: instance failed, database: myapp/users, times: 2}
   - {between: wakeup request received, and: woken, database: myapp/users, within: 8s}
   - {answered: all, database: myapp/users}
-  - {told: binary_missing, database: myapp/other}
+  - {error: binary_missing, database: myapp/other}
   - {state: hibernating, database: myapp/other, at: 22s}
   - {answered: 12, database: myapp/other}
   - {failed: 1}

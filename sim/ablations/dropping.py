@@ -60,7 +60,7 @@ DROPPING: Final[tuple[Ablation, ...]] = (
         "F164",
         "a drop does not wait until the last leader has lost its lease",
         replaced(dropping, "_lease_wait", no_time),
-        ("drop_apart", "drop_apart_long_lease"),
+        ("drop_partitioned", "drop_partitioned_long_lease"),
     ),
     Ablation(
         "F165",
@@ -72,7 +72,7 @@ DROPPING: Final[tuple[Ablation, ...]] = (
         "F165",
         "nobody looks after a drop whose coordinator is gone",
         replaced(epochs, "_withdrawn", nobody),
-        ("drop_carried_on",),
+        ("drop_taken_over",),
     ),
     Ablation(
         "F264",
@@ -84,7 +84,7 @@ DROPPING: Final[tuple[Ablation, ...]] = (
         "F335",
         "a member withdraws a database long after its drop has failed",
         lambda: patch.dict(MESSAGES, {PrepareDrop: however_late}),
-        ("withdrawal_comes_late",),
+        ("prepare_drop_comes_late",),
     ),
     Ablation(
         "F336",
@@ -96,13 +96,13 @@ DROPPING: Final[tuple[Ablation, ...]] = (
         "F339",
         "a withdrawal is stored before its rqlited has ended",
         replaced(Replica, "drop_stored", property(has_withdrawn)),
-        ("killed_while_it_withdraws",),
+        ("killed_while_preparing_a_drop",),
     ),
     Ablation(
         "F343",
         "a member that refuses an epoch counts as one that may have withdrawn the database",
         lambda: patch.multiple(epochs, _bound=only_granted, mute=all_that_answered),
-        ("drop_settled_despite_a_refusal",),
+        ("drop_resolved_despite_a_rejection",),
     ),
     Ablation(
         "F344",

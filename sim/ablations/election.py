@@ -65,6 +65,6 @@ ELECTION: Final[tuple[Ablation, ...]] = (
         "R68",
         "a leader that steps down does not notify its followers",
         replaced(election, "_step_aside", nothing),
-        ("drain_one_copy",),
+        ("decommission_only_replica",),
     ),
 )

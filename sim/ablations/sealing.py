@@ -13,7 +13,7 @@ from protocol.turn import Turn
 from protocol.wire.messages import SealResponse
 from sim.ablations.ablation import Ablation
 from sim.ablations.switches import INPUTS, Switch, always, nothing, replaced
-from sim.world import resting
+from sim.world import sealed_files
 
 
 def seal_whatever_it_holds(turn: Turn, replica: Replica, attempt: SleepRound) -> None:
@@ -45,37 +45,37 @@ SEALING: Final[tuple[Ablation, ...]] = (
         "P38",
         "a copy that differs is sealed with the others",
         replaced(seal, "_compare", seal_whatever_it_holds),
-        ("statement_refused_on_one_member", "copy_set_aside"),
+        ("statement_fails_on_one_member", "diverged_replica_rebuilt"),
     ),
     Ablation(
         "F334",
         "a member answers the question of an earlier sleep in the next one",
         replaced(seal, "_compares", has_voted),
-        ("asked_in_an_earlier_sleep",),
+        ("stale_seal_request",),
     ),
     Ablation("F391", "a start that makes progress is ended", ignore_progress, ("slow_wake",)),
     Ablation(
         "F392",
         "a member says that it restores its snapshot until its node has seen it ready",
-        replaced(resting, "outside_raft", always),
+        replaced(sealed_files, "outside_raft", always),
         ("read_until_a_write_is_possible",),
     ),
     Ablation(
         "F390",
         "the seal is stored beside a file that was not synced",
-        replaced(resting, "sync", nothing),
+        replaced(sealed_files, "sync", nothing),
         ("cold_read_after_restart",),
     ),
     Ablation(
         "F390",
         "the file of an earlier seal is read",
-        replaced(resting, "same_seal", always),
+        replaced(sealed_files, "same_seal", always),
         ("cold_read_of_other_files",),
     ),
     Ablation(
         "F390",
         "a file that has changed since its seal is read",
-        replaced(resting, "same_stamp", always),
+        replaced(sealed_files, "same_stamp", always),
         ("cold_read_of_other_files",),
     ),
 )

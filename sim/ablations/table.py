@@ -87,7 +87,7 @@ ABLATIONS: Final[tuple[Ablation, ...]] = (
         "P1",
         "a promise under older members counts",
         off.under_any_members,
-        ("old_members_ask",),
+        ("epoch_request_with_old_members",),
         # Members change only under an epoch that a majority has promised. So a coordinator that
         # missed the change asks for an epoch that is spent.
         twin=Twin("a lower epoch is promised as well", off.promise_lower),
@@ -104,14 +104,12 @@ ABLATIONS: Final[tuple[Ablation, ...]] = (
         off.replaced(replica_status, "tell", off.nothing),
         ("commit_then_death", "wake_with_wiped_member"),
     ),
-    Ablation(
-        "P2", "all try again at one moment", off.at_one_moment, ("both_tell_that_it_is_awake",)
-    ),
+    Ablation("P2", "all try again at one moment", off.at_one_moment, ("both_record_the_wake",)),
     Ablation(
         "P5",
         "each coordinator signs the birth that it carries on",
         off.coordinator_writes,
-        ("birth_carried_on",),
+        ("creation_taken_over",),
     ),
     Ablation(
         "P6",
@@ -138,13 +136,13 @@ ABLATIONS: Final[tuple[Ablation, ...]] = (
         "P10",
         "who still listens is not asked again",
         off.replaced(coordinator, "_fall_short", coordinator._fail),  # pyright: ignore[reportPrivateUsage]
-        ("asked_while_joining",),
+        ("create_while_node_syncs",),
     ),
     Ablation(
         "P11",
         "the founder starts before its birth is durable",
         off.write_nothing("name/"),
-        ("birth_remembered",),
+        ("creation_survives_power_loss",),
     ),
     Ablation(
         "P11",
@@ -162,13 +160,13 @@ ABLATIONS: Final[tuple[Ablation, ...]] = (
         "P12",
         "a birth's outcome is told before a majority has stored it",
         off.replaced(decision, "enough", off.always),
-        ("dropped_and_finished",),
+        ("creation_aborted_and_finished",),
     ),
     Ablation(
         "P12",
         "what was decided of a birth is decided anew",
         off.replaced(decision, "stored_before", off.nothing),
-        ("dropped_and_finished",),
+        ("creation_aborted_and_finished",),
     ),
     Ablation(
         "P13",
@@ -192,20 +190,20 @@ ABLATIONS: Final[tuple[Ablation, ...]] = (
         "P23",
         "what was told last of a key counts",
         off.replaced(keys, "join_keys", off.last_wins),
-        ("key_revoked_apart",),
+        ("key_revoked_partitioned",),
     ),
     Ablation("P23", "a key is not durable", off.write_nothing("key/"), ("key_known_everywhere",)),
     Ablation(
         "F87",
         "a revocation whose news was lost is never told again",
         off.replaced(digest, "key_leaves", off.no_bytes),
-        ("key_revoked_unheard",),
+        ("key_revocation_lost",),
     ),
     Ablation(
         "F87",
         "a worker that joins is told of no keys",
         off.replaced(keys, "notify_worker", off.nothing),
-        ("key_known_everywhere", "key_revoked_unheard"),
+        ("key_known_everywhere", "key_revocation_lost"),
     ),
     Ablation(
         "P20",
@@ -223,13 +221,13 @@ ABLATIONS: Final[tuple[Ablation, ...]] = (
         "P13",
         "a replica that cannot serve when its birth is finished waits for ever",
         off.replaced(reconcile, "_born", off.acknowledge_only),
-        ("born_without_quorum", "concurrent_create"),
+        ("created_while_member_has_no_quorum", "concurrent_create"),
     ),
     Ablation(
         "P30",
         "the vote does not wait for the workers",
         off.replaced(gates, "drained", off.drained),
-        ("close_not_heard",),
+        ("gate_close_not_acknowledged",),
     ),
     Ablation(
         "P31",
@@ -243,7 +241,7 @@ ABLATIONS: Final[tuple[Ablation, ...]] = (
         off.veto_forbids_nothing,
         ("paused_coordinator",),
     ),
-    Ablation("P31", "who is heard is not waited for", off.wait_for_nobody, ("heard_and_silent",)),
+    Ablation("P31", "who is heard is not waited for", off.wait_for_nobody, ("veto_delayed",)),
     Ablation(
         "P32",
         "any commit is obeyed",
@@ -266,7 +264,7 @@ ABLATIONS: Final[tuple[Ablation, ...]] = (
         "F113",
         "who serves on while the others obey a commit calls nobody",
         off.replaced(stopping, "_serve_on", off.nothing),
-        ("asked_after_its_vote",),
+        ("query_after_the_vote",),
     ),
     Ablation(
         "P33",
@@ -291,13 +289,13 @@ ABLATIONS: Final[tuple[Ablation, ...]] = (
         "P35",
         "a member that has promised a newer epoch says that the database sleeps on",
         off.replaced(current, "_sleeps_on", off.always),
-        ("cold_read_apart",),
+        ("cold_read_partitioned",),
     ),
     Ablation(
         "P35",
         "a copy is called current before a majority has said so",
         off.replaced(current, "enough", off.always),
-        ("cold_read_apart",),
+        ("cold_read_partitioned",),
     ),
     Ablation(
         "F53", "an age that is not known is taken to be none", off.unknown_is_new, ("age_unknown",)
@@ -324,7 +322,7 @@ ABLATIONS: Final[tuple[Ablation, ...]] = (
         "P42",
         "a member moves before the database is born",
         off.replaced(process, "_unborn", off.never),
-        ("moves_before_birth",),
+        ("port_taken_during_creation",),
     ),
     Ablation(
         "P42",
@@ -343,7 +341,7 @@ ABLATIONS: Final[tuple[Ablation, ...]] = (
         "P38",
         "a copy that its log does not mend is used on",
         off.replaced(join, "set_aside", off.nothing),
-        ("copy_set_aside",),
+        ("diverged_replica_rebuilt",),
     ),
     *REBUILDING,
     *REPLACEMENT,
@@ -355,7 +353,7 @@ ABLATIONS: Final[tuple[Ablation, ...]] = (
         "F156",
         "a member that has not joined yet is waited for",
         off.replaced(epochs, "present", off.all_members),
-        ("born_short_coordinator_dies",),
+        ("under_replicated_coordinator_dies",),
     ),
     Ablation(
         "F360",
@@ -397,7 +395,7 @@ ABLATIONS: Final[tuple[Ablation, ...]] = (
         "F28",
         "a birth that an answer tells of is only noted",
         off.replaced(coordinator, "_take_in", directory.merge),
-        ("chosen_and_told_by_an_answer",),
+        ("chosen_member_misses_the_confirm",),
     ),
     Ablation(
         "F40", "direct clients are not noticed", off.blind_to_direct_clients, ("direct_traffic",)

@@ -29,7 +29,7 @@ from protocol.limits import SECOND
 from sim.violation import Violation
 from sim.world.answers import Answers
 
-ENDS: Final = 15 * SECOND
+DROP_GRACE: Final = 15 * SECOND
 """A drop that the operator was told to have failed may still be under way for so long."""
 
 
@@ -72,7 +72,7 @@ class Table:
         if rows is not self._rows:
             self._another_table(rows)
         if count > self._checked:
-            self._look_at(count)
+            self._check_rows(count)
         due = self._due
         while due and due[0][0] <= begun:
             at, value = due.popleft()
@@ -89,7 +89,7 @@ class Table:
         if ended is not None:
             self._strong_read(count, begun, ended)
 
-    def saw_copy(self, rows: list[int], as_of: int) -> None:
+    def saw_sealed(self, rows: list[int], as_of: int) -> None:
         """A read was answered from the copy of a sleeping database. The copy must be a beginning of
         the table, with everything that had been acknowledged by ``as_of``."""
         common = min(len(rows), self._checked)
@@ -135,7 +135,7 @@ class Table:
         if not shown or count > shown[-1][1]:
             shown.append((ended, count))
 
-    def _look_at(self, count: int) -> None:
+    def _check_rows(self, count: int) -> None:
         rows, where, sent = self._rows, self._where, self.sent
         for row in range(self._checked, count):
             value = rows[row]
@@ -178,13 +178,13 @@ class Table:
 
 
 @define
-class Former:
-    """A database that an operator drops, or has dropped. ``gone_at``: when the operator was told
-    so; ``refused_at``: when the operator was told that it is not dropped."""
+class DroppedDatabase:
+    """A database that an operator drops, or has dropped. ``dropped_at``: when the operator was told
+    so; ``failed_at``: when the operator was told that it is not dropped."""
 
     table: Table
-    gone_at: int | None = None
-    refused_at: int | None = None
+    dropped_at: int | None = None
+    failed_at: int | None = None
 
 
 class History(Answers):
@@ -193,70 +193,72 @@ class History(Answers):
     def __init__(self, database: str) -> None:
         super().__init__(database)
         self._table = Table(database, self.sent)
-        self._former: dict[str, Former] = {}
+        self._former: dict[str, DroppedDatabase] = {}
         """By incarnation."""
-        self._lives = True
+        self._exists = True
 
     @property
-    def lives(self) -> bool:
-        return self.answered > 0 and self._lives
+    def exists(self) -> bool:
+        return self.answered > 0 and self._exists
 
     @property
-    def gone(self) -> set[str]:
-        return {one for one, former in self._former.items() if former.gone_at is not None}
+    def dropped_incarnations(self) -> set[str]:
+        return {one for one, former in self._former.items() if former.dropped_at is not None}
 
     def dropping(self, incarnation: str) -> None:
         if incarnation not in self._former:
-            self._former[incarnation] = Former(self._table)
+            self._former[incarnation] = DroppedDatabase(self._table)
             self._table = Table(self.database, self.sent)
-        self._former[incarnation].refused_at = None
-        self._lives = False
+        self._former[incarnation].failed_at = None
+        self._exists = False
 
     def dropped(self, incarnation: str, now: int, done: bool) -> None:
         former = self._former[incarnation]
-        self._lives = False
+        self._exists = False
         if not done:
-            former.refused_at = now
-        elif former.gone_at is None:
-            former.gone_at = now
+            former.failed_at = now
+        elif former.dropped_at is None:
+            former.dropped_at = now
 
-    def acknowledge(self, value: int, now: int, whose: str = "", begun: int = 0) -> None:
+    def acknowledge(self, value: int, now: int, source: str = "", begun: int = 0) -> None:
         self.acknowledged += 1
-        self._of(whose, begun).acknowledge(value, now)
+        self._of(source, begun).acknowledge(value, now)
 
     def saw(
-        self, rows: list[int], count: int, begun: int, ended: int | None = None, whose: str = ""
+        self, rows: list[int], count: int, begun: int, ended: int | None = None, source: str = ""
     ) -> None:
-        self._of(whose, begun).saw(rows, count, begun, ended)
+        self._of(source, begun).saw(rows, count, begun, ended)
 
-    def saw_copy(self, rows: list[int], as_of: int, whose: str = "") -> None:
+    def saw_sealed(self, rows: list[int], as_of: int, source: str = "") -> None:
         self.stale += 1
-        self._of(whose, as_of).saw_copy(rows, as_of)
+        self._of(source, as_of).saw_sealed(rows, as_of)
 
-    def saw_newest(self, count: int, begun: int, ended: int, whose: str = "") -> None:
-        self._of(whose, begun).saw_newest(count, begun, ended)
+    def saw_newest(self, count: int, begun: int, ended: int, source: str = "") -> None:
+        self._of(source, begun).saw_newest(count, begun, ended)
 
-    def _of(self, whose: str, at: int) -> Table:
+    def _of(self, source: str, at: int) -> Table:
         """The table of the database that has answered. ``at``: when the query began, or of when
         the answer is."""
         if not self._former:
             return self._table
-        former = self._former.get(whose)
+        former = self._former.get(source)
         if former is None:
-            self._lives = True
-            self._another_answers(whose)
+            self._exists = True
+            self._check_failed_drops(source)
             return self._table
-        if former.gone_at is not None and at > former.gone_at:
-            what = f"{whose} answers a query of {at} µs"
-            raise Violation("F164", f"{self.database}: {what}, and was dropped at {former.gone_at}")
-        self._lives = former.gone_at is None
+        if former.dropped_at is not None and at > former.dropped_at:
+            what = f"{source} answers a query of {at} µs"
+            raise Violation(
+                "F164", f"{self.database}: {what}, and was dropped at {former.dropped_at}"
+            )
+        self._exists = former.dropped_at is None
         return former.table
 
-    def _another_answers(self, whose: str) -> None:
+    def _check_failed_drops(self, source: str) -> None:
         """So the former databases are gone: whoever was told that they are not may have written to
         them."""
         for incarnation, former in self._former.items():
-            written, refused = former.table.written_at, former.refused_at
-            if refused is not None and written > refused + ENDS:
-                what = f"{incarnation} was not dropped at {refused} µs, was written at {written}"
-                raise Violation("F165", f"{self.database}: {what}, and now {whose} answers")
+            written, failed = former.table.written_at, former.failed_at
+            if failed is not None and written > failed + DROP_GRACE:
+                what = f"{incarnation} was not dropped at {failed} µs, was written at {written}"
+                raise Violation("F165", f"{self.database}: {what}, and now {source} answers")

@@ -65,7 +65,7 @@ class Checks:
         self._promised: dict[tuple[str, str], int] = {}
         """(machine, incarnation) → the highest epoch that was ever durable there."""
         self._named: dict[tuple[str, str], tuple[int, str]] = {}
-        self._births: dict[tuple[str, Attempt], str] = {}
+        self._creations: dict[tuple[str, Attempt], str] = {}
         """(name, attempt) → the incarnation that any node has stored for it."""
 
         self._writers: dict[tuple[str, int, int], str] = {}
@@ -79,7 +79,7 @@ class Checks:
         """SHA-256 → the key as it was created."""
         self._revoked: set[tuple[str, str]] = set()
         """(machine, SHA-256): this machine has durably stored that the key is revoked."""
-        self._looks: Final[dict[str, tuple[type, Callable[[Site, Any], None]]]] = {
+        self._row_checks: Final[dict[str, tuple[type, Callable[[Site, Any], None]]]] = {
             "promise": (EpochPromise, self._promise),
             "name": (NamePromise, self._name),
             "record": (Record, self._record),
@@ -87,7 +87,7 @@ class Checks:
             "outcome": (Outcome, lambda machine, row: self.quorums.outcome(machine.peer, row)),
             "withdrawn": (
                 PreparedDrop,
-                lambda machine, row: self.quorums.withdrawn(machine.peer, row),
+                lambda machine, row: self.quorums.prepared_drop(machine.peer, row),
             ),
         }
         """The first part of a row's key → the class of the row, and the check that runs once it is
@@ -108,26 +108,26 @@ class Checks:
                 # It is a member no more. If it becomes one again, it has no say before it has
                 # joined, so what it promised before does not count (P54, P62).
                 self._promised.pop((machine.name, incarnation), None)
-            look = self._looks.get(kind)
-            if look is not None and write.value is not None:
-                kind, check = look
+            entry = self._row_checks.get(kind)
+            if entry is not None and write.value is not None:
+                kind, check = entry
                 row = wire.decode_row(write.value)
                 assert isinstance(row, kind)
                 check(machine, row)
 
-    def stepped(self, machine: Site, state: NodeState, wanted: Effects) -> None:
+    def stepped(self, machine: Site, state: NodeState, output: Effects) -> None:
         """After a step: the databases that it touched are sound, and each decision in its messages
         has its majority."""
-        for action in wanted.actions:
+        for action in output.actions:
             if type(action) in OF_DATABASE:
                 for violation in invariants.of_database(state, cast("Any", action).incarnation):
                     raise Violation("invariant", violation)
                 if type(action) is Snapshot:
                     self.quorums.stops(state, state.replicas[action.incarnation])
-        if wanted.sends or wanted.broadcasts:
-            self.quorums.said(machine, state, wanted)
+        if output.sends or output.broadcasts:
+            self.quorums.sent(machine, state, output)
         if self.asleep:
-            quiet.silent(machine.name, wanted)
+            quiet.check_idle(machine.name, output)
 
     def _promise(self, machine: Site, row: EpochPromise) -> None:
         key = (machine.name, row.incarnation)
@@ -150,11 +150,11 @@ class Checks:
         self._named[key] = row.attempt
         if row.creation is not None and row.stored is not None:
             incarnation = row.creation.incarnation
-            born = self._births.setdefault((row.internal, row.stored), incarnation)
-            if born != incarnation:
+            first = self._creations.setdefault((row.internal, row.stored), incarnation)
+            if first != incarnation:
                 raise Violation(
                     "P11",
-                    f"{row.stored} of {row.internal} stands for two births: {born}, {incarnation}",
+                    f"{row.stored} of {row.internal} stands for two births: {first}, {incarnation}",
                 )
         self.quorums.name(machine.peer, row)
 
@@ -166,7 +166,7 @@ class Checks:
         writer = self._writers.setdefault(
             (row.incarnation, version.generation, version.epoch), version.writer
         )
-        if writer != version.writer and not self.quorums.given_twice_unseen(
+        if writer != version.writer and not self.quorums.promised_twice_undetectably(
             row.incarnation, version.epoch
         ):
             raise Violation(
@@ -188,9 +188,9 @@ class Checks:
     def _key(self, machine: Site, row: ApiKey) -> None:
         """A key never changes, on any node, and a revocation is never undone."""
         unrevoked = evolve(row, revoked=False)
-        born = self._keys.setdefault(row.digest, unrevoked)
-        if born != unrevoked:
-            raise Violation("P23", f"{machine.name} knows a key {row} that was born as {born}")
+        first = self._keys.setdefault(row.digest, unrevoked)
+        if first != unrevoked:
+            raise Violation("P23", f"{machine.name} knows a key {row} that was born as {first}")
         if row.revoked:
             self._revoked.add((machine.name, row.digest))
         elif (machine.name, row.digest) in self._revoked:
@@ -221,16 +221,16 @@ class Checks:
             if kept is None or wire.decode_row(kept).version != key[1]:
                 del self._versions[key]
 
-    def put_back(self, machine: Site) -> None:
+    def roll_back(self, machine: Site) -> None:
         """Forget the births that this machine coordinated. A store that went back to an earlier
         state may repeat its last attempts, if no other node knew yet how far it had come (P62)."""
-        self._births = {
-            key: one for key, one in self._births.items() if key[1].coordinator != machine.name
+        self._creations = {
+            key: one for key, one in self._creations.items() if key[1].coordinator != machine.name
         }
         own = _promises(machine, "identity")
         others = machine.sites.values()
         witnesses = {one.peer for one in others if _promises(one, f"known/{machine.peer}") > own}
-        self.quorums.put_back(machine.peer, witnesses)
+        self.quorums.roll_back(machine.peer, witnesses)
 
     # Where processes begin and end.
 
@@ -277,7 +277,7 @@ class Checks:
             raise Violation(
                 "R1", f"a query of {incarnation} reached the rqlited of {rqlited.start.internal}"
             )
-        if rqlited.sentenced == ASLEEP:
+        if rqlited.stop_reason == ASLEEP:
             raise Violation(
                 "P30", f"a query reached {rqlited.start.internal} after SIGTERM for its sleep"
             )
@@ -327,7 +327,7 @@ class Checks:
                 )
             directories.add(key)
         for replica in node.engine.state.replicas.values():
-            if replica.process == "none" and replica.incarnation in node.hands.runs:
+            if replica.process == "none" and replica.incarnation in node.executor.runs:
                 raise Violation(
                     "F61", f"{replica.internal}: a process runs that the engine does not know of"
                 )
@@ -375,17 +375,17 @@ class Checks:
         owners = {
             replica.ticket for replica in node.engine.state.replicas.values()
         } | node.engine.state.leases.keys()
-        for ticket, ports in node.hands.ports.held.items():
+        for ticket, ports in node.executor.ports.held.items():
             if ticket not in owners:
                 raise Violation(
                     "F2", f"{machine.name}: ports {ports} belong to nobody (ticket {ticket})"
                 )
         now = machine.schedule.now
-        for request, (_, asked_at) in node.hands.asks.items():
-            if now - asked_at > longest:
+        for request, (_, requested_at) in node.executor.requests.items():
+            if now - requested_at > longest:
                 raise Violation(
                     "R38",
-                    f"{machine.name}: request {request} has waited {now - asked_at} µs "
+                    f"{machine.name}: request {request} has waited {now - requested_at} µs "
                     "for an answer",
                 )
         keys = {key.sha256: not key.revoked for key in node.engine.state.keys.values()}
@@ -398,5 +398,9 @@ class Checks:
         for replica in node.engine.state.replicas.values():
             if replica.state == ASLEEP and replica.process == "none":
                 self._holds_nothing(
-                    machine, node.hands.ports, replica.incarnation, replica.ticket, replica.internal
+                    machine,
+                    node.executor.ports,
+                    replica.incarnation,
+                    replica.ticket,
+                    replica.internal,
                 )

@@ -40,7 +40,7 @@ ONCE: Final = frozenset(
     )
 )
 """Decisions that may also follow an earlier fault."""
-OF_CLIENTS: Final = (
+VALID_VETOES: Final = (
     "a query",
     "rqlite counted",
     "active here",
@@ -53,10 +53,10 @@ OF_CLIENTS: Final = (
 member last; or a wake was still being recorded, or a repair began."""
 
 
-def judge(node: str, decision: Decision) -> None:
+def check_decision(node: str, decision: Decision) -> None:
     """Raise Violation for a decision that is needless on a quiet network."""
     why = decision.because
-    vetoed = decision.event == "sleep vetoed" and not any(one in why for one in OF_CLIENTS)
+    vetoed = decision.event == "sleep vetoed" and not any(one in why for one in VALID_VETOES)
     late = decision.event == "offer released" and why == "no confirm came in time"
     if vetoed or late or decision.event in NEEDLESS:
         raise Violation(
@@ -65,13 +65,15 @@ def judge(node: str, decision: Decision) -> None:
         )
 
 
-def silent(node: str, wanted: Effects) -> None:
+def check_idle(node: str, output: Effects) -> None:
     """Raise Violation for whatever a node does while everything sleeps, heartbeats excepted. What a
     peer says in them of its store is written down once."""
-    said = [type(send.message).__name__ for send in wanted.sends]
-    said += [type(one).__name__ for one in wanted.broadcasts if not isinstance(one, Heartbeat)]
-    said += [type(one).__name__ for one in wanted.actions]
-    said += [write.key for write in wanted.writes if not write.key.startswith("known/")]
-    said += [decision.event for decision in wanted.decisions]
-    if said:
-        raise Violation("quiet", f"{node}: everything sleeps, and there is still {', '.join(said)}")
+    activity = [type(send.message).__name__ for send in output.sends]
+    activity += [type(one).__name__ for one in output.broadcasts if not isinstance(one, Heartbeat)]
+    activity += [type(one).__name__ for one in output.actions]
+    activity += [write.key for write in output.writes if not write.key.startswith("known/")]
+    activity += [decision.event for decision in output.decisions]
+    if activity:
+        raise Violation(
+            "quiet", f"{node}: everything sleeps, and there is still {', '.join(activity)}"
+        )

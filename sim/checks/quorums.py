@@ -43,7 +43,7 @@ from protocol.wire.rows import EpochPromise, NamePromise, Outcome, PreparedDrop
 from sim.violation import Violation
 from sim.world.site import Site
 
-Looks = dict[type, Callable[[Site, NodeState, Any], None]]
+MessageChecks = dict[type, Callable[[Site, NodeState, Any], None]]
 Owners = defaultdict[Any, set[str]]
 """A promise, a stored row or a report → the peers that gave it."""
 
@@ -63,7 +63,7 @@ class Quorums:
     def __init__(self) -> None:
         self._promised: Owners = defaultdict(set)
         """(incarnation, epoch, holder)."""
-        self._births: Owners = defaultdict(set)
+        self._creations: Owners = defaultdict(set)
         """(incarnation, attempt)."""
         self._outcomes: Owners = defaultdict(set)
         """(incarnation, epoch, finished)."""
@@ -74,19 +74,19 @@ class Quorums:
         self._votes: Owners = defaultdict(set)
         self._absent: Owners = defaultdict(set)
         self._stopped: Owners = defaultdict(set)
-        self._questioned: Owners = defaultdict(set)
+        self._seal_requested: Owners = defaultdict(set)
         """All four: (incarnation, epoch) of a sleep → peers."""
-        self._asked: dict[tuple[str, int], set[str]] = {}
+        self._live_at_proposal: dict[tuple[str, int], set[str]] = {}
         """(incarnation, epoch) of a sleep → the members that its coordinator could hear when it
         proposed it."""
-        self._obeyed: dict[tuple[str, str, str], int] = {}
+        self._stopped_for: dict[tuple[str, str, str], int] = {}
         """(peer, its store, incarnation) → the epoch of the last sleep for which this member
         stopped. Two processes may run under one peer id, each with a store of its own (P63)."""
-        self._withdrawn: Owners = defaultdict(set)
+        self._prepared: Owners = defaultdict(set)
         """(incarnation, epoch) → the members that have withdrawn the database for a drop."""
         self._drops = set[tuple[str, int, str]]()
         """Incarnation, epoch and holder of each drop that has begun."""
-        self._withdrawn_from: Owners = defaultdict(set)
+        self._prepared_under: Owners = defaultdict(set)
         """(incarnation, epoch, list of members) → those of them that had stored this list then."""
         self._written: set[tuple[str, Any]] = set()
         self._records: dict[str, Record] = {}
@@ -97,34 +97,34 @@ class Quorums:
         """(peer, incarnation) → the record that this node has stored last."""
         self._joined: dict[tuple[str, str, int], int] = {}
         """(incarnation, peer, join stamp) → the epoch since which this member has a say."""
-        self._born: set[str] = set()
+        self._created: set[str] = set()
         """Incarnations whose birth is finished, as some node knows."""
         self._confirmed: Owners = defaultdict(set)
         """(cluster, internal name) → the incarnations that were confirmed and not dropped since."""
         self._dropped = set[str]()
-        self._to_one: Final[Looks] = {
+        self._to_one: Final[MessageChecks] = {
             SleepVote: self._vote,
             SleepProposal: self._propose,
-            SealResponse: self._answer,
+            SealResponse: self._seal_response,
             SleepCommit: self._commit,
             SleepReport: self._report_stop,
             Report: self._report_ready,
             StoreMembers: self._move,
             StoreOutcome: self._decide,
-            PrepareDrop: self._withdraw,
+            PrepareDrop: self._prepare_drop,
             **dict.fromkeys(
                 (CreateResponse, CreationStored, MembersStored, OutcomeStored),
-                self._give_word,
+                self._not_syncing,
             ),
             PromiseResponse: self._promise,
         }
-        self._to_all: Final[Looks] = {
+        self._to_all: Final[MessageChecks] = {
             CreateConfirm: self._confirm,
             Dropped: self._drop,
             RecordUpdate: self._write,
         }
         """The check for each kind of message. Messages to all announce decisions."""
-        self._robbed = False
+        self._lost_data = False
         """Some store was lost or put back. A clone may then create births with numbers that were
         used already (P15)."""
         self._witnesses: dict[str, set[str]] = {}
@@ -137,16 +137,16 @@ class Quorums:
 
     def name(self, peer: str, row: NamePromise) -> None:
         if row.creation is not None:
-            self._births[row.creation.incarnation, row.stored].add(peer)
+            self._creations[row.creation.incarnation, row.stored].add(peer)
 
     def outcome(self, peer: str, row: Outcome) -> None:
         self._outcomes[row.incarnation, row.epoch, row.finished].add(peer)
 
-    def withdrawn(self, peer: str, row: PreparedDrop) -> None:
-        self._withdrawn[row.incarnation, row.epoch].add(peer)
+    def prepared_drop(self, peer: str, row: PreparedDrop) -> None:
+        self._prepared[row.incarnation, row.epoch].add(peer)
         if (known := self._stored.get((peer, row.incarnation))) is not None:
             members = tuple(one.peer for one in known.joined)
-            self._withdrawn_from[row.incarnation, row.epoch, members].add(peer)
+            self._prepared_under[row.incarnation, row.epoch, members].add(peer)
 
     def record(self, peer: str, row: Record) -> None:
         self._stored[peer, row.incarnation] = row
@@ -157,7 +157,7 @@ class Quorums:
             who = (row.incarnation, one.peer, one.join)
             self._joined[who] = min(row.stamp.epoch, self._joined.get(who, row.stamp.epoch))
         if row.phase != "creating":
-            self._born.add(row.incarnation)
+            self._created.add(row.incarnation)
         if row.stamp.epoch:
             for member in row.members:
                 self._addresses[row.incarnation, member.peer, member.raft].add(peer)
@@ -165,13 +165,15 @@ class Quorums:
     def wiped(self, peer: str) -> None:
         """The node's store is lost or went back to an earlier state, so it knows of no sleep since.
         Its earlier promises and reports stay: others have counted them."""
-        self._robbed = True
-        self._obeyed = {key: epoch for key, epoch in self._obeyed.items() if key[0] != peer}
+        self._lost_data = True
+        self._stopped_for = {
+            key: epoch for key, epoch in self._stopped_for.items() if key[0] != peer
+        }
 
-    def put_back(self, peer: str, witnesses: set[str]) -> None:
+    def roll_back(self, peer: str, witnesses: set[str]) -> None:
         self._witnesses[peer] = witnesses
 
-    def given_twice_unseen(self, incarnation: str, epoch: int) -> bool:
+    def promised_twice_undetectably(self, incarnation: str, epoch: int) -> bool:
         """Whether a store that was put back has promised this epoch again, in a majority of which
         nobody could know that. No protocol can prevent it: it is the known gap of P62."""
         given = [peers for key, peers in self._promised.items() if key[:2] == (incarnation, epoch)]
@@ -183,29 +185,29 @@ class Quorums:
 
     # What the messages of a step say.
 
-    def said(self, machine: Site, state: NodeState, wanted: Effects) -> None:
+    def sent(self, machine: Site, state: NodeState, output: Effects) -> None:
         """Raise Violation when a decision has no majority behind it."""
-        for send in wanted.sends:
+        for send in output.sends:
             if isinstance(send.message, SealRequest):
-                self._questioned[send.message.incarnation, send.message.epoch].add(send.to)
-            if (look := self._to_one.get(type(send.message))) is not None:
-                look(machine, state, send.message)
-        for message in wanted.broadcasts:
-            if (look := self._to_all.get(type(message))) is not None:
-                look(machine, state, message)
+                self._seal_requested[send.message.incarnation, send.message.epoch].add(send.to)
+            if (check := self._to_one.get(type(send.message))) is not None:
+                check(machine, state, send.message)
+        for message in output.broadcasts:
+            if (check := self._to_all.get(type(message))) is not None:
+                check(machine, state, message)
 
-    def _behind(self, state: NodeState, incarnation: str, epoch: int, what: str) -> None:
+    def _require_epoch(self, state: NodeState, incarnation: str, epoch: int, what: str) -> None:
         """Check that a majority of the members has promised this epoch to this node. The node
         itself counts only if its own promise was durable before it asked."""
         me, record = state.config.peer, self._record(state, incarnation)
         given = self._promised[incarnation, epoch, me]
         # Whoever joins by this very epoch had no say when it was promised.
-        asked = [
+        voters = [
             one.peer
             for one in record.joined
             if self._joined.get((incarnation, one.peer, one.join), epoch) != epoch
         ]
-        if len(record.joined) > 1 and not _more_than_half(given, asked):
+        if len(record.joined) > 1 and not _more_than_half(given, voters):
             raise Violation(
                 "P2",
                 f"{me} {what} in epoch {epoch}, which only {sorted(given)} of {record.peers} "
@@ -232,21 +234,21 @@ class Quorums:
     def _promise(self, machine: Site, state: NodeState, answer: PromiseResponse) -> None:
         """A member that promises an epoch while it sleeps has stopped: the epoch may be for a
         record of that (F130)."""
-        self._give_word(machine, state, answer)
+        self._not_syncing(machine, state, answer)
         if answer.granted and answer.status.state not in replica_status.RUNNING:
             self._stopped[answer.incarnation, answer.epoch].add(state.config.peer)
 
     def _propose(self, machine: Site, state: NodeState, proposal: SleepProposal) -> None:
         key = (proposal.incarnation, proposal.epoch)
-        if key not in self._asked:
-            self._behind(state, *key, "proposes a sleep")
+        if key not in self._live_at_proposal:
+            self._require_epoch(state, *key, "proposes a sleep")
             turn = Turn(state, None, machine.clock())
             peers = self._record(state, proposal.incarnation).peers
-            self._asked[key] = {peer for peer in peers if liveness.is_live(turn, peer)}
+            self._live_at_proposal[key] = {peer for peer in peers if liveness.is_live(turn, peer)}
 
-    def _answer(self, _machine: Site, state: NodeState, answer: SealResponse) -> None:
+    def _seal_response(self, _machine: Site, state: NodeState, answer: SealResponse) -> None:
         me = state.config.peer
-        if me not in self._questioned[answer.incarnation, answer.epoch]:
+        if me not in self._seal_requested[answer.incarnation, answer.epoch]:
             raise Violation(
                 "F334", f"{me} answers for the seal of epoch {answer.epoch}, and was not asked"
             )
@@ -261,13 +263,15 @@ class Quorums:
         if commit.epoch in (replica.vote, replica.stopping):
             voted.add(me)
         peers, turn = replica.record.peers, Turn(state, None, machine.clock())
-        silent = [peer for peer in self._asked.get(key, ()) if liveness.is_live(turn, peer)]
-        silent = sorted(set(silent) - voted - self._absent[key])
-        if not _decide(voted, replica.record) or silent:
+        missing = [
+            peer for peer in self._live_at_proposal.get(key, ()) if liveness.is_live(turn, peer)
+        ]
+        missing = sorted(set(missing) - voted - self._absent[key])
+        if not _decide(voted, replica.record) or missing:
             raise Violation(
                 "P31",
                 f"{me} commits a sleep for which {sorted(voted)} of {peers} voted; "
-                f"{silent} are heard",
+                f"{missing} are heard",
             )
         if commit.index < 0:
             return
@@ -282,7 +286,7 @@ class Quorums:
                     f"{me} commits a sleep at index {commit.index}, which {peer} has not applied",
                 )
 
-    def _give_word(self, _machine: Site, state: NodeState, answer: Any) -> None:
+    def _not_syncing(self, _machine: Site, state: NodeState, answer: Any) -> None:
         """A listening node promises nothing, and stores nothing that others count (P61)."""
         given = getattr(answer, "stance", "") == "denied" or any(
             getattr(answer, one, False) for one in ("granted", "stored")
@@ -298,12 +302,12 @@ class Quorums:
         self._stopped[report.incarnation, report.epoch].add(state.config.peer)
 
     def _move(self, _machine: Site, state: NodeState, message: StoreMembers) -> None:
-        self._behind(
+        self._require_epoch(
             state, message.record.incarnation, message.record.version.epoch, "changes the members"
         )
 
     def _decide(self, _machine: Site, state: NodeState, message: StoreOutcome) -> None:
-        self._behind(
+        self._require_epoch(
             state, message.outcome.incarnation, message.outcome.epoch, "decides on a birth"
         )
 
@@ -311,14 +315,14 @@ class Quorums:
         """Check a birth that is confirmed. A majority of the known nodes has stored it under this
         attempt (P11), and no other living database of its name was confirmed (P10)."""
         record, me = message.record, state.config.peer
-        given = self._births[record.incarnation, message.attempt]
+        given = self._creations[record.incarnation, message.attempt]
         if not _more_than_half(given, state.known):
             what = f"{record.creation.internal}, stored only by {sorted(given)} of {state.known}"
             raise Violation("P11", f"{me} confirms {what}")
         living = self._confirmed[state.config.cluster, record.creation.internal]
         living.add(record.incarnation)
         living -= self._dropped
-        if len(living) > 1 and not self._robbed:
+        if len(living) > 1 and not self._lost_data:
             raise Violation(
                 "P10", f"{me} confirms {record.incarnation} beside another one: {sorted(living)}"
             )
@@ -330,9 +334,9 @@ class Quorums:
         if record is None or len(record.members) == 1:
             return
         me, internal = state.config.peer, record.creation.internal
-        if message.incarnation in self._born:
-            self._withdrawn_last(machine, state, record)
-            self._drop_born(state, self._newest[message.incarnation])
+        if message.incarnation in self._created:
+            self._prepared_last(machine, state, record)
+            self._drop_created(state, self._newest[message.incarnation])
             return
         stored = [
             peers
@@ -342,43 +346,41 @@ class Quorums:
         if not any(_decide(peers, record) for peers in stored):
             raise Violation("P12", f"{me} drops {internal}, and no majority has stored that")
 
-    def _withdrawn_last(self, machine: Site, state: NodeState, record: Record) -> None:
+    def _prepared_last(self, machine: Site, state: NodeState, record: Record) -> None:
         """If the rqlited of the member that sees to a drop is the last one to end, that member
         withdraws and drops the database in one step. It stores only the drop (F339)."""
         me, incarnation = state.config.peer, record.incarnation
         if machine.running(record.creation.internal) is None and incarnation not in state.records:
             for begun, epoch, holder in self._drops:
                 if (begun, holder) == (incarnation, me):
-                    self._withdrawn[incarnation, epoch].add(me)
+                    self._prepared[incarnation, epoch].add(me)
 
-    def _drop_born(self, state: NodeState, record: Record) -> None:
+    def _drop_created(self, state: NodeState, record: Record) -> None:
         """An operator drops a database. A majority of its members has withdrawn it before, or can
         never agree again (R8, F67). If a majority has withdrawn it without knowing the newest list
         of members, that list has never counted (P6)."""
-        withdrawn = [
-            peers for key, peers in self._withdrawn.items() if key[0] == record.incarnation
-        ]
+        prepared = [peers for key, peers in self._prepared.items() if key[0] == record.incarnation]
         # An only member withdraws and drops it in one step.
         alone = record.only(state.config.peer)
-        agreed = alone or any(_decide(peers, record) for peers in withdrawn)
+        agreed = alone or any(_decide(peers, record) for peers in prepared)
         agreed |= any(
             incarnation == record.incarnation and _more_than_half(peers, members)
-            for (incarnation, _, members), peers in self._withdrawn_from.items()
+            for (incarnation, _, members), peers in self._prepared_under.items()
         )
         if not agreed and not known_nodes.beyond_agreement(state, record):
-            what = f"{record.creation.internal}, which only {withdrawn} of {record.peers} withdrew"
+            what = f"{record.creation.internal}, which only {prepared} of {record.peers} withdrew"
             raise Violation("R8", f"{state.config.peer} drops {what}")
 
-    def _withdraw(self, _machine: Site, state: NodeState, message: PrepareDrop) -> None:
+    def _prepare_drop(self, _machine: Site, state: NodeState, message: PrepareDrop) -> None:
         """Check the first request of an epoch. It may be repeated after the node has learnt of
         another list of members, whose majority is a different one."""
         if (key := (message.incarnation, message.epoch, state.config.peer)) not in self._drops:
-            self._behind(state, message.incarnation, message.epoch, "drops a database")
+            self._require_epoch(state, message.incarnation, message.epoch, "drops a database")
             self._drops.add(key)
 
-    def _write(self, _machine: Site, state: NodeState, news: RecordUpdate) -> None:
+    def _write(self, _machine: Site, state: NodeState, update: RecordUpdate) -> None:
         """Check a record that this node wrote itself, when it is sent for the first time."""
-        record, me = news.record, state.config.peer
+        record, me = update.record, state.config.peer
         version, key = record.version, (record.incarnation, record.version)
         if version.writer != state.store or key in self._written:
             return
@@ -388,8 +390,8 @@ class Quorums:
         if version.epoch == 1:
             self._finish(state, record)
             return
-        self._behind(state, record.incarnation, version.epoch, f"writes {record.phase}")
-        if record.incarnation not in self._born:
+        self._require_epoch(state, record.incarnation, version.epoch, f"writes {record.phase}")
+        if record.incarnation not in self._created:
             given = self._outcomes[record.incarnation, version.epoch, True]
             if not _decide(given, record):
                 raise Violation(
@@ -422,7 +424,7 @@ class Quorums:
         """A member stops only for a sleep that it voted for or that is recorded, and only if it has
         promised no newer epoch (P32, P33)."""
         me, epoch, version = state.config.peer, replica.stopping, replica.record.version
-        self._obeyed[me, state.store, replica.incarnation] = epoch
+        self._stopped_for[me, state.store, replica.incarnation] = epoch
         recorded = replica.record.phase == "hibernating" and version.epoch == epoch
         voted = replica.promise.holder == me or me in self._votes[replica.incarnation, epoch]
         if replica.promise.epoch > epoch or not (recorded or voted):
@@ -434,7 +436,7 @@ class Quorums:
     def starts(self, peer: str, store: str, start: Start, promised: int) -> None:
         """A start has spent the epoch of the sleep that it ends (P41). A new address was stored by
         a majority of the members (P6)."""
-        slept = self._obeyed.get((peer, store, start.incarnation), -1)
+        slept = self._stopped_for.get((peer, store, start.incarnation), -1)
         if start.mode == "restart" and promised <= slept:
             raise Violation(
                 "P41",

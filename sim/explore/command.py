@@ -13,20 +13,20 @@ from typing import Final
 
 from attrs import fields, frozen
 
-from sim.ablations import table as safeguards
+from sim.ablations import table as ablations
+from sim.explore.counterexample import narration
 from sim.explore.search import Found, search
 from sim.explore.stories import STORIES, Story
-from sim.explore.tale import narration
 from sim.explore.world import Bounds, State, World
 
-Say = Callable[[str], None]
+Echo = Callable[[str], None]
 STATES: Final = 40_000
 """The most states of one search, unless the command says otherwise."""
 DEPTH: Final = 1_000
 """The most actions of one path. The bound of states is reached earlier."""
 
 
-class Unknown(ValueError):
+class UnknownName(ValueError):
     """There is no such story or law. The text is fit for a terminal."""
 
 
@@ -40,38 +40,38 @@ class Searched:
     found: Found
 
 
-def chosen(names: Sequence[str], laws: Sequence[str]) -> tuple[Story, ...]:
+def chosen(names: Sequence[str], invariants: Sequence[str]) -> tuple[Story, ...]:
     """The named stories; without names those that find a violation of the laws switched off, or
     else all. Raises Unknown."""
     known = {story.name: story for story in STORIES}
     for name in names:
         if name not in known:
-            raise Unknown(f"no story {name!r}: there are {', '.join(known)}")
-    for invariant in laws:
-        if not safeguards.of(invariant):
-            there = dict.fromkeys(one.invariant for one in safeguards.ABLATIONS)
-            raise Unknown(
+            raise UnknownName(f"no story {name!r}: there are {', '.join(known)}")
+    for invariant in invariants:
+        if not ablations.of(invariant):
+            there = dict.fromkeys(one.invariant for one in ablations.ABLATIONS)
+            raise UnknownName(
                 f"no safeguard of {invariant!r} can be switched off: there are those of "
                 f"{', '.join(there)}"
             )
     if names:
         return tuple(known[name] for name in names)
-    return tuple(story for story in STORIES if set(laws) & set(story.laws)) or STORIES
+    return tuple(story for story in STORIES if set(invariants) & set(story.invariants)) or STORIES
 
 
 def explore(
     story: Story,
-    laws: Sequence[str] = (),
+    invariants: Sequence[str] = (),
     depth: int = DEPTH,
     states: int = STATES,
-    say: Say = lambda _text: None,
+    echo: Echo = lambda _text: None,
 ) -> tuple[bool, list[str]]:
     """Search one story. Returns whether a law was broken, and the lines of the report."""
     lines = [f"{story.name}: {story.title}"]
-    gone = [one for invariant in laws for one in safeguards.of(invariant)]
-    lines += [f"  without {ablation}" for ablation in gone]
-    with safeguards.without(*gone):
-        for one in searches(story, depth, states, say):
+    disabled = [one for invariant in invariants for one in ablations.of(invariant)]
+    lines += [f"  without {ablation}" for ablation in disabled]
+    with ablations.without(*disabled):
+        for one in searches(story, depth, states, echo):
             lines.append(f"  {_bounds(one.bounds)}: {_covered(one.found, depth)}")
             if one.found.violation is not None:
                 lines += narration(one.world, one.start, one.found)
@@ -80,13 +80,15 @@ def explore(
 
 
 def searches(
-    story: Story, depth: int = DEPTH, states: int = STATES, say: Say = lambda _text: None
+    story: Story, depth: int = DEPTH, states: int = STATES, echo: Echo = lambda _text: None
 ) -> Iterator[Searched]:
     """Search one story within each of its bounds, with the engine as it is now."""
     for bounds in story.bounds:
-        stage = story.begin()
-        start = stage.world.bounded(stage.state, bounds)
-        yield Searched(bounds, stage.world, start, search(stage.world, start, depth, states, say))
+        builder = story.begin()
+        start = builder.world.bounded(builder.state, bounds)
+        yield Searched(
+            bounds, builder.world, start, search(builder.world, start, depth, states, echo)
+        )
 
 
 def _bounds(bounds: Bounds) -> str:
@@ -97,17 +99,17 @@ def _bounds(bounds: Bounds) -> str:
         "failures": "failures",
         "direct": "direct writes",
     }
-    said = [
+    parts = [
         f"{getattr(bounds, one.name)} {words[one.name]}"
         for one in fields(Bounds)
         if one.name in words
     ]
-    said = [one for one in said if not one.startswith("0 ")]
+    parts = [one for one in parts if not one.startswith("0 ")]
     if bounds.queries:
-        said.append("queries at " + ", ".join(f"p{node + 1}" for node in bounds.queries))
-    if bounds.silent:
-        said.append(", ".join(f"p{node + 1}" for node in bounds.silent) + " silent")
-    return "all orders and losses" + "".join(f", {one}" for one in said)
+        parts.append("queries at " + ", ".join(f"p{node + 1}" for node in bounds.queries))
+    if bounds.down:
+        parts.append(", ".join(f"p{node + 1}" for node in bounds.down) + " silent")
+    return "all orders and losses" + "".join(f", {one}" for one in parts)
 
 
 def _covered(found: Found, depth: int) -> str:
@@ -126,33 +128,38 @@ def _covered(found: Found, depth: int) -> str:
 
 
 def run(
-    names: Sequence[str], laws: Sequence[str], depth: int, states: int, jobs: int, say: Say
+    names: Sequence[str], invariants: Sequence[str], depth: int, states: int, jobs: int, echo: Echo
 ) -> bool:
     """Search all chosen stories. Returns whether a law was broken. Raises Unknown."""
-    stories = chosen(names, laws)
+    stories = chosen(names, invariants)
     broken = False
     if jobs > 1 and len(stories) > 1:
         with ProcessPoolExecutor(jobs) as pool:
             futures = [
-                pool.submit(_by_name, story.name, tuple(laws), depth, states) for story in stories
+                pool.submit(_by_name, story.name, tuple(invariants), depth, states)
+                for story in stories
             ]
             for future in futures:
-                broken |= _report(future.result(), say)
+                broken |= _report(future.result(), echo)
     else:
         for story in stories:
-            broken |= _report(explore(story, laws, depth, states, say), say)
+            broken |= _report(explore(story, invariants, depth, states, echo), echo)
             if broken:
                 break
     if not broken:
-        say("no law is broken within these bounds")
+        echo("no law is broken within these bounds")
     return broken
 
 
-def _by_name(name: str, laws: tuple[str, ...], depth: int, states: int) -> tuple[bool, list[str]]:
-    return explore(next(story for story in STORIES if story.name == name), laws, depth, states)
+def _by_name(
+    name: str, invariants: tuple[str, ...], depth: int, states: int
+) -> tuple[bool, list[str]]:
+    return explore(
+        next(story for story in STORIES if story.name == name), invariants, depth, states
+    )
 
 
-def _report(outcome: tuple[bool, list[str]], say: Say) -> bool:
+def _report(outcome: tuple[bool, list[str]], echo: Echo) -> bool:
     broken, lines = outcome
-    say("\n".join(lines))
+    echo("\n".join(lines))
     return broken

@@ -2,8 +2,8 @@
 
 These are all of ``protocol.invariants``, P20 (a dropped incarnation never comes back), P31 (what a
 commit needs) and P32 (a member that stops has voted, in this very process, and has promised nothing
-newer). What several nodes break together is found by ``sim.explore.past``, from the events that are
-reported here.
+newer). What several nodes break together is found by ``sim.explore.history``, from the events that
+are reported here.
 
 The laws are written again from their text, and only use what is visible before and after a step.
 They share no code with the safeguards that keep them in the engine, because the explorer switches
@@ -47,7 +47,7 @@ class Event(NamedTuple):
     attempt: Attempt = Attempt(0, "")
 
 
-class Seen(NamedTuple):
+class ReplicaBefore(NamedTuple):
     """What a hosted database was like before a step."""
 
     state: str
@@ -58,17 +58,17 @@ class Seen(NamedTuple):
     committed: bool
 
 
-class Glance(NamedTuple):
+class NodeBefore(NamedTuple):
     """What a node was like before a step."""
 
-    replicas: dict[str, Seen]
+    replicas: dict[str, ReplicaBefore]
     records: dict[str, Record]
-    gone: frozenset[Dot]
+    dropped: frozenset[Dot]
 
 
-def glance(state: NodeState) -> Glance:
+def capture(state: NodeState) -> NodeBefore:
     replicas = {
-        one.incarnation: Seen(
+        one.incarnation: ReplicaBefore(
             one.state,
             one.vote,
             one.promise.epoch,
@@ -78,10 +78,10 @@ def glance(state: NodeState) -> Glance:
         )
         for one in state.replicas.values()
     }
-    return Glance(replicas, dict(state.records), _gone(state))
+    return NodeBefore(replicas, dict(state.records), _dropped(state))
 
 
-def _gone(state: NodeState) -> frozenset[Dot]:
+def _dropped(state: NodeState) -> frozenset[Dot]:
     """Births that this node has seen and has no record of."""
     living = {record.creation.dot for record in state.records.values()}
     seen = set[Dot]()
@@ -91,12 +91,14 @@ def _gone(state: NodeState) -> frozenset[Dot]:
     return frozenset(seen - living)
 
 
-def watch(before: Glance, given: ip.Input, state: NodeState, effects: fx.Effects) -> list[Event]:
+def check_step(
+    before: NodeBefore, given: ip.Input, state: NodeState, effects: fx.Effects
+) -> list[Event]:
     """The events of a step. Raises Violation if the step breaks a law by itself."""
     me = state.config.peer
     for sentence in violations(state):
         raise Violation("invariant", f"{me}: {sentence}")
-    _nothing_back(before, state)
+    _check_no_resurrection(before, state)
     events: list[Event] = []
     for replica in state.replicas.values():
         was = before.replicas.get(replica.incarnation)
@@ -105,25 +107,25 @@ def watch(before: Glance, given: ip.Input, state: NodeState, effects: fx.Effects
     # A booting node reads its old rows: that is no news.
     for incarnation, record in () if isinstance(given, ip.Boot) else state.records.items():
         events += _written(before.records.get(incarnation), record, state)
-    for asked in [
+    for request in [
         send.message for send in effects.sends if isinstance(send.message, StoreCreation)
     ]:
-        creation = asked.creation
+        creation = request.creation
         events.append(
-            Event("proposed", creation.incarnation, name=creation.internal, attempt=asked.attempt)
+            Event("proposed", creation.incarnation, name=creation.internal, attempt=request.attempt)
         )
-    for news in effects.broadcasts:
-        events += _birth_events(news)
+    for message in effects.broadcasts:
+        events += _creation_events(message)
     return events
 
 
-def _birth_events(news: Message) -> list[Event]:
+def _creation_events(message: Message) -> list[Event]:
     """The events in a broadcast about a birth. They are taken from the message, because any node
     that carries the birth on writes the same records, so a stored record does not show its
     writer."""
-    match news:
+    match message:
         case Dropped():
-            return [Event("dropped", news.incarnation)]
+            return [Event("dropped", message.incarnation)]
         case CreateConfirm(record):
             return [Event("chosen", record.incarnation, 1, name=record.creation.internal)]
         case RecordUpdate(record) if record.version.epoch == 1 and record.phase == "active":
@@ -132,15 +134,15 @@ def _birth_events(news: Message) -> list[Event]:
             return []
 
 
-def _nothing_back(before: Glance, state: NodeState) -> None:
+def _check_no_resurrection(before: NodeBefore, state: NodeState) -> None:
     for incarnation in state.records:
-        if incarnation not in before.records and dot_of(incarnation) in before.gone:
+        if incarnation not in before.records and dot_of(incarnation) in before.dropped:
             raise Violation(
                 "P20", f"{state.config.peer} had seen {incarnation} dropped, and it is back"
             )
 
 
-def _sleep(was: Seen, given: ip.Input, replica: Replica, state: NodeState) -> list[Event]:
+def _sleep(was: ReplicaBefore, given: ip.Input, replica: Replica, state: NodeState) -> list[Event]:
     me, epoch = state.config.peer, replica.sleep.epoch if replica.sleep else was.epoch
     events: list[Event] = []
     message: Any = given.message if isinstance(given, ip.Received) else None
@@ -159,9 +161,11 @@ def _sleep(was: Seen, given: ip.Input, replica: Replica, state: NodeState) -> li
     if replica.sleep is not None and commits:
         votes, members = replica.sleep.votes, replica.record.peers
         turn = Turn(state, None, given.now)
-        silent = replica.sleep.absent | votes.keys()
-        unheard = [peer for peer in members if peer not in silent and liveness.is_live(turn, peer)]
-        if 2 * len(votes) <= len(members) or not any(votes.values()) or unheard:
+        responded = replica.sleep.absent | votes.keys()
+        missing = [
+            peer for peer in members if peer not in responded and liveness.is_live(turn, peer)
+        ]
+        if 2 * len(votes) <= len(members) or not any(votes.values()) or missing:
             raise Violation(
                 "P31",
                 f"{me} commits the sleep of epoch {epoch} with the votes of {sorted(votes)} only",

@@ -35,7 +35,7 @@ class Found:
 
 
 def search(
-    world: World, start: State, depth: int, states: int, say: Callable[[str], None]
+    world: World, start: State, depth: int, states: int, echo: Callable[[str], None]
 ) -> Found:
     """Search at most ``depth`` actions from ``start``, and at most ``states`` states."""
     begun = shown = time.monotonic()
@@ -47,7 +47,7 @@ def search(
     ) -> Found:
         took = time.monotonic() - begun
         return Found(
-            len(parents), transitions, world.lives.steps, reached, exhausted, took, violation, path
+            len(parents), transitions, world.cache.steps, reached, exhausted, took, violation, path
         )
 
     while level and reached < depth:
@@ -68,7 +68,7 @@ def search(
             if time.monotonic() - shown > 2:
                 shown = time.monotonic()
                 rate = transitions / (shown - begun)
-                say(f"… depth {reached + 1}, {len(parents):,} states, {rate:,.0f} transitions/s")
+                echo(f"… depth {reached + 1}, {len(parents):,} states, {rate:,.0f} transitions/s")
         level = following
         reached += bool(following)
     return found(not level)

@@ -17,7 +17,7 @@ missing here.
 
 **No reduction** is made except three that lose nothing: (1) a message that changes nothing in a
 node is not delivered to it; (2) states that no law and no engine can tell apart are one
-(``sim.explore.local``); (3) of two equal messages under way at once only one arrives, unless a
+(``sim.explore.steps``); (3) of two equal messages under way at once only one arrives, unless a
 bound lets it arrive again.
 """
 
@@ -32,8 +32,8 @@ from protocol import effects as fx
 from protocol import inputs as ip
 from protocol.node import Config
 from sim.explore.group import NOTHING, Group
-from sim.explore.local import WORKER, Lives, Step
-from sim.explore.past import Past, called_current, remembered, written
+from sim.explore.history import History, called_current, record_event, written
+from sim.explore.steps import WORKER, Step, StepCache
 from sim.violation import Violation
 
 APP: Final = "myapp"
@@ -64,7 +64,7 @@ class Bounds:
     """The nodes at which a client asks, once each."""
     reads: tuple[int, ...] = ()
     """The nodes at which a client wants the newest rows, without waking the database, once each."""
-    silent: tuple[int, ...] = ()
+    down: tuple[int, ...] = ()
     """The nodes that do nothing at all."""
 
 
@@ -81,22 +81,22 @@ class Due(NamedTuple):
     """The epoch of a removal, and its voters."""
 
 
-class Rest(NamedTuple):
+class Outside(NamedTuple):
     """The world without its nodes and its network."""
 
     groups: tuple[Group, ...] = ()
     due: tuple[Due, ...] = ()
     left: Bounds = Bounds()
-    past: Past = Past()
+    history: History = History()
 
 
 class State(NamedTuple):
-    """``lives``: for each node, the number of its state. ``sent``: the messages under way, a bit
-    each. ``rest``: the number of a Rest."""
+    """``nodes``: for each node, the number of its state. ``sent``: the messages under way, a bit
+    each. ``outside``: the number of a Rest."""
 
-    lives: tuple[int, ...]
+    nodes: tuple[int, ...]
     sent: int
-    rest: int
+    outside: int
 
 
 class Action(NamedTuple):
@@ -111,44 +111,46 @@ class World:
     def __init__(self, configs: tuple[Config, ...]) -> None:
         self.configs = configs
         self.peers = tuple(config.peer for config in configs)
-        self.lives = Lives(configs)
-        self.rests: list[Rest] = []
-        self._numbers: dict[Rest, int] = {}
+        self.cache = StepCache(configs)
+        self.outsides: list[Outside] = []
+        self._numbers: dict[Outside, int] = {}
         self.decisions: list[tuple[str, fx.Decision]] | None = None
         """Decisions are noted here while a story is told; None during a search."""
 
     def new(self, bounds: Bounds) -> State:
         """The state in which no node has ever run."""
-        downs = tuple(self.lives.down(node, 0, {}) for node in range(len(self.peers)))
-        return State(downs, 0, self.number(Rest(left=bounds)))
+        downs = tuple(self.cache.down(node, 0, {}) for node in range(len(self.peers)))
+        return State(downs, 0, self.number(Outside(left=bounds)))
 
-    def number(self, rest: Rest) -> int:
-        found = self._numbers.get(rest)
+    def number(self, outside: Outside) -> int:
+        found = self._numbers.get(outside)
         if found is None:
-            found = self._numbers[rest] = len(self.rests)
-            self.rests.append(rest)
+            found = self._numbers[outside] = len(self.outsides)
+            self.outsides.append(outside)
         return found
 
     def bounded(self, state: State, bounds: Bounds) -> State:
-        return state._replace(rest=self.number(self.rests[state.rest]._replace(left=bounds)))
+        return state._replace(
+            outside=self.number(self.outsides[state.outside]._replace(left=bounds))
+        )
 
     def up(self, state: State, node: int) -> bool:
-        return bool(self.lives.all[state.lives[node]].blob)
+        return bool(self.cache.all[state.nodes[node]].blob)
 
     # What can happen.
 
     def actions(self, state: State) -> Iterator[Action]:
-        rest = self.rests[state.rest]
-        left = rest.left
-        lives = self.lives
-        for node, life in enumerate(state.lives):
-            now = lives.all[life]
-            if node in left.silent:
+        outside = self.outsides[state.outside]
+        left = outside.left
+        cache = self.cache
+        for node, snapshot in enumerate(state.nodes):
+            now = cache.all[snapshot]
+            if node in left.down:
                 continue
             if not now.blob:
                 yield Action("boot", node)
                 continue
-            bits = state.sent & lives.mail.to[node] & ~lives.idle[life]
+            bits = state.sent & cache.messages.to[node] & ~cache.idle[snapshot]
             while bits:
                 lowest = bits & -bits
                 yield Action("message", node, lowest.bit_length() - 1)
@@ -163,115 +165,121 @@ class World:
                 yield Action("query", node)
             if node in left.reads:
                 yield Action("read", node)
-        for due in rest.due:
-            if self.can(rest, due):
+        for due in outside.due:
+            if self.can(outside, due):
                 yield Action("outcome", due.node, due)
             if left.failures and due.what != "missing":
                 yield Action("failure", due.node, due)
         if left.direct:
-            for group in rest.groups:
+            for group in outside.groups:
                 for node in sorted(group.voters):
                     if group.quorum and group.runs[node]:
                         yield Action("direct", node, group.incarnation)
 
     @staticmethod
-    def can(rest: Rest, due: Due) -> bool:
+    def can(outside: Outside, due: Due) -> bool:
         """Whether a due outcome can come now. A start gets ready only while a majority of the
         voters runs, and only if it is one of them or joins."""
         if due.what != "ready":
             return True
-        group = next(one for one in rest.groups if one.incarnation == due.incarnation)
+        group = next(one for one in outside.groups if one.incarnation == due.incarnation)
         return group.quorum and (due.joins or due.node in group.voters)
 
     # What happens.
 
     def after(self, state: State, action: Action) -> State:
         """The next state. Raises Violation when the action breaks a law."""
-        node, life = action.node, state.lives[action.node]
-        rest = self.rests[state.rest]
-        left = rest.left
+        node, snapshot = action.node, state.nodes[action.node]
+        outside = self.outsides[state.outside]
+        left = outside.left
         if action.what in ("message", "again"):
             if action.what == "again":
-                rest = rest._replace(left=evolve(left, again=left.again - 1))
-            return self._arrived(state, rest, node, action.which, action.what == "again")
+                outside = outside._replace(left=evolve(left, again=left.again - 1))
+            return self._arrived(state, outside, node, action.which, action.what == "again")
         match action.what:
             case "deadline":
-                spent = rest._replace(left=evolve(left, timers=left.timers - 1))
-                return self._took(state, spent, node, self.lives.tick(node, life))
+                used = outside._replace(left=evolve(left, timers=left.timers - 1))
+                return self._took(state, used, node, self.cache.tick(node, snapshot))
             case "boot":
                 return self._took(
-                    state, rest, node, self.lives.boot(node, life, action.which == FOUNDS)
+                    state, outside, node, self.cache.boot(node, snapshot, action.which == FOUNDS)
                 )
             case "crash":
-                spent = rest._replace(left=evolve(left, crashes=left.crashes - 1))
-                return self._crashed(state, spent, node)
+                used = outside._replace(left=evolve(left, crashes=left.crashes - 1))
+                return self._crashed(state, used, node)
             case "query":
-                spent = rest._replace(
+                used = outside._replace(
                     left=evolve(left, queries=tuple(one for one in left.queries if one != node))
                 )
-                return self._queried(state, spent, node)
+                return self._queried(state, used, node)
             case "read":
                 reads = tuple(one for one in left.reads if one != node)
-                return self._read(state, rest._replace(left=evolve(left, reads=reads)), node)
+                return self._read(state, outside._replace(left=evolve(left, reads=reads)), node)
             case "direct":
                 groups = tuple(
-                    g.write(node) if g.incarnation == action.which else g for g in rest.groups
+                    g.write(node) if g.incarnation == action.which else g for g in outside.groups
                 )
-                spent = rest._replace(left=evolve(left, direct=left.direct - 1), groups=groups)
-                return state._replace(rest=self.number(spent))
+                used = outside._replace(left=evolve(left, direct=left.direct - 1), groups=groups)
+                return state._replace(outside=self.number(used))
             case "outcome":
-                return self._outcome(state, rest, action.which, True)
+                return self._outcome(state, outside, action.which, True)
             case "failure":
-                spent = rest._replace(left=evolve(left, failures=left.failures - 1))
-                return self._outcome(state, spent, action.which, False)
+                used = outside._replace(left=evolve(left, failures=left.failures - 1))
+                return self._outcome(state, used, action.which, False)
             case _:
                 raise AssertionError(action)
 
-    def _arrived(self, state: State, rest: Rest, node: int, number: int, again: bool) -> State:
-        sender, _to, message = self.lives.mail.all[number]
-        peer, life = self.peers[sender], state.lives[node]
-        step = self.lives.step(node, life, number, lambda now: ip.Received(now, peer, message))
-        if step.after == life and not (step.actions or step.events or step.sends or step.broken):
-            self.lives.idle[life] |= 1 << number
+    def _arrived(
+        self, state: State, outside: Outside, node: int, number: int, again: bool
+    ) -> State:
+        sender, _to, message = self.cache.messages.all[number]
+        peer, snapshot = self.peers[sender], state.nodes[node]
+        step = self.cache.step(node, snapshot, number, lambda now: ip.Received(now, peer, message))
+        if step.after == snapshot and not (
+            step.actions or step.events or step.sends or step.broken
+        ):
+            self.cache.idle[snapshot] |= 1 << number
             return state
         kept = state if again else state._replace(sent=state.sent & ~(1 << number))
-        return self._took(kept, rest, node, step)
+        return self._took(kept, outside, node, step)
 
     def given(self, state: State, node: int, key: Any, make: Callable[[int], ip.Input]) -> State:
         """The next state after an input that no search uses; ``key`` names it."""
-        step = self.lives.step(node, state.lives[node], key, make)
-        return self._took(state, self.rests[state.rest], node, step)
+        step = self.cache.step(node, state.nodes[node], key, make)
+        return self._took(state, self.outsides[state.outside], node, step)
 
-    def _took(self, state: State, rest: Rest, node: int, step: Step) -> State:
+    def _took(self, state: State, outside: Outside, node: int, step: Step) -> State:
         """The world after a step: with the messages that it sent, and with everything that its
         actions led to at once."""
         if self.decisions is not None:
             self.decisions += [(self.peers[node], decision) for decision in step.decisions]
         if step.broken is not None:
             raise step.broken
-        lives = (*state.lives[:node], step.after, *state.lives[node + 1 :])
-        state = State(lives, state.sent | step.sends, -1)
+        nodes = (*state.nodes[:node], step.after, *state.nodes[node + 1 :])
+        state = State(nodes, state.sent | step.sends, -1)
         if step.events:
-            past = rest.past
+            history = outside.history
             for event in step.events:
-                group = self.group(rest, event.incarnation)
-                past = remembered(past, node, self.peers, event, group)
-            rest = rest._replace(past=past)
+                group = self.group(outside, event.incarnation)
+                history = record_event(history, node, self.peers, event, group)
+            outside = outside._replace(history=history)
         for action in step.actions:
-            state, rest = self._do(state, rest, node, action)
-        return state._replace(rest=self.number(rest))
+            state, outside = self._do(state, outside, node, action)
+        return state._replace(outside=self.number(outside))
 
-    def _more(self, state: State, rest: Rest, node: int, step: Step) -> tuple[State, Rest]:
-        state = self._took(state, rest, node, step)
-        return state, self.rests[state.rest]
+    def _more(self, state: State, outside: Outside, node: int, step: Step) -> tuple[State, Outside]:
+        state = self._took(state, outside, node, step)
+        return state, self.outsides[state.outside]
 
-    def _do(self, state: State, rest: Rest, node: int, action: fx.Action) -> tuple[State, Rest]:
-        life = state.lives[node]
+    def _do(
+        self, state: State, outside: Outside, node: int, action: fx.Action
+    ) -> tuple[State, Outside]:
+        snapshot = state.nodes[node]
         match action:
             case fx.Start():
-                return state, self._started(rest, node, action)
+                return state, self._started(outside, node, action)
             case fx.Probe(incarnation, run, token, strong):
-                group = self.group(rest, incarnation)
+                group = self.group(outside, incarnation)
                 ok = group.runs[node] == run and (group.quorum or not strong)
                 facts = (
                     ok,
@@ -280,66 +288,75 @@ class World:
                     ok and group.leads(node),
                     group.names(),
                 )
-                step = self.lives.step(
+                step = self.cache.step(
                     node,
-                    life,
+                    snapshot,
                     ("probed", *facts, token),
                     lambda now: ip.Probed(now, incarnation, run, token, *facts),
                 )
-                return self._more(state, rest, node, step)
+                return self._more(state, outside, node, step)
             case fx.Snapshot(incarnation, run):
-                return state, self._owe(rest, Due(node, "snapshot", incarnation, run))
+                return state, self._owe(outside, Due(node, "snapshot", incarnation, run))
             case fx.RemoveVoters(incarnation, run, epoch, voters):
                 due = Due(node, "removal", incarnation, run, removal=(epoch, voters))
-                return state, self._owe(rest, due)
+                return state, self._owe(outside, due)
             case fx.Contents(_, incarnation, run, thorough):
-                applied = self.group(rest, incarnation).applied[node]
+                applied = self.group(outside, incarnation).applied[node]
                 reading = (incarnation, run, thorough, applied, b"alike")
-                step = self.lives.step(
-                    node, life, ("contents", *reading), lambda now: ip.ContentsRead(now, *reading)
+                step = self.cache.step(
+                    node,
+                    snapshot,
+                    ("contents", *reading),
+                    lambda now: ip.ContentsRead(now, *reading),
                 )
-                return self._more(state, rest, node, step)
+                return self._more(state, outside, node, step)
             case fx.Terminate(incarnation, run):
                 due = tuple(
-                    one for one in rest.due if (one.node, one.incarnation) != (node, incarnation)
+                    one for one in outside.due if (one.node, one.incarnation) != (node, incarnation)
                 )
-                return state, self._owe(rest._replace(due=due), Due(node, "exit", incarnation, run))
+                return state, self._owe(
+                    outside._replace(due=due), Due(node, "exit", incarnation, run)
+                )
             case fx.Trash(_, incarnation):
-                return state, self._grouped(rest, self.group(rest, incarnation).wipe(node))
+                return state, self._grouped(outside, self.group(outside, incarnation).wipe(node))
             case fx.Answer(problem=None):
-                return self._written(state, rest, node)
+                return self._written(state, outside, node)
             case fx.SealedCopy(incarnation=incarnation, proven=True):
-                group = self.group(rest, incarnation)
-                called_current(rest.past, node, self.peers, group)
-                return state, rest
+                group = self.group(outside, incarnation)
+                called_current(outside.history, node, self.peers, group)
+                return state, outside
             case _:
-                return state, rest
+                return state, outside
 
-    def _started(self, rest: Rest, node: int, start: fx.Start) -> Rest:
-        group = self.group(rest, start.incarnation)
+    def _started(self, outside: Outside, node: int, start: fx.Start) -> Outside:
+        group = self.group(outside, start.incarnation)
         if group.runs[node]:
             raise Violation("F45", f"two rqlited of {start.incarnation} on {self.peers[node]}")
         if start.mode == "restart" and group.applied[node] == NOTHING:
-            return self._owe(rest, Due(node, "missing", start.incarnation, start.run))
+            return self._owe(outside, Due(node, "missing", start.incarnation, start.run))
         if start.mode == "found":
-            rest = self._founded(rest, node, start)
-        rest = self._grouped(
-            rest, group.start(node, start.run, start.node_id, start.mode == "found")
+            outside = self._founded(outside, node, start)
+        outside = self._grouped(
+            outside, group.start(node, start.run, start.node_id, start.mode == "found")
         )
-        return self._owe(rest, Due(node, "ready", start.incarnation, start.run, bool(start.join)))
+        return self._owe(
+            outside, Due(node, "ready", start.incarnation, start.run, bool(start.join))
+        )
 
-    def _founded(self, rest: Rest, node: int, start: fx.Start) -> Rest:
-        past = rest.past
-        if start.incarnation in past.founded:
+    def _founded(self, outside: Outside, node: int, start: fx.Start) -> Outside:
+        history = outside.history
+        if start.incarnation in history.founded:
             raise Violation(
                 "P12", f"{self.peers[node]} founds the Raft group of {start.incarnation} once more"
             )
-        return rest._replace(past=past._replace(founded=past.founded | {start.incarnation}))
+        return outside._replace(
+            history=history._replace(founded=history.founded | {start.incarnation})
+        )
 
-    def _outcome(self, state: State, rest: Rest, due: Due, well: bool) -> State:
+    def _outcome(self, state: State, outside: Outside, due: Due, well: bool) -> State:
         node, incarnation, run = due.node, due.incarnation, due.run
-        rest = rest._replace(due=tuple(one for one in rest.due if one != due))
-        group = self.group(rest, incarnation)
+        outside = outside._replace(due=tuple(one for one in outside.due if one != due))
+        group = self.group(outside, incarnation)
         given: ip.Input
         match due.what:
             case "ready" if well:
@@ -367,80 +384,82 @@ class World:
                 group = group.end(node, False)
                 cause = _FAILED[due.what]
                 given = ip.ProcessExited(0, incarnation, run, None, cause)
-        step = self.lives.step(node, state.lives[node], given, lambda now: evolve(given, now=now))
-        return self._took(state, self._grouped(rest, group), node, step)
+        step = self.cache.step(node, state.nodes[node], given, lambda now: evolve(given, now=now))
+        return self._took(state, self._grouped(outside, group), node, step)
 
-    def _crashed(self, state: State, rest: Rest, node: int) -> State:
+    def _crashed(self, state: State, outside: Outside, node: int) -> State:
         """The node and its rqlited end at once. Messages that it had sent may still arrive."""
-        was = self.lives.all[state.lives[node]]
-        groups = tuple(g.end(node, False) if g.runs[node] else g for g in rest.groups)
-        due = tuple(one for one in rest.due if one.node != node)
-        lives = list(state.lives)
-        lives[node] = self.lives.down(node, was.boots, was.rows)
-        return State(tuple(lives), state.sent, self.number(rest._replace(groups=groups, due=due)))
+        was = self.cache.all[state.nodes[node]]
+        groups = tuple(g.end(node, False) if g.runs[node] else g for g in outside.groups)
+        due = tuple(one for one in outside.due if one.node != node)
+        nodes = list(state.nodes)
+        nodes[node] = self.cache.down(node, was.boots, was.rows)
+        return State(
+            tuple(nodes), state.sent, self.number(outside._replace(groups=groups, due=due))
+        )
 
     def wiped(self, state: State, node: int) -> State:
         """A node that is down has lost its disk: its rows and its data."""
-        was = self.lives.all[state.lives[node]]
-        rest = self.rests[state.rest]
-        lives = list(state.lives)
-        lives[node] = self.lives.down(node, was.boots, {})
-        groups = tuple(group.wipe(node) for group in rest.groups)
-        return State(tuple(lives), state.sent, self.number(rest._replace(groups=groups)))
+        was = self.cache.all[state.nodes[node]]
+        outside = self.outsides[state.outside]
+        nodes = list(state.nodes)
+        nodes[node] = self.cache.down(node, was.boots, {})
+        groups = tuple(group.wipe(node) for group in outside.groups)
+        return State(tuple(nodes), state.sent, self.number(outside._replace(groups=groups)))
 
     # Clients.
 
-    def _queried(self, state: State, rest: Rest, node: int) -> State:
+    def _queried(self, state: State, outside: Outside, node: int) -> State:
         """A client's query passes an open door. If there is none, the gateway first asks the
         engine."""
-        if self.lives.all[state.lives[node]].open:
-            state, rest = self._written(state, rest, node)
-            return state._replace(rest=self.number(rest))
-        step = self.lives.step(
-            node, state.lives[node], "ask", lambda now: ip.DatabaseRequest(now, node + 1, APP, NAME)
+        if self.cache.all[state.nodes[node]].open:
+            state, outside = self._written(state, outside, node)
+            return state._replace(outside=self.number(outside))
+        step = self.cache.step(
+            node, state.nodes[node], "ask", lambda now: ip.DatabaseRequest(now, node + 1, APP, NAME)
         )
-        return self._took(state, rest, node, step)
+        return self._took(state, outside, node, step)
 
-    def _read(self, state: State, rest: Rest, node: int) -> State:
+    def _read(self, state: State, outside: Outside, node: int) -> State:
         """A client wants to see what was acknowledged until now."""
-        log = max(group.log for group in rest.groups)
-        past = rest.past._replace(wanted=rest.past.wanted | {(node, log)})
-        step = self.lives.step(
+        log = max(group.log for group in outside.groups)
+        history = outside.history._replace(wanted=outside.history.wanted | {(node, log)})
+        step = self.cache.step(
             node,
-            state.lives[node],
+            state.nodes[node],
             "read",
             lambda now: ip.ReadSealed(now, WORKER, APP, NAME, current=True),
         )
-        return self._took(state, rest._replace(past=past), node, step)
+        return self._took(state, outside._replace(history=history), node, step)
 
-    def _written(self, state: State, rest: Rest, node: int) -> tuple[State, Rest]:
+    def _written(self, state: State, outside: Outside, node: int) -> tuple[State, Outside]:
         """A client's write passes the open door, is acknowledged, and is reported as use of the
         database."""
-        for incarnation in self.lives.all[state.lives[node]].open:
-            group = self.group(rest, incarnation)
+        for incarnation in self.cache.all[state.nodes[node]].open:
+            group = self.group(outside, incarnation)
             if group.quorum and group.runs[node] and node in group.voters:
-                written(rest.past, self.peers[node], incarnation)
-                rest = self._grouped(rest, group.write(node))
-                step = self.lives.step(
+                written(outside.history, self.peers[node], incarnation)
+                outside = self._grouped(outside, group.write(node))
+                step = self.cache.step(
                     node,
-                    state.lives[node],
+                    state.nodes[node],
                     ("used", incarnation),
                     lambda now, one=incarnation: ip.Used(now, WORKER, one, 1, 0),
                 )
-                state, rest = self._more(state, rest, node, step)
-        return state, rest
+                state, outside = self._more(state, outside, node, step)
+        return state, outside
 
     @staticmethod
-    def _grouped(rest: Rest, group: Group) -> Rest:
-        others = tuple(one for one in rest.groups if one.incarnation != group.incarnation)
-        return rest._replace(
+    def _grouped(outside: Outside, group: Group) -> Outside:
+        others = tuple(one for one in outside.groups if one.incarnation != group.incarnation)
+        return outside._replace(
             groups=tuple(sorted((*others, group), key=lambda one: one.incarnation))
         )
 
-    def group(self, rest: Rest, incarnation: str) -> Group:
-        found = next((one for one in rest.groups if one.incarnation == incarnation), None)
+    def group(self, outside: Outside, incarnation: str) -> Group:
+        found = next((one for one in outside.groups if one.incarnation == incarnation), None)
         return found or Group.of(incarnation, len(self.peers))
 
     @staticmethod
-    def _owe(rest: Rest, due: Due) -> Rest:
-        return rest._replace(due=tuple(sorted({*rest.due, due})))
+    def _owe(outside: Outside, due: Due) -> Outside:
+        return outside._replace(due=tuple(sorted({*outside.due, due})))

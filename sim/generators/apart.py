@@ -20,12 +20,12 @@ LASTS: Final = 75 * SECOND
 
 def scenario(seed: int) -> Scenario:
     """The scenario of a seed."""
-    chance = Random(f"torpor/apart/{seed}")
-    count = chance.choice((3, 4, 5))
+    rng = Random(f"torpor/apart/{seed}")
+    count = rng.choice((3, 4, 5))
     names = tuple(f"n{i}" for i in range(1, count + 1))
-    victim, *others = names if chance.random() < 0.6 else chance.sample(names, count)
+    victim, *others = names if rng.random() < 0.6 else rng.sample(names, count)
     side = (victim,)
-    if chance.random() < 0.5:  # one of the others still hears it, and must not wait for it
+    if rng.random() < 0.5:  # one of the others still hears it, and must not wait for it
         side = (victim, others[0])
     parted = [
         Fault(
@@ -37,8 +37,8 @@ def scenario(seed: int) -> Scenario:
             lasts=24 * SECOND,
         )
         for at, way in (
-            (12, chance.choice(("out", "in", "both"))),
-            (44, chance.choice(("out", "in", "hold"))),
+            (12, rng.choice(("out", "in", "both"))),
+            (44, rng.choice(("out", "in", "hold"))),
         )
     ]
     return Scenario(
@@ -49,7 +49,7 @@ def scenario(seed: int) -> Scenario:
         machines=Machines(
             names=names,
             count=count,
-            replication_factor=chance.choice((1, 3)),
+            replication_factor=rng.choice((1, 3)),
             health_interval=SECOND,
             hibernation_timeout=2 * SECOND,
             stop_timeout=SECOND,
@@ -60,7 +60,7 @@ def scenario(seed: int) -> Scenario:
                 FORMED + number * 5 * SECOND,
                 one,
                 LASTS,
-                chance.choice((5, 8)) * SECOND,
+                rng.choice((5, 8)) * SECOND,
                 writes=0.5,
             )
             for number, one in enumerate((*others, *others))

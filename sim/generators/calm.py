@@ -25,10 +25,10 @@ than any deadline after which something is tried again."""
 
 def scenario(seed: int) -> Scenario:
     """The scenario of a seed."""
-    chance = Random(f"torpor/calm/{seed}")
-    count = chance.choice((1, 2, 3, 4, 5, 5, 7))
+    rng = Random(f"torpor/calm/{seed}")
+    count = rng.choice((1, 2, 3, 4, 5, 5, 7))
     names = tuple(f"n{i}" for i in range(1, count + 1))
-    timeout = chance.choice((1, 2, 4)) * SECOND
+    timeout = rng.choice((1, 2, 4)) * SECOND
     return Scenario(
         title=f"generated from seed {seed}: {count} nodes, and nothing goes wrong",
         seed=seed,
@@ -36,12 +36,12 @@ def scenario(seed: int) -> Scenario:
         machines=Machines(
             names=names,
             count=count,
-            replication_factor=min(count, chance.choice((1, 2, 3, 3, 5))),
-            health_interval=chance.choice((1, 3)) * SECOND,
+            replication_factor=min(count, rng.choice((1, 2, 3, 3, 5))),
+            health_interval=rng.choice((1, 3)) * SECOND,
             hibernation_timeout=timeout,
-            workers=chance.choice((1, 2)),
+            workers=rng.choice((1, 2)),
         ),
-        workload=tuple(_sessions(chance, names) for _ in range(chance.choice((1, 2, 4, 6)))),
+        workload=tuple(_sessions(rng, names) for _ in range(rng.choice((1, 2, 4, 6)))),
         expect=(
             Expect("slowest", within=SOON),
             Expect("answered", times=-1),
@@ -51,17 +51,17 @@ def scenario(seed: int) -> Scenario:
     )
 
 
-def _sessions(chance: Random, names: tuple[str, ...]) -> Traffic:
+def _sessions(rng: Random, names: tuple[str, ...]) -> Traffic:
     """A client that comes again and again: sometimes after the database has fallen asleep,
     sometimes just while it does."""
-    at = FORMED + chance.randrange(0, 9_000) * limits.MILLISECOND
-    every = chance.randrange(300, 9_000) * limits.MILLISECOND
+    at = FORMED + rng.randrange(0, 9_000) * limits.MILLISECOND
+    every = rng.randrange(300, 9_000) * limits.MILLISECOND
     return Traffic(
-        f"shop/d{chance.randrange(3)}",
+        f"shop/d{rng.randrange(3)}",
         at,
-        chance.choice(names),
+        rng.choice(names),
         ENDS,
         every,
-        chance.choice((1, 1, 5)),
+        rng.choice((1, 1, 5)),
         writes=0.5,
     )

@@ -18,7 +18,7 @@ from attrs import evolve
 
 from protocol import limits
 from sim.generators import shared_ports
-from sim.generators.generate import DATABASES, MOMENTS, MS, readers
+from sim.generators.basic import DATABASES, MOMENTS, MS, readers
 from sim.generators.operators import drops
 from sim.scenario.scenario import ALL, Fault, Machines, Moment, Scenario, Traffic
 
@@ -27,7 +27,7 @@ FORMED: Final = 11 * limits.SECOND
 passed."""
 FAULTY: Final = 60 * limits.SECOND
 ENDS: Final = FORMED + FAULTY
-FEWEST: Final = 5
+MIN_FAULTS: Final = 5
 """The smallest number of faults in one scenario."""
 
 KINDS: Final[dict[str, tuple[tuple[str, str], ...]]] = {
@@ -35,7 +35,7 @@ KINDS: Final[dict[str, tuple[tuple[str, str], ...]]] = {
     "worker dies": (("kill", "worker"), ("pause", "worker")),
     "node dies": (("kill", "node"), ("stop", "node")),
     "machine dies": (("crash", "machine"),),
-    "room dies": (("crash", "room"),),
+    "all machines die": (("crash", "room"),),
     "rqlited stops": (("pause", "rqlited"),),
     "node stops": (("pause", "node"),),
     "port stolen": (("steal", "http"), ("steal", "raft")),
@@ -44,7 +44,7 @@ KINDS: Final[dict[str, tuple[tuple[str, str], ...]]] = {
     "partition": (("partition", "both"),),
     "one way": (("partition", "in"), ("partition", "out")),
     "held": (("hold", "both"), ("hold", "in"), ("hold", "out")),
-    "weather": (("disturb", "network"),),
+    "conditions": (("disturb", "network"),),
     "repeated": (
         *(
             ("repeat", "ProcessExited"),
@@ -66,42 +66,42 @@ LOCAL: Final = ("birth confirmed", "commit ignored", "instance failed", *MOMENTS
 def scenario(seed: int, nodes: int = 0, kinds: tuple[str, ...] = ()) -> Scenario:
     """The scenario of a seed. ``nodes``: how many, and ``kinds``: which of :data:`KINDS` are
     enabled, instead of what the seed would choose."""
-    chance = Random(f"torpor/cluster/{seed}")
-    drawn = chance.choice((5, 5, 5, 5, 5, 3, 4, 7, 9))
+    rng = Random(f"torpor/cluster/{seed}")
+    drawn = rng.choice((5, 5, 5, 5, 5, 3, 4, 7, 9))
     count = nodes or drawn
-    late = chance.random() < 0.25
+    late = rng.random() < 0.25
     machines = Machines(
         names=tuple(f"n{i}" for i in range(1, count + 1)),
         count=count,
-        replication_factor=min(count, chance.choice((1, 2, 3, 3, 3, 5))),
-        hibernation_timeout=chance.choice((1, 3, 10)) * limits.SECOND,
-        stop_timeout=chance.choice((200, 1000, 5000)) * MS,
-        heartbeat=chance.choice((250, 250, 1000)) * MS,
-        workers=chance.choice((1, 1, 1, 2)),
-        skew=chance.choice((0, 600)) * limits.SECOND,
-        drift=chance.choice((0, 200)),
+        replication_factor=min(count, rng.choice((1, 2, 3, 3, 3, 5))),
+        hibernation_timeout=rng.choice((1, 3, 10)) * limits.SECOND,
+        stop_timeout=rng.choice((200, 1000, 5000)) * MS,
+        heartbeat=rng.choice((250, 250, 1000)) * MS,
+        workers=rng.choice((1, 1, 1, 2)),
+        skew=rng.choice((0, 600)) * limits.SECOND,
+        drift=rng.choice((0, 200)),
         late=(f"n{count}",) if late else (),
     )
-    drawn_kinds = _enabled(chance)
+    drawn_kinds = _enabled(rng)
     enabled = dict.fromkeys(kinds, 1.0) or drawn_kinds
     faults = [
-        _fault(chance, machines, chance.choice(KINDS[kind]))
-        for kind in chance.choices(
-            list(enabled), list(enabled.values()), k=FEWEST + chance.choice((0, 0, 2, 5, 10, 20))
+        _fault(rng, machines, rng.choice(KINDS[kind]))
+        for kind in rng.choices(
+            list(enabled), list(enabled.values()), k=MIN_FAULTS + rng.choice((0, 0, 2, 5, 10, 20))
         )
     ]
     faults = spare_a_majority(faults, machines.replication_factor)
-    copied = _nodes(faults, "rollback")
+    backed_up = _nodes(faults, "rollback")
     faults += [
-        Fault("copy", "disk", FORMED + chance.randrange(0, 30_000) * MS, node=node)
-        for node in copied
+        Fault("backup", "disk", FORMED + rng.randrange(0, 30_000) * MS, node=node)
+        for node in backed_up
     ]
     faults += _operators(Random(f"torpor/cluster/keys/{seed}"), machines)
     if seed % 3 == 0:
         faults += drops(f"cluster/{seed}", machines.names, DATABASES[:2], (FORMED, 45_000))
     if late:
         faults.append(
-            Fault("start", "node", FORMED + chance.randrange(0, 40_000) * MS, node=f"n{count}")
+            Fault("start", "node", FORMED + rng.randrange(0, 40_000) * MS, node=f"n{count}")
         )
     generated = Scenario(
         title=f"generated from seed {seed}, {count} nodes",
@@ -109,34 +109,34 @@ def scenario(seed: int, nodes: int = 0, kinds: tuple[str, ...] = ()) -> Scenario
         seed=seed,
         lasts=ENDS,
         machines=machines,
-        workload=(*_clients(chance, machines), *readers(f"cluster/{seed}", machines, FORMED, ENDS)),
+        workload=(*_clients(rng, machines), *readers(f"cluster/{seed}", machines, FORMED, ENDS)),
         faults=tuple(faults),
     )
     return shared_ports.sometimes(generated)
 
 
-def _operators(chance: Random, machines: Machines) -> list[Fault]:
+def _operators(rng: Random, machines: Machines) -> list[Fault]:
     """In every third scenario operators create and revoke API keys, on any node. These draw from a
     random stream of their own, so that the rest of a seed stays as it was."""
-    if chance.random() > 1 / 3:
+    if rng.random() > 1 / 3:
         return []
-    names = [f"k{n}" for n in range(chance.choice((1, 2, 5)))]
+    names = [f"k{n}" for n in range(rng.choice((1, 2, 5)))]
     return [
-        Fault(verb, "key", FORMED + at * MS, node=chance.choice(machines.names), key=name)
+        Fault(verb, "key", FORMED + at * MS, node=rng.choice(machines.names), key=name)
         for name in names
         for verb, at in (
-            ("create", chance.randrange(0, 30_000)),
-            ("revoke", chance.randrange(1_000, 55_000)),
+            ("create", rng.randrange(0, 30_000)),
+            ("revoke", rng.randrange(1_000, 55_000)),
         )
-        if verb == "create" or chance.random() < 0.7
+        if verb == "create" or rng.random() < 0.7
     ]
 
 
-def _enabled(chance: Random) -> dict[str, float]:
+def _enabled(rng: Random) -> dict[str, float]:
     """The kinds of faults that this seed enables, each with its rate."""
     kinds = list(KINDS)
-    return {kind: chance.expovariate(1) + 0.05 for kind in kinds if chance.random() < 0.4} or {
-        chance.choice(kinds): 1.0
+    return {kind: rng.expovariate(1) + 0.05 for kind in kinds if rng.random() < 0.4} or {
+        rng.choice(kinds): 1.0
     }
 
 
@@ -163,28 +163,28 @@ def _nodes(faults: list[Fault], verb: str) -> list[str]:
     return list(dict.fromkeys(fault.node for fault in faults if fault.verb == verb))
 
 
-def _clients(chance: Random, machines: Machines) -> list[Traffic]:
+def _clients(rng: Random, machines: Machines) -> list[Traffic]:
     """Every node has clients. Most of them query one database, so that its members and all other
     nodes have to deal with it. Some clients come again and again, with pauses in which it falls
     asleep."""
-    databases = DATABASES[: chance.choice((1, 1, 2, 2, 3))]
+    databases = DATABASES[: rng.choice((1, 1, 2, 2, 3))]
     return [
-        _sessions(chance, node, chance.choice(databases))
+        _sessions(rng, node, rng.choice(databases))
         for node in machines.names
-        for _ in range(chance.choice((1, 1, 2, 3)))
+        for _ in range(rng.choice((1, 1, 2, 3)))
     ]
 
 
-def _sessions(chance: Random, node: str, database: str) -> Traffic:
-    at = FORMED + chance.choice((0, chance.randrange(0, 5_000), chance.randrange(0, 50_000))) * MS
-    writes = chance.choice((0.0, 0.3, 0.7, 1.0))
-    match chance.randrange(8):
+def _sessions(rng: Random, node: str, database: str) -> Traffic:
+    at = FORMED + rng.choice((0, rng.randrange(0, 5_000), rng.randrange(0, 50_000))) * MS
+    writes = rng.choice((0.0, 0.3, 0.7, 1.0))
+    match rng.randrange(8):
         case 0:
-            return Traffic(database, at, node, queries=chance.choice((1, 20, 100)), writes=writes)
+            return Traffic(database, at, node, queries=rng.choice((1, 20, 100)), writes=writes)
         case 1:
-            every = chance.choice((5, 10, 20)) * limits.SECOND
+            every = rng.choice((5, 10, 20)) * limits.SECOND
             return Traffic(
-                database, at, node, ENDS, every, takes=chance.randrange(100, 4000) * MS, writes=0.0
+                database, at, node, ENDS, every, takes=rng.randrange(100, 4000) * MS, writes=0.0
             )
         case 2:
             return Traffic(
@@ -192,14 +192,14 @@ def _sessions(chance: Random, node: str, database: str) -> Traffic:
                 at,
                 node,
                 ENDS,
-                chance.choice((1, 5)) * limits.SECOND,
+                rng.choice((1, 5)) * limits.SECOND,
                 writes=writes,
                 direct=True,
             )
         case 3 | 4 | 5:
             every, queries = (
-                chance.choice((2500, 4000, 7000, 15_000)) * MS,
-                chance.choice((1, 3, 20)),
+                rng.choice((2500, 4000, 7000, 15_000)) * MS,
+                rng.choice((1, 3, 20)),
             )
             return Traffic(
                 database,
@@ -209,43 +209,43 @@ def _sessions(chance: Random, node: str, database: str) -> Traffic:
                 every,
                 queries,
                 writes=writes,
-                strong=chance.random() < 0.3,
+                strong=rng.random() < 0.3,
             )
         case _:
-            every = chance.choice((20, 50, 150, 400)) * MS
-            until = min(ENDS, at + chance.randrange(1, 300) * every)
+            every = rng.choice((20, 50, 150, 400)) * MS
+            until = min(ENDS, at + rng.randrange(1, 300) * every)
             return Traffic(
-                database, at, node, until, every, writes=writes, strong=chance.random() < 0.3
+                database, at, node, until, every, writes=writes, strong=rng.random() < 0.3
             )
 
 
-def _when(chance: Random, verb: str) -> int | Moment:
-    if verb in ("slow", "disturb") or chance.random() < 0.5:
-        return FORMED + chance.randrange(0, 55_000) * MS
-    after = chance.choice((0, 0, 0, 1, 5, 60, 400)) * MS
-    return Moment(chance.choice(LOCAL), chance.randrange(1, 8), after)
+def _when(rng: Random, verb: str) -> int | Moment:
+    if verb in ("slow", "disturb") or rng.random() < 0.5:
+        return FORMED + rng.randrange(0, 55_000) * MS
+    after = rng.choice((0, 0, 0, 1, 5, 60, 400)) * MS
+    return Moment(rng.choice(LOCAL), rng.randrange(1, 8), after)
 
 
-def _fault(chance: Random, machines: Machines, kind: tuple[str, str]) -> Fault:
+def _fault(rng: Random, machines: Machines, kind: tuple[str, str]) -> Fault:
     verb, target = kind
     everybody = target == "room"
-    at = FORMED + chance.randrange(0, 55_000) * MS if everybody else _when(chance, verb)
-    side = tuple(chance.sample(machines.names, chance.randrange(1, (len(machines.names) + 3) // 2)))
+    at = FORMED + rng.randrange(0, 55_000) * MS if everybody else _when(rng, verb)
+    side = tuple(rng.sample(machines.names, rng.randrange(1, (len(machines.names) + 3) // 2)))
     disturbs = verb == "disturb"
     return Fault(
         verb,
         "machine" if everybody else target,
         at,
-        node=ALL if everybody else chance.choice(machines.names),
-        database=chance.choice(("", *DATABASES[:2]))
+        node=ALL if everybody else rng.choice(machines.names),
+        database=rng.choice(("", *DATABASES[:2]))
         if verb in ("kill", "pause", "steal", "fail", "hang")
         else "",
-        lasts=chance.choice((300, 2000, 8000, 25_000, 45_000)) * MS,
-        back=chance.choice((0, 500, 5000, 20_000)) * MS,
-        times=chance.choice((1, 1, 2, 5)) if target == "start" else 1,
-        factor=chance.choice((5, 50)),
+        lasts=rng.choice((300, 2000, 8000, 25_000, 45_000)) * MS,
+        back=rng.choice((0, 500, 5000, 20_000)) * MS,
+        times=rng.choice((1, 1, 2, 5)) if target == "start" else 1,
+        factor=rng.choice((5, 50)),
         side=side if verb in ("partition", "hold") else (),
-        loss=chance.choice((0.0, 0.05, 0.2, 0.5)) if disturbs else 0.0,
-        twice=chance.choice((0.0, 0.1, 0.5)) if disturbs else 0.0,
-        slowest=chance.choice((0, 20, 300, 2000)) * MS if disturbs else 0,
+        loss=rng.choice((0.0, 0.05, 0.2, 0.5)) if disturbs else 0.0,
+        twice=rng.choice((0.0, 0.1, 0.5)) if disturbs else 0.0,
+        slowest=rng.choice((0, 20, 300, 2000)) * MS if disturbs else 0,
     )

@@ -14,8 +14,8 @@ from attrs import evolve
 
 from protocol.limits import SECOND
 from sim.generators import creations
+from sim.generators.basic import MS
 from sim.generators.durability import DATABASE
-from sim.generators.generate import MS
 from sim.scenario.scenario import Fault, Machines, Moment, Scenario, Traffic
 
 ORDERED: Final = 10 * SECOND
@@ -23,27 +23,27 @@ ENDS: Final = 60 * SECOND
 
 
 def scenario(seed: int) -> Scenario:
-    chance = Random(f"torpor/drops/{seed}")
-    replicas = chance.choice((3, 3, 3, 5))
-    names = tuple(f"n{i}" for i in range(1, replicas + chance.choice((1, 1, 2))))
+    rng = Random(f"torpor/drops/{seed}")
+    replicas = rng.choice((3, 3, 3, 5))
+    names = tuple(f"n{i}" for i in range(1, replicas + rng.choice((1, 1, 2))))
     machines = Machines(
         names=names,
         count=len(names),
         replication_factor=replicas,
         health_interval=2 * SECOND,
-        hibernation_timeout=chance.choice((3, 20)) * SECOND,
+        hibernation_timeout=rng.choice((3, 20)) * SECOND,
         stop_timeout=SECOND,
     )
-    faults = [Fault("drop", "database", ORDERED, chance.choice(names), DATABASE)]
-    faults += _without_room(chance, chance.choice(names)) if chance.random() < 0.4 else []
-    faults += [_silence(chance, names) for _ in range(chance.choice((1, 2, 3)))]
+    faults = [Fault("drop", "database", ORDERED, rng.choice(names), DATABASE)]
+    faults += _without_room(rng, rng.choice(names)) if rng.random() < 0.4 else []
+    faults += [_isolation(rng, names) for _ in range(rng.choice((1, 2, 3)))]
     faults += [
-        evolve(creations.fault(chance, names), at=chance.randrange(ORDERED // MS, ENDS // MS) * MS)
-        for _ in range(chance.choice((0, 0, 3)))
+        evolve(creations.fault(rng, names), at=rng.randrange(ORDERED // MS, ENDS // MS) * MS)
+        for _ in range(rng.choice((0, 0, 3)))
     ]
     writers = [
-        Traffic(DATABASE, 4 * SECOND, node, ENDS, chance.choice((1500, 7000)) * MS, writes=1.0)
-        for node in chance.sample(names, 2)
+        Traffic(DATABASE, 4 * SECOND, node, ENDS, rng.choice((1500, 7000)) * MS, writes=1.0)
+        for node in rng.sample(names, 2)
     ]
     return Scenario(
         "a drop is cut short",
@@ -55,25 +55,25 @@ def scenario(seed: int) -> Scenario:
     )
 
 
-def _without_room(chance: Random, node: str) -> list[Fault]:
+def _without_room(rng: Random, node: str) -> list[Fault]:
     """A full disk is a good reason to drop a database."""
     return [
         Fault("fail", "start", ORDERED - 3 * SECOND, node, times=3, cause="disk"),
-        Fault("kill", "rqlited", ORDERED - chance.choice((1, 2)) * SECOND, node, DATABASE),
+        Fault("kill", "rqlited", ORDERED - rng.choice((1, 2)) * SECOND, node, DATABASE),
     ]
 
 
-def _silence(chance: Random, names: tuple[str, ...]) -> Fault:
+def _isolation(rng: Random, names: tuple[str, ...]) -> Fault:
     """One node falls silent, for all others or for one, around the first withdrawal."""
-    node, other = chance.sample(names, 2)
-    node = chance.choice((node, names[0]))  # the first one mostly sees to the drop
-    at = chance.choice((ORDERED - 100 * MS, *(Moment("Terminate", 1, n * MS) for n in (0, 0, 2))))
-    lasts = chance.choice((8, 30, 35, 40)) * SECOND
-    verb, way = chance.choice(("hold", "partition")), chance.choice(("both", "both", "out", "in"))
+    node, other = rng.sample(names, 2)
+    node = rng.choice((node, names[0]))  # the first one mostly sees to the drop
+    at = rng.choice((ORDERED - 100 * MS, *(Moment("Terminate", 1, n * MS) for n in (0, 0, 2))))
+    lasts = rng.choice((8, 30, 35, 40)) * SECOND
+    verb, way = rng.choice(("hold", "partition")), rng.choice(("both", "both", "out", "in"))
     kinds = [
         Fault("pause", "node", at, node, lasts=lasts),
         Fault(verb, way, at, node, lasts=lasts, side=(node,)),
     ]
     if node != other:
         kinds.append(Fault(verb, way, at, node, lasts=lasts, source=other))
-    return chance.choice(kinds)
+    return rng.choice(kinds)

@@ -17,13 +17,13 @@ from attrs import evolve
 
 from protocol.limits import SECOND
 from sim.generators import creations
-from sim.generators.generate import MS
+from sim.generators.basic import MS
 from sim.scenario.scenario import ALL, Fault, Machines, Moment, Scenario, Traffic
 
 DATABASE: Final = "shop/orders"
-ASKED: Final = 4 * SECOND
+FIRST_QUERY: Final = 4 * SECOND
 """When the first clients come. By now the nodes have found each other."""
-BORN: Final = ASKED + 2 * SECOND
+CREATED: Final = FIRST_QUERY + 2 * SECOND
 ENDS: Final = 22 * SECOND
 NTH: Final = 3
 """Most moments come only once in one birth, so no fault waits for more than this one."""
@@ -36,113 +36,115 @@ AROUND_A_SLEEP: Final = (
 
 
 def scenario(seed: int) -> Scenario:
-    chance = Random(f"torpor/durability/{seed}")
-    trouble = chance.choice((_birth, _birth, _birth, _torn, _reports, _reports, _refused))
-    return evolve(trouble(chance), seed=seed, lasts=ENDS)
+    rng = Random(f"torpor/durability/{seed}")
+    trouble = rng.choice(
+        (_creation, _creation, _creation, _split_join, _reports, _reports, _failed_statements)
+    )
+    return evolve(trouble(rng), seed=seed, lasts=ENDS)
 
 
-def _machines(chance: Random, count: int, replicas: int) -> Machines:
+def _machines(rng: Random, count: int, replicas: int) -> Machines:
     return Machines(
         names=tuple(f"n{i}" for i in range(1, count + 1)),
         count=count,
         replication_factor=replicas,
-        health_interval=chance.choice((3, 10)) * SECOND,
-        hibernation_timeout=chance.choice((1, 3)) * SECOND,
-        stop_timeout=chance.choice((200, 1000, 5000)) * MS,
+        health_interval=rng.choice((3, 10)) * SECOND,
+        hibernation_timeout=rng.choice((1, 3)) * SECOND,
+        stop_timeout=rng.choice((200, 1000, 5000)) * MS,
     )
 
 
-def _clients(chance: Random, nodes: list[str]) -> tuple[Traffic, ...]:
+def _clients(rng: Random, nodes: list[str]) -> tuple[Traffic, ...]:
     """On each of these nodes a client asks for the name, and comes again later."""
     return tuple(
         Traffic(DATABASE, at, node, queries=4, writes=0.7, strong=True)
         for node in nodes
-        for at in (ASKED + chance.choice((0, 0, 1, 40, 700)) * MS, _some_time(chance))
+        for at in (FIRST_QUERY + rng.choice((0, 0, 1, 40, 700)) * MS, _some_time(rng))
     )
 
 
-def _some_time(chance: Random) -> int:
-    return chance.randrange(BORN // MS, ENDS // MS) * MS
+def _some_time(rng: Random) -> int:
+    return rng.randrange(CREATED // MS, ENDS // MS) * MS
 
 
-def _birth(chance: Random) -> Scenario:
-    machines = _machines(chance, chance.choice((3, 3, 3, 4, 5)), chance.choice((1, 3, 3, 3)))
+def _creation(rng: Random) -> Scenario:
+    machines = _machines(rng, rng.choice((3, 3, 3, 4, 5)), rng.choice((1, 3, 3, 3)))
     names = machines.names
-    faults = [creations.fault(chance, names, NTH) for _ in range(chance.choice((1, 4, 8)))]
-    faults += [creations.lost_message(chance, names, NTH) for _ in range(chance.choice((0, 4, 12)))]
-    faults += creations.lost_disk(chance, machines, NTH)
+    faults = [creations.fault(rng, names, NTH) for _ in range(rng.choice((1, 4, 8)))]
+    faults += [creations.lost_message(rng, names, NTH) for _ in range(rng.choice((0, 4, 12)))]
+    faults += creations.lost_disk(rng, machines, NTH)
     return Scenario(
         "faults strike at a birth",
         machines=machines,
-        workload=_clients(chance, chance.sample(names, 2)),
+        workload=_clients(rng, rng.sample(names, 2)),
         faults=tuple(faults),
     )
 
 
-def _torn(chance: Random) -> Scenario:
-    machines = evolve(_machines(chance, 5, chance.choice((1, 3))), late=("n4", "n5"))
-    side = tuple(chance.sample(machines.names[:3], 2))
-    other = chance.choice([name for name in machines.names if name not in side])
-    faults = creations.joining_apart(chance, machines.late, side, ASKED)
-    faults += [creations.lost_message(chance, side, NTH) for _ in range(chance.choice((0, 6)))]
+def _split_join(rng: Random) -> Scenario:
+    machines = evolve(_machines(rng, 5, rng.choice((1, 3))), late=("n4", "n5"))
+    side = tuple(rng.sample(machines.names[:3], 2))
+    other = rng.choice([name for name in machines.names if name not in side])
+    faults = creations.joining_apart(rng, machines.late, side, FIRST_QUERY)
+    faults += [creations.lost_message(rng, side, NTH) for _ in range(rng.choice((0, 6)))]
     return Scenario(
         "nodes join inside a partition",
         machines=machines,
-        workload=_clients(chance, [side[0], other]),
+        workload=_clients(rng, [side[0], other]),
         faults=tuple(faults),
     )
 
 
-def _writer(chance: Random, machines: Machines, every: int, until: int) -> Traffic:
-    return Traffic(DATABASE, ASKED, chance.choice(machines.names), until, every, writes=1.0)
+def _writer(rng: Random, machines: Machines, every: int, until: int) -> Traffic:
+    return Traffic(DATABASE, FIRST_QUERY, rng.choice(machines.names), until, every, writes=1.0)
 
 
-def _reports(chance: Random) -> Scenario:
-    count = chance.choice((1, 3, 3))
-    machines = _machines(chance, count, count)
+def _reports(rng: Random) -> Scenario:
+    count = rng.choice((1, 3, 3))
+    machines = _machines(rng, count, count)
     reports = [
         Traffic(
             DATABASE,
-            BORN + chance.randrange(6000) * MS,
-            chance.choice(machines.names),
+            CREATED + rng.randrange(6000) * MS,
+            rng.choice(machines.names),
             writes=0.0,
-            takes=chance.choice((100, 2000, 4900, 5100, 8000, 12_000)) * MS,
+            takes=rng.choice((100, 2000, 4900, 5100, 8000, 12_000)) * MS,
         )
-        for _ in range(chance.choice((1, 3)))
+        for _ in range(rng.choice((1, 3)))
     ]
     return Scenario(
         "reports run across snapshots and sleeps",
         machines=machines,
         workload=(
-            _writer(chance, machines, chance.choice((40, 500)) * MS, _some_time(chance)),
+            _writer(rng, machines, rng.choice((40, 500)) * MS, _some_time(rng)),
             *reports,
-            *_clients(chance, [chance.choice(machines.names)]),
+            *_clients(rng, [rng.choice(machines.names)]),
         ),
-        faults=tuple(_ending(chance, machines) for _ in range(chance.choice((0, 1, 3, 6)))),
+        faults=tuple(_ending(rng, machines) for _ in range(rng.choice((0, 1, 3, 6)))),
     )
 
 
-def _ending(chance: Random, machines: Machines) -> Fault:
-    verb, target = chance.choice(ENDINGS)
-    back = chance.choice((0, 500, 3000)) * MS
-    if chance.random() < 0.3:
-        node = chance.choice((ALL, *machines.names))
-        return Fault(verb, target, _some_time(chance), node, back=back)
-    at = Moment(chance.choice(AROUND_A_SLEEP), 1, chance.choice((0, 0, 1, 5, 60)) * MS)
-    return Fault(verb, target, at, chance.choice(machines.names), back=back)
+def _ending(rng: Random, machines: Machines) -> Fault:
+    verb, target = rng.choice(ENDINGS)
+    back = rng.choice((0, 500, 3000)) * MS
+    if rng.random() < 0.3:
+        node = rng.choice((ALL, *machines.names))
+        return Fault(verb, target, _some_time(rng), node, back=back)
+    at = Moment(rng.choice(AROUND_A_SLEEP), 1, rng.choice((0, 0, 1, 5, 60)) * MS)
+    return Fault(verb, target, at, rng.choice(machines.names), back=back)
 
 
-def _refused(chance: Random) -> Scenario:
+def _failed_statements(rng: Random) -> Scenario:
     """No process is ended here. If the odd copy came to lead before the copies are compared,
     clients would read it: that is a known fault."""
-    machines = _machines(chance, 3, 3)
-    at, node = ASKED + chance.randrange(3000) * MS, chance.choice(machines.names)
+    machines = _machines(rng, 3, 3)
+    at, node = FIRST_QUERY + rng.randrange(3000) * MS, rng.choice(machines.names)
     return Scenario(
         "one member skips statements",
         machines=machines,
         workload=(
-            _writer(chance, machines, chance.choice((20, 200)) * MS, ASKED + 5 * SECOND),
-            *_clients(chance, [node]),
+            _writer(rng, machines, rng.choice((20, 200)) * MS, FIRST_QUERY + 5 * SECOND),
+            *_clients(rng, [node]),
         ),
-        faults=(Fault("fail", "statement", at, node, times=chance.choice((1, 5))),),
+        faults=(Fault("fail", "statement", at, node, times=rng.choice((1, 5))),),
     )

@@ -20,7 +20,7 @@ OTHERS: Final = 1_000_000
 
 def scenario(seed: int) -> Scenario:
     """A scenario of the family *cluster*, with another end."""
-    chance = Random(f"torpor/healing/{seed}")
-    suffered = cluster.scenario(seed + OTHERS)
-    last = (NOBODY,) if chance.random() < 0.4 else (chance.choice(suffered.machines.names),)
-    return evolve(suffered, title=f"{suffered.title}; {last[0]} asks in the end", finally_from=last)
+    rng = Random(f"torpor/healing/{seed}")
+    base = cluster.scenario(seed + OTHERS)
+    last = (NOBODY,) if rng.random() < 0.4 else (rng.choice(base.machines.names),)
+    return evolve(base, title=f"{base.title}; {last[0]} asks in the end", final_clients=last)

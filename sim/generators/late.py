@@ -31,8 +31,8 @@ LASTS: Final = 90 * limits.SECOND
 
 def scenario(seed: int) -> Scenario:
     """The scenario of a seed."""
-    chance = Random(f"torpor/late/{seed}")
-    count = chance.choice((3, 3, 5))
+    rng = Random(f"torpor/late/{seed}")
+    count = rng.choice((3, 3, 5))
     names = tuple(f"n{i}" for i in range(1, count + 1))
     return Scenario(
         title=f"generated from seed {seed}: late messages among {count} nodes",
@@ -42,34 +42,32 @@ def scenario(seed: int) -> Scenario:
             names=names,
             count=count,
             replication_factor=count,
-            health_interval=chance.choice((1, 3)) * limits.SECOND,
-            hibernation_timeout=chance.choice((1, 2)) * limits.SECOND,
+            health_interval=rng.choice((1, 3)) * limits.SECOND,
+            hibernation_timeout=rng.choice((1, 2)) * limits.SECOND,
             stop_timeout=1 * limits.SECOND,
         ),
-        workload=tuple(_sessions(chance, name) for name in chance.sample(names, 2)),
-        faults=tuple(_late(chance, names) for _ in range(16)),
+        workload=tuple(_sessions(rng, name) for name in rng.sample(names, 2)),
+        faults=tuple(_late(rng, names) for _ in range(16)),
     )
 
 
-def _sessions(chance: Random, node: str) -> Traffic:
+def _sessions(rng: Random, node: str) -> Traffic:
     """A query from time to time, with sleeps between."""
-    at = 4 * limits.SECOND + chance.randrange(0, 4000) * MS
-    every = chance.choice((5, 9, 14, 20)) * limits.SECOND
+    at = 4 * limits.SECOND + rng.randrange(0, 4000) * MS
+    every = rng.choice((5, 9, 14, 20)) * limits.SECOND
     return Traffic("shop/orders", at, node, until=LASTS, every=every, writes=0.5)
 
 
-def _late(chance: Random, names: tuple[str, ...]) -> Fault:
+def _late(rng: Random, names: tuple[str, ...]) -> Fault:
     """Hold one member's messages, just when something is decided there."""
-    node = chance.choice(names)
-    at = Moment(
-        chance.choice(DECISIONS), chance.randrange(1, 12), chance.choice((0, 1, 2, 5, 50)) * MS
-    )
-    way = chance.choice(("out", "out", "in", "both"))
+    node = rng.choice(names)
+    at = Moment(rng.choice(DECISIONS), rng.randrange(1, 12), rng.choice((0, 1, 2, 5, 50)) * MS)
+    way = rng.choice(("out", "out", "in", "both"))
     return Fault(
         "hold",
         way,
         at,
         node=node,
         side=(node,),
-        lasts=chance.choice((2500, 4000, 8000, 13_000)) * MS,
+        lasts=rng.choice((2500, 4000, 8000, 13_000)) * MS,
     )

@@ -15,7 +15,7 @@ from sim.scenario.scenario import Expect, Fault, Machines, Scenario, Traffic
 
 SECOND: Final = limits.SECOND
 FORMED: Final = 8 * SECOND
-STRIKES: Final = (
+FAULTS: Final = (
     ("kill", "rqlited"),
     ("kill", "rqlited"),
     ("kill", "node"),
@@ -24,27 +24,27 @@ STRIKES: Final = (
 )
 TIMES: Final = 24
 """How often the fault strikes: more often than a store remembers processes (``limits.TRAIL``)."""
-PATIENCE: Final = 4 * SECOND
+MAX_WAIT: Final = 4 * SECOND
 """No client waits longer than this, however often rqlited has died before. It is enough for a
 start, an election and a replay."""
 
 
 def scenario(seed: int) -> Scenario:
     """The scenario of a seed."""
-    chance = Random(f"torpor/lives/{seed}")
-    count = chance.choice((1, 3, 3))
+    rng = Random(f"torpor/lives/{seed}")
+    count = rng.choice((1, 3, 3))
     names = tuple(f"n{i}" for i in range(1, count + 1))
-    verb, target = chance.choice(STRIKES)
-    apart = chance.choice((12, 25, 40)) * SECOND
+    verb, target = rng.choice(FAULTS)
+    apart = rng.choice((12, 25, 40)) * SECOND
     lasts = FORMED + (TIMES + 1) * apart
-    victim, client = chance.choice(names), chance.choice(names)
-    sleeps = chance.choice((0, 0, 2, 5)) * SECOND
-    replicas = chance.choice((1, count))
+    victim, client = rng.choice(names), rng.choice(names)
+    sleeps = rng.choice((0, 0, 2, 5)) * SECOND
+    replicas = rng.choice((1, count))
     faults = [
         Fault(
             verb,
             target,
-            FORMED + n * apart + chance.randrange(0, 3_000_000),
+            FORMED + n * apart + rng.randrange(0, 3_000_000),
             node=victim,
             back=500 * limits.MILLISECOND,
         )
@@ -65,9 +65,9 @@ def scenario(seed: int) -> Scenario:
         ),
         workload=(
             Traffic(
-                "shop/orders", FORMED, client, lasts, chance.choice((1, 3, 9)) * SECOND, writes=0.5
+                "shop/orders", FORMED, client, lasts, rng.choice((1, 3, 9)) * SECOND, writes=0.5
             ),
         ),
         faults=tuple(faults),
-        expect=(Expect("slowest", within=PATIENCE),) if prompt else (),
+        expect=(Expect("slowest", within=MAX_WAIT),) if prompt else (),
     )

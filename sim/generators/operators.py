@@ -22,30 +22,30 @@ DATABASES: Final = ("shop/d0", "shop/d1")
 
 def scenario(seed: int) -> Scenario:
     """The scenario of a seed."""
-    chance = Random(f"torpor/operators/{seed}")
-    count = chance.choice((4, 5, 5))
+    rng = Random(f"torpor/operators/{seed}")
+    count = rng.choice((4, 5, 5))
     names = tuple(f"n{i}" for i in range(1, count + 1))
     machines = Machines(
         names=names,
         count=count,
-        replication_factor=chance.choice((1, 3, 3)),
-        health_interval=chance.choice((1, 3)) * limits.SECOND,
-        hibernation_timeout=chance.choice((1, 3)) * limits.SECOND,
+        replication_factor=rng.choice((1, 3, 3)),
+        health_interval=rng.choice((1, 3)) * limits.SECOND,
+        hibernation_timeout=rng.choice((1, 3)) * limits.SECOND,
         stop_timeout=limits.SECOND,
-        replace_after=chance.choice((0, 5)) * limits.SECOND,
-        maintenance=chance.choice((0, 10)) * limits.SECOND,
+        replace_after=rng.choice((0, 5)) * limits.SECOND,
+        maintenance=rng.choice((0, 10)) * limits.SECOND,
     )
-    act = chance.choice((_retirement, _maintenance, _maintenance, _second_process))
-    faults = [*act(chance, names), *_keys(chance, names), *_sizes(seed, names)]
+    act = rng.choice((_retirement, _maintenance, _maintenance, _second_process))
+    faults = [*act(rng, names), *_keys(rng, names), *_sizes(seed, names)]
     faults += drops(f"operators/{seed}", names, DATABASES, (FORMED, 40_000))
     faults += [
         Fault(
-            *chance.choice((("kill", "node"), ("kill", "rqlited"), ("hold", "out"))),
-            _when(chance),
-            node=chance.choice(names),
+            *rng.choice((("kill", "node"), ("kill", "rqlited"), ("hold", "out"))),
+            _when(rng),
+            node=rng.choice(names),
             lasts=3000 * MS,
         )
-        for _ in range(chance.choice((0, 0, 2)))
+        for _ in range(rng.choice((0, 0, 2)))
     ]
     return Scenario(
         title=f"generated from seed {seed}: operators of {count} nodes",
@@ -55,47 +55,49 @@ def scenario(seed: int) -> Scenario:
         workload=tuple(
             Traffic(
                 database,
-                _when(chance),
+                _when(rng),
                 name,
                 LASTS,
-                chance.choice((2, 5, 9)) * limits.SECOND,
+                rng.choice((2, 5, 9)) * limits.SECOND,
                 writes=0.6,
             )
             for database in DATABASES
-            for name in chance.sample(names, 2)
+            for name in rng.sample(names, 2)
         ),
         faults=tuple(faults),
     )
 
 
-def _when(chance: Random) -> int:
-    return FORMED + chance.randrange(0, 40_000) * MS
+def _when(rng: Random) -> int:
+    return FORMED + rng.randrange(0, 40_000) * MS
 
 
-def _retirement(chance: Random, names: tuple[str, ...]) -> list[Fault]:
+def _retirement(rng: Random, names: tuple[str, ...]) -> list[Fault]:
     """A machine dies for good, or only seems to. An operator retires it on a node that still runs,
     and perhaps on another one as well."""
-    gone, *others = chance.sample(names, len(names))
-    at = _when(chance)
-    dies = [Fault("crash", "machine", at, node=gone, back=None)] if chance.random() < 0.7 else []
+    dead, *others = rng.sample(names, len(names))
+    at = _when(rng)
+    dies = [Fault("crash", "machine", at, node=dead, back=None)] if rng.random() < 0.7 else []
     orders = [
-        Fault("retire", "node", at + chance.randrange(0, 15_000) * MS, node=one, source=gone)
+        Fault("retire", "node", at + rng.randrange(0, 15_000) * MS, node=one, source=dead)
         for one in others
     ]
-    return dies + orders[: chance.choice((1, 1, 2))]
+    return dies + orders[: rng.choice((1, 1, 2))]
 
 
-def _maintenance(chance: Random, names: tuple[str, ...]) -> list[Fault]:
+def _maintenance(rng: Random, names: tuple[str, ...]) -> list[Fault]:
     """One or two machines are taken out of service. One of them may stay after all, or be switched
     off before its databases have moved."""
     found: list[Fault] = []
-    for leaver in chance.sample(names, chance.choice((1, 1, 2))):
-        at = _when(chance)
-        later = at + chance.choice((50, 1_500, 12_000)) * MS
-        found.append(Fault("drain", "node", at, node=chance.choice(names), source=leaver))
-        if chance.random() < 0.3:
-            found.append(Fault("keep", "node", later, node=chance.choice(names), source=leaver))
-        elif chance.random() < 0.5:
+    for leaver in rng.sample(names, rng.choice((1, 1, 2))):
+        at = _when(rng)
+        later = at + rng.choice((50, 1_500, 12_000)) * MS
+        found.append(Fault("decommission", "node", at, node=rng.choice(names), source=leaver))
+        if rng.random() < 0.3:
+            found.append(
+                Fault("recommission", "node", later, node=rng.choice(names), source=leaver)
+            )
+        elif rng.random() < 0.5:
             found.append(Fault("stop", "node", later, node=leaver, back=20 * limits.SECOND))
     return found
 
@@ -103,17 +105,17 @@ def _maintenance(chance: Random, names: tuple[str, ...]) -> list[Fault]:
 def _sizes(seed: int, names: tuple[str, ...]) -> list[Fault]:
     """In every third scenario an operator changes the number of a database's replicas, sometimes
     again before the first change is over."""
-    chance = Random(f"torpor/operators/sizes/{seed}")
+    rng = Random(f"torpor/operators/sizes/{seed}")
     return [
         Fault(
             "resize",
             "database",
-            _when(chance),
-            node=chance.choice(names),
-            database=f"shop/d{chance.randrange(2)}",
-            replicas=chance.randrange(1, len(names) + 1),
+            _when(rng),
+            node=rng.choice(names),
+            database=f"shop/d{rng.randrange(2)}",
+            replicas=rng.randrange(1, len(names) + 1),
         )
-        for _ in range(chance.choice((0, 0, 0, 0, 1, 2)))
+        for _ in range(rng.choice((0, 0, 0, 0, 1, 2)))
     ]
 
 
@@ -131,46 +133,44 @@ def drops(
     once. Something may happen to a member just then. ``within``: the first moment, and how many ms
     after it the last one is. These draw from a random stream of their own, so that the rest of a
     seed is as it was without them."""
-    chance = Random(f"torpor/drops/{seed}")
+    rng = Random(f"torpor/drops/{seed}")
     found: list[Fault] = []
-    for _ in range(chance.choice((0, 0, 0, 1, 2, 3))):
-        at = within[0] + chance.randrange(0, within[1]) * MS
-        database = chance.choice(databases)
+    for _ in range(rng.choice((0, 0, 0, 1, 2, 3))):
+        at = within[0] + rng.randrange(0, within[1]) * MS
+        database = rng.choice(databases)
         found += [
             Fault("drop", "database", at + later * MS, node=node, database=database)
-            for node, later in zip(
-                chance.sample(names, chance.choice((1, 1, 2))), (0, 300), strict=False
-            )
+            for node, later in zip(rng.sample(names, rng.choice((1, 1, 2))), (0, 300), strict=False)
         ]
-        if chance.random() < 0.5:
-            verb, target = chance.choice(CUTS)
-            struck, after = chance.choice(names), chance.choice((0, 1, 2, 5, 30, 600, 2500))
-            lasts = chance.choice((300, 2000, 8000, 20_000)) * MS
-            side = (struck,) if verb in ("partition", "hold") else ()
+        if rng.random() < 0.5:
+            verb, target = rng.choice(CUTS)
+            victim, after = rng.choice(names), rng.choice((0, 1, 2, 5, 30, 600, 2500))
+            lasts = rng.choice((300, 2000, 8000, 20_000)) * MS
+            side = (victim,) if verb in ("partition", "hold") else ()
             found.append(
                 Fault(
-                    verb, target, at + after * MS, node=struck, lasts=lasts, back=lasts, side=side
+                    verb, target, at + after * MS, node=victim, lasts=lasts, back=lasts, side=side
                 )
             )
     return found
 
 
-def _second_process(chance: Random, names: tuple[str, ...]) -> list[Fault]:
-    return [Fault("double", "node", _when(chance), node=chance.choice(names))]
+def _second_process(rng: Random, names: tuple[str, ...]) -> list[Fault]:
+    return [Fault("duplicate", "node", _when(rng), node=rng.choice(names))]
 
 
-def _keys(chance: Random, names: tuple[str, ...]) -> list[Fault]:
+def _keys(rng: Random, names: tuple[str, ...]) -> list[Fault]:
     """Create keys on one node and revoke them on another, sometimes before that one knows them."""
     found: list[Fault] = []
-    for number in range(chance.choice((0, 1, 3))):
-        at = _when(chance)
-        found.append(Fault("create", "key", at, node=chance.choice(names), key=f"k{number}"))
+    for number in range(rng.choice((0, 1, 3))):
+        at = _when(rng)
+        found.append(Fault("create", "key", at, node=rng.choice(names), key=f"k{number}"))
         found.append(
             Fault(
                 "revoke",
                 "key",
-                at + chance.choice((5, 800, 9000)) * MS,
-                node=chance.choice(names),
+                at + rng.choice((5, 800, 9000)) * MS,
+                node=rng.choice(names),
                 key=f"k{number}",
             )
         )

@@ -23,27 +23,27 @@ REPLICAS: Final = 3
 
 def scenario(seed: int) -> Scenario:
     """A scenario of the family *cluster*, in which nobody waits long for a silent machine."""
-    chance = Random(f"torpor/replacements/{seed}")
-    suffered = cluster.scenario(seed + OTHERS, chance.choice((4, 5, 5, 7)))
+    rng = Random(f"torpor/replacements/{seed}")
+    base = cluster.scenario(seed + OTHERS, rng.choice((4, 5, 5, 7)))
     machines = evolve(
-        suffered.machines,
+        base.machines,
         replication_factor=REPLICAS,
-        health_interval=chance.choice((500, 1000, 3000)) * limits.MILLISECOND,
-        replace_after=chance.choice((2, 5, 12)) * limits.SECOND,
+        health_interval=rng.choice((500, 1000, 3000)) * limits.MILLISECOND,
+        replace_after=rng.choice((2, 5, 12)) * limits.SECOND,
     )
     return evolve(
-        suffered,
-        title=f"{suffered.title}; silent machines are replaced",
+        base,
+        title=f"{base.title}; silent machines are replaced",
         machines=machines,
         faults=tuple(
-            _silent(chance, fault)
-            for fault in cluster.spare_a_majority(list(suffered.faults), REPLICAS)
+            _long_outage(rng, fault)
+            for fault in cluster.spare_a_majority(list(base.faults), REPLICAS)
         ),
     )
 
 
-def _silent(chance: Random, fault: Fault) -> Fault:
+def _long_outage(rng: Random, fault: Fault) -> Fault:
     """Some machines stay away for long, or for ever."""
-    if fault.verb == "crash" and fault.node != "all" and chance.random() < 0.6:
-        return evolve(fault, back=chance.choice((6, 15, 30)) * limits.SECOND)
+    if fault.verb == "crash" and fault.node != "all" and rng.random() < 0.6:
+        return evolve(fault, back=rng.choice((6, 15, 30)) * limits.SECOND)
     return fault

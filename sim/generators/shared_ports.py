@@ -20,10 +20,10 @@ CREATED_AT: Final = 2 * SECOND
 def sometimes(scenario: Scenario) -> Scenario:
     """For some seeds, give most nodes only ``NARROW`` Raft ports, and create enough other databases
     to use them up. For all other seeds, return ``scenario`` unchanged."""
-    chance, machines = Random(f"torpor/shared-ports/{scenario.seed}"), scenario.machines
-    if chance.random() >= SHARE:
+    rng, machines = Random(f"torpor/shared-ports/{scenario.seed}"), scenario.machines
+    if rng.random() >= SHARE:
         return scenario
-    narrow = tuple(name for name in machines.names if chance.random() < 0.8)
+    narrow = tuple(name for name in machines.names if rng.random() < 0.8)
     count = ceil(NARROW * machines.count / machines.replication_factor)
     others = [Traffic(f"other/d{n}", CREATED_AT, machines.names[0]) for n in range(count)]
     return evolve(

@@ -17,7 +17,7 @@ from protocol.limits import SECOND
 from sim.plan import needs
 from sim.plan.needs import Needs
 from sim.plan.trial import Load
-from sim.scenario.scenario import MOST_NODES
+from sim.scenario.scenario import MAX_NODES
 from sim.timings import IDLE_SHARE
 
 MEASURED: Final = (
@@ -26,8 +26,8 @@ MEASURED: Final = (
     "and long distances cost more, and Raft's log adds the last 10,000 writes to each copy. "
     "`python -m tests.bench lifecycle --rf 3` measures your own machine."
 )
-MOST_AWAKE: Final = 2_000
-MOST_WAKES: Final = 50
+MAX_AWAKE: Final = 2_000
+MAX_WAKES: Final = 50
 """At one time, and each second. More would take the simulator too long."""
 
 Units = dict[str, float]
@@ -43,15 +43,15 @@ OPTIONS: Final[dict[str, tuple[str, str, str, Units, str]]] = {
     "size": ("10MiB", "0KiB", "1024GiB", SIZE, "the mean size of a database"),
     "visit": ("1m", "1s", "1h", TIME, "how long a database is used once it was woken"),
     "sleep-after": ("1m", "1s", "1h", TIME, "the setting database.hibernation_timeout"),
-    "nodes": ("3", "1", str(MOST_NODES), COUNT, "how many machines there are"),
-    "replicas": ("", "1", str(MOST_NODES), COUNT, "copies of a database (3, or 1 on fewer nodes)"),
+    "nodes": ("3", "1", str(MAX_NODES), COUNT, "how many machines there are"),
+    "replicas": ("", "1", str(MAX_NODES), COUNT, "copies of a database (3, or 1 on fewer nodes)"),
     "cores": ("2", "1", "256", COUNT, "of each machine"),
     "workers": ("1", "1", "64", COUNT, "the setting gateway.workers"),
 }
 """Name → its default, its least and its largest value, its units, and its help."""
 
 
-class NoPlan(Exception):
+class PlanError(Exception):
     """The text says why."""
 
 
@@ -76,7 +76,7 @@ def _load(given: dict[str, str]) -> Load:
         _, least, most, units, _ = OPTIONS[name]
         number = _number(given[name], units)
         if not _number(least, units) <= number <= _number(most, units):
-            raise NoPlan(f"--{name}: expected {least} to {most}, got {given[name]!r}")
+            raise PlanError(f"--{name}: expected {least} to {most}, got {given[name]!r}")
         return number
 
     given = given | {"replicas": given["replicas"] or ("3" if value("nodes") >= 3 else "1")}
@@ -90,22 +90,26 @@ def _load(given: dict[str, str]) -> Load:
         },
     )
     if load.replicas > load.nodes:
-        raise NoPlan(f"--replicas {load.replicas} needs as many --nodes")
-    if load.awake > MOST_AWAKE:
-        raise NoPlan(f"--awake: at most {MOST_AWAKE} databases can be simulated, not {load.awake}")
+        raise PlanError(f"--replicas {load.replicas} needs as many --nodes")
+    if load.awake > MAX_AWAKE:
+        raise PlanError(
+            f"--awake: at most {MAX_AWAKE} databases can be simulated, not {load.awake}"
+        )
     idle = load.awake * load.replicas / load.nodes * IDLE_SHARE
     if idle > load.cores:
-        raise NoPlan(
+        raise PlanError(
             f"{load.awake:,} awake databases need {idle:.1f} cores on each node without any query: "
             "try more --cores or --nodes"
         )
-    if load.between_visits < SECOND // MOST_WAKES:
-        raise NoPlan(f"these are more than {MOST_WAKES} wakes a second: try a longer --sleep-after")
+    if load.between_visits < SECOND // MAX_WAKES:
+        raise PlanError(
+            f"these are more than {MAX_WAKES} wakes a second: try a longer --sleep-after"
+        )
     return load
 
 
-def run(given: argparse.Namespace, tell: Callable[[str], None]) -> int:
-    """The exit code is 0 whatever the verdict is. Raises :class:`NoPlan`."""
+def run(given: argparse.Namespace, echo: Callable[[str], None]) -> int:
+    """The exit code is 0 whatever the verdict is. Raises :class:`PlanError`."""
     load = _load(vars(given))
     if sys.stderr.isatty():
         sys.stderr.write("Simulating. A large load takes some minutes.\n")
@@ -113,9 +117,9 @@ def run(given: argparse.Namespace, tell: Callable[[str], None]) -> int:
     advice = list(needs.advice(load, found))
     if given.json:
         cases = {name: asdict(one) for name, one in found.items()}
-        tell(json.dumps({"needs": cases, "advice": advice, "measured": MEASURED}, indent=2))
+        echo(json.dumps({"needs": cases, "advice": advice, "measured": MEASURED}, indent=2))
     else:
-        tell("\n".join([*_table(load, found), "", *advice, "", textwrap.fill(MEASURED, 88)]))
+        echo("\n".join([*_table(load, found), "", *advice, "", textwrap.fill(MEASURED, 88)]))
     return 0
 
 
@@ -132,15 +136,15 @@ def _table(load: Load, found: dict[str, Needs]) -> Iterator[str]:
             "  memory": _bytes(one.memory_bytes),
             "  cores": f"{one.cores:.2f} of {load.cores}",
             "  disk": _bytes(one.disk_bytes),
-            "  awake copies": f"{one.awake_copies:,}",
-            "  all copies": f"{one.copies:,}",
+            "  awake copies": f"{one.awake_replicas:,}",
+            "  all copies": f"{one.replicas:,}",
             "Clients": "",
             "  wait for a wake, p50": _time(one.wake_p50_ms),
             "  wait for a wake, p99": _time(one.wake_p99_ms),
             "  wakes that were timed": f"{one.wakes:,}",
             "  other queries, p50": _time(one.query_p50_ms),
             "  other queries, p99": _time(one.query_p99_ms),
-            "  failed": f"{one.failed:,} of {one.asked:,}",
+            "  failed": f"{one.failed:,} of {one.queries:,}",
         }
         for name, one in found.items()
     ]

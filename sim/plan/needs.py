@@ -26,9 +26,9 @@ PROGRAM: Final = 21 * MIB
 RQLITED: Final = 8 * MIB
 RECORD: Final = 6 << 10
 """Resident memory of a node, a gateway worker, an awake copy, and of knowing one database."""
-EMPTY_COPY: Final = 160 << 10
+EMPTY_REPLICA: Final = 160 << 10
 """On the disk. The data comes on top of it twice: in its file, and in Raft's snapshot."""
-BESIDE_COPIES: Final = (256 + 64) * MIB
+DISK_RESERVE: Final = (256 + 64) * MIB
 """What a node keeps free on its disk by default, and its flight recorder."""
 MAX_SIZE: Final = 10 << 30
 """What one database may hold by default."""
@@ -49,14 +49,14 @@ class Needs:
     memory_bytes: int
     cores: float
     disk_bytes: int
-    awake_copies: int
-    copies: int
+    awake_replicas: int
+    replicas: int
     wakes: int
     wake_p50_ms: float | None
     wake_p99_ms: float | None
     query_p50_ms: float | None
     query_p99_ms: float | None
-    asked: int
+    queries: int
     failed: int
 
 
@@ -64,35 +64,35 @@ def of(load: Load) -> dict[str, Needs]:
     """With all nodes. If that fits: also in the first minute without one of them, and after the
     others have taken its place, if they can."""
     trial = Trial(load)
-    seen = {ALL: trial.watch()}
+    seen = {ALL: trial.measure()}
     fits = not overloaded(load, _needs(load, seen[ALL]))
     if fits and load.nodes > 1:
         trial.lose_a_node()
-        seen[DEAD] = trial.watch(60 * SECOND)
+        seen[DEAD] = trial.measure(60 * SECOND)
         trial.finish()
     found = {name: _needs(load, one) for name, one in seen.items()}
     if fits and load.nodes > load.replicas > 2:
         fewer = evolve(load, nodes=load.nodes - 1)
-        found[REPLACED] = _needs(fewer, Trial(fewer).watch())
+        found[REPLACED] = _needs(fewer, Trial(fewer).measure())
     return found
 
 
 def _needs(load: Load, seen: Seen) -> Needs:
-    copies = ceil(load.databases * load.replicas / load.nodes)
+    replicas = ceil(load.databases * load.replicas / load.nodes)
     memory = NODE + load.workers * WORKER + load.databases * RECORD
     memory += PROGRAM + seen.processes * RQLITED
     return Needs(
         memory_bytes=memory,
         cores=round(seen.cores, 2),
-        disk_bytes=BESIDE_COPIES + copies * (EMPTY_COPY + 2 * load.size),
-        awake_copies=seen.processes,
-        copies=copies,
+        disk_bytes=DISK_RESERVE + replicas * (EMPTY_REPLICA + 2 * load.size),
+        awake_replicas=seen.processes,
+        replicas=replicas,
         wakes=len(seen.wakes),
         wake_p50_ms=_percentile(seen.wakes, 50),
         wake_p99_ms=_percentile(seen.wakes, 99),
         query_p50_ms=_percentile(seen.queries, 50),
         query_p99_ms=_percentile(seen.queries, 99),
-        asked=len(seen.wakes) + len(seen.queries) + seen.failed,
+        queries=len(seen.wakes) + len(seen.queries) + seen.failed,
         failed=seen.failed,
     )
 
@@ -103,7 +103,7 @@ def _percentile(waits: list[int], percent: int) -> float | None:
 
 def overloaded(load: Load, needs: Needs) -> bool:
     queued = (needs.query_p50_ms or 0) > SLOW
-    return queued or needs.failed > needs.asked / 100 or needs.cores > BUSY * load.cores
+    return queued or needs.failed > needs.queries / 100 or needs.cores > BUSY * load.cores
 
 
 def advice(load: Load, found: dict[str, Needs]) -> Iterator[str]:
@@ -123,13 +123,13 @@ def advice(load: Load, found: dict[str, Needs]) -> Iterator[str]:
     else:
         yield "This fits."
     if load.replicas < 3:
-        still = f"{found[ALL].copies:,} of {load.databases:,} databases"
+        still = f"{found[ALL].replicas:,} of {load.databases:,} databases"
         yield f"If a node dies, {still} stand still. With 3 replicas they would go on."
     elif load.nodes == load.replicas:
         yield "If a node dies, all databases go on, but no other node can take its place."
     else:
         yield "If a node dies, all databases go on, and the other nodes take its place."
-    awake = max(one.awake_copies for one in found.values())
+    awake = max(one.awake_replicas for one in found.values())
     if awake > Config("").max_databases:
         yield f"Set database.max_databases to more than {awake}."
     if load.size >= MAX_SIZE:

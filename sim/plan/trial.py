@@ -18,17 +18,17 @@ from protocol.ids import DatabaseName
 from protocol.limits import SECOND
 from sim import timings
 from sim.checks.invariants import Checks
-from sim.scenario import asleep
+from sim.scenario import preload
 from sim.scenario.play import settings
 from sim.scenario.scenario import Machines
-from sim.world.query import Asker, Query
+from sim.world.query import Query, QueryClient
 from sim.world.world import World
 
 FORMING: Final = 25 * SECOND
 """By then the nodes have heard each other twice."""
 WAKES: Final = 100
 QUERIES: Final = 40_000
-WATCHED: Final = (10 * SECOND, 600 * SECOND)
+MEASURED_FOR: Final = (10 * SECOND, 600 * SECOND)
 """A load is watched until it has had so many wakes or so many queries, within these times."""
 
 
@@ -73,7 +73,7 @@ class Seen:
 class _Stopwatch:
     """Stands between a query and its client."""
 
-    client: Asker
+    client: QueryClient
     database: tuple[str, str]
     note: Callable[[Query], None]
 
@@ -100,28 +100,28 @@ class Trial:
         )
         each = {name: settings(machines, name) for name in machines.names}
         self._load = load
-        self._world = world = World(1, each, Checks(), telling=False)
+        self._world = world = World(1, each, Checks(), keep_story=False)
         self._schedule = world.schedule
-        self._chance = world.streams["workload"]
+        self._rng = world.streams["workload"]
         self._running = list(world.machines.values())
-        self._next = cycle(self._chance.sample(range(load.databases), load.databases))
+        self._next = cycle(self._rng.sample(range(load.databases), load.databases))
         self._visited: list[tuple[int, Query]] = []
         """Each with the first query of its visit."""
         self._last = 0
         """The database that was used last. Between two visits the queries go on there."""
         self._seen = Seen()
         self._over = False
-        asleep.put(world, self._running, load.databases)
+        preload.put(world, self._running, load.databases)
         world.start()
         self._schedule.at(FORMING, self._plan_visit)
         self._schedule.run(FORMING + load.visit + load.sleep_after)
         if load.queries:
             self._query()
 
-    def watch(self, longest: int = WATCHED[1]) -> Seen:
+    def measure(self, longest: int = MEASURED_FOR[1]) -> Seen:
         load, schedule = self._load, self._schedule
         enough = min(WAKES * load.between_visits, QUERIES * SECOND // max(1, load.queries))
-        seconds = max(WATCHED[0], min(enough, longest)) // SECOND
+        seconds = max(MEASURED_FOR[0], min(enough, longest)) // SECOND
         seen = self._seen = Seen()
         before = self._used()
         for _ in range(seconds):
@@ -132,7 +132,7 @@ class Trial:
         return seen
 
     def lose_a_node(self) -> None:
-        """The one that coordinates most often loses power, at the start of the next ``watch``. So
+        """The one that coordinates most often loses power, at the start of the next ``measure``. So
         the queries that fail with it count there."""
         self._schedule.after(0, self._running.pop(0).crash)
 
@@ -142,12 +142,12 @@ class Trial:
         self._schedule.run(self._schedule.now + timings.QUERY_TIMEOUT)
 
     def _used(self) -> list[float]:
-        return [one.host.processor.used() for one in self._running if one.host.processor]
+        return [one.host.cpu.used() for one in self._running if one.host.cpu]
 
     def _plan_visit(self) -> None:
         if not self._over:
             between = self._load.between_visits
-            self._schedule.after(self._chance.randrange(between), self._visit)
+            self._schedule.after(self._rng.randrange(between), self._visit)
             self._schedule.after(between, self._plan_visit)
 
     def _visit(self) -> None:
@@ -155,9 +155,9 @@ class Trial:
         if self._over:
             return
         load, number = self._load, next(self._next)
-        internal = DatabaseName.internal_of(asleep.APP, f"d{number}")
+        internal = DatabaseName.internal_of(preload.APP, f"d{number}")
         awake = any(one.running(internal) for one in self._running)
-        visit = number, self._ask(number, writes=True, wakes=not awake)
+        visit = number, self._send(number, writes=True, wakes=not awake)
         for after in range(load.visit, 0, -load.sleep_after // 2):
             self._schedule.after(after, self._use, number)
         self._visited.append(visit)
@@ -167,18 +167,18 @@ class Trial:
         if self._over:
             return
         served = [number for number, first in self._visited if first.over]
-        self._use(self._chance.choice(served or [self._last]))
-        pause = self._chance.expovariate(self._load.queries) * SECOND
+        self._use(self._rng.choice(served or [self._last]))
+        pause = self._rng.expovariate(self._load.queries) * SECOND
         self._schedule.after(round(pause), self._query)
 
     def _use(self, number: int) -> None:
         self._last = number
         if not self._over:
-            self._ask(number, writes=self._chance.random() < self._load.writes)
+            self._send(number, writes=self._rng.random() < self._load.writes)
 
-    def _ask(self, number: int, *, writes: bool, wakes: bool = False) -> Query:
-        client = self._world.client(self._chance.choice(self._running), asleep.APP, f"d{number}")
-        query = client.ask(writes)
+    def _send(self, number: int, *, writes: bool, wakes: bool = False) -> Query:
+        client = self._world.client(self._rng.choice(self._running), preload.APP, f"d{number}")
+        query = client.send(writes)
         query.client = _Stopwatch(client, client.database, partial(self._note, wakes))
         return query
 

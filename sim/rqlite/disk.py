@@ -95,10 +95,10 @@ class Directory:
         self.values.extend(rows)
         self.dirty = True
 
-    def apply(self, rows: list[int], *, refused: bool = False) -> None:
-        """Apply entries of the log. ``refused``: SQLite refuses them for a moment, and rqlited goes
+    def apply(self, rows: list[int], *, failed: bool = False) -> None:
+        """Apply entries of the log. ``failed``: SQLite refuses them for a moment, and rqlited goes
         on as if nothing had happened."""
-        if refused:
+        if failed:
             self.skipped |= dict(enumerate(rows, len(self.values)))
             rows = [NOTHING] * len(rows)
         self.values.extend(rows)
@@ -143,11 +143,11 @@ class Directory:
         }
         return evolve(self, **own)
 
-    def crash(self, chance: Random) -> None:
+    def crash(self, rng: Random) -> None:
         """The process that had the directory open has ended. Everything synced survives, and a
         random prefix of the rest."""
         if self.unsynced:
-            kept = self.unsynced[: int(chance.random() * (len(self.unsynced) + 1))]
+            kept = self.unsynced[: int(rng.random() * (len(self.unsynced) + 1))]
             for entry in kept:
                 self.commit(entry)
             self.index += len(kept)
@@ -156,7 +156,7 @@ class Directory:
 
 
 @frozen
-class Copy:
+class Backup:
     """What a disk contained at one moment: a backup, or a snapshot of the machine."""
 
     rows: dict[str, bytes]
@@ -166,8 +166,8 @@ class Copy:
 class Disk:
     """One machine's disk. It survives every crash; ``wipe`` replaces it by an empty one."""
 
-    def __init__(self, chance: Random) -> None:
-        self._chance = chance
+    def __init__(self, rng: Random) -> None:
+        self._rng = rng
         self.on_durable: Callable[[tuple[Write, ...]], None] = _unwatched
         """Called with each transaction once it is durable."""
         self.rows: dict[str, bytes] = {}
@@ -197,7 +197,7 @@ class Disk:
     def lose_unsynced(self) -> None:
         """The node's process or the machine ended during a commit. Whole transactions survive, in
         order, up to a random point."""
-        kept = int(self._chance.random() * (len(self._unsynced) + 1)) if self._unsynced else 0
+        kept = int(self._rng.random() * (len(self._unsynced) + 1)) if self._unsynced else 0
         for batch in self._unsynced[:kept]:
             self._apply(batch)
         self._unsynced.clear()
@@ -222,7 +222,7 @@ class Disk:
             found = self.directories[incarnation] = Directory(internal, incarnation)
         return found
 
-    def throw_away(self, incarnation: str) -> None:
+    def move_to_trash(self, incarnation: str) -> None:
         """Move the directory to the trash. Nothing is ever removed at once (F80)."""
         found = self.directories.pop(incarnation, None)
         if found is not None:
@@ -244,26 +244,28 @@ class Disk:
         self.directories = {}
         self.trash = []
 
-    def copy(self) -> Copy:
+    def backup(self) -> Backup:
         """A snapshot of the whole disk: everything synced, as after a crash at this moment."""
-        return Copy(self.rows.copy(), {name: one.copy() for name, one in self.directories.items()})
+        return Backup(
+            self.rows.copy(), {name: one.copy() for name, one in self.directories.items()}
+        )
 
-    def restore(self, copy: Copy, whole: bool) -> None:
+    def restore(self, backup: Backup, whole: bool) -> None:
         """Put the node's store back to an earlier copy; if ``whole``, the replicas' directories
         too."""
         assert all(not directory.pid for directory in self.directories.values()), (
             "a disk that is put back has no readers"
         )
-        self.rows = copy.rows.copy()
+        self.rows = backup.rows.copy()
         self._unsynced.clear()
         if whole:
-            self.restore_directories(copy)
+            self.restore_directories(backup)
 
-    def restore_directories(self, copy: Copy) -> None:
+    def restore_directories(self, backup: Backup) -> None:
         """Put the replicas back as a snapshot of the file system does: with their old stamps."""
-        self.directories = {name: one.copy() for name, one in copy.directories.items()}
+        self.directories = {name: one.copy() for name, one in backup.directories.items()}
         for directory in self.directories.values():
-            directory.crash(self._chance)
+            directory.crash(self._rng)
         self.lose_power()
 
 

@@ -14,7 +14,7 @@ from typing import Any, Final, Literal
 from attrs import Factory, define, frozen
 
 from protocol.inputs import Cause
-from sim.cpu import Processor
+from sim.cpu import Cpu
 from sim.rqlite.disk import Disk
 from sim.schedule import Call, Schedule
 
@@ -23,16 +23,16 @@ FOREIGN: Final = -1
 RELAY: Final = -2
 """Stands for the node, where it listens on a Raft port that several databases share."""
 
-Trap = Literal["http", "raft", "fail", "hang", "slow"]
+StartFaultKind = Literal["http", "raft", "fail", "hang", "slow"]
 
 
 @frozen
-class Ambush:
+class StartFault:
     """A fault that awaits the next start of an rqlited. Either a foreign process binds one of its
     ports just before it (for ``lasts`` µs), or the process fails at once with ``cause``, or it
     never comes up, or it needs ``lasts`` µs to restore its snapshot."""
 
-    trap: Trap
+    kind: StartFaultKind
     internal: str | None = None
     """Only a start of this database is struck; None: a start of any."""
     cause: Cause = "crashed"
@@ -44,7 +44,7 @@ class Host:
     """One machine's system, without any process yet."""
 
     schedule: Schedule
-    chance: Random
+    rng: Random
     disk: Disk
     binary: bool = True
     """Whether there is an rqlited that can be executed."""
@@ -53,49 +53,49 @@ class Host:
     """Port → pid."""
     relayed: dict[int, int] = Factory(dict[int, int])
     """Pid → the shared Raft port on which the node listens for that process."""
-    ambushes: list[Ambush] = Factory(list[Ambush])
+    start_faults: list[StartFault] = Factory(list[StartFault])
     pids: int = 100
-    refusals: int = 0
+    failing_statements: int = 0
     """SQLite will refuse so many more statements on this machine, as if memory were short for a
     moment."""
     name: str = ""
     """The machine's name for the others: the host of its Raft addresses."""
-    processor: Processor | None = None
+    cpu: Cpu | None = None
     """None: there are as many cores as anybody needs, so nothing is late."""
 
     def run(self, process: object, needs: int, call: Call, *arguments: object) -> None:
         """Call ``call(*arguments)`` once the process has had the processor for ``needs`` µs.
         Where there are enough cores, this time is part of others, so it happens now."""
-        if self.processor is None:
+        if self.cpu is None:
             call(*arguments)
         else:
-            self.processor.do(process, needs, call, *arguments)
+            self.cpu.do(process, needs, call, *arguments)
 
     def forget(self, process: object) -> list[tuple[Call, tuple[Any, ...]]]:
         """The process is gone. Returns what it had to do and never will."""
-        return [] if self.processor is None else self.processor.ended(process)
+        return [] if self.cpu is None else self.cpu.ended(process)
 
     def after(
         self, process: object, delay: int, needs: int, call: Call, *arguments: object
     ) -> None:
         """Call ``call(*arguments)`` in ``delay`` µs. For the last ``needs`` µs of them the process
         needs the processor, so it may be later."""
-        if self.processor is None:
+        if self.cpu is None:
             self.schedule.after(delay, call, *arguments)
         elif needs >= delay:
-            self.processor.do(process, delay, call, *arguments)
+            self.cpu.do(process, delay, call, *arguments)
         else:
-            self.schedule.after(delay - needs, self.processor.do, process, needs, call, *arguments)
+            self.schedule.after(delay - needs, self.cpu.do, process, needs, call, *arguments)
 
     def spawn(self) -> int:
         self.pids += 1
         return self.pids
 
-    def refuses(self, statements: int) -> bool:
+    def fails_statements(self, statements: int) -> bool:
         """Whether SQLite refuses the statements that a follower has to apply now."""
-        refused = min(self.refusals, statements)
-        self.refusals -= refused
-        return bool(refused) or self.disk.full
+        failed = min(self.failing_statements, statements)
+        self.failing_statements -= failed
+        return bool(failed) or self.disk.full
 
     def bind(self, port: int, pid: int) -> bool:
         """Bind a port for a process. False when another process has it."""
@@ -132,12 +132,12 @@ class Host:
         if self.bound.get(port) == FOREIGN:
             del self.bound[port]
 
-    def ambushed(self, internal: str) -> Ambush | None:
+    def take_start_fault(self, internal: str) -> StartFault | None:
         """Take the fault that awaits this start, if there is one."""
-        for ambush in self.ambushes:
-            if ambush.internal in (None, internal):
-                self.ambushes.remove(ambush)
-                return ambush
+        for fault in self.start_faults:
+            if fault.internal in (None, internal):
+                self.start_faults.remove(fault)
+                return fault
         return None
 
 
@@ -153,12 +153,12 @@ class Ports:
     when the node's process ends."""
 
     def __init__(
-        self, host: Host, http: tuple[int, int], raft: tuple[int, int], chance: Random
+        self, host: Host, http: tuple[int, int], raft: tuple[int, int], rng: Random
     ) -> None:
         """``http`` and ``raft``: first and last port of each range."""
         self._host = host
         self._http, self._raft = http, raft
-        self._chance = chance
+        self._rng = rng
         self.held: dict[int, tuple[int, int]] = {}
         """Ticket → (HTTP port, Raft port); 0: no port."""
         self._users: Counter[int] = Counter()
@@ -199,7 +199,7 @@ class Ports:
     def _draw(self, ports: tuple[int, int], free: Callable[[int], bool]) -> int:
         first, last = ports
         for _ in range(16):
-            port = first + int(self._chance.random() * (last - first + 1))
+            port = first + int(self._rng.random() * (last - first + 1))
             if free(port):
                 return port
         return _first(free, range(first, last + 1))

@@ -39,8 +39,8 @@ class Member(ABC):
         self.host = host
         self.start = start
         self.pid = host.spawn()
-        if host.processor is not None:
-            host.processor.started(self)
+        if host.cpu is not None:
+            host.cpu.started(self)
         self.address = f"{host.name}:{start.raft}"
         self.alive = True
         self.replayed = False
@@ -57,14 +57,14 @@ class Member(ABC):
         self.unreachable = False
         """It was relayed, and its node has died. It can still connect to the others."""
         self.paused = False
-        self.sentenced = ""
+        self.stop_reason = ""
         """The reason for its SIGTERM, or empty if there was none. The sender gives it, and the
         checks read it."""
-        self.flying: dict[int, tuple[Reply, Any]] = {}
+        self.pending: dict[int, tuple[Reply, Any]] = {}
         self.reading_until = 0
         """When the longest read that runs here now ends."""
         self._schedule = host.schedule
-        self._random = host.chance.random
+        self._random = host.rng.random
         self._committed_at = 0
         self._held: list[tuple[Callable[..., None], tuple[Any, ...]]] = []
 
@@ -101,10 +101,10 @@ class Member(ABC):
             self._answer(number, outcome, rows, count)
 
     def _answer(self, number: int, outcome: Outcome, rows: list[int], count: int) -> None:
-        flying = self.flying.pop(number, None)
-        if flying is not None:
-            flying[0](flying[1], outcome, rows, count)
-            if self.sentenced:
+        pending = self.pending.pop(number, None)
+        if pending is not None:
+            pending[0](pending[1], outcome, rows, count)
+            if self.stop_reason:
                 self._drain()
 
     @abstractmethod
@@ -117,24 +117,24 @@ class Member(ABC):
         """Let everything that is committed from now on wait for ``took`` µs."""
         self._committed_at = max(self._committed_at, self._schedule.now + took)
 
-    def in_order(self, lasts: int, done: Callable[..., None], *asked: object) -> None:
+    def in_order(self, lasts: int, done: Callable[..., None], *arguments: object) -> None:
         """The log is one queue: an entry commits after those before it, and only once the log is
         replayed."""
         took = lasts + (_WRITE_FROM + int(self._random() * _WRITE_SPAN)) * self.host.disk.slowness
         now = self._schedule.now
         at = self._committed_at = max(self._committed_at + 1, now + took)
-        self.host.after(self, at - now, timings.REQUEST_WORK, done, *asked)
+        self.host.after(self, at - now, timings.REQUEST_WORK, done, *arguments)
 
     # Time.
 
     def after(self, bounds: timings.Range, call: Callable[..., object], *arguments: object) -> None:
         """Wait for a random time within ``bounds``, then do it."""
-        delay = between(self.host.chance, bounds) * self.host.disk.slowness
+        delay = between(self.host.rng, bounds) * self.host.disk.slowness
         self.host.after(self, delay, timings.TIMER_WORK, self._happen, call, arguments)
 
     def work(self, bounds: timings.Range, call: Callable[..., None], *arguments: object) -> None:
         """Work for a random time within ``bounds``, then go on with ``call``."""
-        delay = between(self.host.chance, bounds) * self.host.disk.slowness
+        delay = between(self.host.rng, bounds) * self.host.disk.slowness
         self.host.after(self, delay, delay, self._happen, call, arguments)
 
     def _later(self, call: Callable[..., None], *arguments: object) -> None:

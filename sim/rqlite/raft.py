@@ -23,6 +23,7 @@ from sim.rqlite.disk import Directory
 from sim.rqlite.entries import Entry
 from sim.rqlite.host import Host
 from sim.rqlite.member import Member
+from sim.streams import between
 from sim.violation import Violation
 
 LAG: Final = 50 * MILLISECOND
@@ -129,7 +130,7 @@ class Group:
             self.groups.cut,
             self.groups.linked,
         )  # as :meth:`is_live`, without a call for each member
-        heard = [
+        reachable = [
             one
             for one in self.running.values()
             if one.alive
@@ -138,7 +139,7 @@ class Group:
             and (one is of or not one.unreachable)
             and (not cut or one is of or linked(of.host, one.host))
         ]
-        return heard if 2 * len(heard) > len(self.voters) else []
+        return reachable if 2 * len(reachable) > len(self.voters) else []
 
     def leader_of(self, member: Member) -> Member | None:
         """The leader to which ``member`` can pass on requests, or None. No leader tells a process
@@ -185,8 +186,10 @@ class Group:
         if leader is None or leader.paused or not self.groups.linked(leader.host, joiner.host):
             return False
         voters = {*self.voters, node_id} if joiner.start.votes else {*self.voters}
-        heard = {one.start.node_id for one in self.running.values() if self.is_live(leader, one)}
-        if 2 * len(voters & {*heard, node_id}) <= len(voters):
+        reachable = {
+            one.start.node_id for one in self.running.values() if self.is_live(leader, one)
+        }
+        if 2 * len(voters & {*reachable, node_id}) <= len(voters):
             return False
         if joiner.start.votes and node_id in self.copying:
             raise Violation("P51", f"{node_id} asks for a vote, and its group knows it without one")
@@ -225,19 +228,19 @@ class Group:
             ):
                 return False
             left = self.voters.keys() - {node_id}
-            heard = [
+            reachable = [
                 one
                 for one in self.running.values()
                 if one.start.node_id in left and self.is_live(leader, one)
             ]
-            if 2 * len(heard) <= len(left):
+            if 2 * len(reachable) <= len(left):
                 return False
             if node_id in self.voters:
                 del self.voters[node_id]
                 self._advance(1)
         return self.leader is leader
 
-    def gone(self, member: Member) -> None:
+    def exited(self, member: Member) -> None:
         """A member's process has ended."""
         if self.running.get(member.start.node_id) is not member:
             return
@@ -347,7 +350,7 @@ class Group:
             self._campaign_soon(member)
 
     def _elect(self, leader: Member, electors: list[Member]) -> None:
-        tail = self.tail[: int(leader.host.chance.random() * (len(self.tail) + 1))]
+        tail = self.tail[: int(leader.host.rng.random() * (len(self.tail) + 1))]
         self._lose_leader()
         self.leader, leader.leader = leader, True
         self._elected_at = self._stable_since = leader.host.schedule.now
@@ -382,7 +385,7 @@ class Group:
 
     # The log.
 
-    def commit(self, entry: Entry, heard: list[Member]) -> None:
+    def commit(self, entry: Entry, reachable: list[Member]) -> None:
         """A majority has synced everything up to ``entry``. Which of the reachable members are in
         that majority is random."""
         leader = self.leader
@@ -394,8 +397,8 @@ class Group:
         for one in entries:
             leader.directory.commit(one)
         self._advance(done)
-        others = [one for one in heard if one is not leader]
-        leader.host.chance.shuffle(others)
+        others = [one for one in reachable if one is not leader]
+        leader.host.rng.shuffle(others)
         for member in others[: len(self.voters) // 2]:
             self._catch_up(member)
         if not self._catching_up:
@@ -422,7 +425,7 @@ class Group:
         member.directory.state = leader.directory.state
         if len(mine) < len(theirs):
             rows = leader.directory.logged(len(mine))
-            member.directory.apply(rows, refused=member.host.refuses(len(rows)))
+            member.directory.apply(rows, failed=member.host.fails_statements(len(rows)))
         elif len(mine) > len(theirs):
             del mine[len(theirs) :]  # Raft overwrites entries that the leader does not have
 
@@ -438,3 +441,88 @@ class Group:
 def _log_length(member: Member) -> tuple[int, int]:
     """Orders members by their logs: each entry that matters adds rows or raises the epoch."""
     return len(member.directory.values), member.directory.state.epoch
+
+
+_READ: Final = timings.WEAK_READ
+
+
+def forward(
+    group: Group | None, member: Member, number: int, ordered: bool, lasts: int, entry: Entry | None
+) -> None:
+    """Pass request ``number`` of ``member`` on to the leader, which may be ``member`` itself.
+    ``ordered`` requests go through the log. ``entry`` is what to write, or None for a read. The
+    statement takes ``lasts`` µs."""
+    leader = group.leader_of(member) if group is not None else None
+    if group is None or leader is None or (entry and leader.host.disk.full):
+        member.answer_after(_READ, number, "error")
+        return
+    if entry:
+        group.tail.append(entry)
+    rng, schedule = member.host.rng, member.host.schedule
+    way = 0 if leader is member else 2 * between(rng, timings.HOP)
+    if ordered:
+        leader.in_order(lasts + way, _forwarded, group, member, number, group.term, True, entry)
+    else:
+        leader.reading_until = max(leader.reading_until, schedule.now + lasts)
+        leader.host.after(
+            leader,
+            (lasts or between(rng, _READ)) + way,
+            timings.REQUEST_WORK,
+            _forwarded,
+            group,
+            member,
+            number,
+            group.term,
+            False,
+            None,
+        )
+
+
+def _forwarded(
+    group: Group, member: Member, number: int, term: int, ordered: bool, entry: Entry | None
+) -> None:
+    leader = group.leader
+    reachable: list[Member] = []
+    unknown = "reset" if entry else "error"
+    if leader is None or group.term != term:
+        member.answer_later(number, unknown)
+    elif leader.paused or (ordered and not (reachable := group.quorum(leader))):
+        # The leader keeps the request until it can go on, or until it is no longer the leader.
+        member.host.schedule.after(
+            timings.RAFT_RETRY, _forwarded, group, member, number, term, ordered, entry
+        )
+    else:
+        if entry:
+            group.commit(entry, reachable)
+        elif ordered:
+            group.strong()
+        if group.groups.linked(member.host, leader.host):
+            rows = leader.directory.values
+            member.answer_later(number, "ok", rows, len(rows))
+        else:
+            member.answer_later(number, unknown)
+
+
+def join(groups: Groups, joiner: Member, attempt: int) -> None:
+    """-join: ask each of the addresses until a leader admits this process. It ends when it has used
+    up its attempts."""
+    start = joiner.start
+    for address in start.join:
+        peer = groups.bound.get((address, start.incarnation))
+        group = groups.of(peer.directory) if peer is not None else None
+        if peer is None or group is None or peer.paused or peer.unreachable:
+            continue
+        there = groups.linked(joiner.host, peer.host) and group.leader_of(peer) is not None
+        if there and group.admit(joiner):
+            return
+    if attempt == timings.JOIN_ATTEMPTS:
+        joiner.end(1, "crashed", "it could not join")
+    else:
+        quick = attempt < timings.JOIN_QUICK_ATTEMPTS
+        joiner.after(
+            timings.JOIN_INTERVAL if quick else timings.JOIN_SLOWLY,
+            join,
+            groups,
+            joiner,
+            attempt + 1,
+        )

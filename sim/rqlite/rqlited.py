@@ -22,12 +22,12 @@ from typing import Final
 from protocol.effects import Start
 from protocol.inputs import Cause
 from sim import timings
-from sim.rqlite import forward
 from sim.rqlite.disk import Directory
 from sim.rqlite.entries import Entry
 from sim.rqlite.host import Host
 from sim.rqlite.member import NO_ROWS, Member, Outcome, Reply
-from sim.rqlite.raft import Group, Groups
+from sim.rqlite.raft import Group, Groups, forward, join
+from sim.streams import between
 from sim.violation import Violation
 
 # Every read draws its time here, without a function call.
@@ -46,7 +46,7 @@ class Rqlited(Member):
         host: Host,
         start: Start,
         ready: Callable[[Rqlited], None],
-        gone: Callable[[Rqlited, int | None, Cause, str], None],
+        on_exit: Callable[[Rqlited, int | None, Cause, str], None],
     ) -> None:
         super().__init__(host, start)
         self.groups = groups
@@ -60,7 +60,7 @@ class Rqlited(Member):
         """Requests on the HTTP interface, without those of its supervisor."""
         self._numbers = 0
         self._ready = ready
-        self._gone = gone
+        self._on_exit = on_exit
         self._exiting = False
         self._killed = False
         self._following = False
@@ -84,7 +84,7 @@ class Rqlited(Member):
                 and not found.pid
                 and (not found.raft or found.marker != start.node_id)
             ):
-                host.disk.throw_away(
+                host.disk.move_to_trash(
                     start.incarnation
                 )  # the remains of a start that never had any data
             directory = host.disk.make(start.internal, start.incarnation)
@@ -109,18 +109,18 @@ class Rqlited(Member):
         return found.raft and found.marker == start.node_id and not founds
 
     def _begin(self, host: Host) -> None:
-        ambush = host.ambushed(self.start.internal)
-        if ambush is not None and ambush.trap == "hang":
+        fault = host.take_start_fault(self.start.internal)
+        if fault is not None and fault.kind == "hang":
             return
-        if ambush is not None and ambush.trap == "fail":
-            self._later(self.end, 1, ambush.cause, "as the scenario wants it")
+        if fault is not None and fault.kind == "fail":
+            self._later(self.end, 1, fault.cause, "as the scenario wants it")
             return
-        if ambush is not None and ambush.trap == "slow":
-            self.restores_until = self._schedule.now + ambush.lasts
-            self.after((ambush.lasts, ambush.lasts), self._bind)
+        if fault is not None and fault.kind == "slow":
+            self.restores_until = self._schedule.now + fault.lasts
+            self.after((fault.lasts, fault.lasts), self._bind)
             return
-        if ambush is not None:
-            host.steal(self.start.http if ambush.trap == "http" else self.start.raft, ambush.lasts)
+        if fault is not None:
+            host.steal(self.start.http if fault.kind == "http" else self.start.raft, fault.lasts)
         self.work(timings.PROCESS_UP, self._bind)
 
     def _bind(self) -> None:
@@ -142,7 +142,7 @@ class Rqlited(Member):
         self.group = group = groups.of(directory)
         moved = group is not None and group.voters.get(start.node_id) != self.address
         if group is None or (moved and start.join):
-            forward.join(groups, self, 1)
+            join(groups, self, 1)
         elif group.replicated:
             group.up(self)
             self.log_leader("")
@@ -189,7 +189,7 @@ class Rqlited(Member):
         self.after(timings.READY_POLL, self._seen_ready)
 
     def _seen_ready(self) -> None:
-        if not self.listening or self.sentenced:
+        if not self.listening or self.stop_reason:
             return
         if self.replicated:
             self.read(self._first_read, None, strong=True, counted=False)
@@ -197,8 +197,10 @@ class Rqlited(Member):
         self.directory.index += 1
         self._ready(self)
 
-    def _first_read(self, _asker: object, outcome: Outcome, _rows: list[int], _count: int) -> None:
-        if outcome == "ok" and not self.sentenced:
+    def _first_read(
+        self, _context: object, outcome: Outcome, _rows: list[int], _count: int
+    ) -> None:
+        if outcome == "ok" and not self.stop_reason:
             self._ready(self)
         elif self.listening:
             self.after(timings.JOIN_SLOWLY, self._seen_ready)
@@ -222,7 +224,7 @@ class Rqlited(Member):
     def read(
         self,
         reply: Reply,
-        asker: object,
+        context: object,
         strong: bool = False,
         lasts: int = 0,
         counted: bool = True,
@@ -230,14 +232,14 @@ class Rqlited(Member):
         """Read the table; a ``strong`` read goes through the log. The statement takes ``lasts``
         µs."""
         if not self.listening:
-            reply(asker, "refused", NO_ROWS, 0)
+            reply(context, "refused", NO_ROWS, 0)
             return
         if counted:
             self.counter += 1
         number = self._numbers = self._numbers + 1
-        self.flying[number] = (reply, asker)
+        self.pending[number] = (reply, context)
         if self.replicated:
-            forward.pass_on(self.group, self, number, strong, lasts, None)
+            forward(self.group, self, number, strong, lasts, None)
         elif not self.leader:
             self.work(timings.WEAK_READ, self._fail, number)
         elif strong:
@@ -245,14 +247,14 @@ class Rqlited(Member):
         else:
             self._read_here(number, lasts)
 
-    def read_copy(self, reply: Reply, asker: object, lasts: int = 0) -> None:
+    def read_files(self, reply: Reply, context: object, lasts: int = 0) -> None:
         """A session of the gateway reads this process's files for ``lasts`` µs. That is no request,
         so it is not counted, but a snapshot has to wait for it. It fails if the process ends."""
         if not self.listening:
-            reply(asker, "refused", NO_ROWS, 0)
+            reply(context, "refused", NO_ROWS, 0)
             return
         number = self._numbers = self._numbers + 1
-        self.flying[number] = (reply, asker)
+        self.pending[number] = (reply, context)
         self._read_here(number, lasts)
 
     def _read_here(self, number: int, lasts: int) -> None:
@@ -260,20 +262,20 @@ class Rqlited(Member):
         self.reading_until = max(self.reading_until, self._schedule.now + lasts)
         self.host.after(self, delay, timings.REQUEST_WORK, self._weak_done, number)
 
-    def write(self, reply: Reply, asker: object, value: int) -> None:
+    def write(self, reply: Reply, context: object, value: int) -> None:
         """Insert one row, without a gateway."""
-        self.append(reply, asker, Entry((value,)))
+        self.append(reply, context, Entry((value,)))
 
-    def append(self, reply: Reply, asker: object, entry: Entry) -> None:
+    def append(self, reply: Reply, context: object, entry: Entry) -> None:
         """Append an entry to the log. The answer comes once it is synced and applied."""
         if not self.listening:
-            reply(asker, "refused", NO_ROWS, 0)
+            reply(context, "refused", NO_ROWS, 0)
             return
         self.counter += 1
         number = self._numbers = self._numbers + 1
-        self.flying[number] = (reply, asker)
+        self.pending[number] = (reply, context)
         if self.replicated:
-            forward.pass_on(self.group, self, number, True, 0, entry)
+            forward(self.group, self, number, True, 0, entry)
             return
         if not self.leader or self.host.disk.full:
             self.work(timings.WEAK_READ, self._fail, number)
@@ -281,80 +283,99 @@ class Rqlited(Member):
         self.directory.unsynced.append(entry)
         self.in_order(0, self._write_done, number)
 
-    def look(self, reply: Reply, asker: object) -> None:
+    def status(self, reply: Reply, context: object) -> None:
         """Read what the process knows about itself: counters, configuration, applied index. This
         needs no leader."""
         if not self.listening:
-            reply(asker, "refused", NO_ROWS, 0)
+            reply(context, "refused", NO_ROWS, 0)
             return
         number = self._numbers = self._numbers + 1
-        self.flying[number] = (reply, asker)
+        self.pending[number] = (reply, context)
         self.work(timings.WEAK_READ, self._answer, number, "ok", NO_ROWS, 0)
 
     def _weak_done(self, number: int) -> None:
         if self.paused:
             self._held.append((self._weak_done, (number,)))
             return
-        flying = self.flying.pop(number, None)
-        if flying is not None:
+        pending = self.pending.pop(number, None)
+        if pending is not None:
             values = self.directory.values
-            flying[0](
-                flying[1], "ok", values, len(values) if self.replayed else self.directory.snapshot
+            pending[0](
+                pending[1], "ok", values, len(values) if self.replayed else self.directory.snapshot
             )
-            if self.sentenced:
+            if self.stop_reason:
                 self._drain()
 
     def _strong_done(self, number: int) -> None:
         if self.paused:
             self._held.append((self._strong_done, (number,)))
             return
-        flying = self.flying.pop(number, None)
-        if flying is not None:
+        pending = self.pending.pop(number, None)
+        if pending is not None:
             directory = self.directory
             directory.index += 1
-            flying[0](flying[1], "ok", directory.values, len(directory.values))
-            if self.sentenced:
+            pending[0](pending[1], "ok", directory.values, len(directory.values))
+            if self.stop_reason:
                 self._drain()
 
     def _write_done(self, number: int) -> None:
         if self.paused:
             self._held.append((self._write_done, (number,)))
             return
-        flying = self.flying.pop(number, None)
-        if flying is not None:
+        pending = self.pending.pop(number, None)
+        if pending is not None:
             directory = self.directory
             directory.commit(directory.unsynced.pop(0))
             directory.index += 1
-            flying[0](flying[1], "ok", NO_ROWS, 0)
-            if self.sentenced:
+            pending[0](pending[1], "ok", NO_ROWS, 0)
+            if self.stop_reason:
                 self._drain()
 
     def _fail(self, number: int) -> None:
-        flying = self.flying.pop(number, None)
-        if flying is not None:
-            flying[0](flying[1], "error", NO_ROWS, 0)
-            if self.sentenced:
+        pending = self.pending.pop(number, None)
+        if pending is not None:
+            pending[0](pending[1], "error", NO_ROWS, 0)
+            if self.stop_reason:
                 self._drain()
+
+    def snapshot(self, taken: Callable[[bool, int], None]) -> None:
+        """Take a snapshot of this process's own copy."""
+        if not (self.listening and (self.leader or (self.replicated and self.replayed))):
+            taken(False, 0)
+            return
+        reading = self.reading_until - self.host.schedule.now
+        took = max(between(self.host.rng, timings.SNAPSHOT), min(reading, timings.BUSY))
+        self.hold_writes(took)
+        self.work((took, took), self._snapshot_done, taken)
+
+    def _snapshot_done(self, taken: Callable[[bool, int], None]) -> None:
+        directory = self.directory
+        if self.host.disk.full or self.reading_until > self.host.schedule.now:
+            directory.moved = len(directory.values)
+            taken(False, self.applied)
+            return
+        directory.fold()
+        taken(True, self.applied)
 
     # Ending.
 
     def terminate(self, why: str) -> None:
         """SIGTERM: HTTP drains without a deadline, then the process exits. A second SIGTERM does
         nothing."""
-        if not self.alive or self.sentenced:
+        if not self.alive or self.stop_reason:
             return
-        self.sentenced = why
+        self.stop_reason = why
         self.listening = False
         self._drain()
 
     def _drain(self) -> None:
-        if not self.flying and not self._exiting:
+        if not self.pending and not self._exiting:
             self._exiting = True
             self.work(timings.EXIT, self._exit)
 
     def _exit(self) -> None:
         directory = self.directory
-        if not directory.dirty or self.host.chance.random() < 0.5:
+        if not directory.dirty or self.host.rng.random() < 0.5:
             directory.folded = len(directory.values)
         self.end(0, "stopped", "")
 
@@ -393,12 +414,12 @@ class Rqlited(Member):
         if self.groups.bound.get(where := (self.address, self.start.incarnation)) is self:
             del self.groups.bound[where]
         if self.group is not None:
-            self.group.gone(self)
+            self.group.exited(self)
         if self.directory.pid == self.pid:
-            self.directory.crash(self.host.chance)
-        flying, self.flying = self.flying, {}
-        for reply, asker in flying.values():
-            reply(asker, "reset", NO_ROWS, 0)
+            self.directory.crash(self.host.rng)
+        pending, self.pending = self.pending, {}
+        for reply, context in pending.values():
+            reply(context, "reset", NO_ROWS, 0)
         for call, arguments in self.host.forget(self):
             call(*arguments)  # another member may wait for this one's answer
-        self._gone(self, code, cause, detail)
+        self._on_exit(self, code, cause, detail)

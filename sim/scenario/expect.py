@@ -47,11 +47,16 @@ class Expectations:
     def of(cls, world: World, scenario: Scenario) -> Expectations:
         self = cls(world, scenario, {})
         for number, expect in enumerate(scenario.expect):
-            if expect.at is not None and expect.kind in ("state", "processes", "admits", "refuses"):
-                world.schedule.at(expect.at, self._look, number, expect)
+            if expect.at is not None and expect.kind in (
+                "state",
+                "processes",
+                "accepts",
+                "rejects",
+            ):
+                world.schedule.at(expect.at, self._check, number, expect)
         return self
 
-    def _look(self, number: int, expect: Expect) -> None:
+    def _check(self, number: int, expect: Expect) -> None:
         self._early[number] = KINDS[expect.kind](self, expect)
 
     def findings(self) -> list[Finding]:
@@ -143,18 +148,18 @@ class Expectations:
 
     def answered(self, expect: Expect) -> Finding:
         histories = self._histories(expect)
-        answered, asked = (
+        answered, attempted = (
             sum(one.answered for one in histories),
-            sum(one.asked for one in histories),
+            sum(one.attempted for one in histories),
         )
         if expect.times == -1:
             return Finding(
                 f"every query{self._whose(expect)} was answered",
-                answered == asked > 0,
-                f"{answered} of {asked}",
+                answered == attempted > 0,
+                f"{answered} of {attempted}",
             )
         text = f"at least {expect.times} queries{self._whose(expect)} were answered"
-        return Finding(text, answered >= (expect.times or 0), f"{answered} of {asked}")
+        return Finding(text, answered >= (expect.times or 0), f"{answered} of {attempted}")
 
     def stale(self, expect: Expect) -> Finding:
         count = sum(one.stale for one in self._histories(expect))
@@ -188,7 +193,7 @@ class Expectations:
             found,
         )
 
-    def told(self, expect: Expect) -> Finding:
+    def error(self, expect: Expect) -> Finding:
         details = sorted(
             {query.detail for history in self._histories(expect) for _, query in history.failed}
         )
@@ -204,7 +209,7 @@ class Expectations:
         text = f"no answer{self._whose(expect)} took longer than {duration(expect.within)}"
         return Finding(text, slowest <= expect.within, f"the slowest {slowest / 1000:.1f} ms")
 
-    def patience(self, expect: Expect) -> Finding:
+    def max_wait(self, expect: Expect) -> Finding:
         histories = self._histories(expect)
         longest = max(
             [one.slowest for one in histories]
@@ -259,16 +264,16 @@ class Expectations:
 
     def key(self, expect: Expect) -> Finding:
         """Check the API keys that the workers themselves know, whatever the engines know."""
-        digest, wanted = key_of(expect.text)[1], expect.kind == "admits"
+        digest, wanted = key_of(expect.text)[1], expect.kind == "accepts"
         at = f" at {duration(expect.at)}" if expect.at is not None else " at the end"
         machines = self._machines(expect)
-        said = {
+        accepted = {
             one.name: [worker.keys.get(digest, False) for worker in one.accepting]
             for one in machines
         }
         other = [
             name
-            for name, answers in said.items()
+            for name, answers in accepted.items()
             if not answers or any(one != wanted for one in answers)
         ]
         text = f"every worker{self._whose(expect)} {expect.kind} the key {expect.text}{at}"
@@ -282,13 +287,13 @@ KINDS: Final[dict[str, Callable[[Expectations, Expect], Finding]]] = {
     "acknowledged": Expectations.acknowledged,
     "answered": Expectations.answered,
     "failed": Expectations.failed,
-    "told": Expectations.told,
+    "error": Expectations.error,
     "slowest": Expectations.slowest,
-    "patience": Expectations.patience,
+    "max_wait": Expectations.max_wait,
     "processes": Expectations.processes,
     "starts": Expectations.starts,
     "between": Expectations.between,
-    "admits": Expectations.key,
-    "refuses": Expectations.key,
+    "accepts": Expectations.key,
+    "rejects": Expectations.key,
     "stale": Expectations.stale,
 }

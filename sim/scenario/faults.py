@@ -22,21 +22,21 @@ from protocol.inputs import (
 )
 from protocol.limits import MILLISECOND
 from sim import timings
-from sim.rqlite.disk import Copy
-from sim.rqlite.host import FOREIGN, Ambush, Trap
+from sim.rqlite.disk import Backup
+from sim.rqlite.host import FOREIGN, StartFault, StartFaultKind
 from sim.rqlite.rqlited import Rqlited
 from sim.scenario.scenario import ALL, Fault, Moment
 from sim.scenario.writer import duration
 from sim.world import paths
 from sim.world.machine import Machine
-from sim.world.moments import Watch
-from sim.world.network import FAIR, Link, Weather, links
+from sim.world.moments import Trigger
+from sim.world.network import NORMAL, Conditions, Link, links
 from sim.world.node import NodeProcess
 from sim.world.world import World
 
 GOODBYE: Final = 50 * MILLISECOND
 """The least time that a real node takes for its end, and so has for a goodbye."""
-NOBODY: Final = "but there is none"
+NO_TARGET: Final = "but there is none"
 """The fault found nothing to strike."""
 
 
@@ -74,25 +74,25 @@ class Faults:
                 if isinstance(fault.at, Moment):
                     self._await(machine, fault, fault.at)
                 else:
-                    world.schedule.at(fault.at, self._strike, machine, fault)
+                    world.schedule.at(fault.at, self._inject, machine, fault)
 
     def _await(self, machine: Machine, fault: Fault, moment: Moment) -> None:
         def then() -> None:
             if moment.after:
-                self._world.schedule.after(moment.after, self._strike, machine, fault)
+                self._world.schedule.after(moment.after, self._inject, machine, fault)
             else:
-                self._strike(machine, fault)
+                self._inject(machine, fault)
 
         database = internal_of(fault.database) if moment.event and moment.event != "Write" else ""
-        self._world.moments.wait(Watch(moment.event, moment.nth, then, machine.name, database))
+        self._world.moments.wait(Trigger(moment.event, moment.nth, then, machine.name, database))
 
-    def _strike(self, machine: Machine, fault: Fault) -> None:
+    def _inject(self, machine: Machine, fault: Fault) -> None:
         if not self._healed:
-            STRIKES[fault.verb](self, machine, fault)
+            INJECTORS[fault.verb](self, machine, fault)
 
-    def _tell(self, machine: Machine, fault: Fault, event: str, because: str = "") -> None:
-        self._world.tell(machine.name, internal_of(fault.database), event, because)
-        if self._world.paths is not None and because != NOBODY:
+    def _note(self, machine: Machine, fault: Fault, event: str, because: str = "") -> None:
+        self._world.note(machine.name, internal_of(fault.database), event, because)
+        if self._world.paths is not None and because != NO_TARGET:
             self._world.paths[paths.fault(fault.verb, fault.target)] += 1
 
     def _after(self, delay: int, call: Callable[[], object]) -> None:
@@ -120,11 +120,11 @@ class Faults:
             twin.halted = True  # an operator has found out which of the two is the right one
             self._world.machines[twin.peer].halted = False
         for machine in self._world.machines.values():
-            machine.host.ambushes.clear()
+            machine.host.start_faults.clear()
             machine.host.bound = {
                 port: pid for port, pid in machine.host.bound.items() if pid != FOREIGN
             }
-            machine.host.binary, machine.host.refusals = True, 0
+            machine.host.binary, machine.host.failing_statements = True, 0
             machine.disk.full, machine.disk.slowness = False, 1
             machine.resume_node()
             for worker in list(machine.workers.values()):
@@ -143,17 +143,17 @@ class Faults:
 
     def kill(self, machine: Machine, fault: Fault) -> None:
         if fault.target == "node":
-            self._tell(machine, fault, "the node is killed", "SIGKILL")
+            self._note(machine, fault, "the node is killed", "SIGKILL")
             machine.kill_node()
             self._come_back(machine, fault)
         elif fault.target == "worker":
             worker = next(iter(machine.workers.values()), None)
-            self._tell(machine, fault, "a worker is killed", "SIGKILL" if worker else NOBODY)
+            self._note(machine, fault, "a worker is killed", "SIGKILL" if worker else NO_TARGET)
             if worker is not None:
                 worker.die()
         else:
             rqlited = self._victim(machine, fault)
-            self._tell(machine, fault, "rqlited is killed", "SIGKILL" if rqlited else NOBODY)
+            self._note(machine, fault, "rqlited is killed", "SIGKILL" if rqlited else NO_TARGET)
             if rqlited is not None:
                 rqlited.kill("crashed")
 
@@ -163,44 +163,44 @@ class Faults:
 
     def _start_again(self, machine: Machine) -> None:
         if machine.node is None or not machine.node.alive:
-            self._world.tell(machine.name, "", "the node is started again")
+            self._world.note(machine.name, "", "the node is started again")
             machine.start_node()
 
     def pause(self, machine: Machine, fault: Fault) -> None:
         event = f"{fault.target} stops for {duration(fault.lasts)}"
         if fault.target == "node":
-            self._tell(machine, fault, event, "SIGSTOP")
+            self._note(machine, fault, event, "SIGSTOP")
             machine.pause_node()
             self._after(fault.lasts, machine.resume_node)
             return
         if fault.target == "worker":
             worker = next((one for one in machine.workers.values() if not one.paused), None)
-            self._tell(machine, fault, event, "SIGSTOP" if worker else NOBODY)
+            self._note(machine, fault, event, "SIGSTOP" if worker else NO_TARGET)
             if worker is not None:
                 machine.hang_worker(worker)
                 self._after(fault.lasts, worker.resume)
             return
         rqlited = self._victim(machine, fault)
-        self._tell(machine, fault, event, "SIGSTOP" if rqlited else NOBODY)
+        self._note(machine, fault, event, "SIGSTOP" if rqlited else NO_TARGET)
         if rqlited is not None and not rqlited.paused:
             rqlited.pause()
             self._after(fault.lasts, rqlited.resume)
 
     def crash(self, machine: Machine, fault: Fault) -> None:
-        self._tell(machine, fault, "the machine loses power")
+        self._note(machine, fault, "the machine loses power")
         machine.crash()
         self._come_back(machine, fault)
 
     def wipe(self, machine: Machine, fault: Fault) -> None:
         whole = fault.target == "disk"
         then = "an empty disk takes its place" if whole else "only the store of its node is left"
-        self._tell(machine, fault, "the machine loses power and its disk", then)
+        self._note(machine, fault, "the machine loses power and its disk", then)
         machine.wipe(whole)
         self._come_back(machine, fault)
 
-    def copy(self, machine: Machine, fault: Fault) -> None:
-        self._tell(machine, fault, "somebody takes a snapshot of its disk")
-        machine.copy = machine.disk.copy()
+    def backup(self, machine: Machine, fault: Fault) -> None:
+        self._note(machine, fault, "somebody takes a snapshot of its disk")
+        machine.backup = machine.disk.backup()
 
     def rollback(self, machine: Machine, fault: Fault) -> None:
         whole = fault.target == "disk"
@@ -208,38 +208,38 @@ class Faults:
         if fault.target == "databases":
             what = "its databases are those of the snapshot"
         event = "the machine loses power and goes back in time"
-        self._tell(machine, fault, event, NOBODY if machine.copy is None else what)
-        if machine.copy is None:
+        self._note(machine, fault, event, NO_TARGET if machine.backup is None else what)
+        if machine.backup is None:
             return
         if fault.target == "databases":
-            machine.put_back(Copy(machine.disk.rows, machine.copy.directories), whole=True)
+            machine.roll_back(Backup(machine.disk.rows, machine.backup.directories), whole=True)
         else:
-            machine.put_back(machine.copy, whole)
+            machine.roll_back(machine.backup, whole)
         self._come_back(machine, fault)
 
     def damage(self, machine: Machine, fault: Fault) -> None:
-        self._tell(machine, fault, "somebody overwrites the files of its hibernating databases")
+        self._note(machine, fault, "somebody overwrites the files of its hibernating databases")
         for directory in machine.disk.directories.values():
             if not directory.pid:
                 directory.opens, directory.torn = directory.opens + 1, True
 
     def clone(self, machine: Machine, fault: Fault) -> None:
-        self._tell(
+        self._note(
             machine,
             fault,
             "the machine loses power",
             f"it comes back with a copy of {fault.source}'s store",
         )
-        machine.put_back(self._world.machines[fault.source].disk.copy(), whole=False)
+        machine.roll_back(self._world.machines[fault.source].disk.backup(), whole=False)
         self._come_back(machine, fault)
 
     def start(self, machine: Machine, fault: Fault) -> None:
         up = machine.node is not None and machine.node.alive
-        self._tell(machine, fault, "the node is started", "but it runs" if up else "")
+        self._note(machine, fault, "the node is started", "but it runs" if up else "")
         machine.start_node()
 
     def stop(self, machine: Machine, fault: Fault) -> None:
-        self._tell(machine, fault, "the node is stopped", "SIGTERM")
+        self._note(machine, fault, "the node is stopped", "SIGTERM")
         if machine.node is not None and machine.settings.config.maintenance:
             machine.node.feed(Stopping)
             self._after(GOODBYE, machine.stop_node)
@@ -249,33 +249,35 @@ class Faults:
 
     def fail(self, machine: Machine, fault: Fault) -> None:
         if fault.target == "start":
-            self.ambush(machine, fault)
+            self.start_fault(machine, fault)
             return
-        self._tell(
+        self._note(
             machine,
             fault,
             f"SQLite refuses the next {fault.times} statements that a follower applies here",
         )
-        machine.host.refusals += fault.times
+        machine.host.failing_statements += fault.times
 
-    def ambush(self, machine: Machine, fault: Fault) -> None:
-        traps: dict[tuple[str, str], tuple[Trap, str]] = {
+    def start_fault(self, machine: Machine, fault: Fault) -> None:
+        kinds: dict[tuple[str, str], tuple[StartFaultKind, str]] = {
             ("steal", "http"): ("http", "its HTTP port will be stolen at its next start"),
             ("steal", "raft"): ("raft", "its Raft port will be stolen at its next start"),
             ("fail", "start"): ("fail", f"its next {fault.times} starts will fail: {fault.cause}"),
             ("hang", "start"): ("hang", f"its next {fault.times} starts will hang"),
             ("slow", "start"): ("slow", f"its next {fault.times} starts will restore for long"),
         }
-        trap, event = traps[fault.verb, fault.target]
-        self._tell(machine, fault, event)
+        kind, event = kinds[fault.verb, fault.target]
+        self._note(machine, fault, event)
         internal = internal_of(fault.database) or None
-        machine.host.ambushes += [Ambush(trap, internal, fault.cause, fault.lasts)] * fault.times
+        machine.host.start_faults += [
+            StartFault(kind, internal, fault.cause, fault.lasts)
+        ] * fault.times
 
     def slow(self, machine: Machine, fault: Fault) -> None:
         if fault.target == "start":
-            self.ambush(machine, fault)
+            self.start_fault(machine, fault)
             return
-        self._tell(
+        self._note(
             machine, fault, f"the disk is {fault.factor} times slower for {duration(fault.lasts)}"
         )
         machine.disk.slowness = fault.factor
@@ -286,21 +288,19 @@ class Faults:
         self._until(machine, fault, over)
 
     def fill(self, machine: Machine, fault: Fault) -> None:
-        self._tell(machine, fault, f"the disk is full for {duration(fault.lasts)}")
+        self._note(machine, fault, f"the disk is full for {duration(fault.lasts)}")
         machine.disk.full = True
-        self._after(
-            int(machine.streams["node"].random() * timings.BOUNDS_POLL), machine.look_at_the_disk
-        )
+        self._after(int(machine.streams["node"].random() * timings.BOUNDS_POLL), machine.check_disk)
 
         def over() -> None:
             machine.disk.full = False
-            machine.look_at_the_disk()
+            machine.check_disk()
             self._start_again(machine)
 
         self._until(machine, fault, over)
 
     def remove(self, machine: Machine, fault: Fault) -> None:
-        self._tell(machine, fault, f"rqlited cannot be executed for {duration(fault.lasts)}")
+        self._note(machine, fault, f"rqlited cannot be executed for {duration(fault.lasts)}")
         machine.host.binary = False
 
         def over() -> None:
@@ -317,13 +317,15 @@ class Faults:
 
     def partition(self, machine: Machine, fault: Fault) -> None:
         cut, whose = self._links(machine, fault)
-        self._tell(machine, fault, f"nothing passes {whose} for {duration(fault.lasts)}")
+        self._note(machine, fault, f"nothing passes {whose} for {duration(fault.lasts)}")
         self._world.network.cut(cut)
-        self._after(fault.lasts, lambda: None if self._healed else self._world.network.mend(cut))
+        self._after(
+            fault.lasts, lambda: None if self._healed else self._world.network.reconnect(cut)
+        )
 
     def hold(self, machine: Machine, fault: Fault) -> None:
         held, whose = self._links(machine, fault)
-        self._tell(machine, fault, f"what is sent {whose} is kept for {duration(fault.lasts)}")
+        self._note(machine, fault, f"what is sent {whose} is kept for {duration(fault.lasts)}")
         self._world.network.hold(held)
         self._after(
             fault.lasts, lambda: None if self._healed else self._world.network.release(held)
@@ -334,71 +336,71 @@ class Faults:
             f"loses {fault.loss:.0%}, doubles {fault.twice:.0%}, delays up to "
             f"{duration(fault.slowest)}"
         )
-        self._tell(machine, fault, f"the network {lost} for {duration(fault.lasts)}")
+        self._note(machine, fault, f"the network {lost} for {duration(fault.lasts)}")
         network = self._world.network
-        network.weather = weather = Weather(fault.loss, fault.twice, fault.slowest)
+        network.conditions = conditions = Conditions(fault.loss, fault.twice, fault.slowest)
 
         def over() -> None:
-            if network.weather is weather:
-                network.weather = FAIR
+            if network.conditions is conditions:
+                network.conditions = NORMAL
 
         self._after(fault.lasts, over)
 
     def repeat(self, machine: Machine, fault: Fault) -> None:
         last = machine.remembered.get(fault.target) if machine.remembered else None
-        self._tell(
-            machine, fault, f"the last {fault.target} arrives once more", "" if last else NOBODY
+        self._note(
+            machine, fault, f"the last {fault.target} arrives once more", "" if last else NO_TARGET
         )
         if last is not None and machine.node is not None:
             kind, fields = last
             cast("Any", machine.node).feed(kind, *fields)
 
-    def _order(
+    def _command(
         self, machine: Machine, fault: Fault, wants: str, kind: type, *fields: object
     ) -> None:
         """An operator gives a command on a node, if that is up."""
         node = _up(machine)
-        self._tell(machine, fault, f"an operator {wants}", "" if node is not None else NOBODY)
+        self._note(machine, fault, f"an operator {wants}", "" if node is not None else NO_TARGET)
         if node is not None:
             self._commands += 1
             node.feed(kind, -self._commands, *fields)
 
     def retire(self, machine: Machine, fault: Fault) -> None:
         """An operator declares that another node never comes back."""
-        self._order(machine, fault, f"retires {fault.source}", Retire, fault.source)
+        self._command(machine, fault, f"retires {fault.source}", Retire, fault.source)
 
-    def drain(self, machine: Machine, fault: Fault) -> None:
-        begin, peer = fault.verb == "drain", fault.source or machine.name
+    def decommission(self, machine: Machine, fault: Fault) -> None:
+        begin, peer = fault.verb == "decommission", fault.source or machine.name
         wants = f"takes {peer} out of service" if begin else f"wants {peer} to stay"
-        self._order(machine, fault, wants, Decommission, peer, begin)
+        self._command(machine, fault, wants, Decommission, peer, begin)
 
     def resize(self, machine: Machine, fault: Fault) -> None:
         """An operator wants another number of replicas of a database that this node knows."""
         node = _up(machine)
         known = node.engine.incarnation(*fault.database.split("/", 1)) if node is not None else None
         if known is None:
-            self._tell(machine, fault, "an operator wants to resize it", NOBODY)
+            self._note(machine, fault, "an operator wants to resize it", NO_TARGET)
             return
         wants = f"wants {fault.replicas} replicas of it"
-        self._order(machine, fault, wants, SetPreference, known, -1, fault.replicas)
+        self._command(machine, fault, wants, SetPreference, known, -1, fault.replicas)
 
     def drop(self, machine: Machine, fault: Fault) -> None:
         """An operator drops the database that the name stands for, as far as this node knows."""
         node, world = _up(machine), self._world
         known = node.engine.incarnation(*fault.database.split("/", 1)) if node is not None else None
         if known is None:
-            self._tell(machine, fault, "an operator wants to drop it", NOBODY)
+            self._note(machine, fault, "an operator wants to drop it", NO_TARGET)
             return
         history = world.histories.get((machine.settings.config.cluster, fault.database))
         if history is not None:
             history.dropping(known)
-            world.orders[-self._commands - 1] = lambda done: history.dropped(
+            world.on_command_done[-self._commands - 1] = lambda done: history.dropped(
                 known, world.schedule.now, done
             )
-        self._order(machine, fault, "drops it", DropDatabase, known)
+        self._command(machine, fault, "drops it", DropDatabase, known)
 
-    def double(self, machine: Machine, fault: Fault) -> None:
-        self._tell(
+    def duplicate(self, machine: Machine, fault: Fault) -> None:
+        self._note(
             machine, fault, "a second process is started under its peer id", "on an empty store"
         )
         self._world.twins[machine.name].start_node()
@@ -408,25 +410,25 @@ class Faults:
         wants = f"wants to {fault.verb} the key {fault.key}"
         if fault.verb == "create":
             facts = (name, digest, "myapp", "write", 0, fault.key)
-            self._order(machine, fault, wants, CreateKey, *facts)
+            self._command(machine, fault, wants, CreateKey, *facts)
         else:
-            self._order(machine, fault, wants, RevokeKey, name)
+            self._command(machine, fault, wants, RevokeKey, name)
 
 
-STRIKES: Final[dict[str, Callable[[Faults, Machine, Fault], None]]] = {
+INJECTORS: Final[dict[str, Callable[[Faults, Machine, Fault], None]]] = {
     "kill": Faults.kill,
     "pause": Faults.pause,
     "crash": Faults.crash,
     "stop": Faults.stop,
-    "steal": Faults.ambush,
+    "steal": Faults.start_fault,
     "fail": Faults.fail,
-    "hang": Faults.ambush,
+    "hang": Faults.start_fault,
     "slow": Faults.slow,
     "fill": Faults.fill,
     "remove": Faults.remove,
     "repeat": Faults.repeat,
     "wipe": Faults.wipe,
-    "copy": Faults.copy,
+    "backup": Faults.backup,
     "rollback": Faults.rollback,
     "damage": Faults.damage,
     "clone": Faults.clone,
@@ -436,9 +438,9 @@ STRIKES: Final[dict[str, Callable[[Faults, Machine, Fault], None]]] = {
     "disturb": Faults.disturb,
     "retire": Faults.retire,
     "drop": Faults.drop,
-    "double": Faults.double,
-    "drain": Faults.drain,
-    "keep": Faults.drain,
+    "duplicate": Faults.duplicate,
+    "decommission": Faults.decommission,
+    "recommission": Faults.decommission,
     "resize": Faults.resize,
     "create": Faults.key,
     "revoke": Faults.key,

@@ -18,7 +18,7 @@ from protocol.inputs import Cause
 from protocol.limits import MILLISECOND, SECOND
 from sim.scenario.scenario import (
     ALL,
-    MOST_NODES,
+    MAX_NODES,
     NOBODY,
     VERBS,
     Expect,
@@ -240,10 +240,10 @@ def _machines(node: yaml.Node) -> Machines:
     if not found.get("names", ("n1",)):
         raise _Bad(node, "`names` needs at least one node")
     if "count" in found:
-        if "names" in found or not 1 <= found["count"] <= MOST_NODES:
+        if "names" in found or not 1 <= found["count"] <= MAX_NODES:
             raise _Bad(
                 node,
-                f"`count` is a number of nodes from 1 to {MOST_NODES}, without "
+                f"`count` is a number of nodes from 1 to {MAX_NODES}, without "
                 "`names`: they are n1, n2, …",
             )
         found["names"] = tuple(f"n{i}" for i in range(1, found["count"] + 1))
@@ -328,14 +328,14 @@ _EXPECT: Final[dict[str, tuple[str, Parse]]] = {
     "acknowledged": ("times", _number),
     "answered": ("times", lambda node: -1 if _text(node) == "all" else _number(node)),
     "failed": ("times", _number),
-    "told": ("text", _text),
+    "error": ("text", _text),
     "slowest": ("within", _duration),
-    "patience": ("within", _duration),
+    "max_wait": ("within", _duration),
     "processes": ("times", _number),
     "starts": ("times", _number),
     "between": ("text", _text),
-    "admits": ("text", _text),
-    "refuses": ("text", _text),
+    "accepts": ("text", _text),
+    "rejects": ("text", _text),
     "stale": ("times", _number),
 }
 
@@ -372,7 +372,7 @@ def _scenario(root: yaml.Node) -> Scenario:
             "workload": _list(_traffic),
             "faults": _list(_fault),
             "expect": _list(_expect),
-            "finally_from": _list(_text),
+            "final_clients": _list(_text),
             "digest": _text,
         },
     )
@@ -395,7 +395,7 @@ def _scenario(root: yaml.Node) -> Scenario:
         *scenario.machines.late,
         *scenario.machines.narrow,
         *sources,
-        *(name for name in scenario.finally_from if name != NOBODY),
+        *(name for name in scenario.final_clients if name != NOBODY),
         *(name for fault in scenario.faults for name in fault.side),
     ):
         if name not in scenario.machines.names:

@@ -27,9 +27,9 @@ from protocol.limits import (
 from protocol.node import Config
 from protocol.turn import Turn
 from sim import timings
-from sim.checks import dropped, lost, quiet, rest
+from sim.checks import data_loss, quiescence, quiet
 from sim.checks.invariants import Checks
-from sim.scenario import asleep
+from sim.scenario import preload
 from sim.scenario.expect import Expectations, Finding
 from sim.scenario.faults import Faults
 from sim.scenario.scenario import NARROW, Machines, Scenario
@@ -57,7 +57,7 @@ FULL: Final = ("max-databases", "no-ports")
 """Problems of a machine that is full by its settings. They count as an answer."""
 STAYS: Final = 2 * SECOND
 """A world at rest is watched for so much longer, because it has to stay at rest."""
-SILENCE: Final = 10 * SECOND
+IDLE_PERIOD: Final = 10 * SECOND
 """A world in which everything sleeps is watched for so much longer: nothing may happen there."""
 STARTS_PER_CORE: Final = 2
 """As on a real node (``runtime.node.assembly``)."""
@@ -105,8 +105,8 @@ def twin(one: Settings) -> Settings:
     )
 
 
-def settings(machines: Machines, name: str, chance: Random | None = None) -> Settings:
-    """One machine's settings. ``chance`` decides how far its clock is off."""
+def settings(machines: Machines, name: str, rng: Random | None = None) -> Settings:
+    """One machine's settings. ``rng`` decides how far its clock is off."""
     number = machines.names.index(name) if machines.count else 0
     founder = number % machines.founders
     cluster = (
@@ -144,9 +144,9 @@ def settings(machines: Machines, name: str, chance: Random | None = None) -> Set
         founds=number == founder,
         cores=machines.cores,
         late=name in machines.late,
-        offset=chance.randrange(machines.skew) if chance is not None and machines.skew else 0,
-        drift=chance.randrange(-machines.drift, machines.drift + 1)
-        if chance is not None and machines.drift
+        offset=rng.randrange(machines.skew) if rng is not None and machines.skew else 0,
+        drift=rng.randrange(-machines.drift, machines.drift + 1)
+        if rng is not None and machines.drift
         else 0,
     )
 
@@ -168,7 +168,7 @@ def play(
     ``paths``: count in it the rare paths that were taken (``sim.world.paths``)."""
     clocks = Streams(scenario.seed)["clocks"]
     machines = {name: settings(scenario.machines, name, clocks) for name in scenario.machines.names}
-    doubled = sorted({fault.node for fault in scenario.faults if fault.verb == "double"})
+    doubled = sorted({fault.node for fault in scenario.faults if fault.verb == "duplicate"})
     checks = Checks()
     world = World(
         scenario.seed,
@@ -180,7 +180,7 @@ def play(
     )
     world.on_step = on_step
     for cluster in world.clusters.values():
-        asleep.put(world, cluster, scenario.machines.asleep)
+        preload.put(world, cluster, scenario.machines.asleep)
     workload = Workload(world, scenario.workload)
     expectations = Expectations.of(world, scenario)
     faults = Faults(world, scenario.faults)
@@ -196,13 +196,13 @@ def play(
             length = len(world.story)
             workload.stopped = True
             _heal(world, scenario, faults)
-            nothing_left = rest.quiet(world)
-            world.on_decision = quiet.judge if nothing_left else None
-            _prove_alive(world, checks, scenario)
+            nothing_left = quiescence.quiet(world)
+            world.on_decision = quiet.check_decision if nothing_left else None
+            _check_liveness(world, checks, scenario)
             if nothing_left:  # checked last: by now the heartbeats have reached everybody
-                _able(world)
+                _check_eligible(world)
                 digest = world.trace.digest()
-                _stays_silent(world, checks, scenario.machines.health_interval)
+                _check_idle(world, checks, scenario.machines.health_interval)
             story = world.story[:length]
     except Violation as violation:
         broken = f"{violation} [at {world.schedule.now / 1e6:.6f} s]"
@@ -238,46 +238,46 @@ def _run(world: World, until: int, over: Callable[[World], bool] | None = None) 
 
 
 def _heal(world: World, scenario: Scenario, faults: Faults) -> None:
-    world.tell("", "", "all faults are over")
+    world.note("", "", "all faults are over")
     faults.heal()
     _run(
         world, world.schedule.now + SCAN_EVERY
     )  # paused processes go on, and first get the messages that they had missed
-    bound = RECOVERY + (_together(scenario) if scenario.machines.count else 0)
-    _run(world, world.schedule.now + bound, rest.settled)
-    _all_called(world)
+    bound = RECOVERY + (_convergence_time(scenario) if scenario.machines.count else 0)
+    _run(world, world.schedule.now + bound, quiescence.settled)
+    _check_no_waiters(world)
 
 
-def _all_called(world: World) -> None:
+def _check_no_waiters(world: World) -> None:
     """Check that no member waits for others that nobody wakes. This comes before the last reads,
     which would wake them."""
-    waiting, over = rest.uncalled(world), world.schedule.now + ANSWERED_WITHIN
+    waiting, over = quiescence.waiting_for_sleepers(world), world.schedule.now + ANSWERED_WITHIN
     while waiting and world.schedule.now < over:
         _run(world, world.schedule.now + SCAN_EVERY)
-        waiting &= rest.uncalled(world)
+        waiting &= quiescence.waiting_for_sleepers(world)
     for node, database in sorted(waiting):
-        if not lost.directory(world.clusters[world.machines[node].settings.config.cluster]):
+        if not data_loss.directory(world.clusters[world.machines[node].settings.config.cluster]):
             raise Violation("F352", f"{node}: {database} waits for members that nobody wakes")
 
 
-def _together(scenario: Scenario) -> int:
+def _convergence_time(scenario: Scenario) -> int:
     """The time that several nodes need to hear each other again, to exchange their directories, and
     to let old operations reach their deadlines."""
     return (HEALTH_MISSES + 2) * scenario.machines.health_interval + 2 * VOTE_WINDOW
 
 
-def _prove_alive(world: World, checks: Checks, scenario: Scenario) -> None:
+def _check_liveness(world: World, checks: Checks, scenario: Scenario) -> None:
     """Check that every database that a client ever named answers, falls asleep, and then has no
     process."""
-    asked_at = world.schedule.now
+    sent_at = world.schedule.now
     probes: list[tuple[str, Client, Query]] = []
-    askers = scenario.finally_from or scenario.machines.names
+    nodes = scenario.final_clients or scenario.machines.names
     for (node, database), client in world.clients.items():
-        if node in askers and not client.machine.halted:
-            probes.append((f"{node}: {database}", client, client.ask(writes=False, strong=True)))
+        if node in nodes and not client.machine.halted:
+            probes.append((f"{node}: {database}", client, client.send(writes=False, strong=True)))
     if not probes:
-        _run(world, asked_at + SCAN_EVERY)  # the scenario's last query may be on its way
-    _run(world, asked_at + ANSWERED_WITHIN, lambda _: all(probe.over for *_, probe in probes))
+        _run(world, sent_at + SCAN_EVERY)  # the scenario's last query may be on its way
+    _run(world, sent_at + ANSWERED_WITHIN, lambda _: all(probe.over for *_, probe in probes))
     for whose, client, probe in probes:
         if _lost(world, client):
             continue
@@ -297,39 +297,41 @@ def _prove_alive(world: World, checks: Checks, scenario: Scenario) -> None:
         _run(
             world,
             world.schedule.now + rounds * (2 * timeout + DRAIN_WINDOW + SNAPSHOT_WINDOW),
-            rest.asleep,
+            quiescence.asleep,
         )
         over = world.schedule.now + STAYS
-        _run(world, over, rest.repairing)
-        repaired = rest.repairing(world)
+        _run(world, over, quiescence.repairing)
+        repaired = quiescence.repairing(world)
         _run(world, over)
         if repaired:
             _run(world, world.schedule.now + SCAN_EVERY)  # its processes may not have started yet
-            _run(world, world.schedule.now + RECOVERY, rest.asleep)
+            _run(world, world.schedule.now + RECOVERY, quiescence.asleep)
         for (node, database), client in world.clients.items():
             machines = world.clusters[world.machines[node].settings.config.cluster]
-            states = {machine.state_of_name(client.internal) for machine in rest.present(machines)}
+            states = {
+                machine.state_of_name(client.internal) for machine in quiescence.present(machines)
+            }
             if _lost(world, client):
                 continue
-            if client.history.lives and states - {"absent"} != {"hibernating"}:
+            if client.history.exists and states - {"absent"} != {"hibernating"}:
                 raise Violation(
                     "liveness",
                     f"{node}: {database} is idle and does not sleep: "
                     f"it is {', '.join(sorted(states))}",
                 )
     for cluster in world.clusters.values():
-        if lost.directory(cluster):
+        if data_loss.directory(cluster):
             continue
         checks.agreed(cluster)
-        _listed(world, cluster)
-        _no_strays(world, cluster, {client.internal for _, client, _ in probes})
-        dropped.gone(world, cluster)
+        _check_listings(world, cluster)
+        _check_voters(world, cluster, {client.internal for _, client, _ in probes})
+        quiescence.check_dropped(world, cluster)
         for machine in cluster:
             checks.rest(machine, QUERY_TIMEOUT)
             running = [
                 one
                 for one in machine.processes.values()
-                if not lost.replicas(world, cluster, one.start.internal)
+                if not data_loss.replicas(world, cluster, one.start.internal)
             ]
             if timeout and running:
                 raise Violation(
@@ -337,32 +339,34 @@ def _prove_alive(world: World, checks: Checks, scenario: Scenario) -> None:
                 )
 
 
-def _able(world: World) -> None:
+def _check_eligible(world: World) -> None:
     """All nodes hear each other and have reported it. So each node must consider all others able to
     coordinate (F75, P2)."""
     for machine in world.machines.values():
         assert machine.node is not None
         state = machine.node.engine.state
-        unable = [
+        ineligible = [
             peer
             for peer in state.known
             if not liveness.eligible(Turn(state, None, machine.clock()), peer)
         ]
-        if unable:
-            raise Violation("F75", f"{machine.name} waits for nobody of {unable}, whom all hear")
+        if ineligible:
+            raise Violation(
+                "F75", f"{machine.name} waits for nobody of {ineligible}, whom all hear"
+            )
 
 
-def _stays_silent(world: World, checks: Checks, health_interval: int) -> None:
+def _check_idle(world: World, checks: Checks, health_interval: int) -> None:
     """Check that nodes do nothing while everything sleeps. What is done again and again for no
     reason changes no answer, so nothing else would notice it. Begin after one more heartbeat of
     each node: late heartbeats of earlier processes may have an answer in it (P63)."""
-    if rest.asleep(world):
+    if quiescence.asleep(world):
         _run(world, world.schedule.now + health_interval)
         checks.asleep = True
-        _run(world, world.schedule.now + SILENCE)
+        _run(world, world.schedule.now + IDLE_PERIOD)
 
 
-def _listed(world: World, cluster: list[Machine]) -> None:
+def _check_listings(world: World, cluster: list[Machine]) -> None:
     """Each node's list of an application's databases has all that answered a client, and none that
     no client named (R35)."""
     named: dict[str, set[str]] = {}
@@ -371,9 +375,9 @@ def _listed(world: World, cluster: list[Machine]) -> None:
         app, name = database.split("/", 1)
         if world.machines[node] in cluster:
             named.setdefault(app, set()).add(name)
-            if client.history.lives:
+            if client.history.exists:
                 answered.setdefault(app, set()).add(name)
-    for machine in rest.present(cluster):
+    for machine in quiescence.present(cluster):
         for app, names in named.items():
             listed = (
                 set(machine.node.engine.databases(app)) if machine.node is not None else set[str]()
@@ -386,15 +390,15 @@ def _listed(world: World, cluster: list[Machine]) -> None:
                 )
 
 
-def _no_strays(world: World, cluster: list[Machine], asked: set[str]) -> None:
+def _check_voters(world: World, cluster: list[Machine], queried: set[str]) -> None:
     """A database that was awake after the faults has no voter that its record does not name (P52).
     Such a voter counts in every majority, and never votes."""
-    for machine in rest.present(cluster):
+    for machine in quiescence.present(cluster):
         replica = machine.node.engine.state.replicas if machine.node is not None else {}
         for one in replica.values():
             directory = machine.disk.directory(one.incarnation)
             group = None if directory is None else world.groups.of(directory)
-            if group is None or one.internal not in asked or one.record.phase != "hibernating":
+            if group is None or one.internal not in queried or one.record.phase != "hibernating":
                 continue
             named = {member.node_id(one.incarnation) for member in one.record.members}
             if strays := group.voters.keys() - named:
@@ -405,4 +409,4 @@ def _no_strays(world: World, cluster: list[Machine], asked: set[str]) -> None:
 def _lost(world: World, client: Client) -> bool:
     """Whether the client's database cannot answer any more, and no law promises that it does."""
     cluster = world.clusters[client.machine.settings.config.cluster]
-    return lost.directory(cluster) or lost.replicas(world, cluster, client.internal)
+    return data_loss.directory(cluster) or data_loss.replicas(world, cluster, client.internal)

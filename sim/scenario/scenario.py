@@ -18,7 +18,7 @@ from protocol.inputs import Cause
 from sim import timings
 
 DIRECTIONS: Final = ("both", "in", "out")
-MOST_NODES: Final = 9
+MAX_NODES: Final = 9
 """The most nodes that one scenario can have."""
 NARROW: Final = 2
 """How many Raft ports a node has that the scenario calls narrow."""
@@ -39,7 +39,7 @@ VERBS: Final[dict[str, tuple[str, ...]]] = {
     "fill": ("disk",),
     "remove": ("binary",),
     "wipe": ("disk", "databases"),
-    "copy": ("disk",),
+    "backup": ("disk",),
     "rollback": ("store", "disk", "databases"),
     "damage": ("databases",),
     "clone": ("store",),
@@ -48,11 +48,11 @@ VERBS: Final[dict[str, tuple[str, ...]]] = {
     "hold": DIRECTIONS,
     "disturb": ("network",),
     "retire": ("node",),
-    "drain": ("node",),
-    "keep": ("node",),
+    "decommission": ("node",),
+    "recommission": ("node",),
     "resize": ("database",),
     "drop": ("database",),
-    "double": ("node",),
+    "duplicate": ("node",),
     "create": ("key",),
     "revoke": ("key",),
     "repeat": (
@@ -72,7 +72,7 @@ VERBS: Final[dict[str, tuple[str, ...]]] = {
 - ``slow: start``: its next start restores its snapshot for ``lasts``, as a large database does.
 - ``repeat``: the last such input arrives once more, late.
 - ``wipe``: the machine loses power and its disk, and comes back under its old identity.
-- ``copy``: somebody takes a snapshot of the disk.
+- ``backup``: somebody takes a snapshot of the disk.
 - ``rollback``: the machine loses power and comes back with that snapshot, of its store, of its
   databases, or of both.
 - ``damage``: somebody overwrites the files of the databases that do not run.
@@ -82,10 +82,11 @@ VERBS: Final[dict[str, tuple[str, ...]]] = {
   ``source``) are lost, or kept until the fault is over.
 - ``disturb``: messages are lost, doubled or delayed.
 - ``retire``: an operator declares on this node that ``source`` is gone for good.
-- ``drain``, ``keep``: an operator takes ``source`` out of service, or wants it to stay.
+- ``decommission``, ``recommission``: an operator takes ``source`` out of service, or wants it to
+  stay.
 - ``resize``: an operator wants ``replicas`` of this database.
 - ``drop``: an operator drops ``database`` on this node.
-- ``double``: somebody starts a second process under this node's peer id, on an empty store.
+- ``duplicate``: somebody starts a second process under this node's peer id, on an empty store.
 - ``create``, ``revoke``: no faults. An operator creates or revokes, on this node, the API key that
   the scenario calls ``key``.
 """
@@ -123,8 +124,8 @@ class Fault:
     side: tuple[str, ...] = ()
     key: str = ""
     source: str = ""
-    """For a clone: the node whose store is copied. For ``retire``, ``drain`` and ``keep``: the node
-    that the operator names."""
+    """For a clone: the node whose store is copied. For ``retire``, ``decommission`` and
+    ``recommission``: the node that the operator names."""
     replicas: int = 0
     loss: float = 0.0
     twice: float = 0.0
@@ -197,7 +198,7 @@ class Machines:
     cores: int = 0
     """Each machine's processor has so many cores; 0: as many as anybody needs."""
     asleep: int = 0
-    """So many databases exist from the beginning, and sleep (``sim.scenario.asleep``)."""
+    """So many databases exist from the beginning, and sleep (``sim.scenario.preload``)."""
 
 
 Kind = Literal[
@@ -207,14 +208,14 @@ Kind = Literal[
     "acknowledged",
     "answered",
     "failed",
-    "told",
+    "error",
     "slowest",
-    "patience",
+    "max_wait",
     "processes",
     "starts",
     "between",
-    "admits",
-    "refuses",
+    "accepts",
+    "rejects",
     "stale",
 ]
 
@@ -229,14 +230,14 @@ class Expect:
     - ``acknowledged``: at least ``times`` writes were, and all are there.
     - ``answered``: at least ``times`` queries were (-1: all of them).
     - ``failed``: exactly ``times`` queries were not answered.
-    - ``told``: some client got ``text`` as an answer.
+    - ``error``: some client got ``text`` as an answer.
     - ``slowest``: no answer took longer than ``within``.
-    - ``patience``: no client waited longer than ``within``, whether it got an answer or not.
+    - ``max_wait``: no client waited longer than ``within``, whether it got an answer or not.
     - ``processes``: exactly ``times`` rqlited run ``at`` that time.
     - ``starts``: exactly ``times`` were started for the database.
     - ``between``: from decision ``text`` to decision ``other`` it took at most ``within``.
-    - ``admits``, ``refuses``: every serving gateway worker accepts the API key ``text`` ``at`` that
-      time, or none does.
+    - ``accepts``, ``rejects``: every serving gateway worker accepts the API key ``text`` ``at``
+      that time, or none does.
     - ``stale``: at least ``times`` queries (0: none at all) were answered from sealed copies, none
       later than ``within``, when given.
     """
@@ -263,7 +264,7 @@ class Scenario:
     workload: tuple[Traffic, ...] = ()
     faults: tuple[Fault, ...] = ()
     expect: tuple[Expect, ...] = ()
-    finally_from: tuple[str, ...] = ()
+    final_clients: tuple[str, ...] = ()
     """The nodes whose clients ask once the world is healed; empty: all nodes; ``nobody``: none."""
     digest: str = ""
     """The digest that the trace must have, or empty."""

@@ -9,7 +9,7 @@ from __future__ import annotations
 from sim.scenario.scenario import Moment, Traffic
 from sim.world.client import Client
 from sim.world.machine import Machine
-from sim.world.moments import Watch
+from sim.world.moments import Trigger
 from sim.world.world import World
 
 
@@ -18,7 +18,7 @@ class Workload:
 
     def __init__(self, world: World, traffic: tuple[Traffic, ...]) -> None:
         self._world = world
-        self._chance = world.streams["workload"]
+        self._rng = world.streams["workload"]
         self.stopped = False
         for one in traffic:
             machine = world.machines[one.node or next(iter(world.machines))]
@@ -30,7 +30,7 @@ class Workload:
 
     def _client(self, machine: Machine, traffic: Traffic) -> Client:
         app, name = traffic.database.split("/", 1)
-        number = str(self._chance.randrange(traffic.among)) if traffic.among else ""
+        number = str(self._rng.randrange(traffic.among)) if traffic.among else ""
         return self._world.client(machine, app, name + number)
 
     def _await(self, machine: Machine, client: Client, traffic: Traffic, moment: Moment) -> None:
@@ -38,7 +38,7 @@ class Workload:
             self._world.schedule.after(moment.after, self._fire, client, traffic)
 
         database = client.internal if moment.event and moment.event != "Write" else ""
-        self._world.moments.wait(Watch(moment.event, moment.nth, then, machine.name, database))
+        self._world.moments.wait(Trigger(moment.event, moment.nth, then, machine.name, database))
 
     def _fire(self, client: Client, traffic: Traffic) -> None:
         if self.stopped:
@@ -46,11 +46,11 @@ class Workload:
         for _ in range(traffic.queries):
             if traffic.among:
                 client = self._client(client.machine, traffic)
-            writes = self._chance.random() < traffic.writes
+            writes = self._rng.random() < traffic.writes
             if traffic.direct:
-                client.ask_directly(writes)
+                client.send_directly(writes)
             else:
-                client.ask(writes, traffic.strong, traffic.takes, traffic.max_stale, traffic.cold)
+                client.send(writes, traffic.strong, traffic.takes, traffic.max_stale, traffic.cold)
         schedule = self._world.schedule
         if traffic.every and schedule.now + traffic.every <= traffic.until:
             schedule.after(traffic.every, self._fire, client, traffic)

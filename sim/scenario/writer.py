@@ -118,7 +118,7 @@ _FIELD = {
     "answered": "times",
     "failed": "times",
     "slowest": "within",
-    "patience": "within",
+    "max_wait": "within",
     "processes": "times",
 } | {"starts": "times", "stale": "times"}
 
@@ -154,8 +154,8 @@ def dumps(scenario: Scenario) -> str:
     ):
         if items:
             lines += [f"{key}:", *(f"  - {item}" for item in items)]
-    if scenario.finally_from:
-        lines.append(f"finally_from: {_scalar('finally_from', scenario.finally_from)}")
+    if scenario.final_clients:
+        lines.append(f"final_clients: {_scalar('final_clients', scenario.final_clients)}")
     if scenario.digest:
         lines.append(f"digest: {json.dumps(scenario.digest)}")
     return "\n".join(lines) + "\n"

@@ -59,13 +59,13 @@ def lines(paths: Counter[str]) -> list[str]:
     """All paths that were taken, with their counts, the rarest first; then those that were never
     taken."""
     never = sorted(possible() - paths.keys())
-    gone = [
+    taken = [
         f"  {count:>10,}  {path}"
         for path, count in sorted(paths.items(), key=lambda item: (item[1], item[0]))
     ]
     return [
         f"{len(paths)} paths were gone, the rarest first:",
-        *gone,
+        *taken,
         f"{len(never)} were never gone:",
         *(f"  {'–':>10}  {path}" for path in never),
     ]

@@ -17,12 +17,12 @@ from attrs import Factory, define
 
 from sim.generators import (
     apart,
+    basic,
     calm,
     cluster,
     creations,
     drops,
     durability,
-    generate,
     healing,
     late,
     lives,
@@ -69,9 +69,9 @@ def scenario(
     nodes with fast heartbeats, and one is a cluster as it is shipped. *creations*:
     :mod:`sim.generators.creations`."""
     if profile == "one" or (profile == "mixed" and seed % 4 == 0):
-        return generate.scenario(seed)
+        return basic.scenario(seed)
     if profile == "mixed" and seed % 4 != 3:
-        return generate.together(seed, nodes)
+        return basic.together(seed, nodes)
     if profile in GENERATORS:
         return GENERATORS[profile](seed)
     if profile == "creations":
@@ -83,7 +83,7 @@ Chosen = Callable[[int], Scenario]
 """Makes the scenario of a seed."""
 
 
-def judge(seed: int, chosen: Chosen = scenario, covering: bool = False) -> Verdict:
+def run_seed(seed: int, chosen: Chosen = scenario, covering: bool = False) -> Verdict:
     """Play one seed."""
     paths: Counter[str] | None = Counter() if covering else None
     outcome = play(chosen(seed), trace=NoTrace(), paths=paths)
@@ -139,7 +139,7 @@ def run(
     seeds: range,
     jobs: int,
     save: Path,
-    say: Callable[[str], None],
+    echo: Callable[[str], None],
     chosen: Chosen = scenario,
     covering: bool = False,
 ) -> Found:
@@ -147,20 +147,20 @@ def run(
     the folder ``save``, which is made if there is none."""
     found = Found(len(seeds))
     shown = found.begun
-    verdicts = workers.judged(partial(judge, chosen=chosen, covering=covering), seeds, jobs)
+    verdicts = workers.run_all(partial(run_seed, chosen=chosen, covering=covering), seeds, jobs)
     try:
         for verdict in verdicts:
             found.add(verdict)
             if verdict.why:
-                say(_replay(verdict, chosen, save))
+                echo(_replay(verdict, chosen, save))
             if time.monotonic() - shown > SHOWN_EVERY:
                 shown = time.monotonic()
-                say(found.so_far())
+                echo(found.so_far())
     except KeyboardInterrupt:
         found.interrupted = True
     finally:
         verdicts.close()
-    say(found.summary())
+    echo(found.summary())
     return found
 
 

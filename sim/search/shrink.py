@@ -20,7 +20,7 @@ from sim.scenario.scenario import Fault, Machines, Scenario, Traffic
 PLAYS: Final = 500
 """So many runs one shrinking may take: a minute or two."""
 
-Say = Callable[[str], None]
+Echo = Callable[[str], None]
 
 
 ENDS: Final = ("does not answer", "does not sleep", "answers a strong read")
@@ -47,7 +47,7 @@ class Shrinking:
 
     best: Scenario
     kind: str
-    say: Say
+    echo: Echo
     left: int = PLAYS
 
     def still(self, smaller: Scenario) -> bool:
@@ -61,7 +61,7 @@ class Shrinking:
         return True
 
 
-def shrink(scenario: Scenario, say: Say, plays: int = PLAYS) -> Scenario:
+def shrink(scenario: Scenario, echo: Echo, plays: int = PLAYS) -> Scenario:
     """The smallest scenario that was found within ``plays`` runs. Raises NothingToShrink."""
     first = play(scenario)
     kind = kind_of(first)
@@ -70,7 +70,7 @@ def shrink(scenario: Scenario, say: Say, plays: int = PLAYS) -> Scenario:
     # The other expectations need not hold any more, unless the failure is one of them. A digest
     # never would.
     expect = () if first.broken else scenario.expect
-    work = Shrinking(evolve(scenario, digest="", lasts=scenario.end), kind, say, plays)
+    work = Shrinking(evolve(scenario, digest="", lasts=scenario.end), kind, echo, plays)
     work.still(evolve(work.best, expect=expect))
     before = None
     while before != work.best and work.left:
@@ -85,7 +85,7 @@ def shrink(scenario: Scenario, say: Say, plays: int = PLAYS) -> Scenario:
 
 def _say_progress(work: Shrinking) -> None:
     best = work.best
-    work.say(
+    work.echo(
         f"… {len(best.faults)} faults, {len(best.workload)} clients, "
         f"{len(best.machines.names)} nodes, "
         f"{best.lasts / SECOND:.1f} s; {work.left} runs left"

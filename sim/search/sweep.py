@@ -41,7 +41,7 @@ def effects(scenario: Scenario) -> list[str]:
     return found
 
 
-def struck(scenario: Scenario, victim: str, number: int) -> Scenario:
+def with_kill(scenario: Scenario, victim: str, number: int) -> Scenario:
     """The same scenario, with ``victim`` killed at the ``number``-th effect (from 1)."""
     fault = Fault("kill", victim, Moment("", number), back=200 * MILLISECOND)
     # The expectations of the undisturbed run need not hold; the laws must.
@@ -60,4 +60,4 @@ def sweep(scenario: Scenario) -> Iterator[tuple[str, int, str, Outcome]]:
     """For each run: the victim, the number and name of the effect, and the outcome."""
     for number, name in enumerate(effects(scenario), 1):
         for victim in VICTIMS:
-            yield victim, number, name, play(struck(scenario, victim, number))
+            yield victim, number, name, play(with_kill(scenario, victim, number))

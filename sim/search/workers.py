@@ -21,7 +21,7 @@ from attrs import Factory, define, frozen
 
 from sim.violation import place
 
-PATIENCE: Final = 300.0
+TIMEOUT: Final = 300.0
 """A process is killed after so many seconds without a verdict; a seed takes a tenth of a second."""
 BATCH: Final = 4
 """How many seeds a process gets at once: enough to keep it busy, few enough for all to end
@@ -39,10 +39,10 @@ class Verdict:
     paths: dict[str, int] = Factory(dict[str, int])
 
 
-Judge = Callable[[int], Verdict]
+Runner = Callable[[int], Verdict]
 
 
-def calm_collector() -> None:
+def tune_gc() -> None:
     """Let Python's garbage collector run rarely. A run allocates millions of small values and
     hardly any cycles, and looking for cycles after every 700 values costs a tenth of the time. The
     modules and classes that exist by now stay."""
@@ -50,27 +50,27 @@ def calm_collector() -> None:
     gc.set_threshold(200_000, 20, 50)
 
 
-def _judged(judge: Judge, seed: int) -> Verdict:
+def _run_guarded(run_seed: Runner, seed: int) -> Verdict:
     try:
-        return judge(seed)
+        return run_seed(seed)
     except Exception as error:  # noqa: BLE001 (whatever the simulator raises is a failure of this seed, and no other's)
         return Verdict(
             seed, f"the simulator itself failed: {type(error).__name__}: {error} [{place(error)}]"
         )
 
 
-def _work(pipe: Connection, judge: Judge, inherited: list[Connection]) -> None:
+def _work(pipe: Connection, run_seed: Runner, inherited: list[Connection]) -> None:
     """The loop of one process: judge seeds until no more arrive. ``inherited`` are the parent's
     ends of all pipes, which a fork has copied. They are closed here, because otherwise this process
     would not notice the end of the parent."""
     for other in inherited:
         other.close()
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C reaches all processes; the parent decides
-    calm_collector()
+    tune_gc()
     try:
         while True:
             for seed in cast("list[int]", pipe.recv()):
-                pipe.send(_judged(judge, seed))
+                pipe.send(_run_guarded(run_seed, seed))
     except (EOFError, BrokenPipeError):
         return  # the parent has ended
 
@@ -81,10 +81,12 @@ class _Worker:
     pipe: Connection
     todo: deque[int] = Factory(deque[int])
     """Seeds that it has got and not judged yet. The first one is the one that it plays."""
-    heard_at: float = Factory(time.monotonic)
+    last_result_at: float = Factory(time.monotonic)
 
 
-def judged(judge: Judge, seeds: range, jobs: int, patience: float = PATIENCE) -> Generator[Verdict]:
+def run_all(
+    run_seed: Runner, seeds: range, jobs: int, timeout: float = TIMEOUT
+) -> Generator[Verdict]:
     """The verdicts of all seeds, in the order in which they are made. Closing the iterator ends the
     processes."""
     context = multiprocessing.get_context("fork")
@@ -94,7 +96,7 @@ def judged(judge: Judge, seeds: range, jobs: int, patience: float = PATIENCE) ->
     def start() -> None:
         ours, theirs = context.Pipe()
         inherited = [ours, *(worker.pipe for worker in workers)]
-        process = context.Process(target=_work, args=(theirs, judge, inherited), daemon=True)
+        process = context.Process(target=_work, args=(theirs, run_seed, inherited), daemon=True)
         process.start()
         theirs.close()
         workers.append(_Worker(process, ours))
@@ -106,12 +108,12 @@ def judged(judge: Judge, seeds: range, jobs: int, patience: float = PATIENCE) ->
         while workers:
             ready = wait([worker.pipe for worker in workers], timeout=1.0)
             for worker in tuple(workers):
-                late = time.monotonic() - worker.heard_at > patience
+                late = time.monotonic() - worker.last_result_at > timeout
                 if worker.pipe not in ready and not late:
                     continue
-                verdict = None if worker.pipe not in ready else _heard(worker, waiting)
+                verdict = None if worker.pipe not in ready else _receive(worker, waiting)
                 if verdict is None:
-                    verdict = _lost(worker, patience)
+                    verdict = _lost(worker, timeout)
                     workers.remove(worker)
                     waiting.extendleft(reversed(worker.todo))
                     if waiting:
@@ -134,27 +136,27 @@ def _feed(worker: _Worker, waiting: deque[int]) -> None:
         worker.pipe.send(batch)
 
 
-def _heard(worker: _Worker, waiting: deque[int]) -> Verdict | None:
+def _receive(worker: _Worker, waiting: deque[int]) -> Verdict | None:
     """The next verdict of a process; None when it is gone."""
     try:
         verdict = cast("Verdict", worker.pipe.recv())
     except (EOFError, ConnectionResetError):
         return None
-    worker.heard_at = time.monotonic()
+    worker.last_result_at = time.monotonic()
     worker.todo.popleft()
     if len(worker.todo) < BATCH // 2:
         _feed(worker, waiting)
     return verdict
 
 
-def _lost(worker: _Worker, patience: float) -> Verdict:
+def _lost(worker: _Worker, timeout: float) -> Verdict:
     """The process is dead, or gives no verdict: blame the seed that it was playing."""
     worker.process.join(1.0)
     code = worker.process.exitcode
     if code is None:
         worker.process.kill()
         worker.process.join()
-        why = f"no verdict within {patience:.0f} s: it was killed"
+        why = f"no verdict within {timeout:.0f} s: it was killed"
     else:
         why = (
             f"its process ended with {code}, which is signal {-code}"

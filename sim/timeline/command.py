@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Final
 
 from protocol.report.recording import RecordingError
-from sim.scenario import tale
+from sim.scenario import report
 from sim.scenario.play import Outcome
 from sim.timeline import recordings
 from sim.timeline.page import Page
@@ -17,7 +17,7 @@ SHORT: Final = 8
 """So many characters from the end of its peer id stand for a node without a name."""
 
 
-class NoPage(Exception):
+class TimelineError(Exception):
     """The text says why."""
 
 
@@ -38,15 +38,15 @@ def arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def of_recordings(places: list[Path], database: str, names: dict[str, str]) -> Page:
-    """Raises :class:`NoPage`."""
+    """Raises :class:`TimelineError`."""
     try:
         story = recordings.read(places)
     except (RecordingError, OSError) as error:
-        raise NoPage(str(error)) from None
+        raise TimelineError(str(error)) from None
     rows = story.rows(story.align())
     if database:
         if not any(row.database == database for row in rows):
-            raise NoPage(f"nothing about {database} is recorded there")
+            raise TimelineError(f"nothing about {database} is recorded there")
         rows = [row for row in rows if row.database == database or not (row.database or row.to)]
     named = sorted((names.get(peer, peer[-SHORT:]), peer) for peer in story.spans)
     if others := [name for name, peer in named if not story.spans[peer]]:
@@ -62,19 +62,19 @@ def of_scenario(story: Story, outcome: Outcome) -> Page:
     """``story`` has got the steps of the run. The checks after the scenario's end are only shown if
     they found something."""
     scenario = outcome.scenario
-    for line, count in tale.grouped(outcome.story):
+    for line, count in report.grouped(outcome.story):
         if line.kind != "decision":
             story.add(
                 Row(
                     line.at,
                     line.node,
                     line.kind,
-                    tale.event(line, count),
+                    report.event(line, count),
                     line.database,
                     line.because,
                 )
             )
-        if line.kind == "fault" and story.silent_since(line.node, line.at):
+        if line.kind == "fault" and story.no_step_since(line.node, line.at):
             story.end(line.node)
     if outcome.broken:
         story.add(Row(outcome.now, "", "fault", "a law is broken", because=outcome.broken))
@@ -90,10 +90,12 @@ def of_scenario(story: Story, outcome: Outcome) -> Page:
 
 
 def write(page: Page, path: Path) -> None:
-    """Raises :class:`NoPage`. Whoever names a recording here by mistake does not lose it."""
+    """Raises :class:`TimelineError`. Whoever names a recording here by mistake does not lose it."""
     if path.suffix not in (".html", ".htm"):
-        raise NoPage(f"--html names the page to write, which has to end in .html; {path} does not")
+        raise TimelineError(
+            f"--html names the page to write, which has to end in .html; {path} does not"
+        )
     try:
         path.write_text(page.html(), "utf-8")
     except OSError as error:
-        raise NoPage(f"{path}: {error.strerror}") from None
+        raise TimelineError(f"{path}: {error.strerror}") from None

@@ -41,15 +41,15 @@ function duration(time) {
 /** Notes in each row how all lanes look before and after it. */
 function followLanes(rows) {
   const running = new Map();
-  const look = (peer) => (running.get(peer)?.size ? "runs" : running.has(peer) ? "up" : "");
-  let lanes = peers.map(look);
+  const laneState = (peer) => (running.get(peer)?.size ? "runs" : running.has(peer) ? "up" : "");
+  let lanes = peers.map(laneState);
   for (const row of rows) {
     if (row.kind === "boot") running.set(row.node, new Set());
     if (row.kind === "end") running.delete(row.node);
     if (row.kind === "start") running.get(row.node)?.add(row.database);
     if (row.kind === "exit") running.get(row.node)?.delete(row.database);
     row.before = lanes;
-    row.after = lanes = peers.map(look);
+    row.after = lanes = peers.map(laneState);
   }
 }
 
@@ -86,37 +86,37 @@ function drawOverview(rows) {
 
 /** What a row says, as [tag, class, text]. The search looks at the same words. */
 function words(row) {
-  const fates = Object.entries(row.to).map(([peer, fate]) =>
-    fate === "lost"
+  const outcomes = Object.entries(row.to).map(([peer, outcome]) =>
+    outcome === "lost"
       ? ["small", "lost", `never reached ${peer}`]
-      : ["small", "", `→ ${peer}${fate === "unknown" ? "" : ` in ${duration(fate)}`}`],
+      : ["small", "", `→ ${peer}${outcome === "unknown" ? "" : ` in ${duration(outcome)}`}`],
   );
   const fields = Object.entries(row.fields).map(([name, value]) => `${name} ${value}`);
   return [
     ["b", "", row.event],
     ["small", "tag", databases.length > 1 && !part("database").value ? row.database : ""],
     ["span", "", row.because && `— ${row.because}`],
-    ["small", "tag", row.law],
-    ...fates,
+    ["small", "tag", row.invariant],
+    ...outcomes,
     ["small", "", fields.length ? `(${fields.join(", ")})` : ""],
   ].filter(([, , text]) => text);
 }
 
-function line(kind, time, looks, ...texts) {
-  const lanes = element("div", "lanes", ...looks.map((look) => element("i", `lane ${look}`)));
+function line(kind, time, states, ...texts) {
+  const lanes = element("div", "lanes", ...states.map((state) => element("i", `lane ${state}`)));
   return element("li", `row ${kind}`, element("time", "", time), lanes, element("p", "", ...texts));
 }
 
 function drawRow(row, before) {
   const texts = words(row).map(([tag, className, text]) => element(tag, className, named(text)));
-  const looks = ["exit", "end"].includes(row.kind) ? row.before : row.after;
-  const made = (row.element = line(row.kind, clock(row.at), looks, ...texts));
+  const states = ["exit", "end"].includes(row.kind) ? row.before : row.after;
+  const made = (row.element = line(row.kind, clock(row.at), states, ...texts));
   made.tabIndex = -1;
   const lanes = made.querySelector(".lanes");
   Object.assign(lanes, { role: "img", ariaLabel: named(row.node) || "all nodes" });
-  for (const [peer, fate] of Object.entries(row.to)) {
+  for (const [peer, outcome] of Object.entries(row.to)) {
     const [tail, head] = [middle(row.node), middle(peer)];
-    const className = `arrow ${head < tail ? "left" : ""} ${fate === "lost" ? "lost" : ""}`;
+    const className = `arrow ${head < tail ? "left" : ""} ${outcome === "lost" ? "lost" : ""}`;
     lanes.append(shape(className, Math.min(tail, head), Math.abs(head - tail)));
   }
   if (peers.includes(row.node)) lanes.append(shape("dot", middle(row.node)));

@@ -15,7 +15,7 @@ from attrs import Factory, asdict, evolve, frozen
 
 from sim.timeline.story import Row
 
-MOST_ROWS: Final = 50_000
+MAX_ROWS: Final = 50_000
 """About 15 MB, which a browser opens in a moment."""
 
 
@@ -32,7 +32,7 @@ class Page:
 
     def html(self) -> str:
         page = self
-        if (more := len(self.rows) - MOST_ROWS) > 0:
+        if (more := len(self.rows) - MAX_ROWS) > 0:
             note = f"The first {more:,} events are left out. Name one database, or fewer files."
             kept = [*_running(self.rows[:more]), *self.rows[more:]]
             page = evolve(self, rows=kept, notes=[*self.notes, note])

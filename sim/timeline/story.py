@@ -59,10 +59,10 @@ class Story:
     def add(self, row: Row) -> None:
         self._entries.append(row)
 
-    def silent_since(self, node: str, at: int) -> bool:
+    def no_step_since(self, node: str, at: int) -> bool:
         return self._last.get(node, at) < at
 
-    def step(self, at: int, node: str, given: inputs.Input, wanted: Effects) -> None:
+    def step(self, at: int, node: str, given: inputs.Input, output: Effects) -> None:
         self.spans.setdefault(node, [])
         match given:
             case inputs.Boot():
@@ -80,19 +80,19 @@ class Story:
             case _:
                 pass
         self._last[node] = at
-        for one in wanted.decisions:
-            told = one.event, one.database, one.because, one.invariant, dict(one.fields)
-            self.add(Row(at, node, "decision", *told))
-        for action in wanted.actions:
+        for one in output.decisions:
+            parts = one.event, one.database, one.because, one.invariant, dict(one.fields)
+            self.add(Row(at, node, "decision", *parts))
+        for action in output.actions:
             if isinstance(action, Start):
                 self._internal[action.incarnation] = action.internal
                 mode = {"mode": action.mode}
                 self.add(Row(at, node, "start", "rqlited starts", action.internal, fields=mode))
         receivers = defaultdict[Message, tuple[str, ...]](tuple)
-        for send in wanted.sends:
+        for send in output.sends:
             self.spans.setdefault(send.to, [])
             receivers[send.message] += (send.to,)
-        for message, to in (*receivers.items(), *((one, ()) for one in wanted.broadcasts)):
+        for message, to in (*receivers.items(), *((one, ()) for one in output.broadcasts)):
             if not isinstance(message, Heartbeat):
                 arrow = Arrow(at, node, message, to)
                 self._entries.append(arrow)
@@ -107,7 +107,7 @@ class Story:
     def database(self, value: Any) -> str:
         """The internal name of the database that a message, an input or a record is about, or an
         empty text. Most name only an incarnation, so the names in the others are remembered."""
-        for inner in ("record", "birth", "outcome"):
+        for inner in ("record", "creation", "outcome"):
             value = getattr(value, inner, None) or value
         incarnation = getattr(value, "incarnation", "")
         if not hasattr(value, "app"):
@@ -149,19 +149,19 @@ class Story:
 
     def _flight(self, arrow: Arrow, shifts: dict[str, int]) -> Iterator[Row]:
         sent = arrow.at + shifts[arrow.sender]
-        fates: dict[str, int | str] = {}
+        outcomes: dict[str, int | str] = {}
         for node in arrow.to or sorted(self.spans.keys() - {arrow.sender}):
             there = sent - shifts[node]
             if node in arrow.arrived:
-                took = fates[node] = arrow.arrived[node] - there
+                took = outcomes[node] = arrow.arrived[node] - there
                 if took > LATE:
                     # One µs earlier, so that it stands before what the message led to.
                     late = sent + took - 1, arrow.sender, arrow.message
                     yield self._message(*late, {node: took}, "arrives late")
             else:
-                watched = any(first <= there <= last - LATE for first, last in self.spans[node])
-                fates[node] = "lost" if watched else "unknown"
-        yield self._message(sent, arrow.sender, arrow.message, fates)
+                recorded = any(first <= there <= last - LATE for first, last in self.spans[node])
+                outcomes[node] = "lost" if recorded else "unknown"
+        yield self._message(sent, arrow.sender, arrow.message, outcomes)
 
     def _message(
         self, at: int, sender: str, message: Message, to: dict[str, int | str], remark: str = ""

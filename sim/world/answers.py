@@ -20,7 +20,7 @@ class Answers(ABC):
         """Every value that a client has tried to write."""
         self.acknowledged = 0
         self.answered = 0
-        self.asked = 0
+        self.attempted = 0
         self.failed: list[tuple[int, Query]] = []
         """All queries that failed, each with the time at which it ended."""
         self.stale = 0
@@ -30,27 +30,27 @@ class Answers(ABC):
         self.slowest = 0
         """The longest wait for an answer, µs."""
 
-    # ``whose``: the incarnation that has answered.
+    # ``source``: the incarnation that has answered.
 
     @abstractmethod
-    def acknowledge(self, value: int, now: int, whose: str = "", begun: int = 0) -> None:
+    def acknowledge(self, value: int, now: int, source: str = "", begun: int = 0) -> None:
         """A write that began at ``begun`` was acknowledged to its client: from now on the value has
         to be there."""
 
     @abstractmethod
     def saw(
-        self, rows: list[int], count: int, begun: int, ended: int | None = None, whose: str = ""
+        self, rows: list[int], count: int, begun: int, ended: int | None = None, source: str = ""
     ) -> None:
         """A read that began at ``begun`` saw the first ``count`` of ``rows``. ``ended``: when a
         strong read ended; None for other reads."""
 
     @abstractmethod
-    def saw_copy(self, rows: list[int], as_of: int, whose: str = "") -> None:
+    def saw_sealed(self, rows: list[int], as_of: int, source: str = "") -> None:
         """A read was answered from the copy of a sleeping database. The copy lacks nothing that was
         written before ``as_of``."""
 
     @abstractmethod
-    def saw_newest(self, count: int, begun: int, ended: int, whose: str = "") -> None:
+    def saw_newest(self, count: int, begun: int, ended: int, source: str = "") -> None:
         """A sleeping database has answered a client that wanted its newest rows, with so many."""
 
     # Operators.
@@ -65,10 +65,10 @@ class Answers(ABC):
 
     @property
     @abstractmethod
-    def lives(self) -> bool:
+    def exists(self) -> bool:
         """Whether clients have got answers since the last drop: so the name has a database."""
 
     @property
     @abstractmethod
-    def gone(self) -> set[str]:
+    def dropped_incarnations(self) -> set[str]:
         """The incarnations that operators have dropped."""

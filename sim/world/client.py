@@ -47,11 +47,11 @@ class Client:
         self._cluster = cluster
         self._schedule = world.schedule
         self._after = world.schedule.after
-        self._chance = world.streams["clients"]
-        self._random = self._chance.random
+        self._rng = world.streams["clients"]
+        self._random = self._rng.random
         self._note = world.trace.note
 
-    def ask(
+    def send(
         self,
         writes: bool,
         strong: bool = False,
@@ -64,13 +64,13 @@ class Client:
         self._after(_WAY_FROM + int(self._random() * _WAY_SPAN), self._connect, query)
         return query
 
-    def ask_directly(self, writes: bool) -> Query:
+    def send_directly(self, writes: bool) -> Query:
         """Send one query straight to the rqlited's HTTP port, past every door (F40). Nobody can
         know that port before the database was acknowledged to somebody, because until then its
         birth may still be given up (P12)."""
         query = self._query(writes, False, 0)
         rqlited = self.gateway.running(self.internal)
-        if rqlited is None or not self._born(rqlited.start.incarnation):
+        if rqlited is None or not self._created(rqlited.start.incarnation):
             query.end("problem", "connection refused", NO_ROWS, 0)
             return query
         query.incarnation = rqlited.start.incarnation
@@ -80,7 +80,7 @@ class Client:
             rqlited.read(self._answered_directly, query)
         return query
 
-    def _born(self, incarnation: str) -> bool:
+    def _created(self, incarnation: str) -> bool:
         """Whether some node knows that this very birth was acknowledged. When a name was born
         twice, the birth that was given up may still run on a member that is cut off."""
         states = [
@@ -109,7 +109,7 @@ class Client:
         world.queries += 1
         value = 0
         history = self.history
-        history.asked += 1
+        history.attempted += 1
         if writes:
             value = world.values = world.values + 1
             history.sent.add(value)
@@ -120,7 +120,7 @@ class Client:
         workers = self.gateway.accepting
         if not workers:
             if query.begun + timings.CLIENT_TIMEOUT < self._schedule.now:
-                self._go_on()
+                self._next_gateway()
             if self._schedule.now + timings.CLIENT_RETRY > query.begun + timings.QUERY_TIMEOUT:
                 query.end("timeout", "no gateway listens", NO_ROWS, 0)
             else:
@@ -128,9 +128,9 @@ class Client:
         elif len(workers) == 1:
             workers[0].receive(query)
         else:
-            workers[between(self._chance, (0, len(workers) - 1))].receive(query)
+            workers[between(self._rng, (0, len(workers) - 1))].receive(query)
 
-    def _go_on(self) -> None:
+    def _next_gateway(self) -> None:
         """No gateway listens there: try the next node of the cluster."""
         cluster = self._cluster
         self.gateway = cluster[(cluster.index(self.gateway) + 1) % len(cluster)]
@@ -148,7 +148,7 @@ class Client:
             if query.value:
                 history.acknowledge(query.value, now, query.incarnation, query.begun)
             elif query.as_of >= 0:
-                history.saw_copy(rows, query.as_of, query.incarnation)
+                history.saw_sealed(rows, query.as_of, query.incarnation)
                 if query.cold:
                     history.saw_newest(len(rows), query.begun, now, query.incarnation)
                 history.slowest_stale = max(history.slowest_stale, waited)

@@ -40,9 +40,11 @@ class StoryLine:
 
 
 class Environment:
-    """``telling``: keep the story. A long benchmark keeps none."""
+    """``keep_story``: keep the story. A long benchmark keeps none."""
 
-    def __init__(self, seed: int, trace: Trace, telling: bool, paths: Counter[str] | None) -> None:
+    def __init__(
+        self, seed: int, trace: Trace, keep_story: bool, paths: Counter[str] | None
+    ) -> None:
         self.schedule = Schedule()
         self.streams = Streams(seed)
         self.trace = trace
@@ -58,9 +60,9 @@ class Environment:
         self.queries = 0
         self.values = 0
         """How many queries were sent, and how many unique values were written."""
-        self.orders: dict[int, Callable[[bool], None]] = {}
+        self.on_command_done: dict[int, Callable[[bool], None]] = {}
         """The number of an operator's request → who waits to hear whether it was carried out."""
-        self._telling = telling
+        self._keep_story = keep_story
 
     def decided(self, node: str, decision: Decision) -> None:
         self.decisions += 1
@@ -68,7 +70,7 @@ class Environment:
             self.on_decision(node, decision)
         if self.paths is not None:
             self.paths[names.decision(decision.event, decision.invariant)] += 1
-        if self._telling:
+        if self._keep_story:
             entry = StoryLine(
                 self.schedule.now,
                 node,
@@ -80,17 +82,17 @@ class Environment:
             )
             self.story.append(entry)
 
-    def tell(self, node: str, database: str, event: str, because: str = "") -> None:
+    def note(self, node: str, database: str, event: str, because: str = "") -> None:
         """Add to the story what the world itself did: a fault, or its end."""
         self.trace.note(f"{node} * {self.schedule.now} {database} {event} {because}")
-        if self._telling:
+        if self._keep_story:
             self.story.append(
                 StoryLine(self.schedule.now, node, database, event, because, kind="fault")
             )
 
     def noticed(self, node: str, database: str, event: str, detail: str, waited: int) -> None:
         """Add to the story that a client waited long, or got no answer."""
-        if self._telling:
+        if self._keep_story:
             fields = (("waited_ms", waited // 1000),)
             self.story.append(
                 StoryLine(

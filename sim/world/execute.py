@@ -15,20 +15,19 @@ from protocol import effects, inputs
 from protocol.effects import Start
 from protocol.inputs import Cause
 from sim import timings
-from sim.rqlite import snapshots
 from sim.rqlite.host import Full, Ports
 from sim.rqlite.member import Member, Outcome
 from sim.rqlite.rqlited import Rqlited
 from sim.streams import between
 from sim.violation import Violation
-from sim.world.resting import Resting
-from sim.world.site import Life, Site
+from sim.world.sealed_files import SealedFiles
+from sim.world.site import NodeHandle, Site
 from sim.world.worker import Worker
 
 SNAPSHOT_TIMEOUT: Final = 10_000_000
 
 
-LOOK: Final = 5_000_000
+LOG_POLL: Final = 5_000_000
 """The time between two looks at the log of an awake database, µs."""
 LONG_LOG: Final = 20
 """With so many new rows in its log, a database is due for a snapshot. The number is small, so that
@@ -41,7 +40,7 @@ statement. Until then it waits, because after a snapshot the copy lacks that sta
 class Executor:
     """Carries out the effects of one node process, and ends with it."""
 
-    def __init__(self, machine: Site, node: Life) -> None:
+    def __init__(self, machine: Site, node: NodeHandle) -> None:
         self.machine = machine
         self.workers: dict[int, Worker] = {}
         """The workers that have joined the node."""
@@ -52,22 +51,22 @@ class Executor:
         self.runs: dict[str, tuple[int, Rqlited]] = {}
         """Incarnation → its current run. It stays here until the exit of its process was
         observed."""
-        self.asks: dict[int, tuple[int, int]] = {}
+        self.requests: dict[int, tuple[int, int]] = {}
         """Request that is not answered yet → (the worker that asked, when the request came)."""
         self._node = node
         self._feed = node.feed
         self._schedule = machine.schedule
-        self._chance = machine.streams["node"]
+        self._rng = machine.streams["node"]
         self._down_at: dict[int, int] = {}
         self._probes: set[int] = set()
         self._removals: set[tuple[str, int]] = set()
         self._snapshots: set[int] = set()
         self._taken = 0
-        self._resting = Resting(machine, node)
+        self._files = SealedFiles(machine, node)
 
     def reserve_ports(self, action: effects.ReservePorts) -> None:
         found = self.ports.reserve(action.ticket, action.http, action.raft)
-        took = between(self._chance, timings.PORT_PROBE)
+        took = between(self._rng, timings.PORT_PROBE)
         if isinstance(found, Full):
             self._schedule.after(
                 took, self._feed, inputs.PortsRefused, action.ticket, found.detail, action.asked
@@ -85,14 +84,14 @@ class Executor:
 
     def start(self, action: Start) -> None:
         readers = sum(
-            worker.copies.reading(action.incarnation)
+            worker.sealed.reading(action.incarnation)
             for worker in self.workers.values()
             if worker.alive
         )
         store, runs = self._node.engine.state.store, action.incarnation in self.runs
         self.machine.checks.starts(self.machine, store, action, self.ports, readers, runs)
-        retained = self._resting.begins(action.incarnation)
-        rqlited = self.machine.spawn(action, self._ready, self._gone)
+        retained = self._files.begins(action.incarnation)
+        rqlited = self.machine.spawn(action, self._ready, self._exited)
         rqlited.on_leader = self._leader_changed
         rqlited.relayed = self.ports.is_shared(action.raft)
         self.runs[action.incarnation] = (action.run, rqlited)
@@ -109,13 +108,13 @@ class Executor:
 
     def check_restore(self, action: effects.CheckRestore) -> None:
         _, rqlited = self.runs.get(action.incarnation, (0, None))
-        found = rqlited is not None and self._resting.restoring(rqlited, action.seal)
+        found = rqlited is not None and self._files.restoring(rqlited, action.seal)
         outcome = (action.incarnation, action.asker, action.number, found)
         self._schedule.after(1, self._feed, inputs.RestoreChecked, *outcome)
 
     def waking(self, action: effects.Waking) -> None:
         for worker in self.workers.values():
-            worker.hear(worker.on_waking, self._arrival(worker), (action.app, action.name))
+            worker.deliver(worker.on_waking, self._arrival(worker), (action.app, action.name))
 
     def _leader_changed(self, member: Member) -> None:
         start = member.start
@@ -133,7 +132,7 @@ class Executor:
 
     def check_leader(self, action: effects.CheckLeader) -> None:
         lease = self._node.engine.state.config.leader_lease
-        self._schedule.after(between(self._chance, timings.HANDSHAKE), self._reach, action, lease)
+        self._schedule.after(between(self._rng, timings.HANDSHAKE), self._reach, action, lease)
 
     def _reach(self, action: effects.CheckLeader, left: int) -> None:
         groups = self.machine.world.groups
@@ -151,7 +150,7 @@ class Executor:
     def _ready(self, rqlited: Rqlited) -> None:
         start = rqlited.start
         rqlited.directory.retained = None
-        self._schedule.after(LOOK, self._shorten, rqlited)
+        self._schedule.after(LOG_POLL, self._shorten, rqlited)
         self._feed(
             inputs.ProcessReady,
             start.incarnation,
@@ -162,8 +161,8 @@ class Executor:
             rqlited.counter,
         )
 
-    def _gone(self, rqlited: Rqlited, code: int | None, cause: Cause, detail: str) -> None:
-        took = between(self._chance, timings.EXIT_SEEN)
+    def _exited(self, rqlited: Rqlited, code: int | None, cause: Cause, detail: str) -> None:
+        took = between(self._rng, timings.EXIT_SEEN)
         self._schedule.after(took, self._exit_seen, rqlited, code, cause, detail)
 
     def _exit_seen(self, rqlited: Rqlited, code: int | None, cause: Cause, detail: str) -> None:
@@ -185,7 +184,7 @@ class Executor:
             self._schedule.after(1, self._probed, probe, "refused", [], 0)
             return
         if rqlited.replicated and not action.strong:
-            rqlited.look(self._probed, probe)
+            rqlited.status(self._probed, probe)
         else:
             rqlited.read(self._probed, probe, action.strong, counted=False)
         self._schedule.after(timings.PROBE_TIMEOUT, self._probed, probe, "error", [], 0)
@@ -216,18 +215,18 @@ class Executor:
         that are left, and with a strong read afterwards."""
         rqlited = self._run(action.incarnation, action.run)
         removal = (action, rqlited)
-        took = between(self._chance, timings.WEAK_READ)
+        took = between(self._rng, timings.WEAK_READ)
         self._schedule.after(took, self._remove, removal)
 
     def _remove(self, removal: tuple[effects.RemoveVoters, Rqlited | None]) -> None:
         action, rqlited = removal
         self._removals.add((action.incarnation, action.epoch))
-        gone = (
+        failed = (
             rqlited is None
             or rqlited.group is None
             or not rqlited.group.remove(rqlited, action.node_ids)
         )
-        if gone or rqlited is None:
+        if failed or rqlited is None:
             self._removed(removal, "refused", [], 0)
             return
         rqlited.read(self._removed, removal, strong=True, counted=False)
@@ -256,7 +255,7 @@ class Executor:
         if rqlited is None:
             self._schedule.after(1, self._snapshotted, action, key, False, 0)
             return
-        snapshots.take(rqlited, lambda ok, applied: self._snapshotted(action, key, ok, applied))
+        rqlited.snapshot(lambda ok, applied: self._snapshotted(action, key, ok, applied))
         self._schedule.after(SNAPSHOT_TIMEOUT, self._snapshotted, action, key, False, 0)
 
     def _snapshotted(self, action: effects.Snapshot, key: int, ok: bool, applied: int) -> None:
@@ -283,21 +282,20 @@ class Executor:
         long = (
             LONGER * LONG_LOG if directory.skipped else LONG_LOG
         )  # the log still has what SQLite refused (P38)
-        if len(directory.values) - directory.snapshot >= long and not rqlited.sentenced:
-            snapshots.take(
-                rqlited,
+        if len(directory.values) - directory.snapshot >= long and not rqlited.stop_reason:
+            rqlited.snapshot(
                 lambda ok, _applied: None if ok else self.distrust(rqlited.start.incarnation),
             )
-        self._schedule.after(LOOK, self._shorten, rqlited)
+        self._schedule.after(LOG_POLL, self._shorten, rqlited)
 
     def contents(self, action: effects.Contents) -> None:
         rqlited = self._run(action.incarnation, action.run)
-        took = between(self._chance, timings.READ_COPY)
+        took = between(self._rng, timings.READ_CONTENTS)
         self._schedule.after(
-            took, self._read_copy, action, rqlited, None if rqlited is None else rqlited.applied
+            took, self._read_contents, action, rqlited, None if rqlited is None else rqlited.applied
         )
 
-    def _read_copy(
+    def _read_contents(
         self, action: effects.Contents, rqlited: Rqlited | None, before: int | None
     ) -> None:
         who = (action.incarnation, action.run, action.thorough)
@@ -309,7 +307,7 @@ class Executor:
             self._feed(inputs.ContentsRead, *who, before, rqlited.directory.contents())
 
     def keep_copy(self, action: effects.KeepCopy) -> None:
-        self._resting.keep(action)
+        self._files.keep(action)
 
     def terminate(self, action: effects.Terminate) -> None:
         rqlited = self._run(action.incarnation, action.run)
@@ -335,7 +333,7 @@ class Executor:
             raise Violation(
                 "F80", f"{action.internal}'s directory goes to the trash under pid {directory.pid}"
             )
-        self.machine.disk.throw_away(action.incarnation)
+        self.machine.disk.move_to_trash(action.incarnation)
 
     # The channel to the workers.
 
@@ -343,26 +341,26 @@ class Executor:
         if action.worker is not None:
             worker = self.workers.get(action.worker)
             if worker is not None:
-                worker.hear(worker.on_gate, self._arrival(worker), action)
+                worker.deliver(worker.on_gate, self._arrival(worker), action)
             return
         for worker in self.workers.values():
-            worker.hear(worker.on_gate, self._arrival(worker), action)
+            worker.deliver(worker.on_gate, self._arrival(worker), action)
 
     def forget(self, action: effects.Forget) -> None:
         for worker in self.workers.values():
-            worker.hear(worker.on_forget, self._arrival(worker), action.incarnation)
+            worker.deliver(worker.on_forget, self._arrival(worker), action.incarnation)
 
     def answer(self, action: effects.Answer) -> None:
         if action.request < 0:
-            self._asker(action.request)
-            said = f"{action.problem}: {action.detail}" if action.problem else action.detail
-            self.machine.world.tell(self.machine.name, "", "the operator is answered", said)
-            if (wait := self.machine.world.orders.pop(action.request, None)) is not None:
+            self._take_request(action.request)
+            text = f"{action.problem}: {action.detail}" if action.problem else action.detail
+            self.machine.world.note(self.machine.name, "", "the operator is answered", text)
+            if (wait := self.machine.world.on_command_done.pop(action.request, None)) is not None:
                 wait(action.problem is None)
             return
-        worker = self.workers.get(self._asker(action.request))
+        worker = self.workers.get(self._take_request(action.request))
         if worker is not None:
-            worker.hear(
+            worker.deliver(
                 worker.on_answer,
                 self._arrival(worker),
                 action.request,
@@ -372,23 +370,23 @@ class Executor:
 
     def halt(self, action: effects.Halt) -> None:
         """End the process after this step, as SIGTERM would. Nothing starts it again."""
-        self.machine.world.tell(self.machine.name, "", "node stops", action.reason)
+        self.machine.world.note(self.machine.name, "", "node stops", action.reason)
         self._schedule.after(1, self.machine.halt_node, self._node)
 
     def route(self, action: effects.Route) -> None:
-        worker = self.workers.get(self._asker(action.request))
+        worker = self.workers.get(self._take_request(action.request))
         if worker is not None:
-            worker.hear(worker.on_route, self._arrival(worker), action)
+            worker.deliver(worker.on_route, self._arrival(worker), action)
 
-    def believe(self, action: effects.Believe) -> None:
+    def trust(self, action: effects.Believe) -> None:
         for worker in self.workers.values():
             if action.worker in (None, worker.number):
-                worker.hear(worker.on_believe, self._arrival(worker), action.fingerprints)
+                worker.deliver(worker.on_trusted, self._arrival(worker), action.fingerprints)
 
     def keys(self, action: effects.Keys) -> None:
         for worker in self.workers.values():
             if action.worker in (None, worker.number):
-                worker.hear(
+                worker.deliver(
                     worker.on_keys,
                     self._arrival(worker, self.machine.streams["keys"]),
                     action.keys,
@@ -398,32 +396,30 @@ class Executor:
         worker = self.workers.get(action.worker)
         if worker is None:
             return
-        if action.open and not self._resting.permits(action):
+        if action.open and not self._files.permits(action):
             action = effects.SealedCopy(action.worker, action.app, action.name)
-        worker.hear(worker.on_sealed, self._arrival(worker), action)
+        worker.deliver(worker.on_sealed, self._arrival(worker), action)
         if action.incarnation and not action.open:
-            self._schedule.after(
-                between(self._chance, timings.REVOKE), self._revoked, worker, action
-            )
+            self._schedule.after(between(self._rng, timings.REVOKE), self._revoked, worker, action)
 
     def _revoked(self, worker: Worker, copy: effects.SealedCopy) -> None:
-        if self._node.alive and worker.alive and not worker.copies.closed(copy):
+        if self._node.alive and worker.alive and not worker.sealed.closed(copy):
             worker.die()
 
-    def _asker(self, request: int) -> int:
+    def _take_request(self, request: int) -> int:
         """The worker that made a request. The request is answered now, so it is no longer open."""
-        asked = self.asks.pop(request, None)
-        if asked is None:
+        entry = self.requests.pop(request, None)
+        if entry is None:
             raise Violation("F3", f"request {request} was answered twice, or never asked")
-        return asked[0]
+        return entry[0]
 
-    def _arrival(self, worker: Worker, chance: Random | None = None) -> int:
-        at = self._schedule.now + between(chance or self._chance, timings.CHANNEL)
+    def _arrival(self, worker: Worker, rng: Random | None = None) -> int:
+        at = self._schedule.now + between(rng or self._rng, timings.CHANNEL)
         at = self._down_at[worker.number] = max(self._down_at.get(worker.number, 0), at)
         return at
 
 
-CARRY_OUT: Final[dict[type, Callable[[Executor, Any], None]]] = {
+HANDLERS: Final[dict[type, Callable[[Executor, Any], None]]] = {
     effects.ReservePorts: Executor.reserve_ports,
     effects.HoldPort: Executor.hold_port,
     effects.ReleasePorts: Executor.release_ports,
@@ -443,7 +439,7 @@ CARRY_OUT: Final[dict[type, Callable[[Executor, Any], None]]] = {
     effects.Answer: Executor.answer,
     effects.Halt: Executor.halt,
     effects.Route: Executor.route,
-    effects.Believe: Executor.believe,
+    effects.Believe: Executor.trust,
     effects.Keys: Executor.keys,
     effects.KeepCopy: Executor.keep_copy,
     effects.SealedCopy: Executor.sealed_copy,

@@ -27,7 +27,7 @@ gateway."""
 class Gateway(ABC):
     """``feed``: gives an input to the worker's node."""
 
-    def __init__(self, number: int, host: Host, chance: Random, feed: Callable[..., None]) -> None:
+    def __init__(self, number: int, host: Host, rng: Random, feed: Callable[..., None]) -> None:
         self.number = number
         self.alive = True
         self.serving = False
@@ -37,22 +37,22 @@ class Gateway(ABC):
         could close the open door."""
         self.keys: dict[bytes, bool] = {}
         """SHA-256 of each API key that the worker knows → whether the key is still valid."""
-        self.believed: tuple[bytes, ...] = ()
+        self.trusted: tuple[bytes, ...] = ()
         """Fingerprints of the gateways from which it accepts queries."""
         self._host = host
         self._schedule = host.schedule
-        self._chance = chance
+        self._rng = rng
         self._feed = feed
         self._up_at = 0
         self._held: list[tuple[Callable[..., None], tuple[Any, ...]]] = []
 
-    def tell_node(self, kind: type, *fields: object) -> None:
+    def notify_node(self, kind: type, *fields: object) -> None:
         at = self._up_at = max(
-            self._up_at, self._schedule.now + between(self._chance, timings.CHANNEL)
+            self._up_at, self._schedule.now + between(self._rng, timings.CHANNEL)
         )
         self._schedule.at(at, self._feed, kind, *fields)
 
-    def hear(self, call: Callable[..., None], at: int, *arguments: object) -> None:
+    def deliver(self, call: Callable[..., None], at: int, *arguments: object) -> None:
         """A message from the node: call one of the worker's methods at the time ``at``."""
         self._schedule.at(at, self.do, call, *arguments)
 
@@ -74,11 +74,11 @@ class Gateway(ABC):
         """Handle a request that has arrived, or that is tried again."""
 
     @abstractmethod
-    def watch(self, query: Query) -> None:
+    def arm_timeout(self, query: Query) -> None:
         """The answer may never come, so end the query after its own timeout (R37, F89)."""
 
     @abstractmethod
-    def ask_members(self, database: tuple[str, str]) -> None:
+    def request_members(self, database: tuple[str, str]) -> None:
         """Ask the node for the gateways of the other members of a database that it hosts."""
 
     def retry(self, query: Query, deadline: int) -> bool:
@@ -96,8 +96,8 @@ class Gateway(ABC):
         else:
             query.end("unknown", "the worker died", NO_ROWS, 0)
 
-    def refuse(self, query: Query, verdict: Verdict, detail: str) -> None:
+    def reject(self, query: Query, verdict: Verdict, detail: str) -> None:
         """Answer a client that its query was not carried out, or that this is unknown."""
         self._schedule.after(
-            between(self._chance, timings.TO_GATEWAY), query.end, verdict, detail, NO_ROWS, 0
+            between(self._rng, timings.TO_GATEWAY), query.end, verdict, detail, NO_ROWS, 0
         )

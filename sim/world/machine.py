@@ -12,13 +12,13 @@ from collections.abc import Mapping
 from protocol.charts.lifecycle import Chart
 from protocol.inputs import DiskChanged
 from sim import timings
-from sim.rqlite.disk import Copy
+from sim.rqlite.disk import Backup
 from sim.rqlite.host import FOREIGN
 from sim.streams import between
 from sim.world.environment import Environment
 from sim.world.network import Network
 from sim.world.node import NodeProcess
-from sim.world.site import Life, Observer, Settings, Site
+from sim.world.site import NodeHandle, Observer, Settings, Site
 from sim.world.worker import Worker
 
 
@@ -37,7 +37,7 @@ class Machine(Site):
         self.workers: dict[int, Worker] = {}
         """Number → every worker process that lives, whether it has joined its node or not."""
         self.node: NodeProcess | None = None
-        self.copy: Copy | None = None
+        self.backup: Backup | None = None
         """The last snapshot that a scenario took of its disk."""
         self.halted = False
         """Its engine ended the node for good; nothing starts it again."""
@@ -122,18 +122,18 @@ class Machine(Site):
         """The machine loses power, and comes back with an empty disk. The node's identity is kept
         elsewhere, so it survives. Unless ``whole``, so does its store."""
         self.crash()
-        self.robbed = True
+        self.lost_data = True
         self.disk.wipe(whole)
         self.checks.wiped(self)
 
-    def put_back(self, copy: Copy, whole: bool) -> None:
+    def roll_back(self, backup: Backup, whole: bool) -> None:
         """The machine loses power, and comes back with an earlier copy of its store, or of its
         whole disk (P62)."""
         self.crash()
-        self.robbed = True
-        self.disk.restore(copy, whole)
+        self.lost_data = True
+        self.disk.restore(backup, whole)
         self.checks.wiped(self)
-        self.checks.put_back(self)
+        self.checks.roll_back(self)
 
     def stop_node(self) -> None:
         """SIGTERM of the node. First its workers finish the queries in flight, within a time limit,
@@ -148,7 +148,7 @@ class Machine(Site):
             worker.stop()
         self._stop_rqlited()
 
-    def halt_node(self, node: Life) -> None:
+    def halt_node(self, node: NodeHandle) -> None:
         """The engine decided that this process ends (P63, P64). The node stays down, even if a
         fault or a supervisor would start it again."""
         if node.alive and node is self.node:
@@ -165,11 +165,11 @@ class Machine(Site):
 
     # Workers.
 
-    def start_worker(self, node: Life) -> None:
+    def start_worker(self, node: NodeHandle) -> None:
         self._workers += 1
         self.workers[self._workers] = Worker(self, node, self._workers)
 
-    def worker_gone(self, number: int) -> None:
+    def worker_exited(self, number: int) -> None:
         """A worker's process has ended: its node reaps it and starts another one."""
         worker = self.workers.pop(number)
         self.count_accepting()
@@ -199,7 +199,7 @@ class Machine(Site):
             worker for worker in self.workers.values() if worker.serving and not worker.paused
         ]
 
-    def look_at_the_disk(self) -> None:
+    def check_disk(self) -> None:
         """When the disk is full, the node ends its members of replicated databases, because SQLite
         may have refused them a statement (P37)."""
         if self.node is not None and self.node.alive:

@@ -19,7 +19,7 @@ INPUTS: Final = frozenset(kind.__name__ for kind in inputs.Input.__args__)
 
 
 @define
-class Watch:
+class Trigger:
     """Call ``then()`` when ``name`` is seen for the ``nth`` time. When a machine or a database is
     given, only its moments count. An empty name counts every effect of the machine."""
 
@@ -35,30 +35,30 @@ class Moments:
     """The faults and clients that wait for a moment."""
 
     def __init__(self) -> None:
-        self._watches: list[Watch] = []
+        self._triggers: list[Trigger] = []
         self.names: frozenset[str] = frozenset()
         """The names of the moments for which something waits. Other moments need not be
         reported."""
 
-    def wait(self, watch: Watch) -> None:
-        self._watches.append(watch)
+    def wait(self, trigger: Trigger) -> None:
+        self._triggers.append(trigger)
         self._index()
 
     def _index(self) -> None:
-        names = {watch.name for watch in self._watches}
+        names = {trigger.name for trigger in self._triggers}
         self.names = frozenset(names | EFFECTS if "" in names else names)
 
     def seen(self, machine: str, name: str, database: str) -> None:
-        for watch in tuple(self._watches):
-            wanted = watch.name == name or (not watch.name and name in EFFECTS)
+        for trigger in tuple(self._triggers):
+            wanted = trigger.name == name or (not trigger.name and name in EFFECTS)
             if (
                 not wanted
-                or watch.machine not in ("", machine)
-                or watch.database not in ("", database)
+                or trigger.machine not in ("", machine)
+                or trigger.database not in ("", database)
             ):
                 continue
-            watch.nth -= 1
-            if watch.nth == 0:
-                self._watches.remove(watch)
+            trigger.nth -= 1
+            if trigger.nth == 0:
+                self._triggers.remove(trigger)
                 self._index()
-                watch.then()
+                trigger.then()

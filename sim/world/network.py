@@ -21,14 +21,14 @@ from sim import timings
 from sim.streams import between
 from sim.world import wire
 from sim.world.environment import Environment
-from sim.world.site import Life, Settings, Site
+from sim.world.site import NodeHandle, Settings, Site
 
 Link = tuple[str, str]
 """(from, to): names of machines."""
 
 
 @frozen
-class Weather:
+class Conditions:
     """How bad the network is for messages between nodes: the shares that are lost or arrive twice,
     and the longest delay in µs (0: the usual one)."""
 
@@ -37,10 +37,10 @@ class Weather:
     slowest: int = 0
 
 
-FAIR: Final = Weather()
+NORMAL: Final = Conditions()
 
 
-class Station(Protocol):
+class Endpoint(Protocol):
     """A machine as the network sees it."""
 
     name: str
@@ -48,16 +48,16 @@ class Station(Protocol):
     settings: Settings
 
     @property
-    def node(self) -> Life | None: ...
+    def node(self) -> NodeHandle | None: ...
 
 
 class Network:
     """``twins``: peer → the machine on which a second process may run under the same peer id."""
 
     def __init__(
-        self, world: Environment, machines: Mapping[str, Station], twins: Mapping[str, Station]
+        self, world: Environment, machines: Mapping[str, Endpoint], twins: Mapping[str, Endpoint]
     ) -> None:
-        self.weather = FAIR
+        self.conditions = NORMAL
         self._machines = machines
         self._twins = twins
         self._schedule = world.schedule
@@ -69,7 +69,7 @@ class Network:
         self._last: dict[Link, int] = {}
         """Link → when the newest message of its direct stream arrives. The next one arrives no
         earlier."""
-        self._chance = world.streams["network"]
+        self._rng = world.streams["network"]
         self._ways: dict[str, tuple[Link, ...]] = {}
         """Machine → the links to all others of its swarm, kept from its first broadcast on. A swarm
         never changes."""
@@ -83,9 +83,9 @@ class Network:
         if to in self._twins:
             receiver = self._speaker(to)
         if receiver is not None and self._together(sender, receiver):
-            self._carry((sender.name, receiver.name), wire.encode(message), ordered=True)
+            self._transmit((sender.name, receiver.name), wire.encode(message), ordered=True)
 
-    def _speaker(self, peer: str) -> Station:
+    def _speaker(self, peer: str) -> Endpoint:
         """Two machines have one peer id: return the one to which the others are connected. It is
         the twin while it runs."""
         twin = self._twins[peer]
@@ -100,31 +100,31 @@ class Network:
         if ways:
             data = wire.encode(message)
             for link in ways:
-                self._carry(link, data, ordered=False)
+                self._transmit(link, data, ordered=False)
 
     @staticmethod
-    def _together(one: Site | Station, other: Station) -> bool:
+    def _together(one: Site | Endpoint, other: Endpoint) -> bool:
         """Whether both have the same swarm key and different peer ids. A node ignores messages that
         carry its own signature (P63)."""
         return one.settings.swarm == other.settings.swarm and one.peer != other.peer
 
-    def _carry(self, link: Link, data: bytes, ordered: bool) -> None:
+    def _transmit(self, link: Link, data: bytes, ordered: bool) -> None:
         if link in self._groups.cut:
             return
         if self._holds and link in self._holds:
             self._held.append((link, data, ordered))
             return
-        weather, random = self.weather, self._chance.random
-        if weather.loss and random() < weather.loss:
+        conditions, random = self.conditions, self._rng.random
+        if conditions.loss and random() < conditions.loss:
             return
         self._travel(link, data, ordered)
-        if not ordered and weather.twice and random() < weather.twice:
+        if not ordered and conditions.twice and random() < conditions.twice:
             self._travel(link, data, ordered)
 
     def _travel(self, link: Link, data: bytes, ordered: bool) -> None:
-        slowest, hop = self.weather.slowest, timings.HOP
+        slowest, hop = self.conditions.slowest, timings.HOP
         schedule = self._schedule
-        at = schedule.now + between(self._chance, (hop[0], slowest) if slowest > hop[1] else hop)
+        at = schedule.now + between(self._rng, (hop[0], slowest) if slowest > hop[1] else hop)
         if ordered:
             at = self._last[link] = max(self._last.get(link, 0), at)
         schedule.at(at, self._arrive, link, data)
@@ -144,10 +144,10 @@ class Network:
             if self._together(machine, other):
                 self._connect_soon(machine, other)
 
-    def _connect_soon(self, one: Station, other: Station) -> None:
-        self._schedule.after(between(self._chance, timings.CONNECT), self._connected, one, other)
+    def _connect_soon(self, one: Endpoint, other: Endpoint) -> None:
+        self._schedule.after(between(self._rng, timings.CONNECT), self._connected, one, other)
 
-    def _connected(self, one: Station, other: Station) -> None:
+    def _connected(self, one: Endpoint, other: Endpoint) -> None:
         cut = self._groups.cut
         if (one.name, other.name) in cut or (other.name, one.name) in cut:
             return
@@ -160,11 +160,11 @@ class Network:
     # Faults.
 
     def cut(self, links: Iterable[Link]) -> None:
-        """Let nothing pass these links until :meth:`mend` was called as often. Messages under way
-        are lost."""
+        """Let nothing pass these links until :meth:`reconnect` was called as often. Messages under
+        way are lost."""
         self._count(self._cuts, links, 1)
 
-    def mend(self, links: Iterable[Link]) -> None:
+    def reconnect(self, links: Iterable[Link]) -> None:
         links = list(links)
         self._count(self._cuts, links, -1)
         machines = self._machines
@@ -180,13 +180,13 @@ class Network:
         self._count(self._holds, links, -1)
         held, self._held = self._held, []
         for link, data, ordered in held:
-            self._carry(link, data, ordered)
+            self._transmit(link, data, ordered)
 
     def heal(self) -> None:
         """End all faults of the network. Messages that were held arrive now."""
-        self.weather = FAIR
+        self.conditions = NORMAL
         self._holds.clear()
-        self.mend([link for link, times in self._cuts.items() for _ in range(times)])
+        self.reconnect([link for link, times in self._cuts.items() for _ in range(times)])
         self.release(())
 
     def _count(self, counts: dict[Link, int], links: Iterable[Link], by: int) -> None:

@@ -22,7 +22,7 @@ from protocol.node import Node
 from sim import timings
 from sim.streams import between
 from sim.world import paths
-from sim.world.execute import CARRY_OUT, Executor
+from sim.world.execute import HANDLERS, Executor
 from sim.world.network import Network
 from sim.world.site import Site
 from sim.world.worker import Worker
@@ -58,11 +58,11 @@ class NodeProcess:
         self.paused = False
         self.stepped = False
         """The engine took a step since the last full scan looked at it."""
-        self.hands = Executor(machine, self)
+        self.executor = Executor(machine, self)
         self._network = network
         self._workers = workers
         self._schedule = machine.schedule
-        self._chance = machine.streams["node"]
+        self._rng = machine.streams["node"]
         self._timers = self.engine.state.timers
         self._queue: deque[tuple[type, tuple[Any, ...]]] = deque()
         self._committing = False
@@ -97,12 +97,12 @@ class NodeProcess:
             worker = self._workers.get(fields[0])
             if worker is None:
                 return False
-            self.hands.workers[worker.number] = worker
+            self.executor.workers[worker.number] = worker
         else:
-            asker = (
+            requester = (
                 fields[0] >> 32 if kind is inputs.DatabaseRequest else 0
             )  # 0 is an operator: no worker has this number
-            self.hands.asks[fields[0]] = (asker, self._schedule.now)
+            self.executor.requests[fields[0]] = (requester, self._schedule.now)
         return True
 
     def boot(self) -> None:
@@ -114,15 +114,15 @@ class NodeProcess:
         self._queue.appendleft((inputs.Boot, (entropy, rows, self.machine.founds)))
         self._pump()
         self._network.up(self.machine.name)
-        self._look_at_data()
+        self._scan_data()
 
-    def _look_at_data(self) -> None:
+    def _scan_data(self) -> None:
         """Tell the engine which databases have data here, now and every hour."""
         if self.alive:
             found = [one for one in self.machine.disk.directories.values() if one.marker]
-            if found or self.machine.robbed:  # else there is nothing to find, or to miss
+            if found or self.machine.lost_data:  # else there is nothing to find, or to miss
                 self.feed(inputs.DataFound, tuple((one.internal, one.incarnation) for one in found))
-            self._schedule.after(timings.HOUR, self._look_at_data)
+            self._schedule.after(timings.HOUR, self._scan_data)
 
     def _pump(self) -> None:
         """Step all waiting inputs, make their rows durable, carry out the effects; repeat while
@@ -133,9 +133,9 @@ class NodeProcess:
             now = self.machine.clock() if self._own_clock else self._schedule.now
             while queue:
                 kind, fields = queue.popleft()
-                wanted = self._step(kind(now, *fields), fields)
-                if wanted is not NOTHING:
-                    batch.append(wanted)
+                output = self._step(kind(now, *fields), fields)
+                if output is not NOTHING:
+                    batch.append(output)
             deadline = timers.deadline
             if deadline is not None:
                 if deadline <= now and self.alive:
@@ -147,11 +147,11 @@ class NodeProcess:
                     self._schedule.at(at, self._tick, deadline)
             if not batch:
                 return
-            for wanted in batch:
-                if wanted.writes:
+            for output in batch:
+                if output.writes:
                     self._commit(batch)
                     return
-            self._carry_out_all(batch)
+            self._run_effects(batch)
             if not queue and (self._tick_at is None or self._tick_at > now):
                 return
 
@@ -166,13 +166,13 @@ class NodeProcess:
         self.stepped = True
         if machine.world.paths is not None:
             paths.taken(machine.world.paths, given)
-        wanted = self.engine.step(given)
-        machine.trace.step(machine.name, given, wanted)
+        output = self.engine.step(given)
+        machine.trace.step(machine.name, given, output)
         if machine.world.on_step is not None:
-            machine.world.on_step(self._schedule.now, machine.peer, given, wanted)
-        if wanted is not NOTHING:
-            machine.checks.stepped(machine, self.engine.state, wanted)
-        return wanted
+            machine.world.on_step(self._schedule.now, machine.peer, given, output)
+        if output is not NOTHING:
+            machine.checks.stepped(machine, self.engine.state, output)
+        return output
 
     def _tick(self, at: int) -> None:
         if self._tick_at == at:
@@ -189,7 +189,7 @@ class NodeProcess:
         for step in batch:
             if step.writes:
                 disk.write(step.writes)
-        delay = between(self._chance, timings.STORE_COMMIT) * disk.slowness
+        delay = between(self._rng, timings.STORE_COMMIT) * disk.slowness
         self._schedule.after(delay, self._committed, batch)
         if "Write" in self.machine.moments.names:
             self.machine.moments.seen(self.machine.name, "Write", "")
@@ -200,7 +200,7 @@ class NodeProcess:
         if self.machine.disk.full:
             # Rows that are not durable must not be followed by messages. So the process ends, and
             # its supervisor starts it again.
-            self.machine.world.tell(
+            self.machine.world.note(
                 self.machine.name, "", "node stops", "its store cannot be written: the disk is full"
             )
             self.machine.stop_node()
@@ -210,7 +210,7 @@ class NodeProcess:
             self._held = batch
             return
         self._committing = False
-        self._carry_out_all(batch)
+        self._run_effects(batch)
         self._pump()
 
     def pause(self) -> None:
@@ -221,12 +221,12 @@ class NodeProcess:
         batch, self._held = self._held, None
         if batch is not None:
             self._committing = False
-            self._carry_out_all(batch)
+            self._run_effects(batch)
         self._pump()
 
     # Effects.
 
-    def _carry_out_all(self, batch: list[Effects]) -> None:
+    def _run_effects(self, batch: list[Effects]) -> None:
         machine = self.machine
         moments = machine.moments
         for number, step in enumerate(batch):
@@ -235,7 +235,7 @@ class NodeProcess:
                     moments.seen(machine.name, kind, machine.database_of(action))
                 if not self.alive:
                     return
-                CARRY_OUT[type(action)](self.hands, action)
+                HANDLERS[type(action)](self.executor, action)
             # The process was paused after its actions and before its messages. These leave when it
             # goes on, however late that is (F30).
             if self.paused:
@@ -256,10 +256,10 @@ class NodeProcess:
         # Only now: the engine's state is the one after all steps of the batch.
         while self._fell_asleep:
             machine.checks.slept(
-                machine, self.engine.state, self.hands.ports, self._fell_asleep.pop(0)
+                machine, self.engine.state, self.executor.ports, self._fell_asleep.pop(0)
             )
 
     def worker_left(self, number: int) -> None:
         """A worker's process has ended and was reaped."""
-        if self.hands.workers.pop(number, None) is not None:
+        if self.executor.workers.pop(number, None) is not None:
             self.feed(inputs.WorkerLeft, number)

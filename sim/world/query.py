@@ -13,7 +13,7 @@ the connection broke, and a write may have happened (F86). ``timeout``: no answe
 s of R37, and a write may have happened."""
 
 
-class Asker(Protocol):
+class QueryClient(Protocol):
     """The client that waits for the answer."""
 
     database: tuple[str, str]
@@ -28,7 +28,6 @@ class Query:
 
     __slots__ = (
         "as_of",
-        "asked_again",
         "at_member",
         "begun",
         "client",
@@ -42,6 +41,7 @@ class Query:
         "lasts",
         "max_stale",
         "number",
+        "rerouted",
         "searching_since",
         "stand_in",
         "strong",
@@ -52,7 +52,7 @@ class Query:
 
     def __init__(
         self,
-        client: Asker,
+        client: QueryClient,
         number: int,
         value: int,
         strong: bool,
@@ -82,7 +82,7 @@ class Query:
         """When a sealed copy answered: the time of the world since which the copy may lack
         something. -1: rqlited answered."""
         self.forwarded = False
-        """It came from another node's gateway (``sim.world.hop``)."""
+        """It came from another node's gateway (``sim.world.forwarding``)."""
         self.tries = 0
         """How often it was retried after a backoff."""
         self.searching_since = -1
@@ -93,7 +93,7 @@ class Query:
         """The members that have answered ``not-leading`` in this round of the search."""
         self.stand_in = False
         """The member that gets it runs it even as a follower."""
-        self.asked_again = False
+        self.rerouted = False
         """Its gateway has asked its node a second time where to send it."""
         self.incarnation = ""
         """The database that has answered it."""

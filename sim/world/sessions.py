@@ -1,7 +1,7 @@
 """How a node runs queries on its own copy of a database: reads, and the one writer.
 
 A query runs only if the local rqlited leads, or if the query asks this member to stand in for a
-leader whose gateway does not answer (``sim.world.hop``). Reads come from the local copy, and
+leader whose gateway does not answer (``sim.world.forwarding``). Reads come from the local copy, and
 rqlited does not count them. Writes are computed from the local copy, and sent to the log as fenced
 batches (``sim.rqlite.entries``).
 
@@ -28,7 +28,7 @@ Respond = Callable[[Query, Result, list[int], int], None]
 Call = tuple[Respond, Query]
 _E = TypeVar("_E", bound=Entry)
 
-_POLLS: Final = timings.COPY_TIMEOUT // LAG
+_POLLS: Final = timings.APPLY_TIMEOUT // LAG
 """How often a member polls its copy for an entry before it gives up."""
 
 
@@ -66,15 +66,15 @@ class Sessions:
                 self.writer = Writer(worker, rqlited)
             self.writer.write(respond, query)
         elif leads and self._term == group.term and not query.strong:
-            rqlited.read_copy(respond, query, query.lasts)
+            rqlited.read_files(respond, query, query.lasts)
         else:
             term = group.term if leads else -1
             rqlited.read(self._barrier_passed, ((respond, query), term), strong=True)
 
     def _barrier_passed(
-        self, asker: tuple[Call, int], outcome: Outcome, _rows: list[int], count: int
+        self, context: tuple[Call, int], outcome: Outcome, _rows: list[int], count: int
     ) -> None:
-        (respond, query), term = asker
+        (respond, query), term = context
         if outcome == "ok":
             self._term = max(self._term, term)
             self._read(respond, query, count, _POLLS)
@@ -84,9 +84,9 @@ class Sessions:
     def _read(self, respond: Respond, query: Query, count: int, polls: int) -> None:
         """Read the local copy once it has the ``count`` rows that the leader had."""
         rqlited = self._rqlited
-        copy = rqlited.directory
-        if rqlited.leader or (len(copy.values) >= count and copy.complete):
-            rqlited.read_copy(respond, query, query.lasts)
+        directory = rqlited.directory
+        if rqlited.leader or (len(directory.values) >= count and directory.complete):
+            rqlited.read_files(respond, query, query.lasts)
         elif polls:
             self._schedule.after(LAG, self._read, respond, query, count, polls - 1)
         else:
@@ -116,17 +116,17 @@ class Writer:
     def _next(self, polls: int = _POLLS) -> None:
         oldest = self._schedule.now - timings.QUERY_TIMEOUT
         self._queue = [call for call in self._queue if call[1].begun > oldest]
-        own, copy = self._own, self._rqlited.directory
+        own, directory = self._own, self._rqlited.directory
         if not self._queue:
             self._busy = False
-        elif own is None or copy.state.epoch > own.epoch:
+        elif own is None or directory.state.epoch > own.epoch:
             self._send(Takeover(), self._taken_over)
         elif self._copy_shows(own):
             self._running, self._queue = self._queue, []
             rows = tuple(query.value for _, query in self._running)
-            batch = Batch(rows, epoch=own.epoch, base=copy.state.batches)
+            batch = Batch(rows, epoch=own.epoch, base=directory.state.batches)
             if lasts := sum(query.lasts for _, query in self._running):
-                self._rqlited.read_copy(self._responded, (self._computed, batch), lasts)
+                self._rqlited.read_files(self._responded, (self._computed, batch), lasts)
             else:
                 self._computed(batch, "ok")
         elif polls:
@@ -137,8 +137,8 @@ class Writer:
     def _copy_shows(self, own: StateRow) -> bool:
         """Whether the local copy has everything up to this writer's last entry. A follower's copy
         lags, and writes computed from it would overwrite newer rows."""
-        copy = self._rqlited.directory
-        return copy.state == own and copy.complete
+        directory = self._rqlited.directory
+        return directory.state == own and directory.complete
 
     def _taken_over(self, takeover: Takeover, outcome: Outcome) -> None:
         if outcome == "ok":
@@ -187,9 +187,13 @@ class Writer:
         self._rqlited.append(self._responded, (then, entry), entry)
 
     def _responded(
-        self, asker: tuple[Callable[..., None], Entry], outcome: Outcome, _rows: list[int], _n: int
+        self,
+        context: tuple[Callable[..., None], Entry],
+        outcome: Outcome,
+        _rows: list[int],
+        _n: int,
     ) -> None:
-        self.worker.do(*asker, outcome)
+        self.worker.do(*context, outcome)
 
     def reject(self, outcome: Outcome) -> None:
         """This member cannot write now: end all its writes, which have had no effect."""

@@ -19,7 +19,7 @@ from protocol.limits import SECOND
 from protocol.node import Config, Node
 from protocol.state.node import NodeState
 from sim import timings
-from sim.cpu import Processor
+from sim.cpu import Cpu
 from sim.rqlite.disk import Disk
 from sim.rqlite.host import Host, Ports
 from sim.rqlite.rqlited import Rqlited
@@ -54,7 +54,7 @@ class Settings:
     in every second."""
 
 
-class Life(Protocol):
+class NodeHandle(Protocol):
     """One process of a machine's node, as the parts that give it inputs see it."""
 
     engine: Node
@@ -75,7 +75,7 @@ class Observer(Protocol):
     def durable(self, machine: Site, writes: tuple[Write, ...]) -> None:
         """These rows are durable now."""
 
-    def stepped(self, machine: Site, state: NodeState, wanted: Effects) -> None:
+    def stepped(self, machine: Site, state: NodeState, output: Effects) -> None:
         """Its engine has taken a step."""
 
     def slept(self, machine: Site, state: NodeState, ports: Ports, internal: str) -> None:
@@ -98,7 +98,7 @@ class Observer(Protocol):
     def wiped(self, machine: Site) -> None:
         """Everything on its disk is lost."""
 
-    def put_back(self, machine: Site) -> None:
+    def roll_back(self, machine: Site) -> None:
         """Its disk was put back to an earlier state."""
 
 
@@ -132,13 +132,13 @@ class Site(ABC):
             settings.binary,
             settings.heartbeat,
             name=name,
-            processor=Processor(world.schedule, settings.cores) if settings.cores else None,
+            cpu=Cpu(world.schedule, settings.cores) if settings.cores else None,
         )
         self.founds = settings.founds
         """The next boot founds the cluster: nothing of it is durable yet."""
-        self.robbed = False
+        self.lost_data = False
         """Its disk was lost or put back to an earlier state, so data may be gone for good
-        (``sim.checks.lost``)."""
+        (``sim.checks.data_loss``)."""
         self.processes: dict[int, Rqlited] = {}
         """Pid → every rqlited that runs on this machine, whichever node process started it."""
         self.sessions: dict[int, Sessions] = {}
@@ -162,7 +162,7 @@ class Site(ABC):
         """SIGTERM of the node."""
 
     @abstractmethod
-    def halt_node(self, node: Life) -> None:
+    def halt_node(self, node: NodeHandle) -> None:
         """The engine decided that this process ends."""
 
     @abstractmethod
@@ -171,7 +171,7 @@ class Site(ABC):
         them."""
 
     @abstractmethod
-    def worker_gone(self, number: int) -> None:
+    def worker_exited(self, number: int) -> None:
         """A worker's process has ended."""
 
     # Its clock.
@@ -194,14 +194,14 @@ class Site(ABC):
         self,
         start: Start,
         ready: Callable[[Rqlited], None],
-        gone: Callable[[Rqlited, int | None, Cause, str], None],
+        on_exit: Callable[[Rqlited, int | None, Cause, str], None],
     ) -> Rqlited:
         self._internals[start.incarnation] = start.internal
 
         def ended(rqlited: Rqlited, code: int | None, cause: Cause, detail: str) -> None:
             self.processes.pop(rqlited.pid, None)
             self.sessions.pop(rqlited.pid, None)
-            gone(rqlited, code, cause, detail)
+            on_exit(rqlited, code, cause, detail)
 
         self.started[start.internal] = self.started.get(start.internal, 0) + 1
         rqlited = Rqlited(self.world.groups, self.host, start, ready, ended)

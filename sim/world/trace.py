@@ -56,20 +56,20 @@ class Trace:
         """Add one line about what the world did."""
         self._kept: list[str] | None = [] if keep else None
 
-    def step(self, node: str, given: inputs.Input, wanted: effects.Effects) -> None:
+    def step(self, node: str, given: inputs.Input, output: effects.Effects) -> None:
         """Add one step of an engine: its input, then its effects in their documented order."""
         add = self.note
         add(f"{node} > {INPUTS[type(given)](given)}")
-        if wanted is not effects.NOTHING:
-            for write in wanted.writes:
+        if output is not effects.NOTHING:
+            for write in output.writes:
                 add(f"{node} = {_write(write)}")
-            for action in wanted.actions:
+            for action in output.actions:
                 add(f"{node} ! {ACTIONS[type(action)](action)}")
-            for send in wanted.sends:
+            for send in output.sends:
                 add(f"{node} @ {send.to} {wire.text(send.message)}")
-            for message in wanted.broadcasts:
+            for message in output.broadcasts:
                 add(f"{node} @ * {wire.text(message)}")
-            for decision in wanted.decisions:
+            for decision in output.decisions:
                 add(f"{node} : {_decision(decision)}")
         if len(self._lines) > BATCH:
             self.flush()
@@ -98,8 +98,8 @@ class Trace:
 class NoTrace(Trace):
     """For a search, which only asks whether a seed holds. It saves a tenth of the time."""
 
-    def step(self, node: str, given: inputs.Input, wanted: effects.Effects) -> None:
-        del node, given, wanted
+    def step(self, node: str, given: inputs.Input, output: effects.Effects) -> None:
+        del node, given, output
         self._lines.clear()
 
     def digest(self) -> str:

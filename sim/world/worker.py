@@ -6,7 +6,7 @@ queries at most once a second (R41). It never sends a statement again that may h
 (F86).
 
 Behind the door a query runs in ``sim.world.sessions`` if the local rqlited leads. Otherwise it
-leaves the door again, which has counted it, and ``sim.world.hop`` searches for the leader.
+leaves the door again, which has counted it, and ``sim.world.forwarding`` searches for the leader.
 """
 
 from __future__ import annotations
@@ -19,12 +19,12 @@ from protocol.wire.records import ApiKey
 from sim import timings
 from sim.rqlite.member import NO_ROWS
 from sim.streams import between
+from sim.world.forwarding import NOT_LEADING, Hops
 from sim.world.gateway import Gateway
-from sim.world.hop import NOT_LEADING, Hops
 from sim.world.query import Query
-from sim.world.sealed import Copies
+from sim.world.sealed_reads import SealedReads
 from sim.world.sessions import Result
-from sim.world.site import Life, Site
+from sim.world.site import NodeHandle, Site
 
 Database = tuple[str, str]
 Key = tuple[Database, bool]
@@ -71,33 +71,33 @@ class WorkerGate:
 class Worker(Gateway):
     """One worker process, a child of one node process."""
 
-    def __init__(self, machine: Site, node: Life, number: int) -> None:
+    def __init__(self, machine: Site, node: NodeHandle, number: int) -> None:
         super().__init__(number, machine.host, machine.streams["gateway"], node.feed)
         self.machine = machine
         self.node = node
         self.hops = Hops(self, machine)
-        self.copies = Copies(self, machine, self.hops)
+        self.sealed = SealedReads(self, machine, self.hops)
         self._after = machine.schedule.after
-        self._random = self._chance.random
+        self._random = self._rng.random
         self._extended: dict[Database, int] = {}
         """Until then queries wait for a database whose start makes progress (F391)."""
         self._gates: dict[str, WorkerGate] = {}
         self._named: dict[Database, WorkerGate] = {}
         self._waiting: dict[Key, list[Query]] = {}
-        self._asked: dict[int, Key] = {}
-        self._asking: set[Key] = set()
-        self._asked_members: dict[int, Database] = {}
+        self._requests: dict[int, Key] = {}
+        self._requested: set[Key] = set()
+        self._member_requests: dict[int, Database] = {}
         self._expires_at: int | None = None
         """When the one timer for the timeouts of all queries fires."""
         self._inside: dict[Query, WorkerGate] = {}
-        self._questions = 0
-        took = between(self._chance, timings.WORKER_UP)
+        self._request_count = 0
+        took = between(self._rng, timings.WORKER_UP)
         machine.host.after(self, took, took, self.do, self._join)
 
     def _join(self) -> None:
         self.serving = True
         self.machine.count_accepting()
-        self.tell_node(WorkerJoined, self.number)
+        self.notify_node(WorkerJoined, self.number)
 
     # Messages from the node.
 
@@ -112,7 +112,7 @@ class Worker(Gateway):
         if order.generation < gate.generation:
             return
         gate.generation, gate.open, gate.http = order.generation, order.open, order.http
-        self.tell_node(GateAck, self.number, gate.incarnation, gate.generation, gate.in_flight)
+        self.notify_node(GateAck, self.number, gate.incarnation, gate.generation, gate.in_flight)
         if gate.open:
             self._named[gate.database] = gate
             self._let_in(gate.database)
@@ -128,40 +128,40 @@ class Worker(Gateway):
             del self._gates[incarnation]
 
     def on_answer(self, request: int, problem: Problem | None, detail: str) -> None:
-        if request in self._asked_members:
-            self.hops.learn_members(self._asked_members.pop(request), ())
+        if request in self._member_requests:
+            self.hops.learn_members(self._member_requests.pop(request), ())
             return
-        key = self._asked.pop(request)
-        self._asking.discard(key)
+        key = self._requests.pop(request)
+        self._requested.discard(key)
         if problem is None:
             self._let_in(key[0])
             if self._waiting.get(key):
-                self._ask(key)
+                self._request(key)
         else:
             for query in self._waiting.pop(key, ()):
-                self.refuse(query, "problem", f"{problem}: {detail}")
+                self.reject(query, "problem", f"{problem}: {detail}")
 
     def on_route(self, route: Route) -> None:
         """Other nodes serve this database: send the waiting queries there, unless their time is
         over."""
-        if route.request in self._asked_members:
-            self.hops.learn_members(self._asked_members.pop(route.request), route.hops)
+        if route.request in self._member_requests:
+            self.hops.learn_members(self._member_requests.pop(route.request), route.hops)
             return
-        key = self._asked.pop(route.request)
-        self._asking.discard(key)
+        key = self._requests.pop(route.request)
+        self._requested.discard(key)
         assert not key[1], "what came from a gateway is never sent on (F93)"
         self.hops.learn(key[0], route.hops)
         for query in self._waiting.pop(key, ()):
             self.hops.take(query)
 
-    def on_believe(self, fingerprints: tuple[bytes, ...]) -> None:
-        self.believed = fingerprints
+    def on_trusted(self, fingerprints: tuple[bytes, ...]) -> None:
+        self.trusted = fingerprints
 
     def on_keys(self, keys: tuple[ApiKey, ...]) -> None:
         self.keys |= {key.sha256: not key.revoked for key in keys}
 
     def on_sealed(self, copy: SealedCopy) -> None:
-        self.copies.learn(copy)
+        self.sealed.learn(copy)
 
     def on_waking(self, database: Database) -> None:
         self._extended[database] = self._schedule.now + timings.GATE_TIMEOUT
@@ -176,11 +176,11 @@ class Worker(Gateway):
         if gate is not None and gate.open and self.leased:
             self._enter(gate, query)
         elif not query.current and self.leased:
-            self.copies.take(query)
+            self.sealed.take(query)
         elif query.forwarded and not self.leased:
-            self.refuse(query, "problem", "stopping: this gateway has lost its node")
+            self.reject(query, "problem", "stopping: this gateway has lost its node")
         elif not self._may_wait(query):
-            self.refuse(query, "problem", "not-a-member: its door is closed")
+            self.reject(query, "problem", "not-a-member: its door is closed")
         elif not self.leased or not self.hops.take(query):
             self._wait(query)
 
@@ -197,23 +197,23 @@ class Worker(Gateway):
             query.begun + timings.QUERY_TIMEOUT, self._schedule.now + timings.GATE_TIMEOUT
         )
         self._schedule.at(deadline, self.do, self._waited, query)
-        if key not in self._asking:
-            self._ask(key)
+        if key not in self._requested:
+            self._request(key)
 
-    def _ask(self, key: Key) -> None:
+    def _request(self, key: Key) -> None:
         request = self._next_request()
-        self._asked[request] = key
-        self._asking.add(key)
-        self.tell_node(DatabaseRequest, request, *key[0], key[1])
+        self._requests[request] = key
+        self._requested.add(key)
+        self.notify_node(DatabaseRequest, request, *key[0], key[1])
 
-    def ask_members(self, database: Database) -> None:
+    def request_members(self, database: Database) -> None:
         request = self._next_request()
-        self._asked_members[request] = database
-        self.tell_node(DatabaseRequest, request, *database, False, True)
+        self._member_requests[request] = database
+        self.notify_node(DatabaseRequest, request, *database, False, True)
 
     def _next_request(self) -> int:
-        self._questions += 1
-        return self.number << 32 | self._questions
+        self._request_count += 1
+        return self.number << 32 | self._request_count
 
     def _waited(self, query: Query) -> None:
         waiting = self._waiting.get((query.database, query.forwarded), [])
@@ -222,7 +222,7 @@ class Worker(Gateway):
             self._schedule.at(until, self.do, self._waited, query)
         elif query in waiting:
             waiting.remove(query)
-            self.refuse(query, "timeout", "no door opened in time")
+            self.reject(query, "timeout", "no door opened in time")
 
     def _let_in(self, database: Database) -> None:
         gate = self._named.get(database)
@@ -252,9 +252,9 @@ class Worker(Gateway):
         if rqlited is None:
             self._replied(query, "refused", NO_ROWS, 0)
             return
-        if rqlited.start.incarnation != gate.incarnation or rqlited.sentenced:
+        if rqlited.start.incarnation != gate.incarnation or rqlited.stop_reason:
             machine.checks.passes(rqlited, gate.incarnation)
-        self.watch(query)
+        self.arm_timeout(query)
         machine.sessions[rqlited.pid].run(self, self._answered, query)
 
     def _answered(self, query: Query, outcome: Result, rows: list[int], count: int) -> None:
@@ -271,7 +271,7 @@ class Worker(Gateway):
             count,
         )
 
-    def watch(self, query: Query) -> None:
+    def arm_timeout(self, query: Query) -> None:
         due = query.begun + timings.QUERY_TIMEOUT
         if self._expires_at is None or due < self._expires_at:
             self._expires_at = due
@@ -284,10 +284,10 @@ class Worker(Gateway):
         oldest = self._schedule.now - timings.QUERY_TIMEOUT
         for query in list(self._inside):
             if query.begun > oldest:
-                self.watch(query)
+                self.arm_timeout(query)
             else:
                 self._leave(query)
-                self.refuse(query, "timeout", "rqlited did not answer in time")
+                self.reject(query, "timeout", "rqlited did not answer in time")
         self.hops.expire(oldest)
 
     def _replied(self, query: Query, outcome: Result, rows: list[int], count: int) -> None:
@@ -304,19 +304,19 @@ class Worker(Gateway):
             taken = _CLIENT_FROM + int(self._random() * _CLIENT_SPAN)
             self._after(taken, query.end, "ok", "", rows, count)
         elif outcome == "reset" and query.value:
-            self.refuse(query, "unknown", "rqlited ended under the write")
+            self.reject(query, "unknown", "rqlited ended under the write")
         elif outcome in ("not-leading", "stalled") or query.stand_in:
             follows = outcome != "stalled"
             if query.forwarded:
-                self.refuse(query, "problem", NOT_LEADING if follows else "not-a-member: stalled")
+                self.reject(query, "problem", NOT_LEADING if follows else "not-a-member: stalled")
             else:
                 self.hops.search(query, follows)
         elif self.retry(query, query.begun + timings.QUERY_TIMEOUT):
             pass  # it has not run, and the next try may find another leader (F50)
         elif outcome == "error":
-            self.refuse(query, "problem", "rqlited refused")
+            self.reject(query, "problem", "rqlited refused")
         else:
-            self.refuse(query, "timeout", "no connection")
+            self.reject(query, "timeout", "no connection")
 
     def _suspect(self, gate: WorkerGate, query: Query) -> None:
         """The local member could not run this query. Report it, if no other has answered yet."""
@@ -324,13 +324,13 @@ class Worker(Gateway):
         if self.alive and not self.paused and query.verdict is None:
             if now >= gate.suspected_at + timings.SUSPECT_EVERY:
                 gate.suspected_at = now
-                self.tell_node(LeaderSuspected, gate.incarnation)
+                self.notify_node(LeaderSuspected, gate.incarnation)
 
     def _leave(self, query: Query) -> None:
         gate = self._inside.pop(query)
         gate.in_flight -= 1
         if gate.in_flight == 0 and not gate.open:
-            self.tell_node(GateAck, self.number, gate.incarnation, gate.generation, 0)
+            self.notify_node(GateAck, self.number, gate.incarnation, gate.generation, 0)
             if (
                 self._named.get(gate.database) is not gate
                 and self._gates.get(gate.incarnation) is gate
@@ -350,7 +350,7 @@ class Worker(Gateway):
     def _report(self, gate: WorkerGate) -> None:
         gate.reporting = False
         gate.reported_at = self._schedule.now
-        self.tell_node(Used, self.number, gate.incarnation, gate.unreported, gate.in_flight)
+        self.notify_node(Used, self.number, gate.incarnation, gate.unreported, gate.in_flight)
         gate.unreported = 0
 
     def inside(self, incarnation: str) -> int:
@@ -407,9 +407,9 @@ class Worker(Gateway):
         inside = list(self._inside)
         self._inside.clear()
         self._waiting.clear()
-        for query in (*stopped, *waiting, *inside, *self.hops.die(), *self.copies.die()):
+        for query in (*stopped, *waiting, *inside, *self.hops.die(), *self.sealed.die()):
             query.end("unknown", "the worker died", NO_ROWS, 0)
         for sessions in self.machine.sessions.values():
             if sessions.writer is not None and sessions.writer.worker is self:
                 sessions.writer.die()
-        self.machine.worker_gone(self.number)
+        self.machine.worker_exited(self.number)

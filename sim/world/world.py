@@ -22,7 +22,7 @@ SCAN_PAUSE: Final = 5 * MILLISECOND
 """After a full scan the next one waits for so long for each replica that there is."""
 
 
-class Judge(Observer, Protocol):
+class WorldObserver(Observer, Protocol):
     """The checks that watch a whole world."""
 
     def scan(self, machine: Machine) -> None:
@@ -38,13 +38,13 @@ class World(Environment):
         self,
         seed: int,
         machines: dict[str, Settings],
-        checks: Judge,
+        checks: WorldObserver,
         chart: Chart = TABLE,
         trace: Trace | None = None,
-        telling: bool = True,
+        keep_story: bool = True,
         paths: Counter[str] | None = None,
     ) -> None:
-        super().__init__(seed, trace or Trace(), telling, paths)
+        super().__init__(seed, trace or Trace(), keep_story, paths)
         self.checks = checks
         self.clients: dict[tuple[str, str], Client] = {}
         """(machine, ``app/name``) → the clients that query this database from that machine."""

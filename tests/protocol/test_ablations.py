@@ -76,21 +76,21 @@ PROOFS: Final[dict[str, Callable[[], None]]] = {
         test_maintenance.test_R68_who_says_goodbye_is_not_replaced_before_its_time_is_over
     ),
     "R9 a database keeps as many replicas as it was born with": story("one_becomes_three"),
-    "R68 a member leaves before the others have their copies": story("drain_slow_copy"),
+    "R68 a member leaves before the others have their copies": story("decommission_slow_join"),
     "F170 a database stands still if a member fails while another one joins beside it": (
         test_maintenance.test_F170_a_member_fails_while_another_one_joins_beside_it
     ),
     "F153 a leader leaves the lead to members that cannot go on without it": story(
-        "drain_two_beside_a_broken_one"
+        "decommission_two_beside_a_broken_one"
     ),
     "F154 who is taken out of service leaves others that are no majority": story(
-        "drain_beside_a_silent_one"
+        "decommission_while_a_node_is_down"
     ),
     "F155 a node that was restarted has forgotten who said goodbye": story(
         "all_restart_on_purpose"
     ),
-    "F68 who is named again has no time to ask": story("drain_without_a_port"),
-    "R44 who cannot make a copy keeps its place": story("newcomer_without_rqlited"),
+    "F68 who is named again has no time to ask": story("decommission_without_a_port"),
+    "R44 who cannot make a copy keeps its place": story("candidate_without_rqlited"),
     "R44 who lost its copy of a sleeping database waits for a client": story(
         "disk_lost_while_asleep"
     ),
@@ -100,7 +100,7 @@ PROOFS: Final[dict[str, Callable[[], None]]] = {
         "vote_lost_while_idle"
     ),
     "F318 a leader waits for ever for the news that a copy is complete": story(
-        "copy_complete_unheard"
+        "caught_up_message_lost"
     ),
     "F323 a door stays closed for a sleep that a repair has overtaken": story(
         "sleep_overtaken_by_a_repair"
@@ -116,51 +116,51 @@ PROOFS: Final[dict[str, Callable[[], None]]] = {
     "F390 the file of an earlier seal is read": story("cold_read_of_other_files"),
     "F390 a file that has changed since its seal is read": story("cold_read_of_other_files"),
     "F334 a member answers the question of an earlier sleep in the next one": story(
-        "asked_in_an_earlier_sleep"
+        "stale_seal_request"
     ),
     "F335 a member withdraws a database long after its drop has failed": story(
-        "withdrawal_comes_late"
+        "prepare_drop_comes_late"
     ),
     "F336 a member that once had no copy is not asked how a drop has ended": story(
         "drop_with_a_full_disk"
     ),
-    "F339 a withdrawal is stored before its rqlited has ended": story("killed_while_it_withdraws"),
+    "F339 a withdrawal is stored before its rqlited has ended": story(
+        "killed_while_preparing_a_drop"
+    ),
     "F343 a member that refuses an epoch counts as one that may have withdrawn the database": story(
-        "drop_settled_despite_a_refusal"
+        "drop_resolved_despite_a_rejection"
     ),
-    "F337 a late request for a copy throws a complete one away": story(
-        "request_for_a_copy_comes_late"
-    ),
+    "F337 a late request for a copy throws a complete one away": story("join_request_comes_late"),
     "F305 a voter without a complete copy waits for a leader that needs its vote": story(
-        "needed_before_its_copy_is_complete"
+        "needed_before_it_has_caught_up"
     ),
     "F305 who has started by itself in vain waits for the end of that start": story(
-        "started_by_itself_in_vain"
+        "started_alone_without_a_vote"
     ),
     "F347 a member that the others need goes back to the sleep from which it was woken": story(
-        "damaged_copy_needed_for_a_wake"
+        "damaged_replica_needed_for_a_wake"
     ),
     "F348 a member that cannot serve is not called to a wake": story(
-        "damaged_copy_misses_the_wake"
+        "damaged_replica_misses_the_wake"
     ),
     "F349 a member without a copy waits for ever for others that sleep": story(
         "wake_for_a_repair_is_lost"
     ),
-    "F350 members without a quorum wake each other for ever": story("two_wake_in_vain"),
+    "F350 members without a quorum wake each other for ever": story("two_wake_without_quorum"),
     "F352 a member whose start has failed before calls nobody who comes back": story(
-        "called_after_an_outage"
+        "wake_after_an_outage"
     ),
     "F354 who comes back without a vote waits for the next search for room": story(
         "returns_after_the_search"
     ),
     "F307 newcomers keep out the member without whose vote they cannot join": story(
-        "newcomers_before_their_turn"
+        "candidates_before_their_turn"
     ),
     "F300 nobody misses the data of a sleeping database": story("directory_lost_while_asleep"),
     "R44 a repair begins with a heartbeat only": story("awake_for_seconds"),
     "P53 who comes back without a vote stays without one": story("returns_without_a_vote"),
     "P51 a node asks for more copies than it can make": story("many_lose_a_member"),
-    "F185 the second member has a vote before it has a copy": story("second_copy_fails"),
+    "F185 the second member has a vote before it has a copy": story("second_replica_fails"),
     "F187 two members wait for the answer of a dead one": (
         test_replacement.test_F187_two_members_that_want_the_same_epoch_do_not_wait_for_a_dead_third
     ),
@@ -170,8 +170,8 @@ PROOFS: Final[dict[str, Callable[[], None]]] = {
     "F189 a database falls asleep before it has its missing copy": (
         test_replacement.test_F189_a_database_does_not_fall_asleep_while_its_new_copy_is_due
     ),
-    "F68 a newcomer that cannot ask keeps its place": story("newcomer_without_a_port"),
-    "F68 what has no quorum is woken for a repair": story("two_of_three_gone"),
+    "F68 a newcomer that cannot ask keeps its place": story("candidate_without_a_port"),
+    "F68 what has no quorum is woken for a repair": story("two_of_three_dead"),
     "R44 nothing is woken for a repair": (
         test_replacement.test_R44_what_sleeps_is_woken_for_its_repair_and_sleeps_again
     ),
@@ -202,7 +202,7 @@ PROOFS: Final[dict[str, Callable[[], None]]] = {
     "P32 a coordinator that has promised above commits": (
         test_promises.test_P32_P5_a_coordinator_that_has_promised_above_commits_nothing
     ),
-    "P10 who still listens is not asked again": story("asked_while_joining"),
+    "P10 who still listens is not asked again": story("create_while_node_syncs"),
     "P11 a birth is stored beside a living database": (
         test_promises.test_P11_P10_a_node_that_knows_a_living_database_stores_no_other_birth_of_its_name
     ),
@@ -212,8 +212,8 @@ PROOFS: Final[dict[str, Callable[[], None]]] = {
     "P62 a record of its own betrays no rollback": (
         test_rollback.test_P62_P5_a_record_of_its_own_betrays_a_rollback_that_no_heartbeat_told_of
     ),
-    "P42 a member moves before the database is born": story("moves_before_birth"),
-    "P5 each coordinator signs the birth that it carries on": story("birth_carried_on"),
+    "P42 a member moves before the database is born": story("port_taken_during_creation"),
+    "P5 each coordinator signs the birth that it carries on": story("creation_taken_over"),
     "P7 messages are looked at before deadlines": (
         test_lifecycle.test_P7_deadlines_expire_before_the_input_is_looked_at
     ),
@@ -425,7 +425,7 @@ PROOFS: Final[dict[str, Callable[[], None]]] = {
     ),
     "F344 members that serve on leave a failed drop open": story("drop_fails_then_a_member_dies"),
     "F165 a drop that came to nothing takes effect later": story("drop_half_way"),
-    "F165 nobody looks after a drop whose coordinator is gone": story("drop_carried_on"),
+    "F165 nobody looks after a drop whose coordinator is gone": story("drop_taken_over"),
     "F264 a drop begins although its operator has long given up": story("drop_comes_late"),
     "F325 data of a dropped database waits for the next look": (
         test_leftovers.test_F325_data_goes_to_the_trash_at_once_when_its_database_is_dropped
@@ -455,7 +455,9 @@ PROOFS: Final[dict[str, Callable[[], None]]] = {
     "F361 a response of an earlier round counts": story("election_stale_response"),
     "F362 a suspected leader counts as unreachable": story("election_spares_a_live_leader"),
     "F362 nobody checks the leader for a query that waits": story("failover_frozen"),
-    "R68 a leader that steps down does not notify its followers": story("drain_one_copy"),
+    "R68 a leader that steps down does not notify its followers": story(
+        "decommission_only_replica"
+    ),
     "F86 a batch of an earlier epoch is not fenced": story("stale_writer_is_fenced"),
     "F86 a writer does not wait for its local copy": story("follower_stands_in"),
     "F86 writes with an unknown outcome are run again": story("batch_in_doubt"),

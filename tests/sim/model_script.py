@@ -9,7 +9,6 @@ from typing import Any
 from protocol.effects import Mode, Start
 from protocol.inputs import Cause
 from protocol.limits import SECOND
-from sim.rqlite import snapshots
 from sim.rqlite.disk import Directory, Disk
 from sim.rqlite.host import Host
 from sim.rqlite.member import Outcome
@@ -46,7 +45,7 @@ class Stage:
             self.schedule.run(self.schedule.now + 1000)
         return self.seen.pop()
 
-    def _hear(self, what: str) -> None:
+    def _record(self, what: str) -> None:
         self.seen.append(what)
 
     def _start(self, mode: Mode, *words: str) -> str:
@@ -65,12 +64,12 @@ class Stage:
             peers,
         )
         self.process = Rqlited(
-            self.groups, self.host, start, lambda _: self._hear("ready"), self._gone
+            self.groups, self.host, start, lambda _: self._record("ready"), self._gone
         )
         return self._until_seen()
 
     def _gone(self, _process: Rqlited, _code: int | None, cause: Cause, _detail: str) -> None:
-        self._hear(cause)
+        self._record(cause)
 
     def _write(self, value: str) -> str:
         assert self.process is not None
@@ -82,11 +81,11 @@ class Stage:
         self.process.read(self._replied, "read", strong=True)
         return self._until_seen()
 
-    def _replied(self, asker: Any, outcome: Outcome, rows: list[int], count: int) -> None:
+    def _replied(self, context: Any, outcome: Outcome, rows: list[int], count: int) -> None:
         if outcome != "ok":
-            self._hear(outcome)
+            self._record(outcome)
         else:
-            self._hear("acknowledged" if asker == "write" else " ".join(map(str, rows[:count])))
+            self._record("acknowledged" if context == "write" else " ".join(map(str, rows[:count])))
 
     def _stop(self) -> str:
         assert self.process is not None
@@ -100,7 +99,7 @@ class Stage:
 
     def _snapshot(self) -> str:
         assert self.process is not None
-        snapshots.take(self.process, lambda ok, _applied: self._hear("folded" if ok else "failed"))
+        self.process.snapshot(lambda ok, _applied: self._record("folded" if ok else "failed"))
         seen = self._until_seen()
         if seen == "failed":
             self._directory().whole = True  # as the node does it (P36)
@@ -120,7 +119,7 @@ class Stage:
         if not process.alive:
             return "not running"
         if words:
-            process.read(lambda *_: self._hear("read"), "probe", strong=True, counted=False)
+            process.read(lambda *_: self._record("read"), "probe", strong=True, counted=False)
             self._until_seen()
         return str(process.counter)
 
@@ -134,7 +133,7 @@ class Stage:
 
     def _lose(self, what: str) -> str:
         if what == "directory":
-            self.host.disk.throw_away(INCARNATION)
+            self.host.disk.move_to_trash(INCARNATION)
         elif what == "marker":
             self._directory().marker = None
         else:
@@ -220,7 +219,7 @@ class GroupStage:
         return self.leader or "none"
 
     def _write(self, value: str) -> str:
-        def replied(_asker: object, outcome: Outcome, *_rows: object) -> None:
+        def replied(_context: object, outcome: Outcome, *_rows: object) -> None:
             self.seen.append("acknowledged" if outcome == "ok" else outcome)
 
         self._until(lambda: self.running[self.leader].replayed)
@@ -229,7 +228,7 @@ class GroupStage:
         return self.seen.pop()
 
     def _read(self) -> str:
-        def replied(_asker: object, _outcome: Outcome, rows: list[int], count: int) -> None:
+        def replied(_context: object, _outcome: Outcome, rows: list[int], count: int) -> None:
             self.seen.append(" ".join(map(str, rows[:count])))
 
         self.running[self.leader].read(replied, None, strong=True)

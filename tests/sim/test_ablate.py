@@ -14,7 +14,7 @@ from sim.ablations.table import ABLATIONS, Ablation, Twin
 from sim.generators import durability
 from sim.scenario import loader
 from sim.scenario.play import play
-from sim.search import ablate, catch
+from sim.search import ablate
 from sim.search.workers import Verdict
 
 pytestmark = pytest.mark.slow
@@ -22,9 +22,9 @@ pytestmark = pytest.mark.slow
 HARMLESS = Ablation("P1", "nothing is different", nullcontext)
 
 
-@pytest.mark.parametrize("safeguard", ABLATIONS, ids=str)
+@pytest.mark.parametrize("ablation", ABLATIONS, ids=str)
 def test_a_safeguard_switched_off_is_noticed_without_any_seeds(ablation: Ablation) -> None:
-    caught = catch.caught(0, ablation, seeds=0)
+    caught = ablate.caught(0, ablation, seeds=0)
     assert caught.why, f"no scenario and no story notices that {ablation}"
 
 
@@ -67,23 +67,23 @@ def test_what_nobody_notices_is_told_and_fails(
 
 def test_the_explorer_and_seeds_notice_what_no_scenario_is_named_for() -> None:
     off = next(ablation for ablation in ABLATIONS if ablation.off == "the context is forgotten")
-    explored = catch.caught(0, Ablation(off.invariant, off.off, off.switch), seeds=0)
+    explored = ablate.caught(0, Ablation(off.invariant, off.off, off.switch), seeds=0)
     assert (explored.how, explored.name) == ("story", "stale_node")
     assert explored.count > 10
     early = next(
         ablation for ablation in ABLATIONS if ablation.off == "an unacknowledged birth is resumed"
     )
-    seeded = catch.caught(0, Ablation("P12", early.off, early.switch), seeds=40)
+    seeded = ablate.caught(0, Ablation("P12", early.off, early.switch), seeds=40)
     assert (seeded.how, seeded.name) == ("seeds", str(seeded.count))
 
 
 def test_a_scenario_that_fails_anyhow_and_a_switch_that_fails_prove_nothing() -> None:
     missing = Ablation("P1", "it does not exist", nullcontext, ("no_such_story",))
     with pytest.raises(loader.ScenarioError):
-        catch.caught(0, missing, seeds=0)
+        ablate.caught(0, missing, seeds=0)
     twin = Twin("the other", ABLATIONS[0].switch)
-    with pytest.raises(catch.Unsound, match="does not hold with “the other” alone"):
-        catch.caught(
+    with pytest.raises(ablate.InvalidAblation, match="does not hold with “the other” alone"):
+        ablate.caught(
             0, Ablation("P1", "one of two", nullcontext, ABLATIONS[0].scenarios, twin), seeds=0
         )
     (lost,) = ablate.ablate((missing,), seeds=0, jobs=1)

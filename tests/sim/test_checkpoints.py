@@ -12,8 +12,8 @@ from protocol.invariants import violations
 from protocol.node import Node
 from protocol.report import recording
 from protocol.state.node import NodeState
-from sim.generators.generate import scenario as alone
-from sim.generators.generate import together
+from sim.generators.basic import scenario as alone
+from sim.generators.basic import together
 from sim.scenario import loader
 from sim.scenario.play import Outcome, play
 from sim.scenario.scenario import Scenario
@@ -65,7 +65,7 @@ FORGOTTEN = (
         "workers",
         "records",
         "by_name",
-        "hosted",
+        "replicas",
         "creations",
         "leases",
         "timers",
@@ -94,7 +94,7 @@ def judged(scenario: Scenario, twins: Twins) -> Outcome:
 
 @pytest.mark.parametrize("every", [1, 7, 50])
 @pytest.mark.parametrize(
-    "name", ["sleep_and_wake", "failover", "birth_fails_under_waiters", "concurrent_create"]
+    "name", ["sleep_and_wake", "failover", "creation_fails_with_waiters", "concurrent_create"]
 )
 def test_a_restored_engine_goes_on_as_the_first(
     name: str, every: int, monkeypatch: pytest.MonkeyPatch

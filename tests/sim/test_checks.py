@@ -25,7 +25,7 @@ from sim.scenario.play import Outcome, play, settings
 from sim.scenario.scenario import Fault, Machines, Moment, Scenario, Traffic
 from sim.scenario.workload import Workload
 from sim.violation import Violation
-from sim.world.execute import CARRY_OUT, Executor
+from sim.world.execute import HANDLERS, Executor
 from sim.world.machine import Machine
 from sim.world.network import Network
 from sim.world.worker import Worker
@@ -63,7 +63,7 @@ def test_P30_a_stop_with_queries_in_flight_is_noticed(monkeypatch: pytest.Monkey
     monkeypatch.setattr(gates, "drained", lambda _turn, replica: not replica.open)
     # Two more guards stand behind the door: the worker's report, and rqlite's own counters.
     monkeypatch.setattr(voting, "used", lambda *_: None)
-    monkeypatch.setitem(CARRY_OUT, effects.Probe, _blind_probe)
+    monkeypatch.setitem(HANDLERS, effects.Probe, _blind_probe)
     assert "P30" in broken(BUSY)
 
 
@@ -76,7 +76,7 @@ def _blind_probe(self: Executor, action: Any) -> None:
 def test_R8_what_is_left_of_a_dropped_database_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     """A drop that most members have not withdrawn, and data that stays where it was."""
     scenario = story("drop_and_create")
-    monkeypatch.setitem(CARRY_OUT, effects.Trash, lambda *_: None)
+    monkeypatch.setitem(HANDLERS, effects.Trash, lambda *_: None)
     assert "still has data of" in broken(scenario)
     monkeypatch.undo()
     monkeypatch.setattr(dropping, "_stopped", lambda *_: True)
@@ -88,22 +88,22 @@ def test_R8_what_is_left_of_a_dropped_database_is_noticed(monkeypatch: pytest.Mo
 def test_P23_F87_what_becomes_of_keys_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     """A revocation that comes undone, a key that is another elsewhere, nodes that end with other
     keys, and a worker that knows others than its node."""
-    scenario = story("key_revoked_apart")
+    scenario = story("key_revoked_partitioned")
     assert play(scenario).held
-    for kind, lie, said in (
-        ("join_keys", lambda _known, heard: heard, "and is so no more"),
+    for kind, lie, output in (
+        ("join_keys", lambda _known, other: other, "and is so no more"),
         (
             "join_keys",
-            lambda known, heard: evolve(heard, scope="admin", revoked=known.revoked),
+            lambda known, other: evolve(other, scope="admin", revoked=known.revoked),
             "that was born as",
         ),
     ):
         with monkeypatch.context() as patch:
             patch.setattr(keys, kind, lie)
-            assert said in broken(scenario)
+            assert output in broken(scenario)
     with monkeypatch.context() as patch:
         patch.setattr(keys, "differing", lambda *_: ())
-        assert "know other API keys at rest" in broken(story("key_revoked_unheard"))
+        assert "know other API keys at rest" in broken(story("key_revocation_lost"))
     with monkeypatch.context() as patch:
         patch.setattr(Worker, "on_keys", lambda *_: None)
         assert "knows other API keys than its node" in broken(scenario)
@@ -126,7 +126,7 @@ def test_F41_a_worker_that_ignores_closed_doors_is_noticed(monkeypatch: pytest.M
 
 
 def test_F41_a_lost_write_is_noticed_by_the_next_read(monkeypatch: pytest.MonkeyPatch) -> None:
-    def crash(self: Directory, chance: Any) -> None:
+    def crash(self: Directory, rng: Any) -> None:
         self.values, self.pid, self.unsynced = self.values[:-1], 0, []
 
     monkeypatch.setattr(Directory, "crash", crash)
@@ -154,24 +154,24 @@ def test_P3_a_promise_that_goes_back_is_noticed(monkeypatch: pytest.MonkeyPatch)
         replica.promise = EpochPromise(replica.incarnation, max(0, epoch - 2), "")
         turn.write(f"promise/{replica.incarnation}", replica.promise)
 
-    monkeypatch.setattr(promises, "spend", fence)
+    monkeypatch.setattr(promises, "fence", fence)
     assert "P" in broken(story("sleep_and_wake"))[:1]
 
 
 def test_P41_a_start_before_the_observed_exit_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
-    def gone(self: Executor, rqlited: Rqlited, code: Any, cause: Any, detail: str) -> None:
+    def exited(self: Executor, rqlited: Rqlited, code: Any, cause: Any, detail: str) -> None:
         # The engine hears of an exit that the supervisor has not reaped.
         start = rqlited.start
         self._feed(inputs.ProcessExited, start.incarnation, start.run, code, cause, detail, True)
 
-    monkeypatch.setattr(Executor, "_gone", gone)
+    monkeypatch.setattr(Executor, "_exited", exited)
     assert "P41" in broken(story("sleep_and_wake")) or "F61" in broken(story("sleep_and_wake"))
 
 
 def test_R42_a_sleeping_database_that_keeps_its_port_is_noticed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setitem(CARRY_OUT, effects.ReleasePorts, lambda _self, _action: None)
+    monkeypatch.setitem(HANDLERS, effects.ReleasePorts, lambda _self, _action: None)
     assert "R42" in broken(story("sleep_and_wake"))
 
 
@@ -181,14 +181,14 @@ def test_F3_an_ask_that_is_answered_twice_is_noticed(monkeypatch: pytest.MonkeyP
         real(self, action)
 
     real = Executor.answer
-    monkeypatch.setitem(CARRY_OUT, effects.Answer, answer)
+    monkeypatch.setitem(HANDLERS, effects.Answer, answer)
     assert "answered twice" in broken(story("first_access"))
 
 
 def test_liveness_a_database_that_never_comes_back_is_noticed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(process, "again_later", lambda _turn, _hosted: None)
+    monkeypatch.setattr(process, "again_later", lambda _turn, _replica: None)
     monkeypatch.setattr(
         deadlines, "violations", lambda _state: ()
     )  # they would say at once that nothing will come of it
@@ -207,7 +207,7 @@ def test_liveness_a_database_that_never_comes_back_is_noticed(
 
 def test_F352_a_member_that_calls_nobody_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(wake, "call_sleeper", lambda *_: None)
-    assert "F352" in broken(story("called_after_an_outage"))
+    assert "F352" in broken(story("wake_after_an_outage"))
 
 
 def test_P12_a_group_that_is_founded_once_more_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -221,15 +221,15 @@ def test_P12_a_group_that_is_founded_once_more_is_noticed(monkeypatch: pytest.Mo
 
 
 def test_F20_a_directory_that_stays_behind_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
-    real = Network._carry
+    real = Network._transmit
 
     def carry(self: Network, link: Any, data: bytes, ordered: bool) -> None:
-        heard = (
+        passing = (
             messages.Heartbeat,
             messages.SyncRequest,
             messages.SyncDone,
         )  # so that all three join
-        if link[1] != "n3" or type(codec.decode(data)) in heard:
+        if link[1] != "n3" or type(codec.decode(data)) in passing:
             real(self, link, data, ordered)
 
     scenario = Scenario(
@@ -239,15 +239,15 @@ def test_F20_a_directory_that_stays_behind_is_noticed(monkeypatch: pytest.Monkey
         workload=(Traffic("a/b", 4 * SECOND, "n1"),),
     )
     assert play(scenario).held
-    monkeypatch.setattr(Network, "_carry", carry)
+    monkeypatch.setattr(Network, "_transmit", carry)
     assert "F20" in broken(scenario)
 
 
 def test_an_engine_that_raises_is_a_finding_with_its_place(monkeypatch: pytest.MonkeyPatch) -> None:
-    def swing(*_: object) -> None:
+    def fail(*_: object) -> None:
         raise ZeroDivisionError("a bug")
 
-    monkeypatch.setattr(gates, "swing", swing)
+    monkeypatch.setattr(gates, "swing", fail)
     assert "ZeroDivisionError: a bug [test_checks.py:" in broken(story("first_access"))
 
 
@@ -261,23 +261,23 @@ def with_a_record(*names: str) -> tuple[World, str, bytes]:
     return world, *next((key, data) for key, data in rows.items() if key.startswith("record/"))
 
 
-@pytest.mark.parametrize("heard", [False, True])
-def test_P5_P62_a_version_comes_again_only_where_nobody_has_heard_of_it(heard: bool) -> None:
+@pytest.mark.parametrize("replicated", [False, True])
+def test_P5_P62_a_version_comes_again_only_where_nobody_has_heard_of_it(replicated: bool) -> None:
     """A store that is put back cannot know what it wrote since, unless another has it."""
     world, key, data = with_a_record("n1", "n2")
     one, other = world.machines["n1"], world.machines["n2"]
-    before = one.disk.copy()
+    before = one.disk.backup()
     record = codec.decode_row(data)
     later = record.version._replace(epoch=record.version.epoch + 9)
     slept, active = (
         evolve(record, version=later, phase="hibernating"),
         evolve(record, version=later, phase="active"),
     )
-    for machine in (one, other) if heard else (one,):
+    for machine in (one, other) if replicated else (one,):
         world.checks.durable(machine, (effects.Write(key, codec.encode(slept)),))
-    one.put_back(before, whole=False)
+    one.roll_back(before, whole=False)
     again = (effects.Write(key, codec.encode(active)),)
-    if heard:
+    if replicated:
         with pytest.raises(Violation, match=r"P5: two records of .* have version"):
             world.checks.durable(one, again)
         return

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from sim.scenario import loader, tale
+from sim.scenario import loader, report
 from sim.scenario.play import play
 from sim.search import fuzz
 
@@ -22,13 +22,13 @@ def test_there_is_a_corpus() -> None:
 def test_what_failed_once_holds(path: Path) -> None:
     scenario = loader.load(path)
     outcome = play(scenario)
-    assert outcome.held, "\n".join(tale.lines(outcome))
+    assert outcome.held, "\n".join(report.lines(outcome))
     assert scenario.story
     assert loader.find(path.stem) == path
 
 
 @pytest.mark.parametrize("profile", fuzz.PROFILES)
 def test_no_seed_breaks_a_law(profile: str) -> None:
-    verdict = fuzz.judge(1, lambda seed: fuzz.scenario(seed, profile))
+    verdict = fuzz.run_seed(1, lambda seed: fuzz.scenario(seed, profile))
     replay = f"replay: python -m sim fuzz --profile {profile} --first 1 --seeds 1"
     assert not verdict.why, f"{verdict.why}\n{replay}"

@@ -11,19 +11,19 @@ from protocol.node import Config, Node
 from protocol.wire.messages import Heartbeat
 from sim.__main__ import main
 from sim.explore import command
-from sim.explore.local import canonical
 from sim.explore.search import search
+from sim.explore.steps import canonical
 from sim.explore.stories import STORIES, Story, idle
 from sim.explore.world import Bounds
 
 pytestmark = pytest.mark.slow
 
-BY_LAW = [(invariant, story) for story in STORIES for invariant in story.laws]
+BY_INVARIANT = [(invariant, story) for story in STORIES for invariant in story.invariants]
 
 
 def test_nine_laws_can_be_switched_off() -> None:
-    laws = {"P10", "P11", "P20", "P31", "P32", "P34", "P35", "P51", "P61"}
-    assert {invariant for invariant, _ in BY_LAW} == laws
+    invariants = {"P10", "P11", "P20", "P31", "P32", "P34", "P35", "P51", "P61"}
+    assert {invariant for invariant, _ in BY_INVARIANT} == invariants
 
 
 @pytest.mark.parametrize("story", STORIES, ids=lambda story: story.name)
@@ -32,7 +32,9 @@ def test_no_law_is_broken_within_small_bounds(story: Story) -> None:
     assert not broken, "\n".join(lines)
 
 
-@pytest.mark.parametrize(("law", "story"), BY_LAW, ids=[invariant for invariant, _ in BY_LAW])
+@pytest.mark.parametrize(
+    ("invariant", "story"), BY_INVARIANT, ids=[invariant for invariant, _ in BY_INVARIANT]
+)
 def test_a_law_switched_off_is_found_and_its_shortest_story_told(
     invariant: str, story: Story
 ) -> None:
@@ -47,19 +49,23 @@ def test_a_law_switched_off_is_found_and_its_shortest_story_told(
 
 def test_the_whole_sleep_of_three_members_is_exhausted() -> None:
     """All orders and losses of all its messages: nothing is left to be seen."""
-    stage = idle()
+    builder = idle()
     found = search(
-        stage.world, stage.world.bounded(stage.state, Bounds()), 1000, 100_000, lambda _text: None
+        builder.world,
+        builder.world.bounded(builder.state, Bounds()),
+        1000,
+        100_000,
+        lambda _text: None,
     )
     assert found.exhausted
     assert found.violation is None
     assert found.states > 200
-    lives = [
-        stage.world.lives.engine(0, number)
-        for number, life in enumerate(stage.world.lives.all)
-        if life.blob
+    nodes = [
+        builder.world.cache.engine(0, number)
+        for number, snapshot in enumerate(builder.world.cache.all)
+        if snapshot.blob
     ]
-    assert {view.state for engine in lives for view in engine.view()} >= {"idle", "hibernating"}
+    assert {view.state for engine in nodes for view in engine.view()} >= {"idle", "hibernating"}
 
 
 def test_a_search_is_the_same_each_time() -> None:

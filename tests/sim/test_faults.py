@@ -12,7 +12,7 @@ from protocol.limits import MILLISECOND, SECOND
 from sim.rqlite.disk import Disk
 from sim.scenario import loader
 from sim.scenario.expect import KINDS
-from sim.scenario.faults import STRIKES
+from sim.scenario.faults import INJECTORS
 from sim.scenario.play import play
 from sim.scenario.scenario import VERBS, Fault, Machines, Scenario, Traffic
 from sim.streams import Streams
@@ -45,7 +45,7 @@ def _victim(verb: str, target: str) -> str:
     return "n1" if verb == "repeat" or target == "worker" else "n3"
 
 
-def struck(verb: str, target: str) -> Scenario:
+def with_fault(verb: str, target: str) -> Scenario:
     while_asleep = dict.fromkeys(("steal", "fail", "hang", "fill", "remove", "damage"), 16)
     at = (while_asleep | {"repeat": 20}).get(verb, 6) * SECOND + SECOND // 2
     machines = evolve(THREE.machines, late=("n3",)) if verb == "start" else THREE.machines
@@ -61,7 +61,7 @@ def struck(verb: str, target: str) -> Scenario:
         loss=0.5 if verb == "disturb" else 0.0,
         slowest=SECOND if verb == "disturb" else 0,
     )
-    before = (Fault("copy", "disk", 5 * SECOND, "n3"),) if verb == "rollback" else ()
+    before = (Fault("backup", "disk", 5 * SECOND, "n3"),) if verb == "rollback" else ()
     reader = Traffic("a/b", 17 * SECOND, "n3", writes=0.0, max_stale=60 * SECOND)
     workload = (*THREE.workload, reader) if verb == "damage" else THREE.workload
     return evolve(THREE, machines=machines, workload=workload, faults=(*before, fault))
@@ -71,7 +71,7 @@ def struck(verb: str, target: str) -> Scenario:
 def test_each_fault_is_told_and_changes_the_run(verb: str, target: str) -> None:
     outcome, undisturbed = (
         play(scenario, trace=Trace(keep=True), until=THREE.lasts - 1)
-        for scenario in (struck(verb, target), evolve(struck(verb, target), faults=()))
+        for scenario in (with_fault(verb, target), evolve(with_fault(verb, target), faults=()))
     )
     lines = [line for line in outcome.story if line.kind == "fault" and line.event not in FOLLOWS]
     assert len(lines) == (2 if verb == "rollback" else 1)
@@ -83,7 +83,7 @@ def test_each_fault_is_told_and_changes_the_run(verb: str, target: str) -> None:
     # To be looked at changes nothing but the story. What one member refuses may show only when its
     # log is shortened or the copies are compared, which can be after this run.
     if (verb, target) != ("fail", "statement"):
-        assert (beside == undisturbed.trace.lines) == (verb == "copy")
+        assert (beside == undisturbed.trace.lines) == (verb == "backup")
 
 
 def test_each_fault_and_each_expectation_is_explained() -> None:
@@ -93,14 +93,14 @@ def test_each_fault_and_each_expectation_is_explained() -> None:
     assert {(verb, target) for verb, target in EACH if verb != "repeat"} <= named
     assert all(f"`{target}`" in faults or f": {target}`" in faults for target in VERBS["repeat"])
     assert all(f"`{kind}:" in expectations for kind in KINDS)
-    assert STRIKES.keys() == VERBS.keys()
+    assert INJECTORS.keys() == VERBS.keys()
 
 
 def test_P62_a_store_that_went_back_holds_what_it_held_and_nothing_newer() -> None:
     scenario = evolve(
         THREE,
         faults=(
-            Fault("copy", "disk", 3 * SECOND, "n3"),
+            Fault("backup", "disk", 3 * SECOND, "n3"),
             Fault("rollback", "store", 9 * SECOND, "n3", back=SECOND),
         ),
     )
@@ -113,7 +113,7 @@ def test_a_copy_of_a_disk_is_no_part_of_it() -> None:
     directory = disk.make("a_b", "s-1-x")
     directory.values.append(1)
     disk.rows["k"] = b"1"
-    copy = disk.copy()
+    copy = disk.backup()
     directory.values.append(2)
     disk.rows["k"] = b"2"
     disk.restore(copy, whole=False)

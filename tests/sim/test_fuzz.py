@@ -9,7 +9,7 @@ import pytest
 from attrs import evolve
 
 from protocol.limits import SECOND
-from sim.generators import cluster, generate
+from sim.generators import basic, cluster
 from sim.scenario import loader, writer
 from sim.scenario.play import play
 from sim.scenario.scenario import Expect, Fault, Scenario, Traffic
@@ -28,7 +28,9 @@ def test_a_cluster_is_what_a_release_must_survive() -> None:
         replicas.add(machines.replication_factor)
         assert machines.health_interval == 10 * SECOND
         assert scenario.lasts - cluster.FORMED == 60 * SECOND
-        assert len([fault for fault in scenario.faults if fault.verb not in ("copy", "start")]) >= 5
+        assert (
+            len([fault for fault in scenario.faults if fault.verb not in ("backup", "start")]) >= 5
+        )
         assert {traffic.node for traffic in scenario.workload} == set(machines.names)
     assert min(sizes) == 3
     assert max(sizes) == 9
@@ -67,7 +69,7 @@ def test_the_number_of_nodes_may_be_chosen(nodes: int) -> None:
         assert cluster.scenario(seed, nodes).machines.names == tuple(
             f"n{i}" for i in range(1, nodes + 1)
         )
-        assert generate.together(seed, nodes).machines.count == nodes
+        assert basic.together(seed, nodes).machines.count == nodes
 
 
 @pytest.mark.parametrize("profile", fuzz.PROFILES)
@@ -101,8 +103,8 @@ def no_scenario(seed: int) -> Scenario:
 
 
 def test_a_failing_seed_leaves_its_file_with_the_command_that_replays_it(tmp_path: Path) -> None:
-    said = list[str]()
-    found = fuzz.run(range(1, 8), 2, tmp_path / "failures", said.append, impossible)
+    output = list[str]()
+    found = fuzz.run(range(1, 8), 2, tmp_path / "failures", output.append, impossible)
     assert (
         found.done,
         [verdict.seed for verdict in sorted(found.failures, key=lambda v: v.seed)],
@@ -111,20 +113,20 @@ def test_a_failing_seed_leaves_its_file_with_the_command_that_replays_it(tmp_pat
         "seed-3.yaml",
         "seed-6.yaml",
     ]
-    report = next(text for text in said if text.startswith("seed 3: "))
+    report = next(text for text in output if text.startswith("seed 3: "))
     assert "“database created” was never decided" in report
     replay = report.partition("replay: python -m sim ")[2].split()
     done = command(*replay)
     assert done.returncode == 1
     assert "✗ “database created” was never decided" in done.stdout
-    assert said[-1].startswith("7 seeds, 2 failures, ")
+    assert output[-1].startswith("7 seeds, 2 failures, ")
 
 
 def test_a_generator_that_fails_is_a_failure_too(tmp_path: Path) -> None:
-    said = list[str]()
-    found = fuzz.run(range(4, 5), 1, tmp_path, said.append, no_scenario)
+    output = list[str]()
+    found = fuzz.run(range(4, 5), 1, tmp_path, output.append, no_scenario)
     assert [verdict.seed for verdict in found.failures] == [4]
-    assert "the simulator itself failed: KeyError: 4 [test_fuzz.py:" in said[0]
+    assert "the simulator itself failed: KeyError: 4 [test_fuzz.py:" in output[0]
     assert list(tmp_path.iterdir()) == []
 
 
@@ -157,7 +159,7 @@ def test_paths_that_were_gone_are_counted_and_those_that_never_were_are_said() -
     assert paths["decision “database created” [P13]"] == 1
     assert paths["fault kill rqlited"] == 1
     assert "fault kill worker" not in paths, "it came before there was any"
-    assert paths["input Ask"] >= 1
+    assert paths["input DatabaseRequest"] >= 1
     never = coverage.lines(paths)
     assert "           –  fault kill worker" in never
     assert "           –  message Heartbeat" in never

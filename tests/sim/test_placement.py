@@ -25,7 +25,7 @@ class Cluster:
         machines = Machines(names, count, 3, late=late, zones=tuple(zones))
         machines = evolve(machines, hibernation_timeout=SECOND, replace_after=30 * SECOND)
         each = {name: settings(machines, name) for name in names}
-        self.world = World(1, each, Checks(), telling=False)
+        self.world = World(1, each, Checks(), keep_story=False)
         self.running = [one for one in self.world.machines.values() if one.name not in late]
         self.created, self.commands = 0, 2
         self.world.start()
@@ -42,7 +42,7 @@ class Cluster:
         for _ in range(count // at_once):
             for _ in range(at_once):
                 through = self.running[self.created % len(self.running)]
-                self.world.client(through, "app", f"d{self.created}").ask(True)
+                self.world.client(through, "app", f"d{self.created}").send(True)
                 self.created += 1
             self.run(pause)
         assert len(self.state.records) == self.created

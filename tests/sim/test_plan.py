@@ -21,7 +21,7 @@ SMALL = "--databases 20 --awake 50% --queries 50/s --visit 10s --sleep-after 10s
 def plan(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> Any:
     monkeypatch.setattr(trial, "WAKES", 8)
     monkeypatch.setattr(trial, "QUERIES", 1000)
-    monkeypatch.setattr(trial, "WATCHED", (3_000_000, 60_000_000))
+    monkeypatch.setattr(trial, "MEASURED_FOR", (3_000_000, 60_000_000))
 
     def answer(options: str) -> Any:
         assert main(["plan", "--json", *SMALL.split(), *options.split()]) == 0
@@ -37,7 +37,7 @@ def test_R64_the_plan_is_near_what_real_nodes_needed(plan: Any) -> None:
     # The processes had 500 MiB resident, which counts the shared program 11 times instead of once.
     assert usual["memory_bytes"] == pytest.approx((500 - 10 * 21) << 20, rel=0.1)
     assert 60 < usual["wake_p50_ms"] < usual["wake_p99_ms"] < 500
-    assert usual["asked"] == pytest.approx(50 * 16, rel=0.15)
+    assert usual["queries"] == pytest.approx(50 * 16, rel=0.15)
     assert usual["failed"] == 0
     assert answer["advice"][0] == "This fits."
     assert "no other node can take its place" in answer["advice"][1]
@@ -46,7 +46,7 @@ def test_R64_the_plan_is_near_what_real_nodes_needed(plan: Any) -> None:
 def test_R64_the_others_need_more_once_a_node_is_replaced(plan: Any) -> None:
     found = plan("--nodes 4 --size 1GiB")["needs"]
     before, after = found[needs.ALL], found[needs.REPLACED]
-    assert (before["copies"], after["copies"]) == (15, 20)
+    assert (before["replicas"], after["replicas"]) == (15, 20)
     assert (before["disk_bytes"] >> 30, after["disk_bytes"] >> 30) == (30, 40)
     assert before["cores"] < after["cores"]
 
@@ -78,7 +78,7 @@ def test_R64_settings_that_are_too_small_are_named(plan: Any) -> None:
 
 
 @pytest.mark.parametrize(
-    ("options", "said"),
+    ("options", "output"),
     [
         ("--awake 5", "--awake: expected 0.01% to 100%, got '5'"),
         ("--databases 0", "--databases: expected 1 to"),
@@ -93,8 +93,8 @@ def test_R64_settings_that_are_too_small_are_named(plan: Any) -> None:
     ids=lambda text: text[:30],
 )
 def test_R61_a_load_that_cannot_be_planned_gets_one_line(
-    options: str, said: str, capsys: pytest.CaptureFixture[str]
+    options: str, output: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert main(["plan", *options.split()]) == 2
     (line,) = capsys.readouterr().err.splitlines()
-    assert said in line
+    assert output in line

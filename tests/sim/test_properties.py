@@ -17,7 +17,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from protocol.limits import MILLISECOND, SECOND
-from sim.generators.generate import DATABASES, LASTS, MOMENTS, STRIKES
+from sim.generators.basic import DATABASES, FAULTS, LASTS, MOMENTS
 from sim.scenario import loader, writer
 from sim.scenario.play import play
 from sim.scenario.scenario import Fault, Machines, Moment, Scenario, Traffic
@@ -36,7 +36,7 @@ moments = st.builds(
     st.integers(1, 8),
     st.sampled_from((0, 200, 5_000, 60_000, 400_000)),
 )
-strikes = st.sampled_from(STRIKES)
+strikes = st.sampled_from(FAULTS)
 
 
 @st.composite
@@ -132,7 +132,7 @@ def test_a_failing_example_prints_the_command_and_the_file_that_replay_it(
     """The report itself, on a world whose rqlite forgets what it has acknowledged."""
     from sim.rqlite.disk import Directory
 
-    def forget(self: Directory, chance: object) -> None:
+    def forget(self: Directory, rng: object) -> None:
         self.values, self.unsynced, self.pid = self.values[:-1], [], 0
 
     monkeypatch.setattr(Directory, "crash", forget)

@@ -17,8 +17,8 @@ from sim.search import fuzz
 
 def noticed(name: str) -> str:
     """By which law a kept story, or a seed of a family, is broken."""
-    family, _, seed = name.partition(" ")
-    scenario = fuzz.scenario(int(seed), family) if seed else loader.load(loader.find(name))
+    generator, _, seed = name.partition(" ")
+    scenario = fuzz.scenario(int(seed), generator) if seed else loader.load(loader.find(name))
     return play(scenario).broken
 
 
@@ -31,7 +31,7 @@ def always(*_: object) -> bool:
 
 
 @pytest.mark.parametrize(
-    ("module", "counts", "wrongly", "story", "law"),
+    ("module", "counts", "wrongly", "story", "invariant"),
     [
         (epochs, "enough", always, "create", "P2"),
         (coordinator, "majority", one, "create", "P11"),

@@ -55,14 +55,14 @@ class Three:
 
     def write(self, name: str, value: int) -> list[Outcome]:
         seen = list[Outcome]()
-        self.members[name].write(lambda _asker, outcome, *_: seen.append(outcome), None, value)
+        self.members[name].write(lambda _context, outcome, *_: seen.append(outcome), None, value)
         self.run(3)
         return seen
 
     def read(self, name: str) -> tuple[Outcome, list[int]]:
         seen = list[tuple[Outcome, list[int]]]()
         self.members[name].read(
-            lambda _asker, outcome, rows, count: seen.append((outcome, rows[:count])),
+            lambda _context, outcome, rows, count: seen.append((outcome, rows[:count])),
             None,
             strong=True,
         )
@@ -120,7 +120,7 @@ def test_F86_a_write_under_a_leader_that_is_cut_off_is_unknown_never_acknowledge
     three = Three()
     leader = three.members[three.leader()]
     seen = list[Outcome]()
-    leader.write(lambda _asker, outcome, *_: seen.append(outcome), None, 1)
+    leader.write(lambda _context, outcome, *_: seen.append(outcome), None, 1)
     three.part(leader.host.name)
     assert seen == ["reset"]
     assert not leader.leader

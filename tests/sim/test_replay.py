@@ -99,20 +99,20 @@ def recorded(tmp_path: Path) -> Recorded:
 
 def replayed(capsys: pytest.CaptureFixture[str], *arguments: object) -> tuple[int, str]:
     code = main(["replay", *map(str, arguments)])
-    said = capsys.readouterr()
-    return code, said.out + said.err
+    output = capsys.readouterr()
+    return code, output.out + output.err
 
 
 def test_R65_every_step_is_the_one_recorded(
     recorded: Recorded, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    code, said = replayed(capsys, recorded.directory)
-    assert code == 0, said
+    code, output = replayed(capsys, recorded.directory)
+    assert code == 0, output
     assert (
         f"segments: {recorded.number}, steps: {recorded.steps}; every effect is the one recorded"
-        in said
+        in output
     )
-    assert said.count("a process begins") == 2
+    assert output.count("a process begins") == 2
 
 
 def test_each_segment_replays_by_itself(
@@ -122,16 +122,16 @@ def test_each_segment_replays_by_itself(
     assert len(paths) > 3
     steps = 0
     for path in paths:
-        code, said = replayed(capsys, path)
-        assert code == 0, said
-        steps += int(said.partition("steps: ")[2].partition(";")[0])
+        code, output = replayed(capsys, path)
+        assert code == 0, output
+        steps += int(output.partition("steps: ")[2].partition(";")[0])
     assert steps == recorded.steps
 
 
 def test_the_story_is_told_with_times_and_reasons(
     recorded: Recorded, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    _, said = replayed(capsys, recorded.directory, "--story")
+    _, output = replayed(capsys, recorded.directory, "--story")
     events = (
         "database created",
         "falling asleep",
@@ -139,23 +139,24 @@ def test_the_story_is_told_with_times_and_reasons(
         "wakeup request received",
         "woken",
     )
-    first_process = said.rpartition("a process begins")[0]
+    first_process = output.rpartition("a process begins")[0]
     assert [
         event for line in first_process.splitlines() for event in events if f"  {event} — " in line
     ] == list(events)
-    assert "s    myapp_users  hibernated — all stopped cleanly at index 5 [P34]" in said
+    assert "s    myapp_users  hibernated — all stopped cleanly at index 5 [P34]" in output
 
 
 def test_it_stops_where_it_is_told_and_shows_that_step(
     recorded: Recorded, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    code, said = replayed(capsys, recorded.directory, "--until", 3)
+    code, output = replayed(capsys, recorded.directory, "--until", 3)
     assert code == 0
     assert (
-        "000001.rec, step 3, at 0.000002 s: Ask(2, 1, 'myapp', 'users', False, False, True)" in said
+        "000001.rec, step 3, at 0.000002 s: DatabaseRequest(2, 1, 'myapp', 'users', False, False, True)"
+        in output
     )
-    assert "! ReservePorts(" in said
-    assert "steps: 3;" in said
+    assert "! ReservePorts(" in output
+    assert "steps: 3;" in output
 
 
 def test_replay_does_not_depend_on_the_order_of_hashes(recorded: Recorded) -> None:
@@ -171,7 +172,7 @@ def test_replay_does_not_depend_on_the_order_of_hashes(recorded: Recorded) -> No
         assert done.returncode == 0, done.stdout + done.stderr
 
 
-def stays_busy(_hosted: Replica) -> bool:
+def stays_busy(_replica: Replica) -> bool:
     return True  # so it never falls asleep
 
 
@@ -180,11 +181,11 @@ def test_an_engine_that_decides_otherwise_is_found_and_shown(
 ) -> None:
     recorded = a_life(tmp_path / "recorder", 1000)
     monkeypatch.setattr(gates, "busy", stays_busy)
-    code, said = replayed(capsys, recorded.directory)
+    code, output = replayed(capsys, recorded.directory)
     assert code == 1
-    assert "then they part" in said
-    assert "step 12, at 2.000004 s: Tick(2000004)" in said
-    assert [line[:9] for line in said.splitlines() if line.startswith(("-", "+"))] == [
+    assert "then they part" in output
+    assert "step 12, at 2.000004 s: Tick(2000004)" in output
+    assert [line[:9] for line in output.splitlines() if line.startswith(("-", "+"))] == [
         "- ! Probe",
         "+ nothing",
     ]
@@ -201,11 +202,11 @@ def test_an_engine_that_remembers_otherwise_is_found_at_the_next_segment(
         return wanted
 
     monkeypatch.setattr(Node, "step", step)
-    code, said = replayed(capsys, recorded.directory)
+    code, output = replayed(capsys, recorded.directory)
     assert code == 1
-    assert "10 steps are alike" in said
-    assert "000001.rec does not lead to the state with which 000002.rec begins" in said
-    assert [line for line in said.splitlines() if line.startswith(("-", "+"))] == [
+    assert "10 steps are alike" in output
+    assert "000001.rec does not lead to the state with which 000002.rec begins" in output
+    assert [line for line in output.splitlines() if line.startswith(("-", "+"))] == [
         "- strangers: set()",
         "+ strangers: {'nobody'}",
     ]
@@ -227,13 +228,13 @@ def test_a_failure_of_the_engine_is_replayed(
             bug.setattr("protocol.node._WON", {"sleep": fails})
             with pytest.raises(KeyError):
                 solo.asleep()
-    code, said = replayed(capsys, it.path)
+    code, output = replayed(capsys, it.path)
     assert code == 1  # the bug is mended: the step does not raise any more
-    assert "- raised KeyError: 'a bug'" in said
+    assert "- raised KeyError: 'a bug'" in output
     monkeypatch.setattr("protocol.node._WON", {"sleep": fails})
-    code, said = replayed(capsys, it.path)
+    code, output = replayed(capsys, it.path)
     assert code == 0
-    assert "the engine failed, as it did then: KeyError: 'a bug' [test_replay.py:" in said
+    assert "the engine failed, as it did then: KeyError: 'a bug' [test_replay.py:" in output
 
 
 def test_a_torn_end_is_told_and_holds(
@@ -241,23 +242,23 @@ def test_a_torn_end_is_told_and_holds(
 ) -> None:
     data = recorded.path.read_bytes()
     recorded.path.write_bytes(data[:-5])
-    code, said = replayed(capsys, recorded.directory)
-    assert code == 0, said
-    assert f"steps: {recorded.steps - 1};" in said
-    assert "bytes are half a step, cut off by a crash" in said
+    code, output = replayed(capsys, recorded.directory)
+    assert code == 0, output
+    assert f"steps: {recorded.steps - 1};" in output
+    assert "bytes are half a step, cut off by a crash" in output
     recorded.path.write_bytes(data[:40])
-    code, said = replayed(capsys, recorded.directory)
-    assert code == 0, said
-    assert "a crash came before its first step" in said
+    code, output = replayed(capsys, recorded.directory)
+    assert code == 0, output
+    assert "a crash came before its first step" in output
     assert replayed(capsys, recorded.path)[0] == 2
 
 
 def test_a_torn_middle_is_damage(recorded: Recorded, capsys: pytest.CaptureFixture[str]) -> None:
     first = recorded.directory / "000001.rec"
     first.write_bytes(first.read_bytes()[:-5])
-    code, said = replayed(capsys, recorded.directory)
+    code, output = replayed(capsys, recorded.directory)
     assert code == 2
-    assert "000002.rec: it goes on from 000001.rec, which ends in the middle of a step" in said
+    assert "000002.rec: it goes on from 000001.rec, which ends in the middle of a step" in output
 
 
 def test_damage_and_nonsense_are_one_line_and_status_2(
@@ -276,9 +277,9 @@ def test_damage_and_nonsense_are_one_line_and_status_2(
         (recorded.directory / "empty", "no recording (.rec) is in "),
         (recorded.directory / "none.rec", "No such file"),
     ):
-        code, said = replayed(capsys, where)
-        assert (code, said.count("\n")) == (2, 1), said
-        assert why in said
+        code, output = replayed(capsys, where)
+        assert (code, output.count("\n")) == (2, 1), output
+        assert why in output
 
 
 def test_a_simulated_world_of_several_nodes_replays_too(
@@ -303,6 +304,6 @@ def test_a_simulated_world_of_several_nodes_replays_too(
     assert outcome.held, outcome.broken
     assert len(engines) > 3  # one machine came back
     for it in recorders.values():
-        code, said = replayed(capsys, it.directory)
-        assert code == 0, said
-        assert f"steps: {it.steps};" in said
+        code, output = replayed(capsys, it.directory)
+        assert code == 0, output
+        assert f"steps: {it.steps};" in output

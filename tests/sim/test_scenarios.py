@@ -11,9 +11,9 @@ from attrs import evolve
 
 from protocol.limits import SECOND
 from sim import bench
-from sim.scenario import loader, tale
+from sim.scenario import loader, report
 from sim.scenario.play import play
-from sim.search import twice
+from sim.search import determinism
 from sim.world.trace import Trace, first_divergence
 from tests.sim.command import ROOT, command
 
@@ -46,7 +46,7 @@ def test_a_shipped_scenario_has_a_story_and_holds(path: Path) -> None:
     assert scenario.story
     assert scenario.expect
     outcome = play(scenario)
-    assert outcome.held, "\n".join(tale.lines(outcome))
+    assert outcome.held, "\n".join(report.lines(outcome))
 
 
 @pytest.mark.parametrize("name", SEVERAL)
@@ -115,7 +115,7 @@ def test_until_stops_there_and_judges_nothing_and_a_trace_can_be_compared(tmp_pa
 
 
 @pytest.mark.parametrize(
-    ("text", "said"),
+    ("text", "output"),
     [
         ("", "1: the file is empty"),
         ("title: x\nfaluts: []\n", "2: unknown key 'faluts'; there are digest, expect, faults"),
@@ -151,13 +151,13 @@ def test_until_stops_there_and_judges_nothing_and_a_trace_can_be_compared(tmp_pa
     ],
 )
 def test_a_mistake_in_a_scenario_is_one_line_with_file_and_line(
-    tmp_path: Path, text: str, said: str
+    tmp_path: Path, text: str, output: str
 ) -> None:
     path = tmp_path / "bad.yaml"
     path.write_text(text)
     with pytest.raises(loader.ScenarioError) as raised:
         loader.load(path)
-    assert str(raised.value).startswith(f"{path}:{said}")
+    assert str(raised.value).startswith(f"{path}:{output}")
     assert "\n" not in str(raised.value)
 
 
@@ -219,19 +219,19 @@ def test_a_set_whose_order_leaks_is_shown_at_the_first_event_that_differs(
     leak = tmp_path / "sitecustomize.py"  # every Python that starts reads it
     leak.write_text(
         "import sim.world.network\n"
-        "sim.world.network.FAIR = sim.world.network.Weather(slowest=1000 + hash('a text') % 1000)\n"
+        "sim.world.network.NORMAL = sim.world.network.Conditions(slowest=1000 + hash('a text') % 1000)\n"
         "real = sim.world.network.Network.__init__\n"
         "def init(self, *rest):\n"
         "    real(self, *rest)\n"
-        "    self.weather = sim.world.network.FAIR\n"
+        "    self.conditions = sim.world.network.NORMAL\n"
         "sim.world.network.Network.__init__ = init\n"
     )
     monkeypatch.setenv("PYTHONPATH", f"{tmp_path}:{ROOT}")
-    parting = twice.parting(loader.find("create"))
-    assert parting is not None
-    assert parting.startswith("the traces part at line ")
-    assert "\n- " in parting
-    assert "\n+ " in parting
+    divergence = determinism.divergence(loader.find("create"))
+    assert divergence is not None
+    assert divergence.startswith("the traces part at line ")
+    assert "\n- " in divergence
+    assert "\n+ " in divergence
 
 
 @pytest.mark.parametrize("name", SEVERAL)

@@ -10,7 +10,7 @@ from attrs import evolve
 
 from protocol import limits
 from protocol.limits import SECOND
-from sim.generators import cluster, generate, members
+from sim.generators import basic, cluster, members
 from sim.rqlite.host import Host
 from sim.scenario.play import play
 from sim.scenario.scenario import NOBODY, Expect, Fault, Machines, Scenario, Traffic
@@ -19,15 +19,15 @@ DATABASES = tuple(f"app/d{i}" for i in range(5))
 
 
 def cramped(seed: int) -> Scenario:
-    scenario, chance = generate.together(seed), Random(seed)
+    scenario, rng = basic.together(seed), Random(seed)
     workload = tuple(
-        evolve(traffic, database=chance.choice(DATABASES))
+        evolve(traffic, database=rng.choice(DATABASES))
         for traffic in (*scenario.workload, *scenario.workload)
     )
     machines = evolve(
         scenario.machines,
         replication_factor=3,
-        narrow=tuple(name for name in scenario.machines.names if chance.random() < 0.6),
+        narrow=tuple(name for name in scenario.machines.names if rng.random() < 0.6),
         hibernation_timeout=SECOND,
     )
     return evolve(scenario, workload=workload, machines=machines)
@@ -39,9 +39,11 @@ def test_F360_F84_few_ports_and_faults_end_with_all_databases_asleep(seed: int) 
     assert outcome.held, outcome.failure
 
 
-@pytest.mark.parametrize("family", [cluster.scenario, members.scenario], ids=["cluster", "members"])
+@pytest.mark.parametrize(
+    "generator", [cluster.scenario, members.scenario], ids=["cluster", "members"]
+)
 def test_F360_ordinary_seeds_share_ports(
-    family: Callable[[int], Scenario], monkeypatch: pytest.MonkeyPatch
+    generator: Callable[[int], Scenario], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     relayed, relay = list[int](), Host.relay
 
@@ -50,7 +52,7 @@ def test_F360_ordinary_seeds_share_ports(
         return relay(host, port, pid)
 
     monkeypatch.setattr(Host, "relay", counted)
-    scenario = next(one for one in map(family, range(1, 50)) if one.machines.narrow)
+    scenario = next(one for one in map(generator, range(1, 50)) if one.machines.narrow)
     outcome = play(scenario)
     assert outcome.held, outcome.failure
     assert relayed
@@ -66,13 +68,13 @@ FAULTS = (
 )
 
 
-def visits(chance: Random, names: list[str], at: int, writes: float) -> list[Traffic]:
+def visits(rng: Random, names: list[str], at: int, writes: float) -> list[Traffic]:
     """One query for each database, in random order, up to four at the same moment."""
-    left, found = chance.sample(names, len(names)), list[Traffic]()
+    left, found = rng.sample(names, len(names)), list[Traffic]()
     while left:
-        together = [left.pop() for _ in range(min(len(left), chance.randint(1, 4)))]
+        together = [left.pop() for _ in range(min(len(left), rng.randint(1, 4)))]
         found += [
-            Traffic(name, at, chance.choice(NODES), writes=writes, strong=True) for name in together
+            Traffic(name, at, rng.choice(NODES), writes=writes, strong=True) for name in together
         ]
         at += limits.LEAST_AWAKE + SECOND  # by then these may be evicted
     return found
@@ -82,12 +84,12 @@ def visits(chance: Random, names: list[str], at: int, writes: float) -> list[Tra
 def test_F360_twenty_raft_ports_and_five_places_serve_any_number_of_databases(count: int) -> None:
     """Each database is created with a write, woken for another under faults, and woken for a read
     after them. The simulator checks that the read has every acknowledged write."""
-    chance, names = Random(count), [f"app/d{number}" for number in range(count)]
-    creations = visits(chance, names, 2 * SECOND, writes=1.0)
-    wakes = visits(chance, names, creations[-1].at + 10 * SECOND, writes=1.0)
-    reads = visits(chance, names, wakes[-1].at + 60 * SECOND, writes=0.0)
+    rng, names = Random(count), [f"app/d{number}" for number in range(count)]
+    creations = visits(rng, names, 2 * SECOND, writes=1.0)
+    wakes = visits(rng, names, creations[-1].at + 10 * SECOND, writes=1.0)
+    reads = visits(rng, names, wakes[-1].at + 60 * SECOND, writes=0.0)
     faults = [
-        Fault(*chance.choice(FAULTS), at + chance.randrange(SECOND), chance.choice(NODES))
+        Fault(*rng.choice(FAULTS), at + rng.randrange(SECOND), rng.choice(NODES))
         for at in range(wakes[0].at, wakes[-1].at, 5 * SECOND)
     ]
     machines = Machines(
@@ -108,7 +110,7 @@ def test_F360_twenty_raft_ports_and_five_places_serve_any_number_of_databases(co
             faults=tuple(faults),
             # A node that has just restarted may be full, so some wakes under faults are rejected.
             expect=(Expect("answered", times=2 * count + count * 3 // 4),),
-            finally_from=(NOBODY,),
+            final_clients=(NOBODY,),
         )
     )
     assert outcome.held, outcome.failure

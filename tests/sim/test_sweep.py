@@ -9,7 +9,7 @@ from collections import Counter
 import pytest
 
 from protocol.limits import MILLISECOND, SECOND
-from sim.scenario import tale
+from sim.scenario import report
 from sim.scenario.play import play
 from sim.scenario.scenario import Machines, Scenario, Traffic
 from sim.search import sweep
@@ -52,6 +52,6 @@ def test_the_reference_run_goes_through_every_kind_of_effect_of_a_life() -> None
 def test_F61_killed_at_this_effect_nothing_acknowledged_is_lost_or_doubled(
     number: int, victim: str
 ) -> None:
-    outcome = play(sweep.struck(LIFE, victim, number))
-    assert outcome.held, "\n".join(tale.lines(outcome))
+    outcome = play(sweep.with_kill(LIFE, victim, number))
+    assert outcome.held, "\n".join(report.lines(outcome))
     assert any(line.event.endswith("is killed") for line in outcome.story)

@@ -98,7 +98,7 @@ def test_R61_what_cannot_be_shown_gets_one_line_and_no_file_is_lost(
 ) -> None:
     file, html = recorded(tmp_path, "p4") / "000001.rec", tmp_path / "a.html"
     before = file.read_bytes()
-    for arguments, said in (
+    for arguments, output in (
         ((html, tmp_path), "no recording"),
         ((html, tmp_path / "nothing"), "No such file"),
         ((html, __file__), "does not begin with"),
@@ -108,7 +108,7 @@ def test_R61_what_cannot_be_shown_gets_one_line_and_no_file_is_lost(
     ):
         assert main(["timeline", "--html", *map(str, arguments)]) == 2
         (line,) = capsys.readouterr().err.splitlines()
-        assert said in line
+        assert output in line
     assert (file.read_bytes(), html.exists()) == (before, False)
 
 
@@ -121,7 +121,7 @@ def test_R65_a_browser_shows_a_scenario_and_a_long_hostile_recording(
     evil = "</script><img src=x onerror=alert(1)><!-- $data"
     start = Row(0, "n", "start", "rqlited starts", "a/b")
     many = [Row(at, "n", "decision", f"event {at}", f"a/{at % 2}", evil) for at in range(1, 701)]
-    monkeypatch.setattr(page, "MOST_ROWS", 600)
+    monkeypatch.setattr(page, "MAX_ROWS", 600)
     command.write(
         page.Page(evil, evil, {"n": "n"}, [evolve(start, kind="boot", database=""), start, *many]),
         long,

@@ -12,7 +12,7 @@ from functools import partial
 from pathlib import Path
 
 from sim.search import workers
-from sim.search.workers import Verdict, judged
+from sim.search.workers import Verdict, run_all
 
 ROOT = Path(__file__).parent.parent.parent
 
@@ -46,11 +46,11 @@ def by_seed(verdicts: list[Verdict]) -> dict[int, str]:
 
 
 def test_every_seed_is_judged_once_by_however_many_processes() -> None:
-    assert by_seed(list(judged(fine, range(10, 33), 3))) == dict.fromkeys(range(10, 33), "")
+    assert by_seed(list(run_all(fine, range(10, 33), 3))) == dict.fromkeys(range(10, 33), "")
 
 
 def test_a_simulator_that_raises_is_a_failure_of_that_seed_with_its_place() -> None:
-    found = by_seed(list(judged(fails_at_five, range(1, 12), 1)))
+    found = by_seed(list(run_all(fails_at_five, range(1, 12), 1)))
     why = found.pop(5)
     assert "ZeroDivisionError: a bug of the simulator [test_workers.py:" in why
     assert set(found.values()) == {""}
@@ -60,13 +60,13 @@ def test_a_simulator_that_raises_is_a_failure_of_that_seed_with_its_place() -> N
 def test_a_process_that_dies_is_a_failure_of_the_seed_that_it_was_at_and_the_others_are_judged() -> (
     None
 ):
-    found = by_seed(list(judged(dies_at_five, range(1, 12), 2)))
+    found = by_seed(list(run_all(dies_at_five, range(1, 12), 2)))
     assert found.pop(5) == "its process ended with 3"
     assert found == dict.fromkeys([*range(1, 5), *range(6, 12)], "")
 
 
 def test_a_process_that_is_killed_is_named_with_its_signal() -> None:
-    found = by_seed(list(judged(killed_at_five, range(4, 7), 1)))
+    found = by_seed(list(run_all(killed_at_five, range(4, 7), 1)))
     assert found == {4: "", 5: "its process ended with -9, which is signal 9", 6: ""}
 
 

@@ -12,7 +12,7 @@ from protocol.effects import Start, Write
 from protocol.limits import SECOND
 from sim.checks.client_history import History
 from sim.rqlite.disk import Disk
-from sim.rqlite.host import Ambush, Full, Host, Ports
+from sim.rqlite.host import Full, Host, Ports, StartFault
 from sim.rqlite.raft import Groups
 from sim.rqlite.rqlited import Rqlited
 from sim.schedule import Schedule
@@ -153,11 +153,11 @@ def test_a_stopped_process_answers_when_it_goes_on() -> None:
 
 def test_an_ambush_awaits_the_next_start_of_its_database_alone() -> None:
     machine = host()
-    machine.ambushes += [Ambush("fail", "other_db"), Ambush("hang", "app_users")]
+    machine.start_faults += [StartFault("fail", "other_db"), StartFault("hang", "app_users")]
     process = rqlited(machine)
     machine.schedule.run(60 * SECOND)
     assert (process.alive, process.listening) == (True, False)
-    assert [ambush.internal for ambush in machine.ambushes] == ["other_db"]
+    assert [fault.internal for fault in machine.start_faults] == ["other_db"]
 
 
 # --- ports ---
@@ -214,14 +214,14 @@ def test_F41_a_table_that_was_rebuilt_must_hold_everything_again() -> None:
 
 
 @pytest.mark.parametrize(
-    ("rows", "said"), [([7], "which nobody wrote"), ([1, 1], "is there twice")]
+    ("rows", "output"), [([7], "which nobody wrote"), ([1, 1], "is there twice")]
 )
 def test_F86_a_read_shows_nothing_that_was_never_written_and_nothing_twice(
-    rows: list[int], said: str
+    rows: list[int], output: str
 ) -> None:
     history = History("db")
     history.sent.add(1)
-    with pytest.raises(Violation, match=said):
+    with pytest.raises(Violation, match=output):
         history.saw(rows, len(rows), begun=0)
 
 
@@ -251,17 +251,17 @@ def test_F164_a_dropped_database_answers_no_query_that_began_later() -> None:
     history.acknowledge(1, 10, "a", 5)
     history.answered = 1
     history.dropping("a")
-    assert not history.lives
-    history.saw([1], 1, begun=20, whose="a")
+    assert not history.exists
+    history.saw([1], 1, begun=20, source="a")
     history.dropped("a", 30, done=True)
-    history.saw([1], 1, begun=29, whose="a")
-    history.saw([], 0, begun=40, whose="b")
-    assert history.lives
-    assert history.gone == {"a"}
+    history.saw([1], 1, begun=29, source="a")
+    history.saw([], 0, begun=40, source="b")
+    assert history.exists
+    assert history.dropped_incarnations == {"a"}
     with pytest.raises(Violation, match="F164"):
-        history.saw([1], 1, begun=31, whose="a")
+        history.saw([1], 1, begun=31, source="a")
     with pytest.raises(Violation, match="F164"):
-        history.saw_copy([1], 31, "a")
+        history.saw_sealed([1], 31, "a")
 
 
 def test_F165_a_drop_that_was_refused_does_not_take_effect_later() -> None:
@@ -270,10 +270,10 @@ def test_F165_a_drop_that_was_refused_does_not_take_effect_later() -> None:
     history.dropping("a")
     history.dropped("a", 30, done=False)
     history.acknowledge(1, 40, "a", 35)
-    history.saw([], 0, begun=50, whose="b")  # it may still have been under way
+    history.saw([], 0, begun=50, source="b")  # it may still have been under way
     history.acknowledge(2, 60 * SECOND, "a", 35)
     with pytest.raises(Violation, match="F165"):
-        history.saw([], 0, begun=61 * SECOND, whose="b")
+        history.saw([], 0, begun=61 * SECOND, source="b")
 
 
 # --- the trace ---

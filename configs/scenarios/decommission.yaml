@@ -1,0 +1,21 @@
+title: A machine is taken out of service while its clients work on (R68)
+story: |
+  An operator wants to take n1 out of service, which leads the database. It leaves the lead to another member. n4 takes
+  its place, and n1 sets its copy aside. No query fails, not even those of the clients at n1.
+nodes:
+  count: 4
+  replication_factor: 3
+  health_interval: 1s
+  hibernation_timeout: 5s
+workload:
+  - {database: shop/orders, at: 2s, every: 250ms, until: 40s, writes: 0.7}
+  - {database: shop/orders, node: n2, at: 3s, every: 400ms, until: 40s, writes: 0.7}
+faults:
+  - {decommission: node, node: n2, source: n1, at: 10s}
+expect:
+  - {seen: lead given up, node: n1, after: 10s}
+  - {seen: newcomer named, after: 10s}
+  - {seen: copy complete, node: n4, at: 20s}
+  - {seen: replaced here, node: n1, at: 20s}
+  - {answered: all}
+  - {never: replacement needed, after: 21s}

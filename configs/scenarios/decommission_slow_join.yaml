@@ -1,0 +1,19 @@
+title: A member leaves only when the others have their copies (R68)
+story: |
+  An operator takes n3 out of service, and n4 joins the group. But its rqlited stands still before
+  its copy is complete. n3 stays until then, so there are always three whole copies.
+nodes:
+  count: 4
+  replication_factor: 3
+  health_interval: 1s
+  hibernation_timeout: 0
+workload:
+  - {database: shop/orders, at: 2s, every: 200ms, until: 60s, writes: 0.9}
+faults:
+  - {decommission: node, node: n1, source: n3, at: 10s}
+  - {pause: rqlited, node: n4, at: {event: copy begun, after: 48ms}, for: 25s}
+expect:
+  - {seen: copy begun, node: n4, at: 12s}
+  - {never: member left, at: 35s}
+  - {seen: replaced here, node: n3, after: 35s}
+lasts: 60s

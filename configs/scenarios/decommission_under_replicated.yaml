@@ -1,0 +1,26 @@
+title: A database that lacks a copy gets one before a member leaves it (R68, F154)
+story: |
+  n3 is down when the databases are born, so they have two copies. n1 is taken out of service, and
+  then n4 joins. Were it to take the place of n1, one member with a copy would be left to agree to
+  that, which is no majority. So n4 becomes the third member, and n5 takes the place of n1.
+lasts: 100s
+nodes:
+  count: 5
+  late: [n4, n5]
+  replication_factor: 3
+  health_interval: 1s
+  hibernation_timeout: 5s
+  replace_after: 6s
+workload:
+  - {database: shop/orders, node: n2, at: 8s, every: 250ms, until: 90s, writes: 0.7}
+  - {database: shop/asleep, node: n2, at: 8s, writes: 1}
+faults:
+  - {crash: machine, node: n3, at: 3s, back: never}
+  - {decommission: node, node: n1, source: n1, at: 25s}
+  - {start: node, node: n4, at: 30s}
+  - {start: node, node: n5, at: 60s}
+expect:
+  - {seen: copy complete, node: n4, at: 50s, times: 2}
+  - {never: replaced here, at: 60s}
+  - {seen: replaced here, node: n1, after: 60s, times: 2}
+  - {answered: all}

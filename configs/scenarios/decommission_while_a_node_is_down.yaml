@@ -1,0 +1,23 @@
+title: A machine is taken out of service while another one is silent (R68, F154)
+story: |
+  n2 has no power, and the operator wants to start it again later. Meanwhile n1 is taken out of
+  service. Without n1 the database would have one member that runs, and no majority. So n1 keeps its
+  place for now, and what sleeps is not woken for nothing. When n2 is back, n4 takes the place of n1.
+lasts: 150s
+nodes:
+  count: 4
+  replication_factor: 3
+  health_interval: 1s
+  hibernation_timeout: 5s
+workload:
+  - {database: shop/orders, node: n1, at: 2s, every: 250ms, until: 140s, writes: 0.7}
+  - {database: shop/asleep, node: n1, at: 2s, writes: 1}
+faults:
+  - {crash: machine, node: n2, at: 15s, back: 65s}
+  - {decommission: node, node: n1, source: n1, at: 20s}
+expect:
+  - {never: lead given up, at: 80s}
+  - {never: woken for a repair, at: 80s}
+  - {never: newcomer named, at: 80s}
+  - {seen: replaced here, node: n1, after: 80s, times: 2}
+  - {answered: all}

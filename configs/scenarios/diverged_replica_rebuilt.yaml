@@ -1,0 +1,22 @@
+title: A copy that its log cannot mend is set aside (F103)
+story: |
+  n3 misses a row, as in statement_fails_on_one_member, but so much is written that a snapshot is
+  taken before anybody looks: the log does not have that row any more. n3 applies its log again, and
+  its copy still differs from the two others. So its data goes to the trash, and n3 is rebuilt from
+  them (F70): its former node id leaves the Raft group, it joins under a new one, and the next sleep
+  has three copies that are alike, and is sealed. Nothing that was acknowledged is missing.
+seed: 2
+nodes: {count: 3, replication_factor: 3, hibernation_timeout: 3s}
+workload:
+  - {database: myapp/users, node: n1, at: 1s, every: 25ms, until: 8s, writes: 1.0}
+  - {database: myapp/users, node: n3, at: 40s, every: 500ms, until: 45s, writes: 0.5, strong: true}
+faults:
+  - {fail: statement, at: 3s, node: n3}
+expect:
+  - {seen: log applied again, node: n3, times: 1}
+  - {seen: copy set aside, node: n3, times: 1}
+  - {seen: copy complete, node: n3, at: 20s, times: 1}
+  - {seen: sleep sealed, after: 16s, at: 35s}
+  - {state: active, database: myapp/users, node: n3, at: 43s}
+  - acknowledged: 50
+  - answered: all

@@ -1,0 +1,20 @@
+title: A machine is cut off, and a database is dropped whose copy it has (F188, F164)
+story: |
+  The database sleeps. n3 is cut off with its clients, who accept what is at most 15 seconds old. An operator drops the
+  database, and n3 cannot hear of it. Its clients get old answers until the copy is older than they accept, and then
+  none. When n3 is back, its copy goes to the trash.
+seed: 12
+lasts: 50s
+nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 3s}
+workload:
+  - {database: myapp/users, node: n1, at: 4s, until: 6s, every: 20ms, writes: 1}
+  - {database: myapp/users, node: n3, at: 15s, until: 30s, every: 100ms, writes: 0, max_stale: 15s}
+faults:
+  - {partition: both, node: n3, at: 14s, for: 25s}
+  - {drop: database, database: myapp/users, node: n1, at: 15s}
+expect:
+  - {seen: database dropped, after: 15s, at: 20s}
+  - {stale: 90}
+  - {seen: wakeup request received, node: n3, after: 24s, at: 30s}
+  - {seen: copy given up, node: n3, after: 39s}
+final_clients: [n1]

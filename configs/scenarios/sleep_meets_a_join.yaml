@@ -1,0 +1,24 @@
+title: A sleep is proposed just as a new member begins its copy (F189)
+story: |
+  A database was born with two of its three copies, and a lost message has put its repair off. The
+  repair then begins at the very moment at which the members become idle. The new member refuses
+  the sleep, since its copy is being made. The database sleeps when the copy is complete.
+seed: 94928881
+lasts: 18s
+nodes: {count: 4, replication_factor: 3, health_interval: 2s, replace_after: 2s}
+workload:
+  - {database: shop/orders, at: 4s, node: n3, queries: 3}
+  - {database: shop/orders, at: 13080ms, node: n1}
+  - {database: shop/orders, at: {event: "sleep sealed", after: 5ms}, node: n1, writes: 0.0, cold: true}
+faults:
+  - {decommission: node, at: 9070ms, node: n3, source: n2}
+  - {partition: out, at: {event: "member taken in anew", after: 1ms}, node: n3, for: 200us, side: [n3]}
+  - {partition: in, at: {event: "database dropped", after: 1ms}, node: n1, for: 200us, side: [n1]}
+  - {partition: in, at: {event: "woken for a repair"}, node: n1, for: 200us, side: [n1]}
+  - {partition: out, at: {event: "copy begun"}, node: n4, for: 200us, side: [n4]}
+  - {partition: in, at: {event: "replacement needed"}, node: n1, for: 200us, side: [n1]}
+  - {partition: out, at: {event: "new member", after: 5ms}, node: n4, for: 200us, side: [n4]}
+  - {drop: database, at: {event: "member left", after: 1ms}, node: n3, database: shop/orders}
+  - {partition: out, at: 7302ms, node: n1, for: 12s, source: n4}
+expect:
+  - {answered: all}

@@ -1,0 +1,187 @@
+"""Decides when a simulated world has come to rest.
+
+Waiting ends when there is nothing left to wait for, so a healthy run is short. A world that never
+comes to rest is judged when its time is over.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from protocol.cluster import digest
+from protocol.limits import SECOND
+from protocol.state.node import NodeState
+from protocol.wire.records import enough
+from sim.violation import Violation
+from sim.world.machine import Machine
+from sim.world.world import World
+
+STABLE: Final = ("active", "idle", "hibernating")
+FEW: Final = 10
+"""With fewer Raft ports than this on a machine, databases may have to give theirs up."""
+LATE: Final = 1 * SECOND
+"""A heartbeat that was sent in time has arrived after this delay."""
+
+
+def settled(world: World) -> bool:
+    """Whether all nodes are up with their gateways and done listening, hear each other, know the
+    same, and have nothing under way."""
+    return all(_settled(present(cluster)) for cluster in world.clusters.values())
+
+
+def asleep(world: World) -> bool:
+    """Whether no rqlited runs any more, and every node of a cluster knows that."""
+    return all(
+        _same(cluster) and not any(machine.processes for machine in cluster)
+        for cluster in world.clusters.values()
+    )
+
+
+def repairing(world: World) -> bool:
+    """Whether a database was woken because it has fewer copies than it should have (R44)."""
+    return any(state.repairs for state in _states(list(world.machines.values())))
+
+
+def waiting_for_sleepers(world: World) -> set[tuple[str, str]]:
+    """The nodes and databases whose rqlited waits for a quorum, while enough members for one are
+    there, and all the others of these sleep on a copy that is in order (F352)."""
+    found: set[tuple[str, str]] = set()
+    states = _states(list(world.machines.values()))
+    for state in states:
+        for incarnation, replica in state.replicas.items():
+            if (replica.state, replica.process) != ("waking", "starting") or replica.needs_copy:
+                continue
+            sleepers = [one.config.peer for one in states if _sleeps_intact(one, incarnation)]
+            if sleepers and enough([state.config.peer, *sleepers], replica.record):
+                found.add((state.config.peer, replica.record.creation.internal))
+    return found
+
+
+def _sleeps_intact(state: NodeState, incarnation: str) -> bool:
+    replica = state.replicas.get(incarnation)
+    if replica is None or replica.needs_copy or state.syncing:
+        return False
+    return (replica.state, replica.process) == ("hibernating", "none")
+
+
+def quiet(world: World) -> bool:
+    """Whether no fault has left a trace. Such traces are: a door that was closed for a sleep which
+    was then given up; data or a node that is gone for good; a copy that lacks a statement or is
+    rebuilt; a database on another port than its record says, or on a node that is taken out of
+    service. Where a range has hardly more ports than databases, this is never sure."""
+    machines = world.machines.values()
+    if any(
+        one.lost_data or one.halted or one.settings.raft_ports[1] - one.settings.raft_ports[0] < FEW
+        for one in machines
+    ):
+        return False
+    for machine in machines:
+        replica = machine.node.engine.state.replicas if machine.node is not None else {}
+        found = [machine.disk.directory(one) for one in replica]
+        if any(one is None or one.marker is None or not one.complete for one in found):
+            return False
+        if not machine.disk.synced():  # what it has decided is not told yet
+            return False
+    replica = [one for state in _states(list(machines)) for one in state.replicas.values()]
+    left = any(
+        one.closing or one.following or one.moved_from or one.lost or one.joining for one in replica
+    )
+    return settled(world) and not left and not _moving(_states(list(machines)))
+
+
+def _moving(states: list[NodeState]) -> bool:
+    """Whether a node that is taken out of service still has a database that could move (R68)."""
+    staying = sum(not state.decommissioning for state in states)
+    return any(
+        min(len(replica.record.joined), replica.record.wanted) <= staying
+        for state in states
+        if state.decommissioning
+        for replica in state.replicas.values()
+    )
+
+
+def present(cluster: list[Machine]) -> list[Machine]:
+    """The machines whose nodes were not ended for good (P63, P64)."""
+    return [machine for machine in cluster if not machine.halted]
+
+
+def _states(cluster: list[Machine]) -> list[NodeState]:
+    nodes = [machine.node for machine in cluster]
+    return [
+        node.engine.state
+        for node in nodes
+        if node is not None and node.alive and node.booted and not node.paused
+    ]
+
+
+def _same(cluster: list[Machine]) -> bool:
+    return len({digest.root(state) for state in _states(cluster)}) == 1
+
+
+def _settled(cluster: list[Machine]) -> bool:
+    states = _states(cluster)
+    if len(states) < len(cluster) or not _same(cluster):
+        return False
+    if not all(machine.accepting and _has_leaders(machine) for machine in cluster):
+        return False
+    names = frozenset(machine.name for machine in cluster)
+    return all(
+        _sees_all_live(state, machine.clock(), names) and _idle(state)
+        for state, machine in zip(states, cluster, strict=True)
+    )
+
+
+def _has_leaders(machine: Machine) -> bool:
+    """Whether each rqlited on the machine has a leader, or is one."""
+    running = machine.processes.values()
+    return all(one.group is not None and one.group.leader_of(one) is not None for one in running)
+
+
+def _sees_all_live(state: NodeState, now: int, names: frozenset[str]) -> bool:
+    """Whether each other node was heard within its interval, and reported that it is done listening
+    and hears everybody. When a newer heartbeat was overtaken by an older one, the next one
+    counts."""
+    if state.syncing:
+        return False
+    fresh = now - state.config.health_interval - LATE
+    for name in names:
+        if name != state.config.peer:
+            view = state.peers.get(name)
+            if view is None or view.last_seen < fresh or view.syncing or not names <= view.heard:
+                return False
+    return True
+
+
+def _idle(state: NodeState) -> bool:
+    if state.creations or state.pending or state.leases or state.seeking:
+        return False
+    return all(
+        replica.state in STABLE
+        and replica.process == ("none" if replica.state == "hibernating" else "ready")
+        and replica.round is None
+        and replica.sleep is None
+        for replica in state.replicas.values()
+    )
+
+
+def check_dropped(world: World, cluster: list[Machine]) -> None:
+    """Raise Violation when a node still has something of a dropped database."""
+    name = cluster[0].settings.config.cluster
+    dropped = {
+        incarnation
+        for (whose, _database), history in world.histories.items()
+        if whose == name
+        for incarnation in history.dropped_incarnations
+    }
+    for machine in present(cluster) if dropped else ():
+        state = machine.node.engine.state if machine.node is not None else None
+        known = (
+            dropped & (state.records.keys() | state.replicas.keys()) if state is not None else ()
+        )
+        running = {one.start.incarnation for one in machine.processes.values()}
+        left = dropped & machine.disk.directories.keys()
+        if state is not None:
+            left -= state.leftovers.keys()  # they go to the trash later (F80)
+        for what, those in (("knows", known), ("runs", dropped & running), ("has data of", left)):
+            if those:
+                raise Violation("R8", f"{machine.name} still {what} {sorted(those)}, dropped")

@@ -1,0 +1,136 @@
+"""Checks the laws that several nodes can break together in an explored world.
+
+- P1: only one node acts under an epoch.
+- P10, F14: a name has one birth; P11: so has an attempt.
+- P12: an acknowledged database is not dropped as if it had never existed.
+- P31: there is no commit after a veto.
+- P34: a seal tells the truth about all copies.
+- P35: a copy that is called current has every write that was acknowledged before the question.
+- P51: a list of members leaves out no voter.
+- F164: once a node has told that a database is dropped, nothing is written to it.
+
+These laws need earlier events that no node has to remember. So the past is a part of an explored
+world's state.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from protocol.wire.records import Attempt
+from sim.explore.group import AWAKE, NOTHING, Group
+from sim.explore.invariants import Event
+from sim.violation import Violation
+
+
+class History(NamedTuple):
+    """What the laws have to remember, although no node does."""
+
+    operations: frozenset[tuple[str, int, int]] = frozenset()
+    """(incarnation, epoch, the node that acted in it)."""
+    vetoes: frozenset[tuple[int, str, int]] = frozenset()
+    chosen: frozenset[tuple[str, str]] = frozenset()
+    """(name, incarnation): a majority of the known nodes had stored this birth."""
+    acknowledged: frozenset[tuple[str, str]] = frozenset()
+    dropped: frozenset[str] = frozenset()
+    drop_requested: frozenset[str] = frozenset()
+    """An operator has asked for their drop."""
+    founded: frozenset[str] = frozenset()
+    proposed: frozenset[tuple[str, Attempt, str]] = frozenset()
+    """(name, attempt, the incarnation that nodes were asked to store for it)."""
+    wanted: frozenset[tuple[int, int]] = frozenset()
+    """(node, the acknowledged writes that a client there has to see)."""
+
+
+def record_event(
+    history: History, node: int, peers: tuple[str, ...], event: Event, group: Group
+) -> History:
+    """The past with one more event of ``node``. Raises Violation if the event may not happen."""
+    me, incarnation, epoch = peers[node], event.incarnation, event.epoch
+    match event.what:
+        case "veto":
+            history = history._replace(vetoes=history.vetoes | {(node, incarnation, epoch)})
+        case "commit" | "wrote":
+            if event.what == "commit" and (node, incarnation, epoch) in history.vetoes:
+                raise Violation(
+                    "P31", f"{me} commits the sleep of epoch {epoch} after a veto that it received"
+                )
+            for one, when, who in sorted(history.operations):
+                if (one, when) == (incarnation, epoch) and who != node:
+                    raise Violation("P1", f"both {peers[who]} and {me} act under epoch {epoch}")
+            history = history._replace(operations=history.operations | {(incarnation, epoch, node)})
+        case "proposed":
+            for name, attempt, other in sorted(history.proposed):
+                if (name, attempt) == (event.name, event.attempt) and other != incarnation:
+                    raise Violation(
+                        "P11",
+                        f"{me} uses attempt {attempt.n} for {incarnation}, and it made {other}",
+                    )
+            history = history._replace(
+                proposed=history.proposed | {(event.name, event.attempt, incarnation)}
+            )
+        case "chosen" | "acknowledged":
+            for name, other in sorted(history.chosen):
+                if name == event.name and other != incarnation and other not in history.dropped:
+                    made = f"{me} has a majority for {incarnation}"
+                    if (name, other) in history.acknowledged:
+                        raise Violation(
+                            "F14", f"{made}, an empty database, and {other} of that name lives"
+                        )
+                    raise Violation("P10", f"{made}, and {other} of that name has had one before")
+            history = history._replace(chosen=history.chosen | {(event.name, incarnation)})
+            if event.what == "acknowledged":
+                history = history._replace(
+                    acknowledged=history.acknowledged | {(event.name, incarnation)}
+                )
+        case "dropped":
+            if (
+                any(one == incarnation for _, one in history.acknowledged)
+                and incarnation not in history.dropped | history.drop_requested
+            ):
+                raise Violation(
+                    "P12", f"{me} drops {incarnation}, which was acknowledged, as if it never was"
+                )
+            history = history._replace(dropped=history.dropped | {incarnation})
+        case "left":
+            if peers.index(event.name) in group.voters:
+                raise Violation(
+                    "P51", f"{me} writes a list without {event.name}, which still votes"
+                )
+        case "sealed":
+            _sealed(group, peers, event)
+    return history
+
+
+def written(history: History, peer: str, incarnation: str) -> None:
+    """The rqlited of this node acknowledges a write."""
+    if incarnation in history.dropped:
+        raise Violation("F164", f"{peer} acknowledges a write to {incarnation}, which was dropped")
+
+
+def called_current(history: History, node: int, peers: tuple[str, ...], group: Group) -> None:
+    """A worker of this node may answer its client from the sealed copy."""
+    # During a start the copy is the one that the start began with (F392).
+    has = group.applied[node] if group.rested[node] == AWAKE else group.rested[node]
+    for one, log in history.wanted:
+        if one == node and has < log:
+            raise Violation(
+                "P35", f"{peers[node]} calls its copy current: it has {max(has, 0)} of {log} writes"
+            )
+
+
+def _sealed(group: Group, peers: tuple[str, ...], event: Event) -> None:
+    """At a seal all copies that still rest are equal and whole, and have every acknowledged write
+    (P34)."""
+    rested = {peers[node]: group.rested[node] for node in sorted(group.voters)}
+    for peer, index in rested.items():
+        if index not in (AWAKE, event.applied):
+            found = "is not whole without its WAL" if index == NOTHING else f"goes up to {index}"
+            raise Violation(
+                "P34",
+                f"epoch {event.epoch} is sealed at {event.applied}, and the copy of {peer} {found}",
+            )
+    if AWAKE not in rested.values() and event.applied != group.log:
+        raise Violation(
+            "P34", f"sealed at {event.applied}, and writes up to {group.log} were acknowledged"
+        )

@@ -1,0 +1,327 @@
+"""One node of an explored world: the real engine, whose steps are remembered.
+
+The engine is pure: a step depends only on the state and the input. So ``protocol.node.Node`` runs
+once for each pair of (state of one node, input), and every later step of that pair is looked up. A
+world of a million states needs only as many real steps as there are different pairs.
+
+Two states of a node count as one when the engine cannot tell them apart. Times count from the
+node's own now, since the engine only ever compares times with each other. Sets and mappings have no
+order. Left out is what is derived (hashes, decisions kept to be shown), and the numbers of probes,
+door generations and port tickets, because their answers come within the step that asked. A field
+that is not named here is compared as it is: so a new field can only make states different that need
+not be, never the other way round.
+
+A node's state includes its durable rows. So a crash means: forget the rest, and boot from the rows.
+A crash between the effects of a step needs no state of its own. Before the writes it equals a crash
+before the step; after them it equals a crash after the step whose messages never arrive.
+"""
+
+from __future__ import annotations
+
+import pickle
+from collections.abc import Callable, Mapping
+from typing import Any, Final, NamedTuple, cast
+
+import attrs
+
+from protocol import effects as fx
+from protocol import inputs as ip
+from protocol.node import Config, Node
+from protocol.state.clocks import Context
+from protocol.state.node import NodeState
+from protocol.timers import Timers
+from protocol.wire.messages import Message
+from sim.explore import invariants
+from sim.violation import Violation
+
+TIMES: Final = frozenset(
+    {
+        "ready_at",
+        "last_used",
+        "woken_at",
+        "begun",
+        "last_seen",
+        "asked",
+        "deadline",
+        "set_aside_at",
+        "until",
+    }
+)
+"""Fields with a time on the node's own clock."""
+DERIVED: Final = frozenset(
+    {
+        "config",
+        "decisions",
+        "hashes",
+        "leaves",
+        "in_leaf",
+        "root",
+        "dots",
+        "catalog",
+        "troubled",
+        "probes",
+        "generation",
+        "tickets",
+    }
+    | {
+        "voted_at",
+        "current_at",
+    }  # sent to workers that ask for a sealed copy, and never compared
+)
+WORKER: Final = 1
+NEVER: Final = 10**13
+"""The health interval of an explored node, µs. It is so long that a node which was heard stays
+heard. Whether one was heard at all is decided by the story."""
+
+
+class NodeSnapshot(NamedTuple):
+    """A node between two steps. ``blob`` is the engine's state, pickled; it is empty while the node
+    is down."""
+
+    blob: bytes
+    now: int
+    boots: int
+    rows: Mapping[str, bytes]
+    deadline: int
+    """When its next timer expires, on its own clock; 0: there is none within the bounds."""
+    open: tuple[str, ...]
+    """The incarnations whose door is open here."""
+
+
+class Step(NamedTuple):
+    """The result of a step. ``sends``: the messages as bits. ``actions``: what the world has to
+    do."""
+
+    after: int
+    sends: int
+    actions: tuple[fx.Action, ...]
+    events: tuple[invariants.Event, ...]
+    decisions: tuple[fx.Decision, ...]
+    broken: Violation | None
+
+
+class Messages:
+    """All messages that were ever sent, one bit for each. A message that is sent again has the same
+    bit."""
+
+    def __init__(self, peers: tuple[str, ...]) -> None:
+        self.peers = peers
+        self.all: list[tuple[int, int, Message]] = []
+        self.to = [0] * len(peers)
+        """For each node, the bits of all messages to it."""
+        self._bits: dict[tuple[int, int, Message], int] = {}
+
+    def bit(self, sender: int, to: int, message: Message) -> int:
+        key = (sender, to, message)
+        number = self._bits.get(key)
+        if number is None:
+            number = self._bits[key] = len(self.all)
+            self.all.append(key)
+            self.to[to] |= 1 << number
+        return 1 << number
+
+    def posted(self, sender: int, effects: fx.Effects) -> int:
+        bits = 0
+        for send in effects.sends:
+            if send.to in self.peers:
+                bits |= self.bit(sender, self.peers.index(send.to), send.message)
+        for message in effects.broadcasts:
+            for to in range(len(self.peers)):
+                if to != sender:
+                    bits |= self.bit(sender, to, message)
+        return bits
+
+
+class StepCache:
+    """All states in which any node ever was, and all steps that were ever taken."""
+
+    def __init__(self, configs: tuple[Config, ...]) -> None:
+        self.configs = configs
+        self.messages = Messages(tuple(config.peer for config in configs))
+        self.all: list[NodeSnapshot] = []
+        self.idle: list[int] = []
+        """For each life, the messages (bits) that are known to change nothing in it."""
+        self.steps = 0
+        self._numbers: dict[Any, int] = {}
+        self._taken: dict[tuple[int, Any], Step] = {}
+
+    def down(self, node: int, boots: int, rows: Mapping[str, bytes]) -> int:
+        """A node that does not run: it only has its rows."""
+        return self._number(
+            (node, boots, frozenset(rows.items())), NodeSnapshot(b"", 0, boots, rows, 0, ())
+        )
+
+    def step(self, node: int, snapshot: int, key: Any, make: Callable[[int], ip.Input]) -> Step:
+        """Step this node with one input, ``make(now)``; ``key`` names it. Ports and doors answer at
+        once."""
+        known = self._taken.get((snapshot, key))
+        if known is None:
+            known = self._taken[snapshot, key] = self._run(node, self.all[snapshot], make)
+            self.steps += 1
+        return known
+
+    def boot(self, node: int, snapshot: int, found: bool = False) -> Step:
+        was = self.all[snapshot]
+        entropy = f"{self.configs[node].peer}:{was.boots}".encode().ljust(32, b".")
+        rows = tuple(sorted(was.rows.items()))
+        return self.step(
+            node, snapshot, ("boot", found), lambda now: ip.Boot(now, entropy, rows, found)
+        )
+
+    def tick(self, node: int, snapshot: int) -> Step:
+        deadline = self.all[snapshot].deadline
+        return self.step(node, snapshot, "tick", lambda _now: ip.Tick(deadline))
+
+    def engine(self, node: int, snapshot: int) -> Node:
+        """A copy of the engine, so that nothing done to it changes this life."""
+        return self._engine(node, self.all[snapshot])
+
+    def _engine(self, node: int, snapshot: NodeSnapshot) -> Node:
+        if not snapshot.blob:
+            return Node(self.configs[node])
+        return Node.resumed(pickle.loads(snapshot.blob), snapshot.now)  # noqa: S301 (our own bytes)
+
+    def _run(self, node: int, was: NodeSnapshot, make: Callable[[int], ip.Input]) -> Step:
+        engine = self._engine(node, was)
+        rows = dict(was.rows)
+        first = make(was.now)
+        queue: list[ip.Input] = [first]
+        if isinstance(first, ip.Boot):
+            queue.append(ip.WorkerJoined(first.now, WORKER))
+        sends = 0
+        actions: list[fx.Action] = []
+        events: list[invariants.Event] = []
+        decisions: list[fx.Decision] = []
+        broken: Violation | None = None
+        while queue and broken is None:
+            given = queue.pop(0)
+            before = invariants.capture(engine.state)
+            effects = fx.NOTHING
+            try:
+                effects = engine.step(given)
+                events += invariants.check_step(before, given, engine.state, effects)
+            except AssertionError as error:
+                broken = Violation("invariant", f"an assertion of the engine fails: {error}")
+            except Violation as violation:
+                broken = violation
+            for write in effects.writes:
+                if write.value is None:
+                    rows.pop(write.key, None)
+                else:
+                    rows[write.key] = write.value
+            sends |= self.messages.posted(node, effects)
+            decisions += effects.decisions
+            for action in effects.actions:
+                answer = at_once(node, action, given.now)
+                if answer is None:
+                    actions.append(action)
+                else:
+                    queue.append(answer)
+        after = self._intern(node, engine, first.now, was.boots + isinstance(first, ip.Boot), rows)
+        return Step(after, sends, tuple(actions), tuple(events), tuple(decisions), broken)
+
+    def _intern(self, node: int, engine: Node, now: int, boots: int, rows: dict[str, bytes]) -> int:
+        key = (node, boots, canonical(engine.state, now), frozenset(rows.items()))
+        number = self._numbers.get(key)
+        if number is not None:
+            return number
+        blob = pickle.dumps(engine.state, pickle.HIGHEST_PROTOCOL)
+        deadline = engine.deadline
+        soon = deadline if deadline is not None and deadline < now + NEVER // 2 else 0
+        gates = tuple(
+            sorted(
+                replica.incarnation for replica in engine.state.replicas.values() if replica.open
+            )
+        )
+        return self._number(key, NodeSnapshot(blob, now, boots, rows, soon, gates))
+
+    def _number(self, key: Any, snapshot: NodeSnapshot) -> int:
+        number = self._numbers.get(key)
+        if number is None:
+            number = self._numbers[key] = len(self.all)
+            self.all.append(snapshot)
+            self.idle.append(0)
+        return number
+
+
+def at_once(node: int, action: fx.Action, now: int) -> ip.Input | None:
+    """The answer to an action that is answered within the same step, or None. Ports are always
+    free, and a worker without queries acknowledges its door."""
+    match action:
+        case fx.ReservePorts(ticket, http, raft, asked):
+            return ip.PortsReserved(
+                now, ticket, http or 20_001 + node, raft or 40_001 + node, asked
+            )
+        case fx.Gate(incarnation=incarnation, generation=generation):
+            return ip.GateAck(now, WORKER, incarnation, generation, 0)
+        case _:
+            return None
+
+
+def canonical(state: NodeState, now: int) -> Any:
+    """A hashable value. It is equal for two states of a node exactly when the engine cannot tell
+    them apart."""
+    tickets = {
+        ticket: rank for rank, ticket in enumerate(sorted({*state.leases, *state.by_ticket}))
+    }
+    return _Plain(now, tickets).of(state)
+
+
+class _Plain:
+    """Makes plain values. Times count from ``now``; tickets keep their order, not their numbers."""
+
+    def __init__(self, now: int, tickets: Mapping[int, int]) -> None:
+        self.now = now
+        self.tickets = tickets
+
+    def of(self, value: Any) -> Any:
+        if isinstance(value, Timers):
+            return self._timers(value)
+        if isinstance(value, Context):
+            return tuple(value.rows())
+        if isinstance(value, dict):
+            return tuple(
+                sorted((key, self.of(one)) for key, one in cast("dict[Any, Any]", value).items())
+            )
+        if isinstance(value, set):
+            return frozenset(cast("set[Any]", value))
+        if isinstance(value, list):
+            return tuple(self.of(one) for one in cast("list[Any]", value))
+        kind = cast("type[Any]", type(value))
+        if attrs.has(kind) and kind.__hash__ is None:
+            return tuple(
+                self._field(one.name, getattr(value, one.name)) for one in attrs.fields(kind)
+            )
+        return value
+
+    def _timers(self, timers: Timers) -> Any:
+        """The timers in the order in which they expire."""
+        copy: Timers = pickle.loads(pickle.dumps(timers))  # noqa: S301 (our own bytes)
+        order: list[tuple[int, str, Any]] = []
+        while (at := copy.deadline) is not None:
+            expired = copy.expired(at)
+            assert expired is not None
+            kind, key = expired
+            order.append(
+                (at - self.now, kind, self.tickets.get(int(key)) if kind == "lease" else key)
+            )
+        return tuple(order)
+
+    def _field(self, name: str, value: Any) -> Any:
+        if name in DERIVED:
+            return None
+        if name in TIMES:
+            return value - self.now
+        match name:
+            case "probe":
+                return value[1]
+            case "ticket":
+                return self.tickets[value]
+            case "asked_at":
+                return tuple(sorted((peer, at - self.now) for peer, at in value.items()))
+            case "leases" | "by_ticket":
+                return tuple(
+                    sorted((self.tickets[ticket], self.of(one)) for ticket, one in value.items())
+                )
+            case _:
+                return self.of(value)

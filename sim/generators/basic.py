@@ -1,0 +1,284 @@
+"""Makes scenarios from a seed, for the fuzzer.
+
+A generated scenario is like any other: it can be written down, read and replayed. Its faults stay
+within what a machine may suffer, so a write that was acknowledged to a client must still be there,
+however bad things get.
+"""
+
+from __future__ import annotations
+
+from random import Random
+
+from attrs import evolve
+
+from protocol import limits
+from sim.scenario.scenario import Fault, Machines, Moment, Scenario, Traffic
+
+MS = limits.MILLISECOND
+DATABASES = ("shop/orders", "shop/users", "a_b/c", "a/b_c")
+MOMENTS = (
+    *(
+        "Write",
+        "ReservePorts",
+        "Start",
+        "Probe",
+        "Snapshot",
+        "Terminate",
+        "Gate",
+        "Forget",
+        "Answer",
+        "ReleasePorts",
+    ),
+    *(
+        "PortsReserved",
+        "ProcessReady",
+        "ProcessExited",
+        "Probed",
+        "Snapshotted",
+        "GateAck",
+        "Used",
+    ),
+    *(
+        "database created",
+        "database idle",
+        "falling asleep",
+        "hibernated",
+        "wakeup request received",
+        "woken",
+    ),
+)
+FAULTS = (
+    *(
+        ("kill", "rqlited"),
+        ("kill", "worker"),
+        ("kill", "node"),
+        ("kill", "node"),
+        ("pause", "rqlited"),
+    ),
+    *(
+        ("pause", "worker"),
+        ("pause", "node"),
+        ("crash", "machine"),
+        ("stop", "node"),
+        ("steal", "http"),
+    ),
+    *(
+        ("steal", "raft"),
+        ("fail", "start"),
+        ("hang", "start"),
+        ("slow", "disk"),
+        ("fill", "disk"),
+        ("remove", "binary"),
+    ),
+    *(
+        ("repeat", "ProcessExited"),
+        ("repeat", "GateAck"),
+        ("repeat", "Probed"),
+        ("repeat", "ProcessReady"),
+    ),
+)
+SLEEP = (
+    "sleep sealed",
+    "sleep sealed",
+    "wakeup request received",
+    "SealedCopy",
+    "ReadSealed",
+    "PortsReserved",
+)
+LASTS = 30 * limits.SECOND
+
+
+def traffic(rng: Random) -> Traffic:
+    """Clients of one database: a single query, a flood, a stream, a slow statement, or a client
+    that goes past the gateway."""
+    at = rng.randrange(500, 25_000) * MS
+    database = rng.choice(DATABASES)
+    writes = rng.choice((0.0, 0.5, 1.0))
+    match rng.randrange(8):
+        case 0:
+            return Traffic(database, at, queries=rng.randrange(10, 200), writes=writes)
+        case 1:
+            return Traffic(database, at, takes=rng.randrange(100, 4000) * MS, writes=0.0)
+        case 2:
+            return Traffic(database, at, writes=writes, direct=True)
+        case 3 | 4 | 5:
+            every = rng.choice((20, 100, 300, 900, 1600)) * MS
+            until = min(LASTS, at + rng.randrange(1, 60) * every)
+            return Traffic(
+                database, at, every=every, until=until, writes=writes, strong=rng.random() < 0.3
+            )
+        case _:
+            return Traffic(database, at, writes=writes)
+
+
+def readers(seed: str, machines: Machines, first: int, last: int) -> tuple[Traffic, ...]:
+    """Clients of databases that sleep, between the times ``first`` and ``last``: some accept an old
+    answer, the others want the newest rows. They draw from random streams of their own, so that the
+    rest of a seed is as it was before such clients existed."""
+    rng, cold = Random(f"torpor/readers/{seed}"), Random(f"torpor/readers/cold/{seed}")
+    found: list[Traffic] = []
+    for _ in range(rng.choice((0, 0, 1, 2, 4))):
+        reader = Traffic(
+            rng.choice(DATABASES[:2]),
+            first + rng.randrange(0, (last - first) // MS) * MS,
+            rng.choice(machines.names),
+            writes=0.0,
+            takes=rng.choice((0, 0, 0, 300, 2000)) * MS,
+            max_stale=rng.choice((1, 10, 600)) * limits.SECOND,
+        )
+        if cold.random() < 0.6:
+            reader = evolve(reader, max_stale=0, cold=True)
+        if rng.random() < 0.5:
+            at = Moment(rng.choice(SLEEP), rng.randrange(1, 5), rng.choice((0, 1, 40, 400)) * MS)
+            found.append(evolve(reader, at=at, queries=rng.choice((1, 10))))
+        else:
+            found.append(evolve(reader, every=rng.choice((50, 700)) * MS, until=last))
+    return tuple(found)
+
+
+def fault(rng: Random) -> Fault:
+    """One fault, at a time or at a moment of the protocol."""
+    verb, target = rng.choice(FAULTS)
+    at: int | Moment = rng.randrange(0, 28_000) * MS
+    if rng.random() < 0.6:
+        after = rng.choice((0, 0, 0, 200, 5_000, 60_000, 400_000))
+        at = Moment(rng.choice(MOMENTS), rng.randrange(1, 6), after)
+    return Fault(
+        verb,
+        target,
+        at,
+        database=rng.choice(("", *DATABASES))
+        if verb in ("kill", "pause", "steal", "fail", "hang")
+        else "",
+        lasts=rng.choice((50, 300, 1000, 4000, 7000)) * MS,
+        back=rng.choice((0, 50, 500, 3000)) * MS,
+        times=rng.choice((1, 1, 2, 5)) if target == "start" else 1,
+        factor=rng.choice((5, 50)),
+    )
+
+
+def scenario(seed: int, faults: int | None = None) -> Scenario:
+    """The scenario of a seed. ``faults``: how many; None: the seed chooses, up to 30."""
+    rng = Random(f"torpor/generate/{seed}")
+    machines = Machines(
+        workers=rng.choice((1, 1, 2, 3)),
+        hibernation_timeout=rng.choice((400, 1000, 1000, 3000)) * MS,
+        heartbeat=rng.choice((50, 250, 1000)) * MS,
+        stop_timeout=rng.choice((200, 1000, 5000)) * MS,
+    )
+    if rng.random() < 0.1:
+        # There are hardly more ports than databases, so that some database needs the last one
+        # (F84).
+        machines = Machines(
+            http_ports=(5001, 5005), raft_ports=(7001, 7005), hibernation_timeout=1000 * MS
+        )
+    count = rng.choice((0, 1, 2, 4, 8, 30)) if faults is None else faults
+    return Scenario(
+        title=f"generated from seed {seed}",
+        seed=seed,
+        lasts=LASTS,
+        machines=machines,
+        workload=tuple(traffic(rng) for _ in range(rng.randrange(1, 10)))
+        + readers(f"generate/{seed}", machines, 500 * MS, LASTS),
+        faults=tuple(fault(rng) for _ in range(count)),
+    )
+
+
+# --- many nodes -----------------------------------------------------------------------------------
+
+TOGETHER = (
+    *(
+        ("kill", "rqlited"),
+        ("kill", "node"),
+        ("pause", "rqlited"),
+        ("pause", "node"),
+        ("pause", "node"),
+    ),
+    *(
+        ("crash", "machine"),
+        ("crash", "machine"),
+        ("stop", "node"),
+        ("steal", "http"),
+        ("fail", "start"),
+    ),
+    *(
+        ("partition", "both"),
+        ("partition", "both"),
+        ("partition", "in"),
+        ("partition", "out"),
+        ("hold", "both"),
+    ),
+    *(("hold", "out"), ("disturb", "network"), ("disturb", "network"), ("slow", "disk")),
+)
+"""The faults among several nodes. No disk is lost here, because a database does not sleep until the
+member that lost its disk is replaced."""
+FORMED = 4 * limits.SECOND
+"""By now the nodes have found each other."""
+
+
+def together(seed: int, nodes: int = 0) -> Scenario:
+    """Three to five nodes of one cluster (or ``nodes``), with clients everywhere, and a network
+    that is as bad as everything else."""
+    rng = Random(f"torpor/together/{seed}")
+    drawn = rng.choice((3, 3, 4, 5))
+    count = nodes or drawn
+    machines = Machines(
+        names=tuple(f"n{i}" for i in range(1, count + 1)),
+        count=count,
+        replication_factor=min(count, rng.choice((1, 2, 3, 3))),
+        health_interval=rng.choice((500, 1000, 3000)) * MS,
+        hibernation_timeout=rng.choice((1000, 3000, 6000)) * MS,
+        stop_timeout=rng.choice((200, 1000, 5000)) * MS,
+        skew=rng.choice((0, 600)) * limits.SECOND,
+        drift=rng.choice((0, 200)),
+    )
+    return Scenario(
+        title=f"generated from seed {seed}, {count} nodes",
+        seed=seed,
+        lasts=FORMED + 2 * LASTS,
+        machines=machines,
+        workload=tuple(_traffic_somewhere(rng, machines) for _ in range(rng.randrange(2, 9)))
+        + readers(f"together/{seed}", machines, FORMED, FORMED + 2 * LASTS),
+        faults=tuple(_fault_somewhere(rng, machines) for _ in range(rng.choice((0, 2, 5, 8, 16)))),
+    )
+
+
+def _traffic_somewhere(rng: Random, machines: Machines) -> Traffic:
+    at = FORMED + rng.randrange(0, 50_000) * MS
+    database, node = rng.choice(DATABASES[:2]), rng.choice(machines.names)
+    writes = rng.choice((0.0, 0.5, 1.0))
+    if rng.random() < 0.6:
+        every = rng.choice((50, 300, 900, 3000)) * MS
+        until = min(FORMED + 2 * LASTS, at + rng.randrange(1, 40) * every)
+        return Traffic(database, at, node, until, every, writes=writes, strong=rng.random() < 0.3)
+    return Traffic(database, at, node, queries=rng.choice((1, 1, 20)), writes=writes)
+
+
+def _fault_somewhere(rng: Random, machines: Machines) -> Fault:
+    verb, target = rng.choice(TOGETHER)
+    at: int | Moment = FORMED + rng.randrange(0, 55_000) * MS
+    if rng.random() < 0.5 and verb not in ("disturb", "slow"):
+        at = Moment(
+            rng.choice((*MOMENTS, "birth confirmed")),
+            rng.randrange(1, 6),
+            rng.choice((0, 0, 5, 400)) * MS,
+        )
+    side = tuple(rng.sample(machines.names, rng.randrange(1, len(machines.names))))
+    disturbs = verb == "disturb"
+    return Fault(
+        verb,
+        target,
+        at,
+        node=rng.choice(machines.names),
+        database=rng.choice(("", *DATABASES[:2]))
+        if verb in ("kill", "pause", "steal", "fail")
+        else "",
+        lasts=rng.choice((300, 2000, 8000, 25_000)) * MS,
+        back=rng.choice((0, 500, 5000, 20_000)) * MS,
+        times=rng.choice((1, 2)) if target == "start" else 1,
+        factor=rng.choice((5, 50)),
+        side=side if verb in ("partition", "hold") else (),
+        loss=rng.choice((0.0, 0.05, 0.2)) if disturbs else 0.0,
+        twice=rng.choice((0.0, 0.1)) if disturbs else 0.0,
+        slowest=rng.choice((0, 20, 300)) * MS if disturbs else 0,
+    )

@@ -1,0 +1,78 @@
+"""Databases that exist before a scenario begins, and sleep.
+
+The simulated clients would need many minutes to create thousands of databases. So the disks of the
+machines already have what such a cluster leaves there: the rows of each node's store, and the
+directories of rqlited.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from protocol.effects import Write
+from protocol.ids import Dot, incarnation_id
+from protocol.wire import codec
+from protocol.wire.records import Attempt, Creation, Member, Record, Stamp, Version
+from protocol.wire.rows import EpochPromise, ReplicaPorts, Seen
+from sim.rqlite.raft import Group
+from sim.world.machine import Machine
+from sim.world.world import World
+
+APP: Final = "old"
+"""Their names are ``old/d0``, ``old/d1``, …"""
+STORE: Final = "0" * 16
+"""The store under which they were born. No node has it any more."""
+SLEPT: Final = 2
+"""The epoch of their sleep: the first one after the birth."""
+LOGGED: Final = 3
+"""Entries in their logs. They have no rows."""
+
+
+def put(world: World, cluster: list[Machine], count: int) -> None:
+    """Put ``count`` sleeping databases on the disks of a cluster that has not started yet. Each
+    machine in turn is the first member."""
+    replicas = cluster[0].settings.config.replication_factor
+    for number in range(count):
+        hosts = [cluster[(number + place) % len(cluster)] for place in range(replicas)]
+        record = _record(number, hosts)
+        world.client(hosts[0], APP, record.creation.name)
+        for machine in cluster:
+            _write(machine, f"record/{record.incarnation}", record)
+        _store_replicas(world, hosts, record)
+    for machine in cluster if count else ():
+        _write(machine, f"seen/{STORE}", Seen(STORE, count, ()))
+
+
+def _record(number: int, hosts: list[Machine]) -> Record:
+    members = tuple(Member(one.peer, one.name, _raft_port(one, number)) for one in hosts)
+    incarnation = incarnation_id(Dot(STORE, number + 1), "0" * 8)
+    attempt = Attempt(1, hosts[0].peer)
+    creation = Creation(incarnation, APP, f"d{number}", len(hosts), hosts[0].peer, members, attempt)
+    return Record(creation, Version(0, SLEPT, 0, STORE), "hibernating", members, Stamp(0, 0, 0))
+
+
+def _raft_port(machine: Machine, number: int) -> int:
+    """As a node chooses it: once each port has a database, the others share one."""
+    first, last = machine.settings.raft_ports
+    return first + number if first + number <= last else first
+
+
+def _store_replicas(world: World, hosts: list[Machine], record: Record) -> None:
+    incarnation, internal = record.incarnation, record.creation.internal
+    group = Group(world.groups, len(world.groups.all), index=LOGGED)
+    world.groups.all.append(group)
+    for machine, member in zip(hosts, record.members, strict=True):
+        _write(machine, f"promise/{incarnation}", EpochPromise(incarnation, SLEPT, ""))
+        _write(
+            machine, f"instance/{incarnation}", ReplicaPorts(incarnation, internal, 0, member.raft)
+        )
+        node_id = member.node_id(incarnation)
+        group.voters[node_id] = member.address
+        directory = machine.disk.make(internal, incarnation)
+        directory.marker, directory.raft, directory.group = node_id, True, group.number
+        directory.index = LOGGED
+
+
+def _write(machine: Machine, key: str, row: Any) -> None:
+    machine.disk.rows[key] = data = codec.encode(row)
+    machine.checks.durable(machine, (Write(key, data),))

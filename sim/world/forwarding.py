@@ -1,0 +1,290 @@
+"""Forwards queries to the gateway of the member whose rqlited leads.
+
+A gateway tries the members in turn, the remembered leader first, and goes round again after a
+backoff. If none answers as the leader for ``STAND_IN_AFTER``, the follower with the lowest peer id
+stands in: the leader's rqlited may be well while its gateway is not.
+
+A query that came from a gateway is never sent on, and a gateway only accepts queries from gateways
+that it believes (F93). A query goes to the next member only when it has not run; when it was
+sent and its connection ends, its outcome is unknown (F86). When a query was sent to a node that
+hosts nothing, the worker asks its own node once more (F14).
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from attrs import frozen
+
+from protocol import effects
+from sim import timings
+from sim.rqlite.member import NO_ROWS
+from sim.streams import between
+from sim.world.gateway import Gateway
+from sim.world.query import Query, Verdict
+from sim.world.site import Site
+
+Database = tuple[str, str]
+NOT_ENTERED: Final = ("not-a-member", "stopping")
+"""A member's gateway answers with one of these problems when it cannot serve the database."""
+UNREACHABLE: Final = "no gateway of a member can be reached"
+NOT_LEADING: Final = "not-leading"
+"""Its answer when the query has passed the door, but this member cannot run it."""
+
+
+class ForwardedQuery(Query):
+    """A query at a member's gateway. It stands for the query whose client waits at another node's
+    gateway."""
+
+    __slots__ = ("member", "origin", "original", "others")
+
+    def __init__(self, original: Query, origin: Hops, member: Site, others: list[str]) -> None:
+        super().__init__(
+            original.client,
+            original.number,
+            original.value,
+            original.strong,
+            original.lasts,
+            original.begun,
+            original.max_stale,
+            original.cold,
+        )
+        self.forwarded = True
+        self.stand_in, self.followers = original.stand_in, original.followers
+        self.original = original
+        self.origin = origin
+        self.member = member
+        self.others = others
+
+    def end(self, verdict: Verdict, detail: str, rows: list[int], count: int) -> None:
+        """Send the answer back. When the link is cut, it never arrives."""
+        assert self.verdict is None, f"errand of query {self.number} ended twice"
+        self.verdict = verdict
+        self.origin.back(self, verdict, detail, rows, count)
+
+
+@frozen
+class Known:
+    """The members that serve a database, as the node reported them. The worker keeps this for a
+    while, so that not every query has to ask the node."""
+
+    hops: tuple[effects.Hop, ...]
+    until: int
+
+
+class Hops:
+    """The queries that one gateway worker sends to other nodes' gateways."""
+
+    def __init__(self, worker: Gateway, machine: Site) -> None:
+        self._worker = worker
+        self._machine = machine
+        self._schedule = machine.schedule
+        self._rng = machine.streams["hops"]
+        self._known: dict[Database, Known] = {}
+        self._members: dict[Database, Known] = {}
+        """The same for databases that this node hosts. Only queries that have passed its own door
+        use these."""
+        self._waiting: dict[Database, list[Query]] = {}
+        """Such queries, while the node is asked for the members."""
+        self._leaders: dict[Database, str] = {}
+        self._stand_ins: dict[Database, tuple[str, int]] = {}
+        """The follower that runs a database's queries, and until when."""
+        self._avoided: dict[str, int] = {}
+        """Peer → until when its gateway is tried last, because it failed or could not be connected
+        to."""
+        self._away: dict[Query, ForwardedQuery | None] = {}
+        """The queries that were forwarded. None: the connection is not made yet."""
+
+    @property
+    def busy(self) -> bool:
+        return bool(self._away)
+
+    def learn(self, database: Database, hops: tuple[effects.Hop, ...]) -> None:
+        """The node has reported which members serve the database."""
+        self._known[database] = Known(hops, self._schedule.now + timings.ROUTE_TTL)
+
+    def take(self, query: Query) -> bool:
+        """Send a query on if the members are known. Otherwise return False: the node has to be
+        asked."""
+        known = self._known.get(query.database)
+        if known is None or known.until <= self._schedule.now or query.forwarded:
+            return False
+        query.followers, query.at_member = (), False
+        self._round(query, known.hops)
+        return True
+
+    def search(self, query: Query, follows: bool) -> None:
+        """The query has passed this node's door, but cannot run here. ``follows``: this member
+        could stand in."""
+        if query.stand_in:
+            self._round_over(query)
+            return
+        query.at_member = True
+        query.followers = (self._machine.peer,) if follows else ()
+        known = self._members.get(query.database)
+        if known is not None and known.until > self._schedule.now:
+            self._round(query, known.hops)
+            return
+        if query.database not in self._waiting:
+            self._worker.request_members(query.database)
+        self._waiting.setdefault(query.database, []).append(query)
+        self._schedule.after(timings.STAND_IN_AFTER, self._worker.do, self._unanswered, query)
+        if query.searching_since < 0:
+            query.searching_since = self._schedule.now
+
+    def learn_members(self, database: Database, hops: tuple[effects.Hop, ...]) -> None:
+        """The node has reported the other members that it hears."""
+        if hops:
+            self._members[database] = Known(hops, self._schedule.now + timings.ROUTE_TTL)
+        for query in self._waiting.pop(database):
+            self._round(query, hops)
+
+    def _unanswered(self, query: Query) -> None:
+        waiting = self._waiting.get(query.database, [])
+        if query in waiting:
+            waiting.remove(query)
+            self._round(query, ())
+
+    def _round(self, query: Query, hops: tuple[effects.Hop, ...]) -> None:
+        now, avoided, database = self._schedule.now, self._avoided, query.database
+        if query.searching_since < 0:
+            query.searching_since = now
+        query.stand_in = False
+        peer, until = self._stand_ins.get(database, ("", 0))
+        if until > now and (query.at_member or peer != self._machine.peer):
+            self._stand_in(query, peer)
+            return
+        leader = self._leaders.get(database)
+        peers = [hop.peer for hop in hops]
+        peers.sort(key=lambda peer: (avoided.get(peer, 0) > now, peer != leader))
+        self._try(query, peers)
+
+    def _stand_in(self, query: Query, peer: str) -> None:
+        query.stand_in = True
+        if peer == self._machine.peer:
+            self._worker.submit(query)
+        else:
+            self._try(query, [peer])
+
+    def _round_over(self, query: Query, because: str = UNREACHABLE) -> None:
+        """No member has run the query: choose a stand-in, or go round again."""
+        now, database = self._schedule.now, query.database
+        self._members.pop(database, None)
+        if query.stand_in:
+            query.stand_in = False
+            self._stand_ins.pop(database, None)
+        elif not query.followers and not query.at_member:
+            self._nowhere(query, because)
+            return
+        elif query.followers and now >= query.searching_since + timings.STAND_IN_AFTER:
+            peer = min(query.followers)
+            self._stand_ins[database] = (peer, now + timings.STAND_IN_TTL)
+            self._stand_in(query, peer)
+            return
+        if not self._worker.retry(query, query.searching_since + timings.LEADER_TIMEOUT):
+            self._worker.reject(query, "problem", "unavailable: no member leads")
+
+    def _try(self, query: Query, peers: list[str], because: str = UNREACHABLE) -> None:
+        """Connect to the first of these gateways. When that fails, nothing was sent, so try the
+        next one."""
+        if not peers:
+            self._round_over(query, because)
+            return
+        self._away[query] = None
+        self._worker.arm_timeout(query)
+        member = self._machine.sites[peers[0]]
+        at = between(self._rng, timings.HOP)
+        if not self._linked(member):
+            self._schedule.after(
+                timings.HOP_CONNECT, self._worker.do, self._connect_failed, query, peers
+            )
+            return
+        config = self._machine.settings.config
+        accepting = [one for one in member.accepting if config.fingerprint in one.trusted]
+        if not accepting:
+            self._schedule.after(2 * at, self._worker.do, self._connect_failed, query, peers)
+            return
+        worker = accepting[between(self._rng, (0, len(accepting) - 1))]
+        forwarded = self._away[query] = ForwardedQuery(query, self, member, peers[1:])
+        self._schedule.after(at, self._arrive, forwarded, worker)
+
+    def _connect_failed(self, query: Query, peers: list[str]) -> None:
+        self._avoid(peers[0])
+        if query in self._away:  # else it has timed out
+            del self._away[query]
+            self._try(query, peers[1:])
+
+    def _avoid(self, peer: str) -> None:
+        self._avoided[peer] = self._schedule.now + timings.HOP_AVOID
+
+    def _arrive(self, forwarded: ForwardedQuery, worker: Gateway) -> None:
+        if not self._linked(forwarded.member):
+            return  # lost: the gateway that sent it waits until the query's time is over
+        if worker.alive:
+            worker.receive(forwarded)
+        else:
+            forwarded.end("unknown", "the member's gateway died", NO_ROWS, 0)
+
+    def _linked(self, member: Site) -> bool:
+        return self._machine.world.groups.linked(self._machine.host, member.host)
+
+    def _nowhere(self, query: Query, because: str) -> None:
+        """Nothing was sent: ask the node once more which members serve the database."""
+        self._known.pop(query.database, None)
+        if query.rerouted or self._schedule.now >= query.begun + timings.QUERY_TIMEOUT:
+            self._worker.reject(query, "problem", f"unavailable: {because}")
+        else:
+            query.rerouted = True
+            self._worker.submit(query)
+
+    def back(
+        self, forwarded: ForwardedQuery, verdict: Verdict, detail: str, rows: list[int], count: int
+    ) -> None:
+        """A member's gateway has answered."""
+        if self._linked(forwarded.member):
+            way = between(self._rng, timings.HOP)
+            self._schedule.after(
+                way, self._worker.do, self._answered, forwarded, verdict, detail, rows, count
+            )
+
+    def _answered(
+        self, forwarded: ForwardedQuery, verdict: Verdict, detail: str, rows: list[int], count: int
+    ) -> None:
+        query = forwarded.original
+        if self._away.get(query) is not forwarded:
+            return  # it has timed out
+        del self._away[query]
+        query.as_of, query.incarnation = forwarded.as_of, forwarded.incarnation
+        peer = forwarded.member.name
+        if detail == NOT_LEADING:
+            query.followers += (peer,)
+            self._try(query, forwarded.others)
+        elif verdict == "problem" and detail.startswith(NOT_ENTERED):
+            self._avoid(peer)
+            self._try(query, forwarded.others, detail)
+        else:
+            if verdict != "ok":
+                self._known.pop(query.database, None)
+                self._avoid(peer)
+            elif not query.stand_in:
+                self._leaders[query.database] = peer
+                self._avoided.pop(peer, None)
+            self._schedule.after(
+                between(self._rng, timings.TO_GATEWAY), query.end, verdict, detail, rows, count
+            )
+
+    def expire(self, oldest: int) -> None:
+        """End the queries that began at ``oldest`` or before, and watch the others."""
+        for query in list(self._away):
+            if query.begun > oldest:
+                self._worker.arm_timeout(query)
+            else:
+                del self._away[query]
+                self._worker.reject(query, "timeout", "the member did not answer in time")
+
+    def die(self) -> list[Query]:
+        """The worker is gone. Returns the queries that were sent on and now get no answer."""
+        away = [*self._away, *(query for queries in self._waiting.values() for query in queries)]
+        self._waiting.clear()
+        self._away.clear()
+        return away

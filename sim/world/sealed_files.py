@@ -1,0 +1,81 @@
+"""Which file each hibernating database left at its clean stop (``runtime.node.sealed_files``).
+
+The node remembers the seal and the stamp of the file. It stores them beside the file once that is
+synced, and a later process loads them from there (F390). The first start after that keeps the
+file readable under another name (F392); the real node does so only for a large database.
+"""
+
+from __future__ import annotations
+
+from protocol.effects import KeepCopy, SealedCopy
+from protocol.wire.records import Seal
+from sim import timings
+from sim.rqlite.disk import Directory
+from sim.rqlite.rqlited import Rqlited
+from sim.world.site import NodeHandle, Site
+
+
+class SealedFiles:
+    """The files of one node process."""
+
+    def __init__(self, machine: Site, node: NodeHandle) -> None:
+        self._machine = machine
+        self._node = node
+        self._kept: dict[str, tuple[Seal, int]] = {}
+        self._origins: dict[str, Seal] = {}
+        """Incarnation → the seal of the file that its run began with."""
+
+    def begins(self, incarnation: str) -> list[int] | None:
+        """A run is about to begin. Returns the rows of the file to retain, if there is one."""
+        directory = self._machine.disk.directory(incarnation)
+        self._origins.pop(incarnation, None)
+        if directory is None or not (kept := self._kept.get(incarnation, directory.kept)):
+            return None
+        if not same_stamp(kept[1], directory):
+            return None
+        self._origins[incarnation] = kept[0]
+        return directory.values[: max(0, directory.folded - directory.torn)]
+
+    def restoring(self, rqlited: Rqlited, seal: Seal) -> bool:
+        """Whether this process has yet to restore the snapshot of that seal."""
+        return self._origins.get(rqlited.start.incarnation) == seal and outside_raft(rqlited)
+
+    def keep(self, action: KeepCopy) -> None:
+        directory = self._machine.disk.directory(action.incarnation)
+        if directory is not None:
+            kept = self._kept[action.incarnation] = (action.seal, directory.opens)
+            took = timings.SYNC_FILE * self._machine.disk.slowness
+            self._machine.schedule.after(took, self._store, directory, kept)
+
+    def _store(self, directory: Directory, kept: tuple[Seal, int]) -> None:
+        if self._node.alive and not self._machine.disk.full and directory.opens == kept[1]:
+            sync(directory)
+            directory.kept = kept
+
+    def permits(self, copy: SealedCopy) -> bool:
+        """Whether the file is the one of the seal that this permission names."""
+        directory = self._machine.disk.directory(copy.incarnation)
+        if directory is not None and directory.retained is not None:
+            return same_seal(self._origins[copy.incarnation], copy.seal)
+        if directory is None or not (kept := self._kept.get(copy.incarnation, directory.kept)):
+            return False
+        return same_seal(kept[0], copy.seal) and same_stamp(kept[1], directory)
+
+
+# Each of these is a safeguard that ``sim.ablations.sealing`` switches off.
+
+
+def sync(directory: Directory) -> None:
+    directory.synced = True
+
+
+def outside_raft(rqlited: Rqlited) -> bool:
+    return rqlited.restoring
+
+
+def same_seal(kept: Seal, wanted: Seal | None) -> bool:
+    return kept == wanted
+
+
+def same_stamp(opens: int, directory: Directory) -> bool:
+    return opens == directory.opens

@@ -1,0 +1,223 @@
+"""Reads of sleeping databases from their sealed copies, as a gateway worker does them.
+
+A worker reads a copy only between the node's permission and its withdrawal. When the node withdraws
+it, the worker ends every reader, and acknowledges once none is left (P34). A copy gives no answer
+if an rqlited has opened it since, or if it is too old: the query then goes the ordinary way (F53).
+Where the node hosts nothing, that way leads to a member, which answers from its own copy.
+"""
+
+from __future__ import annotations
+
+from attrs import define
+
+from protocol.effects import SealedCopy
+from protocol.inputs import ReadSealed, SealedAck, Visited
+from sim import timings
+from sim.rqlite.disk import Directory
+from sim.streams import between
+from sim.world.forwarding import Hops
+from sim.world.gateway import Gateway
+from sim.world.query import Query
+from sim.world.site import Site
+
+Database = tuple[str, str]
+
+
+@define(eq=False)
+class Reader:
+    """One open connection to a copy. ``query`` is None once its answer no longer counts. ``opens``
+    is how often an rqlited had opened the directory before."""
+
+    permit: SealedCopy
+    directory: Directory
+    opens: int
+    rows: list[int]
+    query: Query | None
+
+
+class SealedReads:
+    """The copies of sleeping databases that one worker may read."""
+
+    def __init__(self, worker: Gateway, machine: Site, hops: Hops) -> None:
+        self._worker = worker
+        self._machine = machine
+        self._hops = hops
+        self._schedule = machine.schedule
+        self._rng = machine.streams["sealed"]
+        self._open: dict[Database, SealedCopy] = {}
+        self._closed: dict[str, int] = {}
+        """Incarnation → the generation under which its copy was closed last."""
+        self._waiting: dict[Database, list[Query]] = {}
+        self._proving: dict[Database, list[Query]] = {}
+        """Queries that want the newest rows. The node has been asked whether the copy has them."""
+        self._later: dict[Database, list[Query]] = {}
+        """The same, but the question to the node was sent before they came."""
+        self._retrying: list[Query] = []
+        self._readers: list[Reader] = []
+
+    def take(self, query: Query) -> None:
+        """Answer a query whose client accepts an old answer while the door is closed."""
+        permit = self._open.get(query.database)
+        if permit is not None and not query.cold:
+            self._read(query, permit)
+            return
+        if self._hops.take(query):
+            # if no member can be reached, its own node is asked for members, not for a copy again
+            query.current = True
+            return
+        if query.cold:
+            self._schedule.after(timings.SEALED_TIMEOUT, self._worker.do, self._unproven, query)
+            self._later.setdefault(query.database, []).append(query)
+            self._prove(query.database)
+            return
+        waiting = self._waiting.setdefault(query.database, [])
+        waiting.append(query)
+        self._schedule.after(timings.SEALED_TIMEOUT, self._worker.do, self._unanswered, query)
+        if len(waiting) == 1:
+            self._worker.notify_node(ReadSealed, self._worker.number, *query.database)
+
+    def _unanswered(self, query: Query) -> None:
+        waiting = self._waiting.get(query.database, [])
+        if query in waiting:
+            waiting.remove(query)
+            if not waiting:
+                del self._waiting[query.database]
+            self._ordinary(query)
+
+    def _prove(self, database: Database) -> None:
+        """Ask the node for all that wait, unless it is considering an earlier question."""
+        if database in self._later and database not in self._proving:
+            self._proving[database] = self._later.pop(database)
+            self._worker.notify_node(ReadSealed, self._worker.number, *database, True)
+
+    def _unproven(self, query: Query) -> None:
+        for waiting in (self._proving, self._later):
+            if query in waiting.get(query.database, ()):
+                waiting[query.database].remove(query)
+                self._ordinary(query)
+
+    def _ordinary(self, query: Query) -> None:
+        query.current = True
+        self._worker.submit(query)
+
+    # Messages from the node.
+
+    def learn(self, permit: SealedCopy) -> None:
+        database = (permit.app, permit.name)
+        if permit.open:
+            self._open[database] = permit
+        elif permit.incarnation:
+            self._close(permit, database)
+        elif permit.hops:
+            self._hops.learn(database, permit.hops)
+        if permit.proven or not permit.open:
+            for query in self._proving.pop(database, ()):
+                if permit.open:
+                    self._read(query, permit)
+                else:
+                    self._retry(query, permit)
+            self._prove(database)
+        for query in self._waiting.pop(database, ()):
+            if permit.open:
+                self._read(query, permit)
+            else:
+                self._ordinary(query)
+
+    def _close(self, permit: SealedCopy, database: Database) -> None:
+        self._closed[permit.incarnation] = permit.generation
+        known = self._open.get(database)
+        if known is not None and known.incarnation == permit.incarnation:
+            del self._open[database]
+        inside = [
+            reader for reader in self._readers if reader.permit.incarnation == permit.incarnation
+        ]
+        self._acknowledge(permit.incarnation)
+        for reader in inside:
+            query, reader.query = reader.query, None
+            self._schedule.after(
+                between(self._rng, timings.INTERRUPT), self._worker.do, self._end, reader
+            )
+            if query is not None:
+                self._retry(query, permit)
+
+    def _retry(self, query: Query, closed: SealedCopy) -> None:
+        """A query for the newest rows asks again while a start is about to begin (F392)."""
+        waited = self._schedule.now - query.begun
+        if closed.retry and query.cold and waited < timings.SEALED_RETRY[1]:
+            self._retrying.append(query)
+            self._schedule.after(max(waited, timings.SEALED_RETRY[0]), self._worker.do, self._again)
+        else:
+            self._ordinary(query)
+
+    def _again(self) -> None:
+        if self._retrying:
+            self._worker.submit(self._retrying.pop(0))
+
+    def _acknowledge(self, incarnation: str) -> None:
+        ack = (incarnation, self._closed[incarnation], self.reading(incarnation))
+        self._worker.notify_node(SealedAck, self._worker.number, *ack)
+
+    def reading(self, incarnation: str) -> int:
+        """How many connections to this copy are open."""
+        return sum(reader.permit.incarnation == incarnation for reader in self._readers)
+
+    def closed(self, permit: SealedCopy) -> bool:
+        """Whether the worker has closed this copy as the node asked, and no reader is left."""
+        return self._closed.get(permit.incarnation, -1) >= permit.generation and not self.reading(
+            permit.incarnation
+        )
+
+    # Reading.
+
+    def _read(self, query: Query, permit: SealedCopy) -> None:
+        directory = self._machine.disk.directory(permit.incarnation)
+        if directory is None or not self._fresh(query, permit):
+            self._ordinary(query)
+            return
+        rows = directory.values[: max(0, directory.folded - directory.torn)]
+        if directory.retained is not None:
+            rows = directory.retained
+        reader = Reader(permit, directory, directory.opens, rows, query)
+        self._readers.append(reader)
+        took = query.lasts or between(self._rng, timings.SEALED_READ)
+        self._schedule.after(took, self._worker.do, self._end, reader)
+
+    def _fresh(self, query: Query, permit: SealedCopy) -> bool:
+        if query.cold:
+            return self._worker.leased and self._machine.when(permit.current_at) >= query.begun
+        return self._worker.leased and self._machine.clock() - permit.current_at <= query.max_stale
+
+    def _end(self, reader: Reader) -> None:
+        """The reader has read everything, or was interrupted."""
+        if reader not in self._readers:
+            return
+        self._readers.remove(reader)
+        incarnation, query = reader.permit.incarnation, reader.query
+        if query is None:
+            if not self.reading(incarnation):
+                self._acknowledge(incarnation)
+        elif reader.directory.opens != reader.opens or not self._fresh(query, reader.permit):
+            self._ordinary(query)
+        else:
+            query.as_of = self._machine.when(reader.permit.current_at)
+            if query.cold:
+                self._worker.notify_node(Visited, incarnation)
+            query.incarnation = incarnation
+            at = between(self._rng, timings.TO_GATEWAY)
+            self._schedule.after(at, query.end, "ok", "", reader.rows, len(reader.rows))
+
+    def die(self) -> list[Query]:
+        """The worker and all its connections are gone. Returns the queries that waited for it."""
+        queues = (
+            *self._waiting.values(),
+            *self._proving.values(),
+            *self._later.values(),
+            self._retrying,
+        )
+        waiting = [query for queries in queues for query in queries]
+        waiting += [reader.query for reader in self._readers if reader.query is not None]
+        for queries in (self._waiting, self._proving, self._later):
+            queries.clear()
+        self._readers.clear()
+        self._retrying = []
+        return waiting
