@@ -18,8 +18,8 @@ from uvicorn.server import ServerState
 
 from runtime.console.app import Console
 from runtime.console.cache import request_node
-from runtime.gateway.edge.connection import Connection, Keeper
-from runtime.gateway.edge.listening import Listening
+from runtime.gateway.edge.connection import Connection, Owner
+from runtime.gateway.edge.listener import Listener
 from runtime.gateway.edge.server import Server, configured
 from runtime.gateway.log import Log
 
@@ -34,11 +34,11 @@ async def serve(listener: socket.socket, data_dir: Path, host: str) -> None:
     app = Console(data_dir, (await request_node(data_dir, "console"))["key"], host).application()
     http = configured(app)
 
-    def listen(state: ServerState) -> list[Listening]:
-        def make(keeper: Keeper) -> Connection:
-            return Connection(http, state, app, PATIENCE_S, keeper)
+    def listen(state: ServerState) -> list[Listener]:
+        def make(owner: Owner) -> Connection:
+            return Connection(http, state, app, PATIENCE_S, owner)
 
-        return [Listening(listener, make, lambda: None, CONNECTIONS, Log("warning", 0))]
+        return [Listener(listener, make, lambda: None, CONNECTIONS, Log("warning", 0))]
 
     await Server(http, listen, asyncio.Event()).serve()
 

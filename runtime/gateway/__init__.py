@@ -4,7 +4,7 @@ Its HTTP workers speak to clients and to the local rqlited; the node starts them
 order:
 
 - :mod:`frames` and :mod:`channel`: the messages between node and worker.
-- :mod:`routing`: ``doors`` first (a hibernating database gets no query, P30), then ``router`` (the
+- :mod:`routing`: ``gates`` first (a hibernating database gets no query, P30), then ``router`` (the
   way to the leader's node), ``writer`` (write lock, fencing, group commit) and ``sessions``.
 - :mod:`session`: SQLite itself, in a sandbox. :mod:`sql`: the messages to it, and the SQL that
   stores its change sets.

@@ -13,14 +13,16 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from fnmatch import fnmatchcase
+from functools import lru_cache
 from typing import Final
 from urllib.parse import quote, unquote
 
 import msgspec
 from attrs import define, evolve
 
+from protocol.ids import DatabaseName, InvalidName
 from protocol.wire.records import SCOPES
-from runtime.gateway.problems import Refusal
+from runtime.gateway.problems import ApiError
 
 APPLICATION: Final = b"x-torpor-application"
 """Between gateways it names the application. From a client it only says which one is meant."""
@@ -70,7 +72,7 @@ class Caller(msgspec.Struct, frozen=True):
     """The pattern of the names that the key opens (R24)."""
     charge: Callable[[str], None] | None = None
     """Charges the request to this database's share of the application's rate, if there is a rate
-    (R69). Raises :class:`Refusal`."""
+    (R69). Raises :class:`ApiError`."""
 
     def opens(self, name: str) -> bool:
         return self.databases == "*" or fnmatchcase(name, self.databases)
@@ -90,7 +92,7 @@ def forwarded_with(headers: ByName) -> tuple[str, str, list[str]]:
 class Doubt:
     """Whether a write of one call may have happened."""
 
-    there: bool = False
+    exists: bool = False
     """One of its tries was carried out, or may have been."""
 
 
@@ -130,11 +132,11 @@ class Call(msgspec.Struct, frozen=True):
     first_key_id: str = ""
     """If it was forwarded: the id of the key that the first gateway has checked."""
 
-    def failure(self, refusal: Refusal) -> Refusal:
-        """The failure that the client gets when the call ends with ``refusal``."""
-        if self.doubt.there and not refusal.may_have_committed:
-            return evolve(refusal, may_have_committed=True)
-        return refusal
+    def failure(self, problem: ApiError) -> ApiError:
+        """The failure that the client gets when the call ends with ``problem``."""
+        if self.doubt.exists and not problem.may_have_committed:
+            return evolve(problem, may_have_committed=True)
+        return problem
 
     @property
     def app(self) -> str:
@@ -176,3 +178,22 @@ class Call(msgspec.Struct, frozen=True):
             if self.idempotency_key
             else ""
         )
+
+
+def checked(call: Call, name: str) -> str:
+    """The name, if it is valid and the caller may use it. The first call for a request also charges
+    it to the database's share of the application's rate. Raises :class:`ApiError`."""
+    if not call.caller.opens(_valid(call.app, name)):
+        raise ApiError("forbidden", f"this key opens {call.caller.databases!r}, and not {name!r}")
+    if call.caller.charge is not None and name not in call.named:
+        call.caller.charge(name)
+    call.named.add(name)
+    return name
+
+
+@lru_cache(4096)
+def _valid(app: str, name: str) -> str:
+    try:
+        return DatabaseName(app, name).name
+    except InvalidName as error:
+        raise ApiError("invalid-name", str(error)) from None

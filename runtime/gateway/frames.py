@@ -8,6 +8,7 @@ more (P30).
 
 from __future__ import annotations
 
+import struct
 from typing import Any, Final, NewType, cast
 
 import cbor2
@@ -22,8 +23,8 @@ Request = NewType("Request", int)
 worker's number."""
 
 _WORKER_BITS: Final = 32
-FOLD_WAIT_S: Final = 2.0
-"""How long a :class:`Folding` waits for its answer."""
+SNAPSHOT_WAIT_S: Final = 2.0
+"""How long a :class:`SnapshotPending` waits for its answer."""
 
 
 def request_of(worker: int, n: int) -> Request:
@@ -62,7 +63,7 @@ class Lease:
 
 
 @frozen
-class Renewed:
+class NewCertificate:
     """Use this certificate and key (PEM) for clients from the next connection on."""
 
     certificate: bytes
@@ -111,12 +112,12 @@ class NewLeader:
 
 
 @frozen
-class Folding:
+class SnapshotPending:
     """A snapshot of this database is about to be taken, which folds its log into its file. That
     ends older states, so the worker answers with :class:`Unpinned` when no session reads one
     (F195)."""
 
-    fold: int
+    number: int
     file: str
     """The path of the database itself."""
 
@@ -161,7 +162,7 @@ class Routed:
 
 
 @frozen
-class Believe:
+class Trusted:
     """Accept queries only from those gateways of other nodes whose certificates have these
     fingerprints (F93)."""
 
@@ -180,7 +181,7 @@ class Keys:
 
 
 @frozen
-class SealedCopy:
+class SealedReplica:
     """Whether the copy of a sleeping database may be read (``open``). The answer to a
     :class:`ReadSealed`.
 
@@ -193,9 +194,9 @@ class SealedCopy:
     generation: int = 0
     open: bool = False
     path: str = ""
-    stamp: tuple[int, ...] = ()
+    stat: tuple[int, ...] = ()
     """The state of the file at the clean stop
-    (:class:`runtime.gateway.stamp.Stamp`)."""
+    (:class:`runtime.gateway.file_stat.FileStat`)."""
     current_at: int = 0
     """The copy contains everything that was acknowledged until then
     (:func:`runtime.machine.clock.microseconds`)."""
@@ -258,10 +259,10 @@ class Alive:
 
 @frozen
 class Unpinned:
-    """The worker's answer to a :class:`Folding`. It is only for the host."""
+    """The worker's answer to a :class:`SnapshotPending`. It is only for the host."""
 
     worker: int
-    fold: int
+    number: int
 
 
 @frozen
@@ -405,16 +406,16 @@ class Served:
 ToWorker = (
     WorkerConfig
     | Lease
-    | Renewed
+    | NewCertificate
     | Leave
     | Gate
     | NewLeader
-    | Folding
+    | SnapshotPending
     | Forget
     | Answer
     | Routed
-    | Believe
-    | SealedCopy
+    | Trusted
+    | SealedReplica
     | Waking
     | Names
     | Keys
@@ -458,3 +459,42 @@ def decode(payload: bytes) -> Any:
         return _decode(structure.loads(payload))
     except structure.CodecError as error:
         raise ChannelBroken(str(error)) from None
+
+
+FRAME_BYTES: Final = 4 << 20
+"""The largest frame. The largest ones in practice are the keys of a WorkerConfig, and the answer to
+ListNames."""
+
+_LENGTH: Final = struct.Struct(">I")
+
+
+def pack(frame: Frame) -> bytes:
+    """A frame with its length. Raises :class:`ChannelBroken` when it is too large for the other
+    side to read."""
+    payload = encode(frame)
+    if len(payload) > FRAME_BYTES:
+        raise ChannelBroken(f"a {type(frame).__name__} of {len(payload)} bytes")
+    return _LENGTH.pack(len(payload)) + payload
+
+
+class FrameReader:
+    """Cuts a byte stream into frames, in order."""
+
+    def __init__(self) -> None:
+        self._buffer = bytearray()
+
+    def feed(self, data: bytes) -> list[Any]:
+        """Add data, and return the frames that are now complete. Raises :class:`ChannelBroken`."""
+        buffer = self._buffer
+        buffer += data
+        frames: list[Any] = []
+        while len(buffer) >= _LENGTH.size:
+            (length,) = _LENGTH.unpack_from(buffer)
+            if length > FRAME_BYTES:
+                raise ChannelBroken(f"a frame of {length} bytes")
+            end = _LENGTH.size + length
+            if len(buffer) < end:
+                break
+            frames.append(decode(bytes(buffer[_LENGTH.size : end])))
+            del buffer[:end]
+        return frames

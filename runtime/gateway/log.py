@@ -59,14 +59,14 @@ class Log:
         fields |= {"requester": app, "ms": round(seconds * 1000, 2)}
         if problem:
             fields["problem"] = problem
-        say = (
+        emit = (
             self._logger.warning
             if bad
             else self._logger.info
             if self._access
             else self._logger.debug
         )
-        say("request", **fields)
+        emit("request", **fields)
 
     def failed(self, request_id: str, error: Exception) -> None:
         """Log a bug in our code. Only the log shows where it happened, never the client."""
@@ -78,7 +78,7 @@ class Log:
             "request failed", request_id=request_id, kind=type(error).__qualname__, places=places
         )
 
-    def say(self, event: str, **fields: Any) -> None:
+    def info(self, event: str, **fields: Any) -> None:
         """Log an event of the worker itself."""
         if self._level <= LEVELS["info"]:
             self._logger.info(event, **fields)

@@ -113,7 +113,7 @@ def status_and_title(kind: str) -> tuple[int, str]:
 
 
 @frozen
-class Refusal(Exception):
+class ApiError(Exception):
     """A request that fails, with its reason. It can be raised anywhere below an endpoint, and is
     turned into an answer in one place."""
 
@@ -148,8 +148,8 @@ class Refusal(Exception):
 
 class Retry(Exception):
     """A call has had no effect here, or is safe to repeat: try again, or on another member.
-    ``refusal``: what the client gets if that does not help."""
+    ``problem``: what the client gets if that does not help."""
 
-    def __init__(self, refusal: Refusal) -> None:
-        super().__init__(refusal.detail)
-        self.refusal = refusal
+    def __init__(self, problem: ApiError) -> None:
+        super().__init__(problem.detail)
+        self.problem = problem

@@ -12,5 +12,5 @@ from runtime.loading import lean
 
 if __name__ == "__main__":
     with lean():
-        from runtime.gateway.life import main
+        from runtime.gateway.main import main
     sys.exit(main())

@@ -102,7 +102,7 @@ class WorkerConfig:
     key: bytes = field(default=b"", repr=False)
     """PEM of its private key."""
     client_connections: int = 4_000
-    patience_s: float = 20.0
+    client_timeout_s: float = 20.0
     """How long a client may take to send the head of a request."""
     origins: tuple[str, ...] = ()
     """Websites whose pages may read answers (CORS)."""

@@ -208,7 +208,7 @@ async def assemble(means: Prerequisites, instances: trio.Nursery) -> Parts:
     def leader_changed(spec: StartSpec, leader: str) -> None:
         feed(LeaderChanged(0, spec.incarnation, spec.run, leader))
         if leader:
-            gateway.tell(None, NewLeader(spec.incarnation))
+            gateway.send(None, NewLeader(spec.incarnation))
 
     network = Network(
         means.identity,
@@ -263,7 +263,7 @@ async def assemble(means: Prerequisites, instances: trio.Nursery) -> Parts:
     watches = Watches(
         StuckMonitor(supervisor),
         StallMonitor(supervisor),
-        LogMonitor(supervisor, gateway.folds.unpinned),
+        LogMonitor(supervisor, gateway.snapshots.unpinned),
         BoundsMonitor(
             supervisor,
             reserve,

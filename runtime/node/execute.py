@@ -185,13 +185,13 @@ class Executor:
                 )
             case frames.ListNames(_, request, app, prefix, cursor):
                 names = frames.Names(request, *self._names(app, prefix, cursor, NAMES_PAGE))
-                self._gateway.tell(frames.worker_of(request), names)
+                self._gateway.send(frames.worker_of(request), names)
             case frames.DropDatabase(worker, request, app, name, sent_at):
                 if because := outdated(sent_at):
-                    self._gateway.tell(worker, frames.Answer(request, "busy", because))
+                    self._gateway.send(worker, frames.Answer(request, "busy", because))
                 elif (incarnation := self._incarnation(app, name)) is None:
                     nothing = f"there is no database {name}"
-                    self._gateway.tell(worker, frames.Answer(request, "no-such-database", nothing))
+                    self._gateway.send(worker, frames.Answer(request, "no-such-database", nothing))
                 else:
                     self._tell(inputs.DropDatabase(0, request, incarnation))
             case frames.ReadSealed(worker, app, name, current):
@@ -319,7 +319,7 @@ class Executor:
         self._tell(inputs.RestoreChecked(0, action.incarnation, action.asker, action.number, found))
 
     def _waking(self, action: effects.Waking) -> None:
-        self._gateway.tell(None, frames.Waking(action.app, action.name))
+        self._gateway.send(None, frames.Waking(action.app, action.name))
 
     def _probe(self, action: effects.Probe) -> None:
         self._instances.start_soon(self._ask_rqlited, action)
@@ -448,11 +448,11 @@ class Executor:
         where = self._urls.get(action.incarnation, ("", "", False, 0))
         whose = (action.incarnation, action.app, action.name)
         door = frames.Gate(*whose, action.generation, action.open, *where)
-        self._gateway.tell(action.worker, door)
+        self._gateway.send(action.worker, door)
 
     def _forget(self, action: effects.Forget) -> None:
         self._urls.pop(action.incarnation, None)
-        self._gateway.tell(None, frames.Forget(action.incarnation))
+        self._gateway.send(None, frames.Forget(action.incarnation))
 
     def _answer(self, action: effects.Answer) -> None:
         if action.request < 0:
@@ -460,7 +460,7 @@ class Executor:
             return
         request = frames.Request(action.request)
         answer = frames.Answer(request, action.problem or "", action.detail)
-        self._gateway.tell(frames.worker_of(request), answer)
+        self._gateway.send(frames.worker_of(request), answer)
 
     def _route(self, action: effects.Route) -> None:
         if action.request < 0:  # an operator only wanted it awake
@@ -468,28 +468,28 @@ class Executor:
             return
         request = frames.Request(action.request)
         routed = frames.Routed(request, action.app, action.name, _hops(action.hops))
-        self._gateway.tell(frames.worker_of(request), routed)
+        self._gateway.send(frames.worker_of(request), routed)
 
     def _sealed_copy(self, action: effects.SealedCopy) -> None:
         known = (action.app, action.name, action.incarnation, action.generation)
-        copy = frames.SealedCopy(
+        copy = frames.SealedReplica(
             *known, hops=_hops(action.hops), proven=action.proven, retry=action.retry
         )
         if action.open:
             assert action.seal is not None
             place = self._directories.replica(action.internal, action.incarnation)
             copy = self._resting.describe(copy, place, action.seal, action.current_at)
-        self._gateway.tell(action.worker, copy)
+        self._gateway.send(action.worker, copy)
 
     def _believe(self, action: effects.Believe) -> None:
-        self._gateway.tell(action.worker, frames.Believe(action.fingerprints))
+        self._gateway.send(action.worker, frames.Trusted(action.fingerprints))
 
     def _keys(self, action: effects.Keys) -> None:
         keys = tuple(
             frames.Key(key.sha256, key.app, key.scope, key.expires, key.revoked, key.databases)
             for key in action.keys
         )
-        self._gateway.tell(action.worker, frames.Keys(keys, action.complete))
+        self._gateway.send(action.worker, frames.Keys(keys, action.complete))
 
 
 def render(decision: effects.Decision) -> None:

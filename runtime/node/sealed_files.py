@@ -28,8 +28,8 @@ from typing import Final
 from attrs import asdict, astuple, define, evolve, field, frozen
 
 from protocol.wire.records import Seal
-from runtime.gateway.frames import SealedCopy
-from runtime.gateway.stamp import Stamp, is_sealed
+from runtime.gateway.file_stat import FileStat, is_sealed
+from runtime.gateway.frames import SealedReplica
 from runtime.machine import clock as since_boot
 from runtime.machine.directories import ReplicaFiles, write_atomic
 from runtime.rqlited.snapshot_files import snapshot_file
@@ -85,7 +85,7 @@ class SealedFiles:
         if kept is None or not kept.snapshot or kept.snapshot != _snapshot_stamp(place):
             return
         rest.origin = kept
-        if is_sealed(str(place.database), kept.stamp) and spare() > 2 * Stamp(*kept.stamp).size:
+        if is_sealed(str(place.database), kept.stamp) and spare() > 2 * FileStat(*kept.stamp).size:
             with suppress(OSError):  # no hard links here, or a crash has left this name
                 place.retained.hardlink_to(place.database)
                 rest.retained = True
@@ -98,7 +98,7 @@ class SealedFiles:
         if origin is None or origin.seal != seal:
             return False
         try:
-            found = Stamp.of(str(place.database))
+            found = FileStat.of(str(place.database))
             untouched = astuple(found)[:3] == origin.stamp[:3]
             return (untouched or found.size <= _EMPTY) and place.wal_empty
         except OSError:
@@ -137,7 +137,7 @@ class SealedFiles:
         rest = self._rests[place.incarnation]
         stamp = _stamp(place.database)
         kept = Kept(seal, stamp) if stamp else None
-        if kept is not None and Stamp(*stamp).size >= LARGE:
+        if kept is not None and FileStat(*stamp).size >= LARGE:
             quick, thorough = (rest.digests.get((seal.applied, one), b"") for one in (False, True))
             kept = Kept(seal, stamp, _snapshot_stamp(place), (quick.hex(), thorough.hex()))
         self._rests[place.incarnation] = _Rest(rest.suspended, kept)
@@ -147,8 +147,8 @@ class SealedFiles:
         self._rests.pop(incarnation, None)
 
     def describe(
-        self, copy: SealedCopy, place: ReplicaFiles, seal: Seal, current_at: int
-    ) -> SealedCopy:
+        self, copy: SealedReplica, place: ReplicaFiles, seal: Seal, current_at: int
+    ) -> SealedReplica:
         """Describe the copy for a worker, or say that there is none of this seal. ``current_at`` is
         on the engine's clock. All time in which the machine was suspended since the run began
         counts as if it came after the run. So the copy may be younger than it seems, but never
@@ -156,12 +156,12 @@ class SealedFiles:
         rest = self._rest(place)
         kept = rest.origin if rest.retained else rest.kept
         if kept is None or kept.seal != seal:
-            return SealedCopy(copy.app, copy.name)
+            return SealedReplica(copy.app, copy.name)
         return evolve(
             copy,
             open=True,
             path=str(place.retained if rest.retained else place.database),
-            stamp=kept.stamp[:3] if rest.retained else kept.stamp,
+            stat=kept.stamp[:3] if rest.retained else kept.stamp,
             current_at=current_at + rest.suspended,
         )
 
@@ -184,7 +184,7 @@ def store(place: ReplicaFiles, kept: Kept) -> None:
 def _stamp(path: Path | None) -> tuple[int, ...]:
     """Empty if there is no such file."""
     try:
-        return astuple(Stamp.of(str(path))) if path else ()
+        return astuple(FileStat.of(str(path))) if path else ()
     except OSError:
         return ()
 

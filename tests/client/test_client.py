@@ -328,8 +328,8 @@ async def test_F86_workers_that_are_ended_one_after_the_other_lose_no_request(
                 await reached[ended].wait()
                 worker.terminate()
                 # The host reaps it and starts another.
-                await world.keeper.until(
-                    lambda joined=2 + ended: len(world.keeper.of(WorkerJoined)) == joined
+                await world.engine.until(
+                    lambda joined=2 + ended: len(world.engine.of(WorkerJoined)) == joined
                 )
 
         async with trio.open_nursery() as nursery:

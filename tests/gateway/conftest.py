@@ -27,13 +27,13 @@ class Shared:
         """Replace its databases."""
 
         async def replace() -> None:
-            keeper = self.world.keeper
-            for app, name in keeper.urls:
-                self.world.host.tell(None, Forget(f"{app}-{name}"))
-            keeper.urls = urls
-            keeper.frames.clear()
+            engine = self.world.engine
+            for app, name in engine.urls:
+                self.world.host.send(None, Forget(f"{app}-{name}"))
+            engine.urls = urls
+            engine.frames.clear()
             for app, name in urls:
-                await keeper.acknowledged(keeper.door(app, name, is_open=True))
+                await engine.acknowledged(engine.gate(app, name, is_open=True))
 
         await trio.to_thread.run_sync(lambda: trio.from_thread.run(replace, trio_token=self.token))
 

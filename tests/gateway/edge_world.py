@@ -16,7 +16,7 @@ from attrs import define
 from uvicorn.config import Config
 
 from runtime.gateway.edge.connection import Connection
-from runtime.gateway.edge.listening import Listening
+from runtime.gateway.edge.listener import Listener
 from runtime.gateway.edge.server import Server
 from runtime.gateway.log import Log
 
@@ -40,7 +40,7 @@ class Served:
 
 @contextmanager
 def serve(
-    app: Any, *, patience: float = 20.0, most: int = 1000, tls: ssl.SSLContext | None = None
+    app: Any, *, client_timeout: float = 20.0, limit: int = 1000, tls: ssl.SSLContext | None = None
 ) -> Iterator[Served]:
     listener = socket.socket()
     listener.setblocking(False)
@@ -55,11 +55,11 @@ def serve(
         )
         serving = asyncio.Event()
 
-        def listen(state: Any) -> list[Listening]:
-            def make(keeper: Any) -> Connection:
-                return Connection(config, state, app, patience, keeper)
+        def listen(state: Any) -> list[Listener]:
+            def make(owner: Any) -> Connection:
+                return Connection(config, state, app, client_timeout, owner)
 
-            return [Listening(listener, make, lambda: tls, most, Log("error", 0))]
+            return [Listener(listener, make, lambda: tls, limit, Log("error", 0))]
 
         server = Server(config, listen, serving)
         made.append(Served(listener.getsockname(), asyncio.get_running_loop(), server))

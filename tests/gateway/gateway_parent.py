@@ -23,8 +23,8 @@ async def main(listen: str, lease_s: str, url: str, file: str, digest: str) -> N
         if isinstance(frame, WorkerJoined):
             print(psutil.Process().children()[0].pid, flush=True)
         if isinstance(frame, DatabaseRequest):
-            host.tell(None, Gate("i", frame.app, frame.name, 1, True, url, file))
-            host.tell(frame.worker, Answer(frame.request))
+            host.send(None, Gate("i", frame.app, frame.name, 1, True, url, file))
+            host.send(frame.worker, Answer(frame.request))
 
     config = WorkerConfig({digest: "one"}, lease_s=float(lease_s))
     host = GatewayHost(listen=listen, workers=1, config=config, deliver=deliver)

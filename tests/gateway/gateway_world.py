@@ -22,10 +22,10 @@ import psutil
 import trio
 from attrs import define, evolve, field, frozen
 
-from runtime.gateway.api.endpoints import Endpoints
+from runtime.gateway.api.handlers import Handlers
 from runtime.gateway.api.openapi import KEYED
+from runtime.gateway.api.routes import endpoints_of
 from runtime.gateway.api.sessions import SessionEndpoints
-from runtime.gateway.api.table import endpoints_of
 from runtime.gateway.callers.key_ring import new_key
 from runtime.gateway.calls import public_path
 from runtime.gateway.frames import (
@@ -42,7 +42,7 @@ from runtime.gateway.frames import (
     Names,
     ReadSealed,
     Routed,
-    SealedCopy,
+    SealedReplica,
     Used,
     WorkerJoined,
 )
@@ -150,7 +150,7 @@ def rqliteds(directory: Path, *names: str) -> Iterator[dict[str, Rqlited]]:
 
 
 @define(eq=False)
-class Keeper:
+class FakeEngine:
     """The engine's place. ``urls``: (app, name) → the rqlited whose door it opens when asked;
     ``refuse``: instead, this problem. ``hops``: (app, name) → where others serve it; the first of
     several lists is given once."""
@@ -159,7 +159,7 @@ class Keeper:
     hops: dict[tuple[str, str], list[tuple[Hop, ...]]] = field(factory=dict)
     others: dict[tuple[str, str], tuple[Hop, ...]] = field(factory=dict)
     """(app, name) → where others serve it when the rqlited here stands still."""
-    copies: dict[tuple[str, str], SealedCopy] = field(factory=dict)
+    sealed: dict[tuple[str, str], SealedReplica] = field(factory=dict)
     """(app, name) → the sealed copy that a worker is told of when it asks."""
     refuse: Problem | None = None
     silent: bool = False
@@ -178,13 +178,13 @@ class Keeper:
         if isinstance(frame, DatabaseRequest) and not self.silent:
             self.reply(frame)
         if isinstance(frame, WorkerJoined):
-            self.host.tell(frame.worker, Keys(tuple(self.directory), True))
+            self.host.send(frame.worker, Keys(tuple(self.directory), True))
         if isinstance(frame, ReadSealed) and not self.silent:
-            nothing = SealedCopy(frame.app, frame.name)
-            self.host.tell(frame.worker, self.copies.get((frame.app, frame.name), nothing))
+            nothing = SealedReplica(frame.app, frame.name)
+            self.host.send(frame.worker, self.sealed.get((frame.app, frame.name), nothing))
         if isinstance(frame, DropDatabase):
             problem = "" if (frame.app, frame.name) in self.urls else "no-such-database"
-            self.host.tell(frame.worker, Answer(frame.request, problem))
+            self.host.send(frame.worker, Answer(frame.request, problem))
         if isinstance(frame, ListNames):
             names = tuple(
                 sorted(
@@ -193,34 +193,34 @@ class Keeper:
                     if app == frame.app and name.startswith(frame.prefix) and name > frame.cursor
                 )
             )
-            self.host.tell(frame.worker, Names(frame.request, names))
+            self.host.send(frame.worker, Names(frame.request, names))
 
     def reply(self, ask: DatabaseRequest) -> None:
         assert self.host is not None
         if self.refuse is not None:
-            self.host.tell(ask.worker, Answer(ask.request, self.refuse.type, self.refuse.detail))
+            self.host.send(ask.worker, Answer(ask.request, self.refuse.type, self.refuse.detail))
         elif ask.elsewhere and (others := self.others.get((ask.app, ask.name))):
-            self.host.tell(ask.worker, Routed(ask.request, ask.app, ask.name, others))
+            self.host.send(ask.worker, Routed(ask.request, ask.app, ask.name, others))
         elif hops := self.hops.get((ask.app, ask.name)):
             way = hops.pop(0) if len(hops) > 1 else hops[0]
-            self.host.tell(ask.worker, Routed(ask.request, ask.app, ask.name, way))
+            self.host.send(ask.worker, Routed(ask.request, ask.app, ask.name, way))
         elif (ask.app, ask.name) not in self.urls and not ask.creates:
-            self.host.tell(ask.worker, Answer(ask.request, "no-such-database", "there is none"))
+            self.host.send(ask.worker, Answer(ask.request, "no-such-database", "there is none"))
         elif (ask.app, ask.name) not in self.urls:
             full = "this node hosts 0 databases already"
-            self.host.tell(ask.worker, Answer(ask.request, "max-databases", full))
+            self.host.send(ask.worker, Answer(ask.request, "max-databases", full))
         else:
-            self.door(ask.app, ask.name, is_open=True, worker=ask.worker)
-            self.host.tell(ask.worker, Answer(ask.request))
+            self.gate(ask.app, ask.name, is_open=True, worker=ask.worker)
+            self.host.send(ask.worker, Answer(ask.request))
 
-    def door(self, app: str, name: str, *, is_open: bool, worker: int | None = None) -> int:
+    def gate(self, app: str, name: str, *, is_open: bool, worker: int | None = None) -> int:
         assert self.host is not None
         self.generation += 1
         url = self.urls.get((app, name), "http://127.0.0.1:1")
-        door = Gate(
+        gate = Gate(
             f"{app}-{name}", app, name, self.generation, is_open, url, databases.get(url, "")
         )
-        self.host.tell(worker, door)
+        self.host.send(worker, gate)
         return self.generation
 
     def of(self, kind: type[Any]) -> list[Any]:
@@ -259,7 +259,7 @@ class World:
     where it takes the queries of other gateways."""
 
     host: GatewayHost
-    keeper: Keeper
+    engine: FakeEngine
     address: str
     keys: dict[str, str]
     internal: str = ""
@@ -310,7 +310,7 @@ async def gateway(
     is left at the end."""
     alone = not _workers()
     keys = {app: new_key() for app in ("one", "two")}
-    keeper = Keeper(dict(urls or {}))
+    engine = FakeEngine(dict(urls or {}))
     settings = WorkerConfig(
         {digest: app for app, (_key, digest) in keys.items()},
         **{"peer": "here", **config},
@@ -319,11 +319,11 @@ async def gateway(
     if certificate is not None:
         listener = await bound("127.0.0.1:0", "internal")
         settings = evolve(settings, identity=str(certificate.file), authority=certificate.authority)
-    host = keeper.host = GatewayHost(
+    host = engine.host = GatewayHost(
         listen="127.0.0.1:0",
         workers=workers,
         config=settings,
-        deliver=keeper.deliver,
+        deliver=engine.deliver,
         internal=listener,
         rqlite=await bound("127.0.0.1:0", "rqlite"),
         tls=public,
@@ -332,8 +332,8 @@ async def gateway(
     async with trio.open_nursery() as nursery:
         await nursery.start(host.run)
         given = {app: key for app, (key, _digest) in keys.items()}
-        world = World(host, keeper, host.url, given, internal, certificate)
-        await keeper.until(lambda: len(keeper.of(WorkerJoined)) == workers)
+        world = World(host, engine, host.url, given, internal, certificate)
+        await engine.until(lambda: len(engine.of(WorkerJoined)) == workers)
         with trio.fail_after(within):
             if config.keys() & {"query_timeout_s", "transaction_timeout_s"}:
                 await _sandboxes_ready(world)
@@ -345,17 +345,17 @@ async def gateway(
 async def _sandboxes_ready(world: World) -> None:
     """Wait until a sandbox can run SQL. On a busy machine its start takes longer than a short
     timeout, and a test of that timeout would never reach its statement."""
-    keeper, auth = world.keeper, ("nothing", world.keys["one"])
+    engine, auth = world.engine, ("nothing", world.keys["one"])
     async with world.client("", base_url=world.host.rqlite_url, auth=auth) as client:
         while (await client.post("/db/query", json=["SELECT 1"])).status_code == 504:
             pass
-    keeper.frames[:] = [frame for frame in keeper.frames if not isinstance(frame, DatabaseRequest)]
+    engine.frames[:] = [frame for frame in engine.frames if not isinstance(frame, DatabaseRequest)]
 
 
 async def in_flight(world: World) -> Used:
     """The first report that a query has passed a door."""
-    return await world.keeper.until(
-        lambda: next((u for u in world.keeper.of(Used) if u.in_flight), None)
+    return await world.engine.until(
+        lambda: next((u for u in world.engine.of(Used) if u.in_flight), None)
     )
 
 
@@ -413,6 +413,6 @@ def _described() -> dict[tuple[str, str], tuple[str, ...]]:
     endpoint can."""
     nothing: Any = SimpleNamespace(run=None)
     config = WorkerConfig({})
-    table = endpoints_of(Endpoints(config, *[nothing] * 8))
+    table = endpoints_of(Handlers(config, *[nothing] * 8))
     table += SessionEndpoints(config, nothing, nothing).table()
     return {(m, public_path(e.path)): (*e.problems, *KEYED) for e in table for m in e.methods}

@@ -154,7 +154,7 @@ SPACE = (
 )
 
 
-class Stranger:
+class Attacker:
     """``rng``: of a seed."""
 
     def __init__(self, rng: random.Random) -> None:

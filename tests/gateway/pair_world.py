@@ -8,7 +8,7 @@ from pathlib import Path
 
 from attrs import frozen
 
-from runtime.gateway.frames import Believe, Hop
+from runtime.gateway.frames import Hop, Trusted
 from runtime.gateway.node_side.certificates import Certificate, provide
 from runtime.machine.ports import free_port
 from tests.gateway.gateway_world import World, gateway
@@ -34,21 +34,21 @@ class Pair:
 
     def asks(self) -> tuple[int, int]:
         """How often each has asked its node for the way to the database."""
-        return len(self.outside.keeper.ways()), len(self.member.keeper.ways())
+        return len(self.outside.engine.ways()), len(self.member.engine.ways())
 
 
 @asynccontextmanager
 async def pair(
-    certificates: list[Certificate], url: str, *, believed: bool = True, **config: float
+    certificates: list[Certificate], url: str, *, trusted: bool = True, **config: float
 ) -> AsyncIterator[Pair]:
     outside, member, _third = certificates
     async with (
         gateway(certificate=outside, **config) as one,
         gateway({USERS: url}, certificate=member) as other,
     ):
-        one.keeper.hops[USERS] = [(other.hop,)]
-        if believed:
-            other.host.tell(None, Believe((outside.fingerprint,)))
+        one.engine.hops[USERS] = [(other.hop,)]
+        if trusted:
+            other.host.send(None, Trusted((outside.fingerprint,)))
         yield Pair(one, other)
 
 

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import attrs
 
-from runtime.gateway.frames import SealedCopy
-from runtime.gateway.stamp import Stamp
+from runtime.gateway.file_stat import FileStat
+from runtime.gateway.frames import SealedReplica
 from runtime.machine import clock as since_boot
 from tests.gateway.gateway_world import Problem
 
@@ -19,13 +19,13 @@ ASLEEP = Problem("wake-timeout", "it would have been woken")
 AGE = 5_000_000
 
 
-def sealed_copy(directory: Path, file: str = "db.sqlite") -> SealedCopy:
+def sealed_copy(directory: Path, file: str = "db.sqlite") -> SealedReplica:
     path = directory / file
     with sqlite3.connect(path) as connection:
         connection.execute("CREATE TABLE t (id INTEGER PRIMARY KEY, v TEXT)")
         connection.executemany("INSERT INTO t(v) VALUES (?)", [("x",)] * 100)
     connection.close()
-    stamp: tuple[int, ...] = attrs.astuple(Stamp.of(str(path)))
-    return SealedCopy(
-        "one", "users", "one-users", 1, True, str(path), stamp, since_boot.microseconds() - AGE
+    stat: tuple[int, ...] = attrs.astuple(FileStat.of(str(path)))
+    return SealedReplica(
+        "one", "users", "one-users", 1, True, str(path), stat, since_boot.microseconds() - AGE
     )

@@ -6,12 +6,12 @@ import time
 
 import trio
 
-from runtime.gateway.frames import GateAck, SealedAck, SealedCopy, WorkerLeft
+from runtime.gateway.frames import GateAck, SealedAck, SealedReplica, WorkerLeft
 from runtime.gateway.node_side.process import KILL_MARGIN_S, REVOKE_S
 from tests.gateway.gateway_world import gateway
 
 
-async def slow_turn(seconds: float) -> None:
+async def slow_iteration(seconds: float) -> None:
     time.sleep(seconds)  # noqa: ASYNC251 (the loop is meant to stand still)
     await trio.lowlevel.checkpoint()
 
@@ -19,19 +19,19 @@ async def slow_turn(seconds: float) -> None:
 async def test_F279_many_frames_take_few_turns_of_the_loop() -> None:
     async with gateway({("one", "users"): "http://127.0.0.1:1"}) as world:
         for _ in range(200):
-            world.keeper.door("one", "users", is_open=False)
+            world.engine.gate("one", "users", is_open=False)
         turns = 0
-        while len(world.keeper.of(GateAck)) < 200:
-            await slow_turn(0.05)
+        while len(world.engine.of(GateAck)) < 200:
+            await slow_iteration(0.05)
             turns += 1
         assert turns < 200
 
 
 async def test_F279_a_worker_is_not_killed_for_an_answer_that_its_node_has_not_read() -> None:
     async with gateway() as world:
-        world.host.tell(None, SealedCopy("one", "users", "incarnation", 1, False))
-        await slow_turn(REVOKE_S + 0.2)
-        while not world.keeper.of(SealedAck) and not world.keeper.of(WorkerLeft):
-            await slow_turn(0.5)
+        world.host.send(None, SealedReplica("one", "users", "incarnation", 1, False))
+        await slow_iteration(REVOKE_S + 0.2)
+        while not world.engine.of(SealedAck) and not world.engine.of(WorkerLeft):
+            await slow_iteration(0.5)
         await trio.sleep(KILL_MARGIN_S)
-        assert not world.keeper.of(WorkerLeft)
+        assert not world.engine.of(WorkerLeft)

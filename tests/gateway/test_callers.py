@@ -21,16 +21,15 @@ from cryptography.hazmat.primitives.asymmetric.ec import SECP256R1, generate_pri
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
-from runtime.gateway.callers.allowances import Allowances
 from runtime.gateway.callers.authentication import Callers, check_application, presented
 from runtime.gateway.callers.key_ring import new_key
+from runtime.gateway.callers.rate_limits import RateLimits
 from runtime.gateway.callers.tokens import BadKey, Tokens, verification_key
-from runtime.gateway.calls import Call, Caller, by_name
+from runtime.gateway.calls import Call, Caller, by_name, checked
 from runtime.gateway.frames import Key, Keys
-from runtime.gateway.names import checked
 from runtime.gateway.node_side import settings as issuers
 from runtime.gateway.node_side.bind import GatewayFailed
-from runtime.gateway.problems import Refusal
+from runtime.gateway.problems import ApiError
 from runtime.gateway.worker_config import Issuer, WorkerConfig
 from runtime.settings.load import JwtIssuer
 from tests.gateway.gateway_world import gateway, kind_of, post, rqliteds
@@ -75,8 +74,8 @@ def by_hand(header: dict[str, Any], body: dict[str, Any], secret: bytes) -> str:
     return f"{text}.{part(hmac.new(secret, text.encode(), hashlib.sha256).digest())}"
 
 
-def refusal(call: Callable[[], object]) -> str:
-    with pytest.raises(Refusal) as caught:
+def problem(call: Callable[[], object]) -> str:
+    with pytest.raises(ApiError) as caught:
         call()
     assert caught.value.type == "unauthorized"
     assert dict(caught.value.headers)["www-authenticate"].startswith("Bearer")
@@ -92,7 +91,7 @@ def test_R24_a_token_can_be_for_some_databases() -> None:
     for claim, opened in ((None, names), ("t-4", ["t-4"]), ("t-*", ["t-4", "t-42"])):
         assert list(filter(tokens.caller(token(database=claim)).opens, names)) == opened
     for wrong in ("", ["t-4"], 4, "t-?", "[a-z]*", "*" * 500):
-        said = refusal(lambda wrong=wrong: tokens.caller(token(database=wrong)))
+        said = problem(lambda wrong=wrong: tokens.caller(token(database=wrong)))
         assert "names no database" in said
 
 
@@ -103,7 +102,7 @@ def test_R24_an_issuer_can_require_the_database_claim(tmp_path: Path) -> None:
     strict = JwtIssuer("HS256", path, "torpor", database_claim="db", require_database_claim=True)
     tokens = Tokens(issuers.read((strict,)), Clock())
     for text in (token(), token(database="t-4"), token(DB="t-4")):
-        assert refusal(lambda text=text: tokens.caller(text)) == "the token lacks the claim 'db'"
+        assert problem(lambda text=text: tokens.caller(text)) == "the token lacks the claim 'db'"
     assert [tokens.caller(token(db=claim)).opens("t-5") for claim in ("t-4", "*")] == [False, True]
 
 
@@ -160,9 +159,9 @@ def test_R36_each_bad_token_has_one_clear_refusal() -> None:
         (by_hand({"alg": "HS256"}, claims(exp=True), SECRET), "the token's claim 'exp' is no time"),
         (f"{good}{'x' * 9000}", "the token is longer than 8192 characters"),
     ):
-        assert refusal(lambda text=text: tokens.caller(text)) == why, text
+        assert problem(lambda text=text: tokens.caller(text)) == why, text
     assert (
-        refusal(lambda: Tokens((), Clock()).caller(good))
+        problem(lambda: Tokens((), Clock()).caller(good))
         == "no tokens are taken here: security.jwt names no issuer"
     )
 
@@ -176,8 +175,8 @@ def test_F87_a_public_key_is_never_taken_for_a_secret() -> None:
         {"alg": "HS256", "jwk": {"kty": "oct", "k": "cA"}},
     ):
         forged = by_hand(header, claims(), PUBLIC)
-        assert refusal(lambda forged=forged: Tokens((SIGNED,), Clock()).caller(forged))
-        assert refusal(lambda forged=forged: Tokens((SIGNED, SHARED), Clock()).caller(forged))
+        assert problem(lambda forged=forged: Tokens((SIGNED,), Clock()).caller(forged))
+        assert problem(lambda forged=forged: Tokens((SIGNED, SHARED), Clock()).caller(forged))
     other = (
         generate_private_key(SECP256R1())
         .public_key()
@@ -201,7 +200,7 @@ def test_R36_a_verified_token_is_remembered_no_longer_than_it_is_valid() -> None
         clock.now = NOW + second
         assert tokens.caller(short).app == "shop"
     clock.now = NOW + 5
-    assert refusal(lambda: tokens.caller(short)) == "the token has expired"
+    assert problem(lambda: tokens.caller(short)) == "the token has expired"
 
 
 def test_R36_while_a_key_is_replaced_both_are_believed() -> None:
@@ -209,7 +208,7 @@ def test_R36_while_a_key_is_replaced_both_are_believed() -> None:
     tokens = Tokens((old, SHARED), Clock())
     assert tokens.caller(token()).app == tokens.caller(token(old.key)).app == "shop"
     assert (
-        refusal(lambda: tokens.caller(token(aud="x")))
+        problem(lambda: tokens.caller(token(aud="x")))
         == "the token is for another audience than 'torpor'"
     )
 
@@ -266,7 +265,7 @@ def test_R36_F87_each_bad_key_has_one_clear_refusal() -> None:
         ((good,), digest, "neither an API key (torpor_…) nor a JSON Web Token"),
         ((good,), "ü", "neither an API key (torpor_…) nor a JSON Web Token"),
     ):
-        said = refusal(lambda known=known, presents=presents: of(callers(*known), presents))
+        said = problem(lambda known=known, presents=presents: of(callers(*known), presents))
         assert why in said
         assert text not in said
 
@@ -291,19 +290,19 @@ def test_R36_a_request_presents_exactly_one_key() -> None:
             "the request presents more than one key or token",
         ),
     ):
-        assert refusal(lambda headers=headers: presented(by_name(headers))) == why
+        assert problem(lambda headers=headers: presented(by_name(headers))) == why
 
 
 def test_F142_a_request_that_names_two_applications_is_refused() -> None:
     for names in ((b"shop", b"other"), (b"other", b"shop")):
         headers = by_name([(b"x-torpor-application", name) for name in names])
-        with pytest.raises(Refusal, match="forbidden"):
+        with pytest.raises(ApiError, match="forbidden"):
             check_application(headers, Caller("shop"))
 
 
 def test_R36_a_key_that_may_not_have_been_heard_of_yet_is_not_called_unknown() -> None:
     text, _ = new_key()
-    with pytest.raises(Refusal, match="unavailable"):
+    with pytest.raises(ApiError, match="unavailable"):
         of(callers(complete=False), text)
 
 
@@ -340,14 +339,14 @@ def test_R36_a_worker_that_was_told_nothing_yet_waits_for_it() -> None:
 
 def test_F92_a_key_has_its_rate_and_takes_nothing_from_another() -> None:
     clock = Clock(0.0)
-    allowances = Allowances(2, 0, clock)
+    rate_limits = RateLimits(2, 0, clock)
     one, two = Caller("shop", key_id="1"), Caller("shop", key_id="2")
 
     def request(who: Caller) -> str:
         try:
-            with allowances.of(who):
+            with rate_limits.of(who):
                 return "ok"
-        except Refusal as limited:
+        except ApiError as limited:
             return (
                 f"{limited.type} {limited.status}, again in "
                 f"{dict(limited.headers)['retry-after']} s"
@@ -363,20 +362,20 @@ def test_F92_a_key_has_its_rate_and_takes_nothing_from_another() -> None:
 
 
 def test_F92_a_key_has_so_many_requests_at_one_time_and_gets_them_back() -> None:
-    allowances = Allowances(0, 1, Clock(0.0))
+    rate_limits = RateLimits(0, 1, Clock(0.0))
     one, two = Caller("shop", key_id="1"), Caller("shop", key_id="2")
     with (
-        allowances.of(one),
-        allowances.of(two),
-        pytest.raises(Refusal, match="rate-limited"),
-        allowances.of(one),
+        rate_limits.of(one),
+        rate_limits.of(two),
+        pytest.raises(ApiError, match="rate-limited"),
+        rate_limits.of(one),
     ):
         pass
-    with pytest.raises(KeyError), allowances.of(one):
+    with pytest.raises(KeyError), rate_limits.of(one):
         raise KeyError
-    with allowances.of(one):
+    with rate_limits.of(one):
         pass
-    assert allowances._running == {}
+    assert rate_limits._running == {}
 
 
 # --- a real worker --------------------------------------------------------------------------------
@@ -394,7 +393,7 @@ async def test_R36_F87_scopes_revocation_and_tokens_at_a_real_gateway(tmp_path: 
         async with gateway(
             url, issuers=(SHARED,), requests_per_second=1000, concurrent_requests=100
         ) as world:
-            world.host.tell(None, Keys(known, True))
+            world.host.send(None, Keys(known, True))
             held = {scope: text for scope, (text, _) in texts.items()}
             lives = jwt.encode(claims(exp=2**33, app="one", scope="write"), SECRET, "HS256")
             async with world.client("") as client:
@@ -414,7 +413,7 @@ async def test_R36_F87_scopes_revocation_and_tokens_at_a_real_gateway(tmp_path: 
                 )
 
                 revoked = Key(bytes.fromhex(texts["write"][1]), "one", "write", 0, True)
-                world.host.tell(None, Keys((revoked,), True))
+                world.host.send(None, Keys((revoked,), True))
                 with trio.fail_after(20):
                     while (
                         answer := await ask(held["write"], "query", "SELECT 1")
@@ -441,13 +440,13 @@ async def test_F92_a_key_that_asks_too_often_is_told_when_to_come_again(tmp_path
         assert (await client.get("/healthz")).status_code == 200
 
 
-def passes(allowances: Allowances, caller: Caller, database: str = "users") -> bool:
+def passes(rate_limits: RateLimits, caller: Caller, database: str = "users") -> bool:
     try:
-        with allowances.of(caller) as counted:
+        with rate_limits.of(caller) as counted:
             call = Call(counted, "id", "query", b"", 1, 1)
             checked(call, database)
             checked(call, database)  # charged only once
-    except Refusal as refused:
+    except ApiError as refused:
         if refused.type != "rate-limited":
             raise
         return False
@@ -456,13 +455,13 @@ def passes(allowances: Allowances, caller: Caller, database: str = "users") -> b
 
 def test_R69_the_keys_of_an_application_share_its_rate() -> None:
     rates = {"shop": 3}
-    allowances = Allowances(2, 0, Clock(0.0), lambda app: rates.get(app, 0))
+    rate_limits = RateLimits(2, 0, Clock(0.0), lambda app: rates.get(app, 0))
     one, two, three = (Caller("shop", key_id=key) for key in "123")
-    assert [passes(allowances, one) for _ in range(9)].count(True) == 2, "the limit of its key"
-    assert [passes(allowances, two), passes(allowances, three)] == [True, False]
-    assert passes(allowances, Caller("blog", key_id="4"))
+    assert [passes(rate_limits, one) for _ in range(9)].count(True) == 2, "the limit of its key"
+    assert [passes(rate_limits, two), passes(rate_limits, three)] == [True, False]
+    assert passes(rate_limits, Caller("blog", key_id="4"))
     rates["shop"] = 100
-    assert passes(allowances, three)
+    assert passes(rate_limits, three)
 
 
 @pytest.mark.parametrize(
@@ -482,23 +481,23 @@ def test_R69_databases_share_the_rate_of_their_application_fairly(
 ) -> None:
     """Requests a second, for each database. The first ten seconds are for the bursts."""
     clock, caller = Clock(0.0), Caller("shop", key_id="1")
-    allowances = Allowances(0, 0, clock, lambda _: rate)
+    rate_limits = RateLimits(0, 0, clock, lambda _: rate)
     counts = [0] * len(sent)
     for millisecond in range(20_000):
         clock.now = millisecond / 1000
         for tenant, per_second in enumerate(sent):
             if (millisecond + tenant) % (1000 // per_second) == 0:
-                counts[tenant] += passes(allowances, caller, f"t-{tenant}") and clock.now >= 10
+                counts[tenant] += passes(rate_limits, caller, f"t-{tenant}") and clock.now >= 10
     assert [count / 10 for count in counts] == pytest.approx(accepted, abs=0.25)
 
 
 def test_R69_a_tenant_at_its_limit_leaves_room_for_the_first_request_of_another() -> None:
-    allowances = Allowances(0, 0, Clock(0.0), lambda _: 10)
+    rate_limits = RateLimits(0, 0, Clock(0.0), lambda _: 10)
     one, two = (Caller("shop", key_id=name, databases=name) for name in ("t-1", "t-2"))
-    assert [passes(allowances, one, "t-1") for _ in range(100)].count(True) == 10
-    with pytest.raises(Refusal, match="rate-limited"), allowances.of(one, "/v1/database/list"):
+    assert [passes(rate_limits, one, "t-1") for _ in range(100)].count(True) == 10
+    with pytest.raises(ApiError, match="rate-limited"), rate_limits.of(one, "/v1/database/list"):
         pass
-    assert passes(allowances, two, "t-2")
+    assert passes(rate_limits, two, "t-2")
 
 
 def test_R69_tokens_have_the_limits_of_a_key_for_each_database_claim() -> None:
@@ -508,7 +507,7 @@ def test_R69_tokens_have_the_limits_of_a_key_for_each_database_claim() -> None:
         for name, user in (("t-1", "a"), ("t-1", "b"), ("t-2", "a"))
     )
     for per_second, at_once in ((1, 0), (0, 1)):
-        allowances = Allowances(per_second, at_once, Clock(0.0))
-        with allowances.of(one):
-            assert not passes(allowances, again, "t-1")
-            assert passes(allowances, two, "t-2")
+        rate_limits = RateLimits(per_second, at_once, Clock(0.0))
+        with rate_limits.of(one):
+            assert not passes(rate_limits, again, "t-1")
+            assert passes(rate_limits, two, "t-2")

@@ -13,8 +13,16 @@ from hypothesis import given
 
 from runtime.gateway import frames, problems
 from runtime.gateway.callers.key_ring import KeyRing, digest_of, id_of, new_key
-from runtime.gateway.channel import FRAME_BYTES, FrameReader, pack
-from runtime.gateway.frames import ChannelBroken, decode, encode, request_of, worker_of
+from runtime.gateway.frames import (
+    FRAME_BYTES,
+    ChannelBroken,
+    FrameReader,
+    decode,
+    encode,
+    pack,
+    request_of,
+    worker_of,
+)
 from runtime.gateway.worker_config import Issuer
 
 NUMBERS = st.integers(0, 2**31)
@@ -51,7 +59,7 @@ ANY_FRAME = st.one_of(
         HOPS,
     ),
     st.builds(
-        frames.SealedCopy,
+        frames.SealedReplica,
         TEXTS,
         TEXTS,
         TEXTS,
@@ -64,7 +72,7 @@ ANY_FRAME = st.one_of(
     ),
     st.builds(frames.ReadSealed, NUMBERS, TEXTS, TEXTS),
     st.builds(frames.SealedAck, NUMBERS, TEXTS, NUMBERS, NUMBERS),
-    st.builds(frames.Believe, st.lists(st.binary(max_size=32), max_size=3).map(tuple)),
+    st.builds(frames.Trusted, st.lists(st.binary(max_size=32), max_size=3).map(tuple)),
     st.builds(frames.Names, REQUESTS, st.lists(TEXTS, max_size=4).map(tuple), TEXTS),
     st.builds(frames.WorkerJoined, NUMBERS),
     st.builds(frames.Alive, NUMBERS),
@@ -173,14 +181,14 @@ def test_F87_what_the_directory_says_of_a_key_counts() -> None:
 
 @pytest.mark.parametrize("kind", sorted(problems.TYPES))
 def test_every_problem_is_an_rfc_9457_document(kind: str) -> None:
-    document = orjson.loads(problems.Refusal(kind, "because").document("r1"))
+    document = orjson.loads(problems.ApiError(kind, "because").document("r1"))
     assert document["type"] == f"urn:torpor:problem:{kind}"
     assert 400 <= document["status"] <= 599
     assert document["title"]
     assert (document["detail"], document["request_id"]) == ("because", "r1")
     assert "may_have_committed" not in document
     assert (
-        orjson.loads(problems.Refusal(kind, "", True).document("r1"))["may_have_committed"] is True
+        orjson.loads(problems.ApiError(kind, "", True).document("r1"))["may_have_committed"] is True
     )
 
 

@@ -19,7 +19,7 @@ from uvicorn.server import ServerState
 
 from runtime.gateway.edge.connection import Connection
 from runtime.gateway.edge.exchange import HEADERS
-from runtime.gateway.edge.intake import Turns
+from runtime.gateway.edge.parse_budget import ParseBudget
 from runtime.gateway.frames import Keys
 from runtime.gateway.log import Log
 from runtime.settings.load import SettingsError, load
@@ -61,8 +61,8 @@ async def test_every_answer_is_hardened_and_no_other_site_may_read_it() -> None:
                 answer = hardened(await client.request(method, path, headers=asks))
                 assert not [name for name in answer.headers if name.startswith("access-control")]
                 assert len(answer.headers["x-request-id"]) == 16
-        async with world.client("") as stranger:
-            hardened(await stranger.get("/v1/database/list"))
+        async with world.client("") as outsider:
+            hardened(await outsider.get("/v1/database/list"))
 
 
 async def test_the_pages_of_a_configured_origin_may_call_and_read_and_those_of_others_may_not() -> (
@@ -78,8 +78,8 @@ async def test_the_pages_of_a_configured_origin_may_call_and_read_and_those_of_o
         answer = hardened(await client.get("/v1/database/list", headers={"Origin": SITE}))
         assert answer.headers["access-control-allow-origin"] == SITE
         assert "X-Request-Id" in answer.headers["access-control-expose-headers"]
-        async with world.client("") as stranger:  # a page can read why it was refused
-            refused = await stranger.get("/v1/database/list", headers={"Origin": SITE})
+        async with world.client("") as outsider:  # a page can read why it was refused
+            refused = await outsider.get("/v1/database/list", headers={"Origin": SITE})
             assert refused.headers["access-control-allow-origin"] == SITE
         for other in ("https://evil.example.org", "null", f"{SITE}.evil.example.org"):
             answer = await client.get("/v1/database/list", headers={"Origin": other})
@@ -120,7 +120,7 @@ class Nobody:
     """Counts no connection."""
 
     def __init__(self) -> None:
-        self.turns = Turns()
+        self.budget = ParseBudget()
 
     def began(self, connection: Connection) -> None: ...
 
@@ -195,7 +195,7 @@ async def test_P61_a_gateway_is_ready_while_its_node_does_not_listen_and_lives_a
 ):
     async with gateway() as world, world.client() as client:
         for complete in (True, False, True):
-            world.host.tell(None, Keys((), complete))
+            world.host.send(None, Keys((), complete))
             with trio.fail_after(20):
                 while (answer := await client.get("/readyz")).is_success != complete:
                     pass  # until the frame has been read
@@ -286,7 +286,7 @@ async def test_F85_no_log_line_holds_a_statement_an_argument_or_a_key(
                         await client.post(f"/v1/database/{endpoint}", content=MARKER.encode())
                         await client.get(f"/v1/database/{endpoint}?database={MARKER}")
                         answered += 2
-        world.keeper.refuse = Problem("instance-failed", "rqlited did not start")
+        world.engine.refuse = Problem("instance-failed", "rqlited did not start")
         async with world.client() as client:
             failed = await client.post(
                 "/v1/database/exec", json={"database": "other", "sql": f"DELETE FROM '{MARKER}'"}

@@ -54,7 +54,7 @@ async def test_R37_F107_P30_a_write_that_times_out_in_the_queue_is_never_sent(
         await post(client, "exec", sql="INSERT INTO t VALUES ('next')")
         assert await rows(client, "SELECT v FROM t") == [["holder"], ["next"]]
         assert not any(b"late" in batch for batch in proxy.batches())
-        await world.keeper.drained(world.keeper.door("one", "users", is_open=False))
+        await world.engine.drained(world.engine.gate("one", "users", is_open=False))
 
 
 async def test_F107_P30_a_client_may_leave_at_any_moment(tmp_path: Path) -> None:
@@ -73,7 +73,7 @@ async def test_F107_P30_a_client_may_leave_at_any_moment(tmp_path: Path) -> None
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(leave, n)
                 nursery.start_soon(stay, n)
-        await world.keeper.drained(world.keeper.door("one", "users", is_open=False))
+        await world.engine.drained(world.engine.gate("one", "users", is_open=False))
         counts = "SELECT count(*) - count(DISTINCT v), sum(v < 0) FROM t"
         assert await rows(client, counts) == [[0, 30]]
 

@@ -19,9 +19,9 @@ from uvicorn.config import Config
 from uvicorn.server import ServerState
 
 from runtime.gateway import tls
-from runtime.gateway.edge.intake import Turns
-from runtime.gateway.edge.members import MemberConnection, MemberPort
-from runtime.gateway.frames import Believe, DatabaseRequest, Used, WorkerLeft
+from runtime.gateway.edge.member_port import MemberConnection, MemberPort
+from runtime.gateway.edge.parse_budget import ParseBudget
+from runtime.gateway.frames import DatabaseRequest, Trusted, Used, WorkerLeft
 from runtime.gateway.node_side.certificates import Certificate
 from runtime.machine.ports import free_port
 from runtime.transport import identity
@@ -66,10 +66,10 @@ async def test_F93_reads_and_writes_go_one_hop_and_are_counted_at_the_member(
         read = await post(client, "query", sql="SELECT v FROM t WHERE v = :v", args={"v": 7})
         assert read.json() == {"items": [{"v": 7}], "count": 1}
         assert two.asks() == (1, 1), "neither node is in every query's path"
-        assert two.member.keeper.of(DatabaseRequest)[0].forwarded
-        assert not two.outside.keeper.of(DatabaseRequest)[0].forwarded
-        assert two.member.keeper.of(Used), "its door has counted them"
-        assert not two.outside.keeper.of(Used)
+        assert two.member.engine.of(DatabaseRequest)[0].forwarded
+        assert not two.outside.engine.of(DatabaseRequest)[0].forwarded
+        assert two.member.engine.of(Used), "its door has counted them"
+        assert not two.outside.engine.of(Used)
 
 
 async def test_R61_a_member_s_failure_is_told_as_it_is_under_one_request_id(
@@ -88,7 +88,7 @@ async def test_F93_a_gateway_with_another_certificate_than_its_node_signed_is_se
     rqlited: Rqlited, certificates: list[Certificate]
 ) -> None:
     async with pair(certificates, rqlited.url) as two, two.outside.client() as client:
-        two.outside.keeper.hops[USERS] = [
+        two.outside.engine.hops[USERS] = [
             (evolve(two.member.hop, fingerprint=certificates[2].fingerprint),)
         ]
         refused = await post(client, "exec", sql="CREATE TABLE t (v)")
@@ -103,16 +103,16 @@ async def test_F93_a_gateway_that_is_not_believed_is_not_read(
 ) -> None:
     """Its certificate is of the cluster; only no heartbeat that the member heard names it."""
     async with (
-        pair(certificates, rqlited.url, believed=False) as two,
+        pair(certificates, rqlited.url, trusted=False) as two,
         two.outside.client() as client,
     ):
-        two.member.host.tell(None, Believe((certificates[2].fingerprint,)))
+        two.member.host.send(None, Trusted((certificates[2].fingerprint,)))
         refused = await post(client, "exec", sql="CREATE TABLE t (v)")
         assert kind_of(refused) == "unavailable"
         assert "does not take our queries" in refused.json()["detail"]
         assert "may_have_committed" not in refused.json()
         assert two.asks()[1] == 0
-        two.member.host.tell(None, Believe((certificates[0].fingerprint,)))
+        two.member.host.send(None, Trusted((certificates[0].fingerprint,)))
         await until_served(client)
 
 
@@ -121,8 +121,8 @@ async def test_F93_who_is_no_longer_believed_loses_its_connections(
 ) -> None:
     async with pair(certificates, rqlited.url) as two, two.outside.client() as client:
         assert (await post(client, "query", sql="SELECT 1 AS x")).status_code == 200
-        two.member.host.tell(None, Believe(()))
-        await two.member.keeper.until(lambda: two.member.keeper.of(Used))
+        two.member.host.send(None, Trusted(()))
+        await two.member.engine.until(lambda: two.member.engine.of(Used))
         with trio.fail_after(20):
             while (refused := await post(client, "query", sql="SELECT 1 AS x")).status_code == 200:
                 pass  # until the frame has been read
@@ -158,10 +158,10 @@ async def test_F93_neither_plain_HTTP_nor_TLS_without_a_certificate_is_answered(
         assert b"HTTP" not in await trio.to_thread.run_sync(
             exchange, host, int(port), request, None
         )
-        stranger = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        stranger.check_hostname = False
-        stranger.verify_mode = ssl.CERT_NONE
-        assert await trio.to_thread.run_sync(exchange, host, int(port), request, stranger) == b""
+        outsider = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        outsider.check_hostname = False
+        outsider.verify_mode = ssl.CERT_NONE
+        assert await trio.to_thread.run_sync(exchange, host, int(port), request, outsider) == b""
         assert two.asks()[1] == 0
 
 
@@ -174,7 +174,7 @@ async def test_F93_bytes_that_came_with_a_stranger_s_handshake_are_not_read() ->
 
     class Uncounted:
         def __init__(self) -> None:
-            self.turns = Turns()
+            self.budget = ParseBudget()
 
         def began(self, connection: Any) -> None:
             pass
@@ -195,16 +195,16 @@ async def test_F93_bytes_that_came_with_a_stranger_s_handshake_are_not_read() ->
             return False
 
     async def both() -> None:
-        port = MemberPort(app, patience=20)
-        for believed in ([], [b""]):  # a transport without TLS shows no certificate
-            port.believe(believed)
+        port = MemberPort(app, client_timeout=20)
+        for trusted in ([], [b""]):  # a transport without TLS shows no certificate
+            port.trust(trusted)
             connection = MemberConnection(
                 port, Config(app, log_config=None), ServerState(), Uncounted()
             )
             connection.connection_made(Transport())
             connection.data_received(b"GET /hello HTTP/1.1\r\nHost: x\r\n\r\n")
             await asyncio.sleep(0)
-            assert served == ["/hello"] * len(believed)
+            assert served == ["/hello"] * len(trusted)
 
     await trio.to_thread.run_sync(asyncio.run, both())
 
@@ -267,34 +267,34 @@ async def test_F93_F14_one_hop_only_and_a_stale_directory_is_asked_once_more(
         pair(certificates, rqlited.url) as two,
         gateway(certificate=certificates[2]) as third,
     ):
-        third.host.tell(None, Believe((certificates[0].fingerprint,)))
-        third.keeper.hops[USERS] = [(two.member.hop,)]
+        third.host.send(None, Trusted((certificates[0].fingerprint,)))
+        third.engine.hops[USERS] = [(two.member.hop,)]
         stale, right = (third.hop,), (two.member.hop,)
         async with two.outside.client() as client:
-            two.outside.keeper.hops[USERS] = [stale, right]
+            two.outside.engine.hops[USERS] = [stale, right]
             written = await post(client, "exec", sql="CREATE TABLE t (v)")
             assert written.status_code == 200
             assert two.asks() == (2, 1)
-            assert len(third.keeper.ways()) == 1
-            assert third.keeper.ways()[0].forwarded
+            assert len(third.engine.ways()) == 1
+            assert third.engine.ways()[0].forwarded
         async with two.outside.client("two") as client:
-            two.outside.keeper.hops["two", "users"] = [stale]
-            third.keeper.hops["two", "users"] = [right]
+            two.outside.engine.hops["two", "users"] = [stale]
+            third.engine.hops["two", "users"] = [right]
             refused = await post(client, "query", sql="SELECT 1")
             assert kind_of(refused) == "not-a-member"
-            assert len(third.keeper.ways()) == 3, "twice, and then the client is told"
-            two.outside.keeper.hops["two", "users"] = [right]
+            assert len(third.engine.ways()) == 3, "twice, and then the client is told"
+            two.outside.engine.hops["two", "users"] = [right]
             assert kind_of(await post(client, "query", sql="SELECT 1")) == "no-such-database", (
                 "what the right one says"
             )
-            assert len(third.keeper.ways()) == 3, "a route that was wrong is not tried again"
+            assert len(third.engine.ways()) == 3, "a route that was wrong is not tried again"
 
 
 async def test_F86_a_member_that_is_gone_before_anything_was_sent_is_passed_over(
     rqlited: Rqlited, certificates: list[Certificate]
 ) -> None:
     async with pair(certificates, rqlited.url) as two, two.outside.client() as client:
-        two.outside.keeper.hops[USERS] = [(nobody(certificates), two.member.hop)]
+        two.outside.engine.hops[USERS] = [(nobody(certificates), two.member.hop)]
         assert (await post(client, "exec", sql="CREATE TABLE t (v)")).status_code == 200
         assert (await post(client, "exec", sql="INSERT INTO t VALUES (1)")).json()[
             "rows_affected"
@@ -312,13 +312,13 @@ async def test_F54_a_member_that_lost_its_replica_lets_nothing_in_and_the_next_o
         pair(certificates, rqlited.url) as two,
         gateway(certificate=certificates[2]) as third,
     ):
-        third.host.tell(None, Believe((certificates[0].fingerprint,)))
-        third.keeper.refuse = Problem("not-a-member", "its disk was lost")
+        third.host.send(None, Trusted((certificates[0].fingerprint,)))
+        third.engine.refuse = Problem("not-a-member", "its disk was lost")
         async with two.outside.client() as client:
-            two.outside.keeper.hops[USERS] = [(third.hop, two.member.hop)]
+            two.outside.engine.hops[USERS] = [(third.hop, two.member.hop)]
             assert (await post(client, "exec", sql="CREATE TABLE t (v)")).status_code == 200
             assert two.asks() == (1, 1), "the node outside is not asked again"
-            assert len(third.keeper.ways()) == 1
+            assert len(third.engine.ways()) == 1
 
 
 async def test_F93_a_member_that_cannot_serve_is_tried_last_from_then_on(
@@ -330,15 +330,15 @@ async def test_F93_a_member_that_cannot_serve_is_tried_last_from_then_on(
         pair(certificates, rqlited.url) as two,
         gateway(certificate=certificates[2]) as third,
     ):
-        third.host.tell(None, Believe((certificates[0].fingerprint,)))
-        third.keeper.refuse = Problem("instance-failed", "disk")
-        two.outside.keeper.hops[USERS] = [(third.hop, two.member.hop)]
+        third.host.send(None, Trusted((certificates[0].fingerprint,)))
+        third.engine.refuse = Problem("instance-failed", "disk")
+        two.outside.engine.hops[USERS] = [(third.hop, two.member.hop)]
         async with two.outside.client() as client:
             refused = await post(client, "query", sql="SELECT 1 AS x")
             assert (kind_of(refused), refused.json()["detail"]) == ("instance-failed", "disk")
             for _ in range(3):
                 assert (await post(client, "query", sql="SELECT 1 AS x")).status_code == 200
-            assert len(third.keeper.ways()) == 1
+            assert len(third.engine.ways()) == 1
 
 
 async def test_R61_when_no_member_can_be_reached_each_is_named_with_its_cause(
@@ -346,12 +346,12 @@ async def test_R61_when_no_member_can_be_reached_each_is_named_with_its_cause(
 ) -> None:
     async with pair(certificates, rqlited.url) as two, two.outside.client() as client:
         gone = nobody(certificates)
-        two.outside.keeper.hops[USERS] = [(gone,)]
+        two.outside.engine.hops[USERS] = [(gone,)]
         refused = await post(client, "exec", sql="CREATE TABLE t (v)")
         assert (kind_of(refused), refused.status_code) == ("unavailable", 503)
         assert f"gone at {gone.gateway}: no connection" in refused.json()["detail"]
         assert "may_have_committed" not in refused.json()
-        two.outside.keeper.hops[USERS] = [(two.member.hop,)]
+        two.outside.engine.hops[USERS] = [(two.member.hop,)]
         assert (await post(client, "exec", sql="CREATE TABLE t (v)")).status_code == 200, (
             "the route was not kept"
         )
@@ -366,8 +366,8 @@ async def test_F86_a_write_whose_member_dies_may_have_committed_and_is_sent_nowh
         gateway({USERS: rqlited.url}, certificate=certificates[2]) as third,
         two.outside.client() as client,
     ):
-        third.host.tell(None, Believe((certificates[0].fingerprint,)))
-        two.outside.keeper.hops[USERS] = [(two.member.hop, third.hop)]
+        third.host.send(None, Trusted((certificates[0].fingerprint,)))
+        two.outside.engine.hops[USERS] = [(two.member.hop, third.hop)]
         await post(client, "exec", sql="CREATE TABLE big (n)")
         batch = proxy.inject(hold="response")
         answers: list[httpx.Response] = []
@@ -381,10 +381,10 @@ async def test_F86_a_write_whose_member_dies_may_have_committed_and_is_sent_nowh
             await kill_workers(two.member, third, two.outside)
         assert kind_of(answers[0]) == "may-have-committed"
         assert answers[0].json()["may_have_committed"] is True
-        assert not third.keeper.ways()
+        assert not third.engine.ways()
         assert two.asks()[0] == 1
         assert (await post(client, "query", sql="SELECT * FROM big")).json()["count"] == 2
-        assert len(third.keeper.ways()) == 1, "the member that has failed is tried last"
+        assert len(third.engine.ways()) == 1, "the member that has failed is tried last"
 
 
 async def test_F86_with_an_idempotency_key_such_a_write_is_sent_again_and_has_one_effect(
@@ -396,8 +396,8 @@ async def test_F86_with_an_idempotency_key_such_a_write_is_sent_again_and_has_on
         gateway({USERS: rqlited.url}, certificate=certificates[2]) as third,
         two.outside.client() as client,
     ):
-        third.host.tell(None, Believe((certificates[0].fingerprint,)))
-        two.outside.keeper.hops[USERS] = [(two.member.hop, third.hop)]
+        third.host.send(None, Trusted((certificates[0].fingerprint,)))
+        two.outside.engine.hops[USERS] = [(two.member.hop, third.hop)]
         await post(client, "exec", sql="CREATE TABLE big (n)")
         batch = proxy.inject(hold="response")
         answers: list[httpx.Response] = []
@@ -415,7 +415,7 @@ async def test_F86_with_an_idempotency_key_such_a_write_is_sent_again_and_has_on
         assert answer["repeated"] is True, "the first one had been taken in"
         found = await post(client, "query", sql="SELECT count(*) AS n FROM big")
         assert found.json()["items"] == [{"n": answer["rows_affected"]}]
-        assert len(third.keeper.ways()) == 1
+        assert len(third.engine.ways()) == 1
 
 
 async def test_F50_a_read_whose_member_dies_is_answered_by_the_next_one(
@@ -426,8 +426,8 @@ async def test_F50_a_read_whose_member_dies_is_answered_by_the_next_one(
         gateway({USERS: rqlited.url}, certificate=certificates[2]) as third,
         two.outside.client() as client,
     ):
-        third.host.tell(None, Believe((certificates[0].fingerprint,)))
-        two.outside.keeper.hops[USERS] = [(two.member.hop, third.hop)]
+        third.host.send(None, Trusted((certificates[0].fingerprint,)))
+        two.outside.engine.hops[USERS] = [(two.member.hop, third.hop)]
         answers: list[httpx.Response] = []
 
         async def read() -> None:
@@ -441,7 +441,7 @@ async def test_F50_a_read_whose_member_dies_is_answered_by_the_next_one(
         assert two.asks() == (2, 1), (
             "the route was dropped with the connection, and the dead member is tried last"
         )
-        assert len(third.keeper.ways()) == 1
+        assert len(third.engine.ways()) == 1
 
 
 async def test_F86_a_read_whose_only_member_dies_is_told_what_its_node_knows(
@@ -456,7 +456,7 @@ async def test_F86_a_read_whose_only_member_dies_is_told_what_its_node_knows(
         async with trio.open_nursery() as nursery:
             nursery.start_soon(read)
             await in_flight(two.member)
-            two.outside.keeper.refuse = Problem(
+            two.outside.engine.refuse = Problem(
                 "members-unheard", "no member has been heard within 8 s"
             )
             await kill_workers(two.member, two.outside)
@@ -472,8 +472,8 @@ async def test_F50_a_read_whose_member_stands_still_is_answered_by_the_next_one(
         gateway({USERS: rqlited.url}, certificate=certificates[2]) as third,
         two.outside.client() as client,
     ):
-        third.host.tell(None, Believe((certificates[0].fingerprint,)))
-        two.outside.keeper.hops[USERS] = [(two.member.hop, third.hop)]
+        third.host.send(None, Trusted((certificates[0].fingerprint,)))
+        two.outside.engine.hops[USERS] = [(two.member.hop, third.hop)]
         assert (await post(client, "query", sql="SELECT 1 AS x")).status_code == 200
         stopped = workers_of(two.member, third, two.outside)
         for worker in stopped:
@@ -481,8 +481,8 @@ async def test_F50_a_read_whose_member_stands_still_is_answered_by_the_next_one(
         try:
             # It takes the query on the kept connection, and never answers.
             assert (await post(client, "query", sql="SELECT 1 AS x")).status_code == 200
-            assert not two.member.keeper.of(WorkerLeft), "it was not its end that showed it"
-            assert len(third.keeper.ways()) == 1
+            assert not two.member.engine.of(WorkerLeft), "it was not its end that showed it"
+            assert len(third.engine.ways()) == 1
         finally:
             for worker in stopped:
                 worker.resume()
@@ -492,7 +492,7 @@ async def kill_workers(world: World, *others: World) -> None:
     """SIGKILL to the workers of one gateway; those of the others live."""
     for worker in workers_of(world, *others):
         worker.kill()
-    await world.keeper.until(lambda: world.keeper.of(WorkerLeft))
+    await world.engine.until(lambda: world.engine.of(WorkerLeft))
 
 
 def workers_of(world: World, *others: World) -> list[psutil.Process]:
@@ -524,14 +524,14 @@ async def test_R37_the_member_is_told_how_much_time_is_left(
     ):
         late = await post(client, "query", sql=SLOW.format(rows=1_000_000_000))
         assert (kind_of(late), late.status_code) == ("query-timeout", 504)
-        await two.member.keeper.until(lambda: two.member.keeper.of(Used)[-1].in_flight == 0)
+        await two.member.engine.until(lambda: two.member.engine.of(Used)[-1].in_flight == 0)
 
 
 async def test_F51_queries_that_wait_at_a_member_ask_its_node_once(
     rqlited: Rqlited, certificates: list[Certificate]
 ) -> None:
     async with pair(certificates, rqlited.url) as two:
-        two.member.keeper.silent = True
+        two.member.engine.silent = True
         answers: list[httpx.Response] = []
         limits = httpx.Limits(max_connections=200)
         async with two.outside.client(limits=limits) as client, trio.open_nursery() as nursery:
@@ -541,9 +541,9 @@ async def test_F51_queries_that_wait_at_a_member_ask_its_node_once(
 
             for _ in range(150):
                 nursery.start_soon(one)
-            ask = await two.member.keeper.until(lambda: two.member.keeper.of(DatabaseRequest))
-            two.member.keeper.silent = False
-            two.member.keeper.reply(ask[0])
+            ask = await two.member.engine.until(lambda: two.member.engine.of(DatabaseRequest))
+            two.member.engine.silent = False
+            two.member.engine.reply(ask[0])
         assert [a.status_code for a in answers] == [200] * 150
         assert two.asks() == (1, 1)
 

@@ -32,7 +32,7 @@ from tests.gateway.gateway_world import (
     prepare,
     rqliteds,
 )
-from tests.gateway.hostile_sql import MARK, Stranger
+from tests.gateway.hostile_sql import MARK, Attacker
 
 pytestmark = [pytest.mark.slow, pytest.mark.hypothesis]  # the second mark is what `make fuzz` plays
 
@@ -73,7 +73,7 @@ REFRESH = (
 
 def hostile() -> Iterator[str]:
     yield from FOUND
-    yield from Stranger(random.Random(SEED)).statements(NUMBER)
+    yield from Attacker(random.Random(SEED)).statements(NUMBER)
 
 
 @pytest.mark.real

@@ -154,11 +154,11 @@ async def test_R36_every_endpoint_needs_a_key(served: World) -> None:
         answer = await client.get("/v1/database/list", headers={"X-API-Key": served.keys["two"]})
         assert answer.json() == {"databases": ["users"]}
         assert (await client.get("/healthz")).json() == {"status": "ok"}
-    assert not [a for a in served.keeper.of(DatabaseRequest) if a.app not in ("one", "two")]
+    assert not [a for a in served.engine.of(DatabaseRequest) if a.app not in ("one", "two")]
 
 
 async def test_R35_R36_two_applications_never_see_each_other(served: World) -> None:
-    served.keeper.urls["one", "orders"] = served.keeper.urls["one", "users"]
+    served.engine.urls["one", "orders"] = served.engine.urls["one", "users"]
     async with served.client("one") as one, served.client("two") as two:
         assert (await one.get("/v1/database/list")).json() == {"databases": ["orders", "users"]}
         assert (await two.get("/v1/database/list")).json() == {"databases": ["users"]}
@@ -173,7 +173,7 @@ async def test_R35_R36_two_applications_never_see_each_other(served: World) -> N
             "/v1/database/query", json={"database": "users", "sql": "SELECT 1", "app": "one"}
         )
         assert kind_of(more) == "bad-request"
-    assert {(a.app, a.name) for a in served.keeper.of(DatabaseRequest)} == {
+    assert {(a.app, a.name) for a in served.engine.of(DatabaseRequest)} == {
         ("one", "users"),
         ("two", "users"),
         ("two", "one_users"),
@@ -187,7 +187,7 @@ async def test_everything_that_goes_wrong_is_a_problem_document(served: World) -
         assert (kind_of(wrong), wrong.headers["allow"]) == ("method-not-allowed", "POST")
         for body in (b"", b"{", b"[]", b"\xff", b'"x"', b'{"database": "users", "sql": "\\ud800"}'):
             assert kind_of(await client.post("/v1/database/query", content=body)) == "bad-request"
-        served.keeper.refuse = Problem(
+        served.engine.refuse = Problem(
             "insufficient-nodes", "insufficient nodes responded: got 1, need 3"
         )
         answer = await post(client, "query", sql="SELECT 1", database="new")
@@ -232,7 +232,7 @@ async def test_F85_bodies_statements_arguments_rows_and_results_are_bounded(tmp_
             deep = await post(client, "query", sql=f"SELECT {'1 + ' * 4_500}1")
             assert kind_of(deep) == "sql-too-deep"
             assert (await post(client, "query", sql="SELECT 1 AS x")).json()["items"] == [{"x": 1}]
-            assert world.keeper.frames
+            assert world.engine.frames
 
 
 async def test_R37_a_query_ends_by_its_timeout_and_releases_its_database(tmp_path: Path) -> None:
@@ -243,7 +243,7 @@ async def test_R37_a_query_ends_by_its_timeout_and_releases_its_database(tmp_pat
                 answer = await post(client, "query", sql=ENDLESS)
                 assert (kind_of(answer), answer.status_code) == ("query-timeout", 504)
                 assert "may_have_committed" not in answer.json()
-            await world.keeper.drained(world.keeper.door("one", "users", is_open=False))
+            await world.engine.drained(world.engine.gate("one", "users", is_open=False))
 
 
 async def test_F145_a_function_that_no_timeout_interrupts_ends_with_its_sandbox(
@@ -278,9 +278,9 @@ async def test_R38_many_clients_at_once_lose_nothing(served: World) -> None:
         assert (await post(client, "query", sql="SELECT count(*) AS n FROM t")).json()["items"] == [
             {"n": 100}
         ]
-    used = await served.keeper.until(
+    used = await served.engine.until(
         lambda: [
-            u for u in served.keeper.of(Used) if u.incarnation == "one-users" and u.in_flight == 0
+            u for u in served.engine.of(Used) if u.incarnation == "one-users" and u.in_flight == 0
         ][-1:]
     )
     assert used

@@ -12,7 +12,7 @@ import httpx
 import pytest
 import trio
 
-from runtime.gateway.routing.writer import STORED_BYTES
+from runtime.gateway.routing.write_lock import STORED_BYTES
 from runtime.gateway.sql import batch
 from runtime.gateway.sql.messages import KEYS, STATE
 from tests.gateway.gateway_world import (

@@ -125,7 +125,7 @@ async def test_F122_an_import_that_arrives_late_takes_nothing_away(
             await late.held.wait()
             if worker == "is killed":
                 world.workers()[0].kill()
-                await world.keeper.until(lambda: len(world.keeper.of(WorkerJoined)) == 2)
+                await world.engine.until(lambda: len(world.engine.of(WorkerJoined)) == 2)
                 await prepare(world, "CREATE TABLE mine (v)")
             else:
                 nursery.start_soon(prepare, world, "CREATE TABLE mine (v)")

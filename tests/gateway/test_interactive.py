@@ -171,7 +171,7 @@ async def test_R36_nobody_else_can_use_it(served: World) -> None:
 
 async def test_F195_P36_it_survives_a_snapshot_of_rqlited(tmp_path: Path) -> None:
     async with one_database(tmp_path, *SCHEMA) as world, world.client() as client:
-        url = world.keeper.urls["one", "users"]
+        url = world.engine.urls["one", "users"]
         reader, writer = Tx(client), Tx(client)
         assert await reader.do("SELECT count(*) FROM log") == [[0]]
         await writer.do("INSERT INTO log VALUES ('a')")
@@ -191,7 +191,7 @@ async def test_F195_P36_it_survives_a_snapshot_of_rqlited(tmp_path: Path) -> Non
 async def test_F269_one_that_begins_on_an_empty_log_survives_a_snapshot(tmp_path: Path) -> None:
     async with one_database(tmp_path, *SCHEMA) as world, world.client() as client:
         tx = Tx(client)
-        async with world.client("", base_url=world.keeper.urls["one", "users"]) as rqlited:
+        async with world.client("", base_url=world.engine.urls["one", "users"]) as rqlited:
             assert (await rqlited.post("/snapshot")).status_code == 200
             assert await tx.do("SELECT count(*) FROM t") == [[2]]
             await post(client, "exec", sql="INSERT INTO log VALUES ('meanwhile')")

@@ -249,7 +249,7 @@ async def test_R37_a_transaction_has_a_time_of_its_own(tmp_path: Path) -> None:
             late = await post(client, "transaction", queries=["SELECT 1", ENDLESS])
             assert (kind_of(late), late.status_code) == ("query-timeout", 504)
             assert "may_have_committed" not in late.json()
-            await world.keeper.drained(world.keeper.door("one", "users", is_open=False))
+            await world.engine.drained(world.engine.gate("one", "users", is_open=False))
 
 
 async def test_F125_a_misspelled_argument_writes_no_null(served: World) -> None:

@@ -166,8 +166,8 @@ async def test_F85_R36_no_endpoint_and_no_header_shows_or_changes_what_is_of_ano
                 ), answer.text
                 if endpoint == "transaction/step":  # it has the write lock
                     await Tx(two, answer.json()["transaction"]).end("rollback")
-    asked = {(frame.app, frame.name) for frame in world.keeper.of(DatabaseRequest)} | {
-        (f.app, "") for f in world.keeper.of(ListNames)
+    asked = {(frame.app, frame.name) for frame in world.engine.of(DatabaseRequest)} | {
+        (f.app, "") for f in world.engine.of(ListNames)
     }
     assert asked <= {("one", "users"), ("two", "users"), ("two", "")}
     await untouched(world)
@@ -202,8 +202,8 @@ async def test_F82_F85_no_name_leads_out_of_the_application(
                 answer = await ask(two, endpoint, name)
                 kinds = ("invalid-name", "max-databases", "invalid-file", "no-such-database")
                 assert kind_of(answer) in kinds, (endpoint, name, answer.text)
-    assert {frame.app for frame in world.keeper.of(DatabaseRequest)} == {"one", "two"}
-    assert {frame.name for frame in world.keeper.of(DatabaseRequest) if frame.app == "one"} == {
+    assert {frame.app for frame in world.engine.of(DatabaseRequest)} == {"one", "two"}
+    assert {frame.name for frame in world.engine.of(DatabaseRequest) if frame.app == "one"} == {
         "users"
     }
     await untouched(world)

@@ -15,7 +15,7 @@ import trio
 
 from runtime.gateway.api import rqlite_interface
 from runtime.gateway.frames import NewLeader
-from runtime.gateway.problems import Refusal
+from runtime.gateway.problems import ApiError
 from runtime.gateway.routing.replica import LEASE_S
 from runtime.gateway.sql.batch import takeover
 from tests.gateway.gateway_world import World, keyed, kind_of, post
@@ -126,8 +126,8 @@ async def test_F107_a_client_of_rqlite_is_not_led_to_send_a_write_again() -> Non
     async def send(message: Any) -> None:
         sent.append(message)
 
-    await rqlite_interface.refuse(
-        Refusal("internal-error", "ours", may_have_committed=True), "id", send
+    await rqlite_interface.send_error(
+        ApiError("internal-error", "ours", may_have_committed=True), "id", send
     )
     assert sent[0]["status"] == 200
     assert json.loads(sent[1]["body"]) == {"results": [{"error": "ours"}]}
@@ -148,7 +148,7 @@ async def test_R37_a_database_that_stays_without_a_leader_is_unavailable(tmp_pat
 async def elect_during(world: World, fault: Fault) -> None:
     """The database gets another leader while a request is on its way to the one before."""
     await fault.held.wait()
-    world.host.tell(None, NewLeader("one-users"))
+    world.host.send(None, NewLeader("one-users"))
 
 
 async def test_F50_P30_a_read_does_not_wait_for_a_leader_that_was_replaced(tmp_path: Path) -> None:
@@ -161,10 +161,10 @@ async def test_F50_P30_a_read_does_not_wait_for_a_leader_that_was_replaced(tmp_p
         await trio.sleep(LEASE_S)
         with trio.fail_after(10):  # far below the timeout of a query
             assert await rows(client, COUNT) == [[0]]
-        generation = world.keeper.door("one", "users", is_open=False)
-        assert (await world.keeper.acknowledged(generation)).in_flight == 1, "rqlited still has it"
+        generation = world.engine.gate("one", "users", is_open=False)
+        assert (await world.engine.acknowledged(generation)).in_flight == 1, "rqlited still has it"
         check.release.set()
-        await world.keeper.drained(generation)
+        await world.engine.drained(generation)
 
 
 async def test_F50_F86_a_batch_that_reaches_a_replaced_leader_late_has_no_effect(
@@ -199,10 +199,10 @@ async def test_F147_a_new_leader_proves_that_it_has_every_row_before_it_is_read(
         for change in ("election", "restart"):
             for export in (False, True):
                 if change == "election":
-                    world.host.tell(None, NewLeader("one-users"))
+                    world.host.send(None, NewLeader("one-users"))
                     await client.get("/v1/database/list")  # answered after that frame
                 else:
-                    await world.keeper.acknowledged(world.keeper.door("one", "users", is_open=True))
+                    await world.engine.acknowledged(world.engine.gate("one", "users", is_open=True))
                 assert await levels(post(client, "query", sql=COUNT, consistency="none")) == set()
                 read = (
                     client.get("/v1/database/export?database=users")

@@ -61,7 +61,7 @@ async def test_every_endpoint_is_described_with_its_problems() -> None:
                 kind.removeprefix(problems.PREFIX)
                 for kind in schema["allOf"][1]["properties"]["type"]["enum"]
             ]
-            assert {problems.Refusal(kind).status for kind in kinds} == {int(status)}
+            assert {problems.ApiError(kind).status for kind in kinds} == {int(status)}
             documented |= set(kinds)
     assert problems.TYPES - documented == {
         "not-found",

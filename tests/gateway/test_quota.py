@@ -133,7 +133,7 @@ async def test_F144_a_full_application_creates_no_more_databases(served: World) 
             assert kind_of(refused) == "quota-reached"
             assert "database.max_size_per_app" in refused.json()["detail"]
             await post(neighbour, endpoint, database="new", **more)
-        asked = {(ask.app, ask.name) for ask in served.keeper.of(DatabaseRequest) if ask.creates}
+        asked = {(ask.app, ask.name) for ask in served.engine.of(DatabaseRequest) if ask.creates}
         assert (("one", "new") in asked, ("two", "new") in asked) == (False, True)
         assert await outcome(client, "exec", False, sql="DELETE FROM t") == "done"
         insert = {"sql": "INSERT INTO t(v) VALUES (1)"}
@@ -197,7 +197,7 @@ async def test_F144_writes_that_wait_when_their_database_becomes_full_are_not_se
                 await batch.held.wait()
             await trio.sleep(0.2)
             world.host.limit(USERS_FULL)
-            await world.keeper.acknowledged(world.keeper.door("one", "users", is_open=True))
+            await world.engine.acknowledged(world.engine.gate("one", "users", is_open=True))
             batch.release.set()
         assert outcomes == expected
         assert await rows(client, "SELECT n FROM t") == [[2]]

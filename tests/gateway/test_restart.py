@@ -69,13 +69,13 @@ class Load:
             try:
                 goes_on = True
                 while goes_on and not self.stop:
-                    goes_on = await self._ask(name, reader, writer) and kept
+                    goes_on = await self._request(name, reader, writer) and kept
             finally:
                 writer.close()
                 with contextlib.suppress(OSError):
                     await writer.wait_closed()
 
-    async def _ask(
+    async def _request(
         self, name: str, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
     ) -> bool:
         """Whether the connection may be used again."""
@@ -125,8 +125,8 @@ async def test_no_request_is_lost_by_a_restart(
                             await trio.sleep(0.01)
                     assert await world.host.restart() == workers
                     left, numbers = numbers, {max(numbers) + n for n in range(1, workers + 1)}
-                    await world.keeper.until(
-                        lambda left=left: left <= {w.worker for w in world.keeper.of(WorkerLeft)}
+                    await world.engine.until(
+                        lambda left=left: left <= {w.worker for w in world.engine.of(WorkerLeft)}
                     )
             finally:
                 load.stop = True  # or its thread goes on for ever
@@ -152,16 +152,16 @@ async def test_a_restart_answers_what_is_in_flight_by_the_old_worker_while_the_n
             first = await in_flight(world)
             await world.host.restart()
             nursery.start_soon(ask, another)
-            await world.keeper.until(
+            await world.engine.until(
                 lambda: [
-                    u for u in world.keeper.of(Used) if u.in_flight and u.worker > first.worker
+                    u for u in world.engine.of(Used) if u.in_flight and u.worker > first.worker
                 ]
             )
             assert not answers, "the new worker has taken one, and the old one is not done"
             rqlited.signal(signal.SIGCONT)
         assert [answer.json()["items"] for answer in answers] == [[{"x": 1}]] * 2
         assert sorted(answer.headers.get("connection", "") for answer in answers) == ["", "close"]
-        await world.keeper.until(lambda: world.keeper.of(WorkerLeft))
+        await world.engine.until(lambda: world.engine.of(WorkerLeft))
 
 
 async def test_a_connection_that_said_nothing_yet_is_answered_by_the_worker_that_leaves(
@@ -184,7 +184,7 @@ async def test_a_connection_that_said_nothing_yet_is_answered_by_the_worker_that
                 answer += data
         assert answer.startswith(b"HTTP/1.1 200")
         assert b"connection: close" in answer
-        await world.keeper.until(lambda: world.keeper.of(WorkerLeft))
+        await world.engine.until(lambda: world.engine.of(WorkerLeft))
 
 
 async def test_idle_connections_do_not_keep_a_worker_that_leaves(
@@ -194,7 +194,7 @@ async def test_idle_connections_do_not_keep_a_worker_that_leaves(
     async with gateway() as world, world.client() as client:
         await client.get("/healthz")
         await world.host.restart()
-        await world.keeper.until(lambda: world.keeper.of(WorkerLeft))
+        await world.engine.until(lambda: world.engine.of(WorkerLeft))
         assert (await client.get("/healthz")).status_code == 200, (
             "on a new connection, to the new worker"
         )
@@ -210,16 +210,16 @@ async def test_a_restart_whose_new_worker_does_not_serve_leaves_the_old_one(
         before = world.workers()
         really = host_module.start
 
-        async def stillborn(*given: Any) -> WorkerProcess:
+        async def dies_at_start(*given: Any) -> WorkerProcess:
             worker = await really(*given)
             worker.process.kill()
             return worker
 
-        monkeypatch.setattr(host_module, "start", stillborn)
+        monkeypatch.setattr(host_module, "start", dies_at_start)
         with pytest.raises(NotRestarted, match="did not come to serve"):
             await world.host.restart()
         monkeypatch.undo()
         assert {w.pid for w in world.workers()} == {w.pid for w in before}
         assert (await post(client, "query", sql="SELECT 1 AS x")).status_code == 200
         assert await world.host.restart() == 2, "and the next try succeeds"
-        assert len(world.keeper.of(WorkerJoined)) == 4
+        assert len(world.engine.of(WorkerJoined)) == 4

@@ -10,9 +10,9 @@ from pathlib import Path
 import pytest
 
 from runtime.cli.importing.reading import read
-from runtime.gateway.sandbox.database import connected
-from runtime.gateway.sandbox.file_process import body_of_file, definitions
-from runtime.gateway.sandbox.file_staging import plan
+from runtime.gateway.sandbox.import_check import body_of_file, definitions
+from runtime.gateway.sandbox.import_plan import plan
+from runtime.gateway.sandbox.sqlite_file import connected
 
 NAMES = "SELECT type, name FROM sqlite_schema ORDER BY name"
 

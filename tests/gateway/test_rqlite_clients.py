@@ -175,8 +175,8 @@ async def test_F85_F86_F89_F93_what_rqlites_form_may_not_do(tmp_path: Path) -> N
         for at in (member, other):
             async with client(at) as asking:
                 await one_by_one(asking)
-        async with client(other, ELSE) as stranger:
-            answer = await stranger.post("/db/query", json=["SELECT * FROM t"])
+        async with client(other, ELSE) as outsider:
+            answer = await outsider.post("/db/query", json=["SELECT * FROM t"])
             assert answer.json() == {"results": [{"error": "no such table: t"}]}
 
 

@@ -10,10 +10,10 @@ import pytest
 
 from protocol.wire.records import SCOPES
 from runtime.gateway.api.endpoint import CALLER, REQUEST
-from runtime.gateway.api.endpoints import Endpoints
-from runtime.gateway.api.table import endpoints_of
+from runtime.gateway.api.handlers import Handlers
+from runtime.gateway.api.routes import endpoints_of
 from runtime.gateway.calls import Caller
-from runtime.gateway.problems import Refusal
+from runtime.gateway.problems import ApiError
 from runtime.gateway.worker_config import WorkerConfig
 
 NEEDS = {
@@ -37,7 +37,7 @@ def test_R36_each_endpoint_needs_its_scope_and_each_scope_implies_the_smaller_on
     nothing: Any = None
     exports: Any = type("Exports", (), {"run": None})
     table = endpoints_of(
-        Endpoints(
+        Handlers(
             WorkerConfig({}), nothing, nothing, nothing, nothing, nothing, exports, nothing, nothing
         )
     )
@@ -51,7 +51,7 @@ def test_R36_each_endpoint_needs_its_scope_and_each_scope_implies_the_smaller_on
     async def receive() -> Any:
         pytest.fail("it read the body of a request that may not be")
 
-    async def refused(path: str, scope: str) -> Refusal:
+    async def refused(path: str, scope: str) -> ApiError:
         endpoint = next(each for each in table if each.path == path)
         request = {
             "path": f"/v1/database/{path}",
@@ -59,12 +59,12 @@ def test_R36_each_endpoint_needs_its_scope_and_each_scope_implies_the_smaller_on
             CALLER: Caller("app", scope),
             REQUEST: "id",
         }
-        with pytest.raises(Refusal) as raised:
+        with pytest.raises(ApiError) as raised:
             await endpoint(request, receive, cast("Any", None))
         return raised.value
 
     for path, need in NEEDS.items():
         for scope in SCOPES[: SCOPES.index(need)]:
-            refusal = asyncio.run(refused(path, scope))
-            assert (refusal.type, refusal.status) == ("forbidden", 403)
-            assert need in refusal.detail
+            problem = asyncio.run(refused(path, scope))
+            assert (problem.type, problem.status) == ("forbidden", 403)
+            assert need in problem.detail

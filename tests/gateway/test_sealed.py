@@ -16,9 +16,9 @@ import pytest
 import trio
 from attrs import astuple, evolve
 
-from runtime.gateway.frames import DatabaseRequest, ReadSealed, SealedAck, SealedCopy, WorkerLeft
+from runtime.gateway.file_stat import FileStat
+from runtime.gateway.frames import DatabaseRequest, ReadSealed, SealedAck, SealedReplica, WorkerLeft
 from runtime.gateway.routing.sealed import OLDEST_S, READERS
-from runtime.gateway.stamp import Stamp
 from tests.gateway.gateway_world import ENDLESS, World, gateway, kind_of, post
 from tests.gateway.sealed_world import ASLEEP, sealed_copy
 
@@ -26,28 +26,28 @@ pytestmark = pytest.mark.slow
 
 
 @pytest.fixture
-def copy(tmp_path: Path) -> SealedCopy:
+def copy(tmp_path: Path) -> SealedReplica:
     return sealed_copy(tmp_path)
 
 
 @pytest.fixture
-async def asleep(copy: SealedCopy) -> AsyncIterator[World]:
+async def asleep(copy: SealedReplica) -> AsyncIterator[World]:
     async with gateway(rows=50) as world:
-        world.keeper.refuse = ASLEEP
-        world.keeper.copies["one", "users"] = copy
+        world.engine.refuse = ASLEEP
+        world.engine.sealed["one", "users"] = copy
         yield world
 
 
-def closed(copy: SealedCopy) -> SealedCopy:
-    return SealedCopy(copy.app, copy.name, copy.incarnation, copy.generation + 1)
+def closed(copy: SealedReplica) -> SealedReplica:
+    return SealedReplica(copy.app, copy.name, copy.incarnation, copy.generation + 1)
 
 
 async def acknowledged(world: World, generation: int) -> SealedAck:
-    return await world.keeper.until(
+    return await world.engine.until(
         lambda: next(
             (
                 a
-                for a in world.keeper.of(SealedAck)
+                for a in world.engine.of(SealedAck)
                 if (a.generation, a.in_flight) == (generation, 0)
             ),
             None,
@@ -63,8 +63,8 @@ async def test_P34_an_old_answer_has_its_age_and_wakes_nothing(asleep: World) ->
             ).json()
             assert 5 <= answer.pop("age_s") < 3600
             assert answer == {"items": [{"n": 100}], "count": 1}
-    assert asleep.keeper.of(DatabaseRequest) == []
-    assert len(asleep.keeper.of(ReadSealed)) == 1, "what it was told once it knows"
+    assert asleep.engine.of(DatabaseRequest) == []
+    assert len(asleep.engine.of(ReadSealed)) == 1, "what it was told once it knows"
 
 
 @pytest.mark.parametrize(
@@ -81,11 +81,11 @@ async def test_F53_what_the_copy_does_not_answer_goes_the_ordinary_way(
 ) -> None:
     async with asleep.client() as client:
         assert kind_of(await post(client, "query", **members)) == ASLEEP.type
-    assert len(asleep.keeper.of(DatabaseRequest)) == 1
+    assert len(asleep.engine.of(DatabaseRequest)) == 1
 
 
 async def test_F53_a_file_that_is_not_the_one_of_the_stop_answers_nothing(
-    asleep: World, copy: SealedCopy
+    asleep: World, copy: SealedReplica
 ) -> None:
     await trio.Path(copy.path).touch()
     async with asleep.client() as client:
@@ -99,25 +99,25 @@ async def test_F53_a_copy_that_is_gone_or_damaged_or_has_a_log_answers_nothing(
     await trio.Path(gone.path).unlink()
     await trio.Path(f"{logged.path}-wal").write_bytes(b"frames")
     await trio.Path(damaged.path).write_bytes(b"no database" * 1000)
-    damaged = evolve(damaged, stamp=astuple(Stamp.of(damaged.path)))
+    damaged = evolve(damaged, stat=astuple(FileStat.of(damaged.path)))
     async with asleep.client() as client:
         for n, copy in enumerate((gone, logged, damaged)):
-            asleep.keeper.copies["one", f"db{n}"] = evolve(copy, name=f"db{n}")
+            asleep.engine.sealed["one", f"db{n}"] = evolve(copy, name=f"db{n}")
             sql = "SELECT count(*) FROM t"
             answer = await post(client, "query", database=f"db{n}", sql=sql, max_stale="1h")
             assert kind_of(answer) == ASLEEP.type, copy.path
 
 
 async def test_P34_reading_a_copy_changes_no_file_and_errors_wake_nothing(
-    asleep: World, copy: SealedCopy, tmp_path: Path
+    asleep: World, copy: SealedReplica, tmp_path: Path
 ) -> None:
     async with asleep.client() as client:
         missing = await post(client, "query", sql="SELECT * FROM nowhere", max_stale="1h")
         assert kind_of(missing) == "sql-error"
         checked = await post(client, "query", sql="PRAGMA integrity_check", max_stale="1h")
         assert checked.json()["items"] == [{"integrity_check": "ok"}]
-    assert asleep.keeper.of(DatabaseRequest) == []
-    assert astuple(Stamp.of(copy.path)) == copy.stamp
+    assert asleep.engine.of(DatabaseRequest) == []
+    assert astuple(FileStat.of(copy.path)) == copy.stat
     assert [path.name for path in await trio.Path(tmp_path).iterdir()] == ["db.sqlite"]
 
 
@@ -126,11 +126,11 @@ async def test_R36_another_application_reads_nothing_of_it(asleep: World) -> Non
         assert kind_of(await post(client, "query", sql="SELECT 1", max_stale="1h")) == ASLEEP.type
 
 
-async def test_F188_no_copy_is_read_for_ever_whatever_a_client_accepts(copy: SealedCopy) -> None:
+async def test_F188_no_copy_is_read_for_ever_whatever_a_client_accepts(copy: SealedReplica) -> None:
     old = copy.current_at - int(OLDEST_S * 1e6)
     async with gateway() as world, world.client() as client:
-        world.keeper.refuse = ASLEEP
-        world.keeper.copies["one", "users"] = evolve(copy, current_at=old)
+        world.engine.refuse = ASLEEP
+        world.engine.sealed["one", "users"] = evolve(copy, current_at=old)
         for max_stale in ("30d", 1e9):
             answer = await post(client, "query", sql="SELECT 1", max_stale=max_stale)
             assert kind_of(answer) == ASLEEP.type
@@ -154,7 +154,7 @@ async def test_F85_a_strong_read_accepts_no_age_and_an_old_answer_is_bounded_lik
 
 
 async def test_P34_closing_cuts_every_reader_off_and_says_when_none_is_left(
-    asleep: World, copy: SealedCopy
+    asleep: World, copy: SealedReplica
 ) -> None:
     """Three clients read for ever. They are told what the ordinary way tells them, at once."""
     answers: list[httpx.Response] = []
@@ -170,11 +170,11 @@ async def test_P34_closing_cuts_every_reader_off_and_says_when_none_is_left(
             while used(asleep) < 0.5:  # some of them read
                 assert len(answers) == 0
                 await trio.sleep(0.02)
-            del asleep.keeper.copies["one", "users"]
-            asleep.host.tell(1, closed(copy))
+            del asleep.engine.sealed["one", "users"]
+            asleep.host.send(1, closed(copy))
             await acknowledged(asleep, copy.generation + 1)
         assert [kind_of(answer) for answer in answers] == [ASLEEP.type] * 3
-        first, last = (ack.in_flight for ack in asleep.keeper.of(SealedAck))
+        first, last = (ack.in_flight for ack in asleep.engine.of(SealedAck))
         assert first > last == 0
         assert kind_of(await post(client, "query", sql="SELECT 1", max_stale="1h")) == ASLEEP.type
 
@@ -189,30 +189,32 @@ def used(world: World) -> float:
 
 
 async def test_P34_an_older_word_closes_nothing_of_a_newer_sleep(
-    asleep: World, copy: SealedCopy
+    asleep: World, copy: SealedReplica
 ) -> None:
     async with asleep.client() as client:
         await post(client, "query", sql="SELECT 1", max_stale="1h")
-        other = SealedCopy(copy.app, copy.name, "an earlier incarnation", 7)
-        asleep.host.tell(1, other)
+        other = SealedReplica(copy.app, copy.name, "an earlier incarnation", 7)
+        asleep.host.send(1, other)
         await acknowledged(asleep, 7)
         assert "age_s" in (await post(client, "query", sql="SELECT 1", max_stale="1h")).json()
 
 
-async def test_P34_a_worker_that_does_not_let_go_is_ended(asleep: World, copy: SealedCopy) -> None:
+async def test_P34_a_worker_that_does_not_let_go_is_ended(
+    asleep: World, copy: SealedReplica
+) -> None:
     async with asleep.client() as client:
         await post(client, "query", sql="SELECT 1", max_stale="1h")
         (worker,) = asleep.workers()
         os.kill(worker.pid, signal.SIGSTOP)
-        asleep.host.tell(1, closed(copy))
-        left = await asleep.keeper.until(lambda: asleep.keeper.of(WorkerLeft))
+        asleep.host.send(1, closed(copy))
+        left = await asleep.engine.until(lambda: asleep.engine.of(WorkerLeft))
     assert left == [WorkerLeft(1)]
 
 
 async def test_F277_one_application_does_not_take_all_readers(
-    asleep: World, copy: SealedCopy
+    asleep: World, copy: SealedReplica
 ) -> None:
-    asleep.keeper.copies["two", "users"] = evolve(copy, app="two", incarnation="two-users")
+    asleep.engine.sealed["two", "users"] = evolve(copy, app="two", incarnation="two-users")
     refused = trio.Event()
 
     async def endless(client: httpx.AsyncClient) -> None:

@@ -11,9 +11,9 @@ from pathlib import Path
 import apsw
 from attrs import astuple
 
-from runtime.gateway.frames import SealedCopy
+from runtime.gateway.file_stat import FileStat
+from runtime.gateway.frames import SealedReplica
 from runtime.gateway.routing.sealed import exported
-from runtime.gateway.stamp import Stamp
 
 
 def test_F234_it_has_no_deleted_rows_and_is_not_used_after_a_write(tmp_path: Path) -> None:
@@ -25,7 +25,7 @@ def test_F234_it_has_no_deleted_rows_and_is_not_used_after_a_write(tmp_path: Pat
             INSERT INTO t VALUES ('it was deleted'), ('kept'); DELETE FROM t WHERE rowid = 1;"""
         )
     assert b"deleted" in file.read_bytes()
-    copy = SealedCopy("app", "users", path=str(file), stamp=astuple(Stamp.of(str(file))))
+    copy = SealedReplica("app", "users", path=str(file), stat=astuple(FileStat.of(str(file))))
     with asyncio.run(exported(copy)) as whole:
         data = whole.read()
     assert (b"kept" in data, b"deleted" in data, data[18:20]) == (True, False, b"\1\1")
@@ -49,7 +49,7 @@ def test_F246_F248_checks_and_new_functions_change_no_row(tmp_path: Path) -> Non
             """CREATE TABLE t (a CHECK (a > 0)); INSERT INTO t (rowid, a) VALUES (7, 1);
             CREATE TABLE u (a CHECK (json_valid(a)), b AS (concat(a, 2))); INSERT INTO u VALUES (1)"""
         )
-    copy = SealedCopy("app", "users", path=str(file), stamp=astuple(Stamp.of(str(file))))
+    copy = SealedReplica("app", "users", path=str(file), stat=astuple(FileStat.of(str(file))))
     with asyncio.run(exported(copy)) as whole, closing(apsw.Connection(":memory:")) as database:
         database.deserialize("main", whole.read())
         assert database.execute("SELECT t.rowid, b FROM t, u").fetchall() == [(7, "12")]

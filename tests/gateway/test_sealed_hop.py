@@ -10,7 +10,7 @@ from typing import Any
 import httpx
 import pytest
 
-from runtime.gateway.frames import Believe, DatabaseRequest, Hop, ReadSealed, SealedCopy
+from runtime.gateway.frames import DatabaseRequest, Hop, ReadSealed, SealedReplica, Trusted
 from tests.gateway.gateway_world import World, gateway, kind_of, post
 from tests.gateway.pair_world import USERS, Pair, certificate, nobody, pair
 from tests.gateway.sealed_world import ASLEEP, sealed_copy
@@ -25,15 +25,15 @@ async def two(tmp_path: Path) -> AsyncIterator[Pair]:
     """Both nodes would say that they cannot wake it, if they were asked to."""
     certificates = [certificate(tmp_path, name) for name in ("outside", "member", "third")]
     async with pair(certificates, NOWHERE) as both:
-        both.outside.keeper.hops.clear()
-        both.outside.keeper.refuse = both.member.keeper.refuse = ASLEEP
-        both.member.keeper.copies[USERS] = sealed_copy(tmp_path)
+        both.outside.engine.hops.clear()
+        both.outside.engine.refuse = both.member.engine.refuse = ASLEEP
+        both.member.engine.sealed[USERS] = sealed_copy(tmp_path)
         named(both.outside, both.member.hop)
         yield both
 
 
 def named(world: World, *hops: Hop) -> None:
-    world.keeper.copies[USERS] = SealedCopy(*USERS, hops=hops)
+    world.engine.sealed[USERS] = SealedReplica(*USERS, hops=hops)
 
 
 async def old(client: httpx.AsyncClient, max_stale: Any = "1h") -> httpx.Response:
@@ -47,15 +47,15 @@ async def test_P34_a_member_answers_with_the_age_and_nobody_is_asked_to_wake(two
             assert 5 <= answer.pop("age_s") < 3600
             assert answer == {"items": [{"n": 100}], "count": 1}
     assert two.asks() == (0, 0)
-    assert len(two.outside.keeper.of(ReadSealed)) == 1, "the node is not in every query's path"
-    assert len(two.member.keeper.of(ReadSealed)) == 1
+    assert len(two.outside.engine.of(ReadSealed)) == 1, "the node is not in every query's path"
+    assert len(two.member.engine.of(ReadSealed)) == 1
 
 
 async def test_P34_what_is_too_old_there_is_woken_by_the_member_alone(two: Pair) -> None:
     async with two.outside.client() as client:
         assert kind_of(await old(client, "4s")) == ASLEEP.type
         assert two.asks() == (0, 1)
-        assert two.member.keeper.of(DatabaseRequest)[0].forwarded
+        assert two.member.engine.of(DatabaseRequest)[0].forwarded
         assert "age_s" in (await old(client)).json()
 
 
@@ -65,7 +65,7 @@ async def test_P34_a_query_that_accepts_no_age_asks_its_node_as_ever(two: Pair) 
             kind_of(await post(client, "query", sql="SELECT count(*) AS n FROM t")) == ASLEEP.type
         )
     assert two.asks() == (1, 0)
-    assert two.outside.keeper.of(ReadSealed) == []
+    assert two.outside.engine.of(ReadSealed) == []
 
 
 async def test_P34_a_member_that_is_gone_is_passed_over(two: Pair, tmp_path: Path) -> None:
@@ -82,7 +82,7 @@ async def test_F14_when_no_member_can_be_reached_the_node_is_asked_for_a_way_and
     async with two.outside.client() as client:
         assert kind_of(await old(client)) == ASLEEP.type
         assert two.asks() == (1, 0)
-        assert len(two.outside.keeper.of(ReadSealed)) == 1
+        assert len(two.outside.engine.of(ReadSealed)) == 1
         named(two.outside, two.member.hop)
         assert "age_s" in (await old(client)).json(), "the way that led nowhere is forgotten"
 
@@ -91,20 +91,20 @@ async def test_F93_what_came_from_a_gateway_is_never_sent_on(two: Pair, tmp_path
     """Each of the two nodes takes the other for a member."""
     third = certificate(tmp_path, "fourth")
     async with gateway(certificate=third) as other:
-        other.keeper.copies[USERS] = sealed_copy(tmp_path, "other.sqlite")
-        other.host.tell(None, Believe((two.member.hop.fingerprint,)))
+        other.engine.sealed[USERS] = sealed_copy(tmp_path, "other.sqlite")
+        other.host.send(None, Trusted((two.member.hop.fingerprint,)))
         named(two.member, other.hop)
-        two.member.keeper.refuse = None
-        two.member.keeper.hops[USERS] = [(other.hop,)]
+        two.member.engine.refuse = None
+        two.member.engine.hops[USERS] = [(other.hop,)]
         async with two.outside.client() as client:
             assert kind_of(await old(client)) == ASLEEP.type
             assert two.asks() == (1, 1), (
                 "the member lets nothing in, so the node outside is asked for a way"
             )
-            assert other.keeper.of(ReadSealed) == []
+            assert other.engine.of(ReadSealed) == []
         async with two.member.client() as client:
             assert "age_s" in (await old(client)).json(), "its own clients' it does send on"
-        two.member.keeper.copies[USERS] = sealed_copy(tmp_path, "again.sqlite")
+        two.member.engine.sealed[USERS] = sealed_copy(tmp_path, "again.sqlite")
         async with two.outside.client() as client:
             assert "age_s" in (await old(client)).json(), (
                 "a way that it remembers is none for what came from a gateway"

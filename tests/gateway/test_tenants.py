@@ -12,7 +12,7 @@ import httpx
 import pytest
 import trio
 
-from runtime.gateway.api.tour import PASTED
+from runtime.gateway.api.examples import PASTED
 from runtime.spawned_cluster import node_rpc
 from tests.cli.command import answer, torpor
 from tests.cluster.cluster_world import cluster

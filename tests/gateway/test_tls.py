@@ -95,7 +95,7 @@ async def test_a_renewed_pair_is_shown_to_new_connections_and_those_that_are_ope
 async def test_a_broken_renewal_keeps_what_serves_says_so_and_is_mended_by_the_next(
     tmp_path: Path,
 ) -> None:
-    good, broken, mended = (
+    good, broken, fixed = (
         AUTHORITY.pair(),
         AUTHORITY.pair(key_of=AUTHORITY.pair()),
         AUTHORITY.pair(),
@@ -115,7 +115,7 @@ async def test_a_broken_renewal_keeps_what_serves_says_so_and_is_mended_by_the_n
             await shows(world, good)
             (worker,) = world.workers()
             worker.kill()  # the next worker cannot read a good pair from the disk either
-            await world.keeper.until(
+            await world.engine.until(
                 lambda: len(world.workers()) == 1 and world.workers() != [worker]
             )
             await shows(world, good)
@@ -123,8 +123,8 @@ async def test_a_broken_renewal_keeps_what_serves_says_so_and_is_mended_by_the_n
             with trio.fail_after(20):
                 while f"gateway.tls_certificate {certificate} cannot be read" not in public.problem:  # noqa: ASYNC110
                     await trio.sleep(0.05)
-            mended.write(tmp_path)
-            await shows(world, mended)
+            fixed.write(tmp_path)
+            await shows(world, fixed)
             assert not public.problem
 
 

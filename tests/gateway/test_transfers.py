@@ -19,12 +19,12 @@ import trio
 from runtime.cli.importing.reading import read
 from runtime.gateway.api.transfers import Exports
 from runtime.gateway.calls import Call, Caller
-from runtime.gateway.frames import Believe, GateAck
+from runtime.gateway.frames import GateAck, Trusted
 from runtime.gateway.node_side.certificates import Certificate, provide
-from runtime.gateway.problems import Refusal
-from runtime.gateway.sandbox.database import connected
-from runtime.gateway.sandbox.file_process import definitions
-from runtime.gateway.sandbox.file_statements import by_kind, columns_of, values_of, with_rows
+from runtime.gateway.problems import ApiError
+from runtime.gateway.sandbox.dump import by_kind, columns_of, values_of, with_rows
+from runtime.gateway.sandbox.import_check import definitions
+from runtime.gateway.sandbox.sqlite_file import connected
 from runtime.gateway.upstream.connection import Broken, Incoming
 from tests.gateway.gateway_world import World, gateway, keyed, kind_of, post, prepare, rqliteds
 from tests.gateway.transactions_world import rows
@@ -220,21 +220,21 @@ async def test_P30_an_export_is_counted_until_its_client_has_it_or_has_left(serv
         await post(client, "exec", sql=LARGE)
         async with client.stream("GET", EXPORT) as out:
             assert out.status_code == 200
-            generation = served.keeper.door("one", "users", is_open=False)
-            ack = await served.keeper.until(
+            generation = served.engine.gate("one", "users", is_open=False)
+            ack = await served.engine.until(
                 lambda: next(
-                    (a for a in served.keeper.of(GateAck) if a.generation == generation), None
+                    (a for a in served.engine.of(GateAck) if a.generation == generation), None
                 )
             )
             assert ack.in_flight == 1
-        await served.keeper.drained(generation)
-        served.keeper.door("one", "users", is_open=True)
+        await served.engine.drained(generation)
+        served.engine.gate("one", "users", is_open=True)
         size = 0
         async with client.stream("GET", EXPORT) as out:
             async for chunk in out.aiter_raw():
                 size += len(chunk)
         assert size > 24_000_000
-        await served.keeper.drained(served.keeper.door("one", "users", is_open=False))
+        await served.engine.drained(served.engine.gate("one", "users", is_open=False))
 
 
 async def test_F85_a_streamed_answer_is_read_no_faster_than_it_is_wanted() -> None:
@@ -282,7 +282,7 @@ async def test_R37_an_export_that_nobody_reads_ends(tmp_path: Path) -> None:
             await post(client, "create-table", schema="CREATE TABLE t (v)")
             await post(client, "exec", sql=LARGE)
             async with client.stream("GET", EXPORT) as out:
-                await world.keeper.drained(world.keeper.door("one", "users", is_open=False))
+                await world.engine.drained(world.engine.gate("one", "users", is_open=False))
                 with pytest.raises(httpx.RemoteProtocolError):
                     async for _ in out.aiter_raw():
                         pass
@@ -298,8 +298,8 @@ async def test_F93_both_go_over_the_hop(tmp_path: Path) -> None:
             gateway({users: running["one"].url}, certificate=made[1]) as member,
             outside.client() as client,
         ):
-            outside.keeper.hops[users] = [(member.hop,)]
-            member.host.tell(None, Believe((made[0].fingerprint,)))
+            outside.engine.hops[users] = [(member.hop,)]
+            member.host.send(None, Trusted((made[0].fingerprint,)))
             file = database("CREATE TABLE t (v)", "INSERT INTO t VALUES (5)")
             assert (await client.post(IMPORT, content=file)).json() == {"success": True}
             out = await client.get(EXPORT)
@@ -309,8 +309,8 @@ async def test_F93_both_go_over_the_hop(tmp_path: Path) -> None:
                 kind_of(await client.get("/v1/database/export?database=other"))
                 == "no-such-database"
             )
-            assert len(member.keeper.ways()) == 1
-            assert len(outside.keeper.ways()) == 2
+            assert len(member.engine.ways()) == 1
+            assert len(outside.engine.ways()) == 2
 
 
 def certificate(directory: Path, name: str) -> Certificate:
@@ -345,7 +345,7 @@ def test_an_export_tries_the_next_way_where_a_member_cannot_give_it(
 
     async def elsewhere(_self: Exports, _hops: object, _call: object, sink: Any) -> None:
         if len(ways) == 1:
-            raise Refusal(kind, "somewhere else")
+            raise ApiError(kind, "somewhere else")
         await sink(b"the file")
 
     async def scenario() -> list[bytes]:

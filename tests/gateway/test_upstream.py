@@ -11,7 +11,7 @@ import pytest
 
 from runtime.gateway.upstream.client import Upstream, plain
 from runtime.gateway.upstream.connection import Attempt, Broken, Connection, NotSent, Response
-from runtime.gateway.upstream.pool import MAKING, Pool
+from runtime.gateway.upstream.pool import MAX_CONNECTING, Pool
 
 ANSWER = b"HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\nsaid"
 
@@ -184,10 +184,10 @@ def test_F162_many_who_turn_to_a_server_at_once_make_few_connections(reached: bo
         upstream = Upstream(64, dial=dial)
         posts = [upstream.post(url, "/", b"body", 99, Attempt()) for _ in range(100)]
         asked = asyncio.gather(*posts, return_exceptions=True)
-        while len(making) < MAKING:  # noqa: ASYNC110 (nobody tells)
+        while len(making) < MAX_CONNECTING:  # noqa: ASYNC110 (nobody tells)
             await asyncio.sleep(0)
         await asyncio.sleep(0)
-        assert len(making) == MAKING
+        assert len(making) == MAX_CONNECTING
         go_on.set()
         answers = await asked
         assert {type(one) for one in answers} == {Response if reached else NotSent}
@@ -200,8 +200,8 @@ def test_F162_many_who_turn_to_a_server_at_once_make_few_connections(reached: bo
 def test_turns_go_to_who_waits_for_longest_and_none_is_lost() -> None:
     async def story() -> None:
         pool = Pool("http://x:1", "x", 1, "", 1, 30.0)
-        await pool.turn()
-        waiting = [asyncio.create_task(pool.turn()) for _ in range(4)]
+        await pool.acquire()
+        waiting = [asyncio.create_task(pool.acquire()) for _ in range(4)]
         await asyncio.sleep(0)
         waiting[0].cancel()  # before its turn
         await asyncio.sleep(0)
@@ -210,14 +210,14 @@ def test_turns_go_to_who_waits_for_longest_and_none_is_lost() -> None:
         await asyncio.wait(waiting[:3])
         assert [each.cancelled() for each in waiting[:3]] == [True, True, False]
         assert not waiting[3].done()
-        late = asyncio.create_task(pool.turn())
+        late = asyncio.create_task(pool.acquire())
         pool.leave()
         await waiting[3]
         assert not late.done()
         pool.leave()
         await late
         pool.leave()
-        await asyncio.wait_for(pool.turn(), 1)
+        await asyncio.wait_for(pool.acquire(), 1)
 
     async def in_time() -> None:
         async with asyncio.timeout(5):

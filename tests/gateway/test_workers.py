@@ -42,7 +42,7 @@ async def several(directory: Path) -> AsyncIterator[tuple[World, Clients]]:
 
 
 async def takeovers(world: World) -> int:
-    async with world.client("", base_url=world.keeper.urls["one", "users"]) as rqlited:
+    async with world.client("", base_url=world.engine.urls["one", "users"]) as rqlited:
         answer = await rqlited.post("/db/query", json=[f"SELECT epoch FROM {STATE}"])
     return answer.json()["results"][0]["values"][0][0]
 
@@ -89,7 +89,7 @@ async def test_F86_another_worker_takes_over_when_the_writer_is_killed(tmp_path:
         tx = Tx(survivor)
         await tx.do("UPDATE t SET n = 100")
         writer.kill()
-        await world.keeper.until(lambda: world.keeper.of(WorkerLeft))
+        await world.engine.until(lambda: world.engine.of(WorkerLeft))
         assert (await keyed(survivor, "key", "exec", sql=INCREMENT)).json()["repeated"] is True
         assert (await post(survivor, "exec", sql=INCREMENT)).json()["items"] == [{"n": 2}]
         gone = await tx.end("commit")

@@ -23,7 +23,7 @@ import httpx
 import trio
 
 from runtime.machine import priority
-from tests.gateway.hostile_sql import Stranger
+from tests.gateway.hostile_sql import Attacker
 from tests.harness.clients import http_client, percentiles, post
 from tests.harness.cluster import Cluster, Settings
 from tests.harness.run import Run, Workload
@@ -99,7 +99,7 @@ async def play(run: Run, cluster: Cluster) -> None:
 async def attack(gateways: list[str], key: str, seed: int) -> None:
     """Run all attacks at once, until SIGTERM."""
     chance = random.Random(seed)
-    statements = Stranger(chance).statements(1_000_000)
+    statements = Attacker(chance).statements(1_000_000)
     answered = Counter[str]()
     junk = b"SQLite format 3\0" + chance.randbytes(4 << 20)
 

@@ -11,15 +11,15 @@ from unittest.mock import patch
 import pytest
 
 from protocol.wire.records import Seal
-from runtime.gateway.frames import SealedCopy
-from runtime.gateway.stamp import Stamp, is_sealed
+from runtime.gateway.file_stat import FileStat, is_sealed
+from runtime.gateway.frames import SealedReplica
 from runtime.machine import clock as since_boot
 from runtime.machine.directories import Directories, ReplicaFiles
 from runtime.node.sealed_files import LARGE, SealedFiles, store
 from runtime.rqlited.snapshot_files import require_full_snapshot
 
-COPY = SealedCopy("app", "name", "inc", 3)
-NO_COPY = SealedCopy("app", "name")
+COPY = SealedReplica("app", "name", "inc", 3)
+NO_COPY = SealedReplica("app", "name")
 SEAL = Seal(2, 7)
 ROOM = 1 << 40
 
@@ -44,11 +44,11 @@ def stopped(place: ReplicaFiles) -> SealedFiles:
 def test_P34_a_copy_is_told_as_it_was_when_its_run_ended(tmp_path: Path) -> None:
     place = at_rest(tmp_path)
     resting = stopped(place)
-    stamp = Stamp.of(str(place.database))
+    stamp = FileStat.of(str(place.database))
     place.database.write_bytes(b"somebody else's")
     copy = resting.describe(COPY, place, SEAL, 5)
     assert (copy.open, copy.generation, copy.path) == (True, 3, str(place.database))
-    assert Stamp(*copy.stamp) == stamp != Stamp.of(str(place.database))
+    assert FileStat(*copy.stat) == stamp != FileStat.of(str(place.database))
 
 
 def test_F53_time_in_which_the_machine_was_suspended_counts(tmp_path: Path) -> None:
@@ -75,9 +75,9 @@ def test_F53_a_run_that_left_no_file_left_nothing_to_read(tmp_path: Path) -> Non
 
 def test_F390_a_later_process_recognizes_the_file_but_only_for_its_seal(tmp_path: Path) -> None:
     place = at_rest(tmp_path)
-    stamp = stopped(place).describe(COPY, place, SEAL, 5).stamp
+    stamp = stopped(place).describe(COPY, place, SEAL, 5).stat
     copy = SealedFiles().describe(COPY, place, SEAL, 5)
-    assert (copy.open, copy.stamp) == (True, stamp)
+    assert (copy.open, copy.stat) == (True, stamp)
     for other in (Seal(SEAL.epoch + 1, SEAL.applied), Seal(SEAL.epoch, SEAL.applied + 1)):
         assert SealedFiles().describe(COPY, place, other, 5) == NO_COPY
 
@@ -144,7 +144,7 @@ def test_F392_the_old_file_is_read_until_the_run_is_ready_and_restoring_ends_bef
     place.database.unlink()
     place.database.write_bytes(bytes(4096))
     assert resting.restoring(place, SEAL)
-    assert is_sealed(copy.path, copy.stamp)
+    assert is_sealed(copy.path, copy.stat)
     assert Path(copy.path).read_bytes().startswith(b"database")
     os.truncate(place.database, LARGE)
     assert not resting.restoring(place, SEAL)

@@ -39,7 +39,7 @@ def loaded(program: str) -> tuple[set[str], Any]:
     ("module", "unused"),
     [
         ("runtime.node.command", {"rich", "pygments", "click", "jwt", "httpx", "libp2p"}),
-        ("runtime.gateway.life", {"rich", "pygments", "jwt", "cryptography", "structlog"}),
+        ("runtime.gateway.main", {"rich", "pygments", "jwt", "cryptography", "structlog"}),
     ],
 )
 def test_what_serves_loads_nothing_that_it_never_uses(module: str, unused: set[str]) -> None:

@@ -62,7 +62,7 @@ class Database:
 
     def __init__(self, nodes: Sequence[World], name: str, key: str = "") -> None:
         self.nodes, self.name, self._key = nodes, name, key
-        self._turns = itertools.cycle(nodes)
+        self._round_robin = itertools.cycle(nodes)
         self._http = httpx.Client(timeout=200, verify=False)
 
     def close(self) -> None:
@@ -70,7 +70,7 @@ class Database:
 
     def post(self, path: str, headers: dict[str, str] | None = None, **body: Any) -> httpx.Response:
         named = body if "transaction" in body else {"database": self.name} | body
-        node = next(self._turns)
+        node = next(self._round_robin)
         headers = {"Authorization": f"Bearer {self._key or node.key}"} | (headers or {})
         return self._http.post(f"{node.node.gateway}/v1/{path}", json=named, headers=headers)
 

@@ -7,10 +7,10 @@ from __future__ import annotations
 
 from attrs import frozen
 
-from runtime.gateway.sandbox import file_statements
-from runtime.gateway.sandbox.database import Database, connected
-from runtime.gateway.sandbox.file_process import definitions
-from runtime.gateway.sandbox.file_statements import Kinds, with_rows
+from runtime.gateway.sandbox import dump
+from runtime.gateway.sandbox.dump import Kinds, with_rows
+from runtime.gateway.sandbox.import_check import definitions
+from runtime.gateway.sandbox.sqlite_file import Database, connected
 from runtime.gateway.sql import batch
 from runtime.gateway.sql.lexer import quoted
 from runtime.gateway.sql.messages import STATE
@@ -28,8 +28,8 @@ class Contents:
 
 
 def read(database: Database) -> Contents:
-    """Raises :class:`~runtime.gateway.problems.Refusal` and :class:`apsw.Error`."""
-    kinds = file_statements.by_kind(database, definitions(database))
+    """Raises :class:`~runtime.gateway.problems.ApiError` and :class:`apsw.Error`."""
+    kinds = dump.by_kind(database, definitions(database))
     counts = {
         one.name: database.execute(f"SELECT count(*) FROM {quoted(one.name)}").fetchone()[0]
         for one in with_rows(kinds)
@@ -42,7 +42,7 @@ def _outline(database: Database, kinds: Kinds) -> bytes:
         outline.execute(batch.WRITABLE)  # for the names of our own tables
         for one in with_rows(kinds):
             outline.execute(one.sql)
-        rest = list(file_statements.after_the_rows(database, kinds))
+        rest = list(dump.after_the_rows(database, kinds))
         if any(sql.startswith(f"UPDATE {STATE}") for sql in rest):
             outline.execute(f"{batch.TABLES[STATE]}; INSERT INTO {STATE} (epoch) VALUES (0)")
         for sql in rest:

@@ -18,7 +18,7 @@ from attrs import evolve
 from runtime.cli.importing.reading import Contents
 from runtime.cli.importing.sources import Source
 from runtime.cli.target import LATE_S, Failed, Target, failed
-from runtime.gateway.sandbox.file_statements import columns_of, values_of
+from runtime.gateway.sandbox.dump import columns_of, values_of
 from torpor import Client, TorporError, calls
 
 REPLACE: Final = "; --replace drops its tables"

@@ -21,11 +21,10 @@ import apsw
 from attrs import frozen
 
 from runtime.cli.target import Failed
-from runtime.gateway.problems import Refusal
-from runtime.gateway.sandbox.database import Database, connected
-from runtime.gateway.sandbox.file_header import HEADER, MAGIC
-from runtime.gateway.sandbox.file_process import check_whole, definitions
-from runtime.gateway.sandbox.file_statements import statements
+from runtime.gateway.problems import ApiError
+from runtime.gateway.sandbox.dump import statements
+from runtime.gateway.sandbox.import_check import check_whole, definitions
+from runtime.gateway.sandbox.sqlite_file import HEADER, MAGIC, Database, connected
 from runtime.gateway.sql.lexer import quoted
 from runtime.rqlited.binary import RqlitedMissing, find_binary
 from runtime.rqlited.salvage import RAFT_LOG, SalvageFailed, replay, stopped
@@ -78,8 +77,8 @@ def opened(path: Path, trust: Trust | None = None) -> Generator[Source]:
             check_whole(_head(file), file.stat().st_size)
             with _reading(file) as database:
                 yield Source(database, path, stamps)
-    except Refusal as refusal:
-        raise Failed(f"{path}: {refusal.type}: {refusal.detail}") from None
+    except ApiError as problem:
+        raise Failed(f"{path}: {problem.type}: {problem.detail}") from None
     except (SalvageFailed, RqlitedMissing) as error:
         raise Failed(str(error)) from None
     except (apsw.Error, OSError, EOFError, zlib.error, ValueError) as error:
@@ -196,11 +195,11 @@ def _run_dump(dump: Path, into: Path) -> None:
                 database.execute(statement).fetchall()
             except apsw.SQLError as error:
                 detail = f"{error}, in {statement.strip()[:80]!r}: {_BINARY}"
-                raise Refusal("invalid-file", detail) from None
+                raise ApiError("invalid-file", detail) from None
         for (table,) in database.execute(_NOT_DUMPED).fetchall():
             if not _count(database, table):
                 detail = f"table {table} is empty, and rqlite dumps no rows of such a table"
-                raise Refusal("invalid-file", f"{detail}: {_BINARY}")
+                raise ApiError("invalid-file", f"{detail}: {_BINARY}")
 
 
 def _in_order(lines: Iterable[str]) -> Iterator[str]:
@@ -217,7 +216,7 @@ def _in_order(lines: Iterable[str]) -> Iterator[str]:
                 yield statement
             statement, last = "", statement
     if statement.strip() or last.strip() != "COMMIT;":
-        raise Refusal("invalid-file", "the dump is cut short: it does not end with COMMIT")
+        raise ApiError("invalid-file", "the dump is cut short: it does not end with COMMIT")
     yield from sequences
 
 

@@ -36,7 +36,7 @@ from runtime.gateway.api.endpoint import (
     HELD,
     LEFT,
     REQUEST,
-    SHARES,
+    SCHEDULER,
     Bounds,
     Endpoint,
     Receive,
@@ -45,16 +45,16 @@ from runtime.gateway.api.endpoint import (
     TrackedSend,
     respond,
 )
-from runtime.gateway.api.endpoints import Endpoints
+from runtime.gateway.api.handlers import Handlers
 from runtime.gateway.api.import_steps import ImportSteps
+from runtime.gateway.api.metrics import RequestMetrics
 from runtime.gateway.api.openapi import Description
+from runtime.gateway.api.routes import endpoints_of
 from runtime.gateway.api.rqlite_interface import RqliteInterface
 from runtime.gateway.api.sessions import SessionEndpoints
-from runtime.gateway.api.table import endpoints_of
-from runtime.gateway.api.tally import Tally
-from runtime.gateway.callers.allowances import Allowances
 from runtime.gateway.callers.authentication import Callers, check_application
-from runtime.gateway.callers.shares import STRANGERS
+from runtime.gateway.callers.rate_limits import RateLimits
+from runtime.gateway.callers.scheduler import ANONYMOUS
 from runtime.gateway.calls import (
     APPLICATION,
     MEMBERS,
@@ -68,20 +68,20 @@ from runtime.gateway.calls import (
     public_path,
 )
 from runtime.gateway.log import Log
-from runtime.gateway.problems import RETRY_AFTER, Refusal
-from runtime.gateway.routing import peers
+from runtime.gateway.problems import RETRY_AFTER, ApiError
+from runtime.gateway.routing import divergence
 from runtime.gateway.routing.gates import Gates
 from runtime.gateway.routing.hops import HELLO
 from runtime.gateway.worker_config import WorkerConfig
 
 _PROBLEM: Final = "application/problem+json"
-_NOBODY: Final = Caller(STRANGERS)
+_ANONYMOUS_CALLER: Final = Caller(ANONYMOUS)
 _REQUEST_ID: Final = re.compile(rb"[0-9a-f]{16}")
 
 Application = Callable[[Scope, Receive, Send], Awaitable[None]]
-Whose = Callable[[Scope], Awaitable[tuple[Caller, Application]]]
-"""Finds the caller of a request and the application that answers it. Raises :class:`Refusal`."""
-Refuse = Callable[[Refusal, str, Send], Awaitable[None]]
+Identify = Callable[[Scope], Awaitable[tuple[Caller, Application]]]
+"""Finds the caller of a request and the application that answers it. Raises :class:`ApiError`."""
+SendError = Callable[[ApiError, str, Send], Awaitable[None]]
 """Sends a refusal for the request with this id."""
 
 
@@ -91,20 +91,20 @@ class Gateway:
     def __init__(
         self,
         config: WorkerConfig,
-        doors: Gates,
-        sql: Endpoints,
+        gates: Gates,
+        sql: Handlers,
         sessions: SessionEndpoints,
         callers: Callers,
-        allowances: Allowances,
+        rate_limits: RateLimits,
         log: Log,
-        tally: Tally,
+        metrics: RequestMetrics,
     ) -> None:
         self._callers = callers
-        self._allowances = allowances
-        self._shares = sql.shares
-        self._gates = doors
+        self._rate_limits = rate_limits
+        self._scheduler = sql.scheduler
+        self._gates = gates
         self._log = log
-        self._tally = tally
+        self._metrics = metrics
         self._clock = asyncio.get_running_loop().time
         endpoints = (
             *endpoints_of(sql),
@@ -133,7 +133,7 @@ class Gateway:
         self._at = {(method, public_path(e.path)): e for e in endpoints for method in e.methods}
         """Endpoints that are found without a search through the routes."""
         hello = Route(HELLO, Endpoint(HELLO, ("GET",), "", self._hello, bounds), methods=["GET"])
-        position = Endpoint(peers.ENDPOINT, ("POST",), "read", sql.position, bounds)
+        position = Endpoint(divergence.ENDPOINT, ("POST",), "read", sql.position, bounds)
         self._by_path = {endpoint.path: endpoint for endpoint in endpoints}
         self._internal = _router((*endpoints, position), _member_path, hello, *rqlite.internal())
         self._rqlite = Router(rqlite.public(), redirect_slashes=False, default=_nothing)
@@ -145,12 +145,12 @@ class Gateway:
 
     def __call__(self, scope: Scope, receive: Receive, send: Send) -> Awaitable[None]:
         """One request of a client."""
-        return self._answer(scope, receive, send, _new_id(), self._of_client, _refuse)
+        return self._answer(scope, receive, send, _new_id(), self._of_client, _send_error)
 
     def rqlite(self, scope: Scope, receive: Receive, send: Send) -> Awaitable[None]:
         """One request of a client that speaks rqlite's own HTTP."""
         return self._answer(
-            scope, receive, send, _new_id(), self._of_rqlite, rqlite_interface.refuse
+            scope, receive, send, _new_id(), self._of_rqlite, rqlite_interface.send_error
         )
 
     def internal(self, scope: Scope, receive: Receive, send: Send) -> Awaitable[None]:
@@ -158,19 +158,19 @@ class Gateway:
         here, and never forwarded again (F93)."""
         given = by_name(scope["headers"]).get(REQUEST_ID, b"")
         request_id = given.decode() if _REQUEST_ID.fullmatch(given) else _new_id()
-        return self._answer(scope, receive, send, request_id, self._of_gateway, _refuse)
+        return self._answer(scope, receive, send, request_id, self._of_gateway, _send_error)
 
     async def sibling(self, call: Call) -> bytes:
-        """Answer a call that another worker of this node has sent. Raises :class:`Refusal`."""
+        """Answer a call that another worker of this node has sent. Raises :class:`ApiError`."""
         endpoint = self._by_path.get(call.endpoint.partition("?")[0])
         run: Any = self._rqlite_interface.answer if endpoint is None else endpoint.run
         try:
             return await run(call)
-        except Refusal:
+        except ApiError:
             raise
         except Exception as error:  # noqa: BLE001 (as for a client)
             self._log.failed(call.request_id, error)
-            raise Refusal(
+            raise ApiError(
                 "internal-error", f"quote request {call.request_id}", call.writes
             ) from None
 
@@ -180,67 +180,67 @@ class Gateway:
         receive: Receive,
         send: Send,
         request_id: str,
-        whose: Whose,
-        refuse: Refuse,
+        identify: Identify,
+        send_error: SendError,
     ) -> None:
         """Find the caller, answer the request, and report any failure."""
         began = time.monotonic()
         path: str = scope["path"]
-        caller = _NOBODY
+        caller = _ANONYMOUS_CALLER
         tracked_send = TrackedSend(send)
-        refusal: Refusal | None = None
+        problem: ApiError | None = None
         try:
             scope["app"], scope[REQUEST], scope[CLOCK] = self, request_id, self._clock
-            scope[GIVEN], scope[SHARES] = by_name(scope["headers"]), self._shares
+            scope[GIVEN], scope[SCHEDULER] = by_name(scope["headers"]), self._scheduler
             try:
                 if not path.isprintable():  # a route would also match with a line's end behind it
-                    raise Refusal("not-found", "there is nothing at this path")
-                caller, application = await whose(scope)
+                    raise ApiError("not-found", "there is nothing at this path")
+                caller, application = await identify(scope)
             finally:
-                greeting = caller.forwarded and path == HELLO  # it must not wait behind strangers
-                if not greeting and (turn := self._shares.turn(caller.app)) is not None:
-                    await turn
-            self._shares.enter(caller.app)
+                is_hello = caller.forwarded and path == HELLO  # it must not wait behind strangers
+                if not is_hello and (admitted := self._scheduler.admit(caller.app)) is not None:
+                    await admitted
+            self._scheduler.enter(caller.app)
             try:
-                with self._allowances.of(caller, path) as scope[CALLER]:
+                with self._rate_limits.of(caller, path) as scope[CALLER]:
                     if scope["query_string"]:
-                        await self._shares.give_way(caller.app, scope["query_string"])
+                        await self._scheduler.yield_if_large(caller.app, scope["query_string"])
                     await application(scope, receive, tracked_send)
             finally:
-                self._shares.leave(caller.app, scope.get(HELD, 0))
-        except Refusal as refused:
-            refusal = refused
+                self._scheduler.leave(caller.app, scope.get(HELD, 0))
+        except ApiError as raised:
+            problem = raised
         except HTTPException as error:  # from Starlette: the path exists, but not with this method
             allowed = (error.headers or {}).get("Allow", "")
-            refusal = Refusal(
+            problem = ApiError(
                 "method-not-allowed", f"allowed: {allowed}", headers=(("allow", allowed),)
             )
         except Exception as error:  # noqa: BLE001  the last resort of a server: told in the log, not to the client
             writes = (
                 CALL in scope and scope[CALL].writes
             )  # the write may have happened before this failure
-            refusal = Refusal(
+            problem = ApiError(
                 "internal-error", f"quote request {request_id}", may_have_committed=writes
             )
             self._log.failed(request_id, error)
         # When an answer has already begun, nothing is added: uvicorn ends the connection, so that
         # the client does not take the answer for complete.
-        if refusal is not None and not tracked_send.begun:
-            await refuse(
-                scope[CALL].failure(refusal) if CALL in scope else refusal, request_id, tracked_send
+        if problem is not None and not tracked_send.begun:
+            await send_error(
+                scope[CALL].failure(problem) if CALL in scope else problem, request_id, tracked_send
             )
         known = path if path in self._paths else ""  # an unknown one may hold a key
-        status, problem = (200, "") if refusal is None else (refusal.status, refusal.type)
+        status, problem_type = (200, "") if problem is None else (problem.status, problem.type)
         took = time.monotonic() - began
-        self._log.access(request_id, scope["method"], known, caller.app, status, took, problem)
+        self._log.access(request_id, scope["method"], known, caller.app, status, took, problem_type)
         if not caller.forwarded and path not in self._open:
-            self._tally.answered(known, status, problem, took, tracked_send.bytes)
+            self._metrics.count_response(known, status, problem_type, took, tracked_send.bytes)
             if CALL in scope:
-                self._tally.called(scope[CALL])
+                self._metrics.count_call(scope[CALL])
 
     async def _of_client(self, scope: Scope) -> tuple[Caller, Application]:
         if (router := self._open.get(scope["path"])) is not None:
-            return _NOBODY, router
+            return _ANONYMOUS_CALLER, router
         # Check the key before the path, so that nobody without a key can find out which paths
         # exist.
         caller = await self._callers.of(scope[GIVEN])
@@ -251,7 +251,7 @@ class Gateway:
         if b"origin" in scope[GIVEN]:
             # Browsers remember this listener's passwords, and send them with the requests of any
             # site's pages.
-            raise Refusal("forbidden", "pages in a browser may not use rqlite's interface")
+            raise ApiError("forbidden", "pages in a browser may not use rqlite's interface")
         caller, database = await rqlite_interface.caller_of(scope[GIVEN], self._callers.who)
         check_application(scope[GIVEN], caller)
         scope[rqlite_interface.DATABASE] = database
@@ -272,7 +272,7 @@ class Gateway:
 
     async def _healthz(self, _call: Call) -> bytes:
         if not self._gates.serving:
-            raise Refusal("stopping", "this gateway has lost its node")
+            raise ApiError("stopping", "this gateway has lost its node")
         return b'{"status":"ok"}'
 
     async def _readyz(self, _call: Call) -> bytes:
@@ -281,10 +281,10 @@ class Gateway:
 
     async def _ready(self) -> None:
         if self._gates.stopping or not self._gates.serving:
-            raise Refusal("stopping", "this gateway is stopping, or has lost its node")
+            raise ApiError("stopping", "this gateway is stopping, or has lost its node")
         if not await self._callers.complete():
             waits = "the directories of a majority of its cluster"
-            raise Refusal(
+            raise ApiError(
                 "listening", f"this node still waits for {waits}, see `torpor status` and its log"
             )
 
@@ -303,7 +303,7 @@ def _router(endpoints: Iterable[Endpoint], at: Callable[[str], str], *more: Rout
 
 
 async def _nothing(_scope: Scope, _receive: Receive, _send: Send) -> None:
-    raise Refusal("not-found", "there is nothing at this path")
+    raise ApiError("not-found", "there is nothing at this path")
 
 
 def _ids() -> Iterator[str]:
@@ -316,9 +316,9 @@ def _ids() -> Iterator[str]:
 _new_id: Final = functools.partial(next, _ids())
 
 
-async def _refuse(refusal: Refusal, request_id: str, send: Send) -> None:
-    headers = [(name.encode(), value.encode()) for name, value in refusal.headers]
+async def _send_error(problem: ApiError, request_id: str, send: Send) -> None:
+    headers = [(name.encode(), value.encode()) for name, value in problem.headers]
     headers.append((b"x-request-id", request_id.encode()))
-    if refusal.type in RETRY_AFTER:
+    if problem.type in RETRY_AFTER:
         headers.append((b"retry-after", b"1"))
-    await respond(send, refusal.status, _PROBLEM, refusal.document(request_id), headers)
+    await respond(send, problem.status, _PROBLEM, problem.document(request_id), headers)

@@ -14,7 +14,7 @@ from typing import Annotated, Any, Literal, TypeVar
 import msgspec
 from msgspec import Meta, Struct
 
-from runtime.gateway.problems import Refusal
+from runtime.gateway.problems import ApiError
 from runtime.gateway.sql.messages import Failure, State
 
 Integer = Annotated[int, Meta(ge=-(2**63), le=2**63 - 1)]
@@ -47,7 +47,7 @@ Name = Annotated[
         }
     ),
 ]
-"""This only describes a name. :mod:`runtime.gateway.names` checks it."""
+"""This only describes a name. :mod:`runtime.gateway.calls` checks it."""
 Reading = Annotated[str, Meta(extra_json_schema={"minLength": 1, "examples": ["SELECT 1 AS x"]})]
 Writing = Annotated[
     str, Meta(extra_json_schema={"minLength": 1, "examples": ["CREATE TABLE IF NOT EXISTS t (x)"]})
@@ -377,19 +377,19 @@ T = TypeVar("T")
 
 
 def decode(body: bytes, kind: type[T]) -> T:
-    """Decode a body into this type. Raises :class:`Refusal`."""
+    """Decode a body into this type. Raises :class:`ApiError`."""
     try:
         return _decoder(kind).decode(body)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
-        raise Refusal("bad-request", f"the body is not understood: {error}") from None
+        raise ApiError("bad-request", f"the body is not understood: {error}") from None
 
 
 def parameters(body: bytes, kind: type[T]) -> T:
-    """Decode the parameters of a GET, in which numbers are text too. Raises :class:`Refusal`."""
+    """Decode the parameters of a GET, in which numbers are text too. Raises :class:`ApiError`."""
     try:
         return msgspec.json.decode(body, type=kind, strict=False)
     except (msgspec.MsgspecError, UnicodeDecodeError) as error:
-        raise Refusal("bad-request", f"the parameters are not understood: {error}") from None
+        raise ApiError("bad-request", f"the parameters are not understood: {error}") from None
 
 
 @cache

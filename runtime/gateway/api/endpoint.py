@@ -21,9 +21,9 @@ from attrs import frozen
 from starlette.datastructures import QueryParams
 
 from runtime.gateway.api.bodies import Named, decode
-from runtime.gateway.callers.shares import Places
+from runtime.gateway.callers.scheduler import Slots
 from runtime.gateway.calls import IDEMPOTENCY_KEY, JSON, ByName, Call, Caller
-from runtime.gateway.problems import Refusal
+from runtime.gateway.problems import ApiError
 
 Scope = MutableMapping[str, Any]
 Message = MutableMapping[str, Any]
@@ -36,7 +36,7 @@ CALL: Final = "torpor.call"
 REQUEST: Final = "torpor.request_id"
 GIVEN: Final = "torpor.headers"
 CLOCK: Final = "torpor.clock"
-SHARES: Final = "torpor.shares"
+SCHEDULER: Final = "torpor.shares"
 HELD: Final = "torpor.bytes_held"
 LEFT: Final = "torpor.seconds_left"
 """Keys of what the application adds to an ASGI scope: the :class:`Caller`, the :class:`Call` as
@@ -59,7 +59,7 @@ class Page:
 
 
 Run = Callable[[Call], Awaitable[bytes | Page]]
-"""Answers a call with a JSON body or another page. Raises :class:`Refusal`."""
+"""Answers a call with a JSON body or another page. Raises :class:`ApiError`."""
 Stream = Callable[[Call, Callable[[bytes], Awaitable[None]]], Awaitable[None]]
 """Answers a call with a file, piece by piece."""
 
@@ -91,7 +91,7 @@ class Bounds:
 
     timeout_s: float
     body_bytes: int
-    turns: Places | None = None
+    slots: Slots | None = None
     """How many of its requests may run at the same time. Each takes its turn before its body is
     read."""
 
@@ -124,26 +124,26 @@ class Endpoint:
     def __call__(self, scope: Scope, receive: Receive, send: Send) -> Awaitable[None]:
         caller: Caller = scope[CALLER]
         if self.scope and not caller.may(self.scope):
-            raise Refusal(
+            raise ApiError(
                 "forbidden", f"this key is for scope {caller.scope}; {self.path} needs {self.scope}"
             )
-        if self.bounds.turns is None:
+        if self.bounds.slots is None:
             return self._answer(caller, scope, receive, send)
-        return self._in_turn(self.bounds.turns, caller, scope, receive, send)
+        return self._in_slot(self.bounds.slots, caller, scope, receive, send)
 
-    async def _in_turn(
-        self, turns: Places, caller: Caller, scope: Scope, receive: Receive, send: Send
+    async def _in_slot(
+        self, slots: Slots, caller: Caller, scope: Scope, receive: Receive, send: Send
     ) -> None:
-        if not turns.take(caller.app):
-            raise Refusal("busy", f"no more than so many {self.path}s at one time")
+        if not slots.take(caller.app):
+            raise ApiError("busy", f"no more than so many {self.path}s at one time")
         try:
             await self._answer(caller, scope, receive, send)
         finally:
-            turns.give_back(caller.app)
+            slots.release(caller.app)
 
     async def _answer(self, caller: Caller, scope: Scope, receive: Receive, send: Send) -> None:
         call = scope[CALL] = await self._call(caller, scope, receive)
-        await scope[SHARES].give_way(call.app, call.body)
+        await scope[SCHEDULER].yield_if_large(call.app, call.body)
         request_id = (b"x-request-id", call.request_id.encode())
         if self.file is File.OUT:
             await self._stream(call, receive, send, request_id)
@@ -171,24 +171,24 @@ class Endpoint:
             await send({"type": "http.response.body", "body": chunk, "more_body": True})
 
         transfer = asyncio.ensure_future(cast("Stream", self.run)(call, sink))
-        gone = asyncio.ensure_future(_gone(receive))
+        disconnected = asyncio.ensure_future(_disconnected(receive))
         try:
-            await asyncio.wait((transfer, gone), return_when=asyncio.FIRST_COMPLETED)
+            await asyncio.wait((transfer, disconnected), return_when=asyncio.FIRST_COMPLETED)
             if not transfer.done():
-                raise Refusal("bad-request", "the client has left")
+                raise ApiError("bad-request", "the client has left")
             transfer.result()
             await send({"type": "http.response.body", "body": b""})
         finally:
-            for task in (transfer, gone):
+            for task in (transfer, disconnected):
                 task.cancel()
-            await asyncio.gather(transfer, gone, return_exceptions=True)
+            await asyncio.gather(transfer, disconnected, return_exceptions=True)
 
     async def _call(self, caller: Caller, scope: Scope, receive: Receive) -> Call:
         timeout_s = min(self.bounds.timeout_s, scope.get(LEFT, self.bounds.timeout_s))
         endpoint, database, content_type = self.path, "", JSON
         if self.file is File.IN:
             database, content_type = (
-                decode(_members(scope["query_string"]), Named).database,
+                decode(_query_as_json(scope["query_string"]), Named).database,
                 "application/octet-stream",
             )
             endpoint = f"{endpoint}?{urlencode({'database': database})}"
@@ -198,16 +198,16 @@ class Endpoint:
             and (scope["method"] == "POST" or self.takes is None)
         ):
             # Without this, `?database=…` would lead to another database in silence.
-            raise Refusal("bad-request", "this request takes no parameters in its address")
+            raise ApiError("bad-request", "this request takes no parameters in its address")
         if self.keyed is None and IDEMPOTENCY_KEY in scope[GIVEN]:
-            raise Refusal("bad-request", f"{self.path} takes no Idempotency-Key")
+            raise ApiError("bad-request", f"{self.path} takes no Idempotency-Key")
         if scope["method"] == "POST":
             too_large = "file-too-large" if self.file else "body-too-large"
             # Transfers are bounded by their number.
-            counted = scope if self.bounds.turns is None else None
+            counted = scope if self.bounds.slots is None else None
             body = await body_of_request(receive, self.bounds.body_bytes, too_large, counted)
         else:
-            body = _members(scope["query_string"])
+            body = _query_as_json(scope["query_string"])
         return Call(
             caller,
             scope[REQUEST],
@@ -223,7 +223,7 @@ class Endpoint:
         ).as_forwarded(scope[GIVEN])
 
 
-async def _gone(receive: Receive) -> None:
+async def _disconnected(receive: Receive) -> None:
     while (await receive())["type"] != "http.disconnect":
         pass
 
@@ -233,46 +233,46 @@ def _idempotency_key(headers: ByName) -> str:
     if given is None:
         return ""
     if not _KEY.fullmatch(given):
-        raise Refusal(
+        raise ApiError(
             "bad-request",
             "Idempotency-Key must be 1 to 128 printable ASCII characters without spaces",
         )
     return given.decode("ascii")
 
 
-def _members(query_string: bytes) -> bytes:
+def _query_as_json(query_string: bytes) -> bytes:
     """The parameters of a GET, as the JSON body that the same endpoint takes with POST."""
     if query_string.count(b"&") >= _PARAMETERS:
-        raise Refusal("bad-request", f"more than {_PARAMETERS} query parameters")
+        raise ApiError("bad-request", f"more than {_PARAMETERS} query parameters")
     given = QueryParams(query_string)
     members = dict(given.multi_items())
     if len(members) < len(given.multi_items()):
-        raise Refusal("bad-request", "a query parameter is given twice")
+        raise ApiError("bad-request", "a query parameter is given twice")
     return orjson.dumps(members)
 
 
 async def body_of_request(
-    receive: Receive, most: int, too_large: str = "body-too-large", scope: Scope | None = None
+    receive: Receive, limit: int, too_large: str = "body-too-large", scope: Scope | None = None
 ) -> bytes:
-    """Read the whole body, of at most ``most`` bytes. With ``scope``, a large one counts towards
-    its application's memory until the request is answered. Raises :class:`Refusal`."""
+    """Read the whole body, of at most ``limit`` bytes. With ``scope``, a large one counts towards
+    its application's memory until the request is answered. Raises :class:`ApiError`."""
     message = await receive()
     body: bytes = message.get("body", b"")
     if message.get("more_body"):
         parts = [body]
         size = len(body)
-        while message.get("more_body") and size <= most:
+        while message.get("more_body") and size <= limit:
             message = await receive()
             parts.append(message.get("body", b""))
             size += len(parts[-1])
             if scope is not None:
-                scope[SHARES].hold(scope[CALLER].app, len(parts[-1]))
+                scope[SCHEDULER].hold(scope[CALLER].app, len(parts[-1]))
                 scope[HELD] = scope.get(HELD, 0) + len(parts[-1])
         body = b"".join(parts)
     if message["type"] == "http.disconnect":
-        raise Refusal("bad-request", "the client left before its request was complete")
-    if len(body) > most:
-        raise Refusal(too_large, f"more than {most} bytes")
+        raise ApiError("bad-request", "the client left before its request was complete")
+    if len(body) > limit:
+        raise ApiError(too_large, f"more than {limit} bytes")
     return body
 
 

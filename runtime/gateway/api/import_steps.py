@@ -25,19 +25,18 @@ from attrs import frozen
 
 from runtime.gateway.api.bodies import ImportStep, Success, decode
 from runtime.gateway.api.endpoint import Bounds, Endpoint
-from runtime.gateway.api.table import DATABASE
-from runtime.gateway.api.transfers import refused
-from runtime.gateway.callers.shares import Places
-from runtime.gateway.calls import Call
-from runtime.gateway.names import checked
-from runtime.gateway.problems import Refusal, Retry
+from runtime.gateway.api.routes import DATABASE
+from runtime.gateway.api.transfers import import_error
+from runtime.gateway.callers.scheduler import Slots
+from runtime.gateway.calls import Call, checked
+from runtime.gateway.problems import ApiError, Retry
 from runtime.gateway.routing.gates import Permit
 from runtime.gateway.routing.router import Local, Router
 from runtime.gateway.routing.storage import Storage, recovers
-from runtime.gateway.routing.writer import Rejected
-from runtime.gateway.sandbox.file_staging import STAGED, Plan, staged
-from runtime.gateway.sandbox.file_statements import ONLY_IF_EMPTY
+from runtime.gateway.routing.write_lock import Rejected
+from runtime.gateway.sandbox.dump import ONLY_IF_EMPTY
 from runtime.gateway.sandbox.files import FileChecks
+from runtime.gateway.sandbox.import_plan import STAGED, Plan, staged
 from runtime.gateway.sql import batch
 from runtime.gateway.sql.batch import FAILED, FAILS, Sql
 from runtime.gateway.sql.lexer import quoted
@@ -95,14 +94,14 @@ class ImportSteps:
     checks: FileChecks
 
     def endpoint(self) -> Endpoint:
-        turns = Places(self.config.transfers)
+        slots = Slots(self.config.transfers)
         own = ("not-empty", "invalid-file", "file-too-large", "import-over", "conflict")
         return Endpoint(
             "import-step",
             ("POST",),
             "admin",
             self._run,
-            Bounds(self.config.transfer_timeout_s, self._most, turns),
+            Bounds(self.config.transfer_timeout_s, self._limit, slots),
             ImportStep,
             Success,
             writes=True,
@@ -111,41 +110,43 @@ class ImportSteps:
         )
 
     @property
-    def _most(self) -> int:
+    def _limit(self) -> int:
         return max(self.config.step_bytes, self.config.body_bytes)
 
     async def _run(self, call: Call) -> bytes:
         large = decode(call.body, _Large)
         if len(call.body) - len(large.values) - len(large.outline) > _REST:
-            raise Refusal("body-too-large", f"more than {_REST} bytes besides values and outline")
+            raise ApiError("body-too-large", f"more than {_REST} bytes besides values and outline")
         step = decode(call.body, ImportStep)
         name = checked(call, step.database)
         if (step.id or step.do != "abandon") and not _ID.fullmatch(step.id):
-            raise Refusal("bad-request", "id must be 16 hexadecimal digits, in lower case")
+            raise ApiError("bad-request", "id must be 16 hexadecimal digits, in lower case")
         self.storage.admit(call, name)
         plan = None
         if step.do == "rows":
             await _check_literals(step.values)
         elif step.do != "abandon":
-            plan = await self.checks.plan_of(call, step.outline, step.id, self._most)
+            plan = await self.checks.plan_of(call, step.outline, step.id, self._limit)
 
-        async def work(call: Call, local: Local, passage: Permit) -> bytes:
+        async def work(call: Call, local: Local, permit: Permit) -> bytes:
             async def write(parts: Iterable[_Part], growth: int, key: str) -> None:
                 self.storage.admit(call, name)  # once more: much time may have passed
-                await self._write(call, local, passage, [*parts], growth, key)
+                await self._write(call, local, permit, [*parts], growth, key)
 
             growth, key = NOTHING if recovers(call) else ANYTHING, call.idempotency_key
             if step.do == "rows":
                 await write(_rows(step), growth, key)
                 return _DONE
-            contents = [Definition(*row) for row in await _select(call, local, passage, _CONTENTS)]
+            contents = [Definition(*row) for row in await _select(call, local, permit, _CONTENTS)]
             visible = [one for one in contents if not one.name.startswith(STAGING)]
             if plan is not None and step.do == "finish":
                 await write(_finish(step, plan, visible, key), growth, key)
                 return _DONE
             tables = [one.name for one in visible if one.type == "table"]
             if plan is not None and tables and not step.replace:
-                raise Refusal("not-empty", f"it has {len(tables)} tables, {tables[0]!r} among them")
+                raise ApiError(
+                    "not-empty", f"it has {len(tables)} tables, {tables[0]!r} among them"
+                )
             # `abandon` drops the tables of this import, and `begin` those of all others. That works
             # in a full database too.
             if over := [
@@ -163,38 +164,38 @@ class ImportSteps:
         return await self.router.run(call, name, "writer", work)
 
     async def _write(
-        self, call: Call, local: Local, passage: Permit, parts: list[_Part], growth: int, key: str
+        self, call: Call, local: Local, permit: Permit, parts: list[_Part], growth: int, key: str
     ) -> None:
-        self.storage.check(call.app, passage.incarnation, growth)
+        self.storage.check(call.app, permit.incarnation, growth)
         digest = hashlib.sha256(call.body).hexdigest()
         ttl_s = round(self.config.idempotency_ttl_s)
         keys = batch.store_key(key, digest, b"", int(time.time()), ttl_s, replace=False)
         parts = [[batch.CHECKS_ON], *(keys if key else ()), *parts]
         try:
             statements = [one.statement if isinstance(one, _Check) else one for one in parts]
-            await local.writer.execute(call, passage, statements)
+            await local.writer.execute(call, permit, statements)
         except Rejected as rejected:
             part, error = parts[rejected.index], rejected.error
             if error.startswith(batch.KEY_TAKEN):
                 sql = f"SELECT digest FROM {KEYS} WHERE key = ?"
-                if await _select(call, local, passage, sql, key) != [[digest]]:
+                if await _select(call, local, permit, sql, key) != [[digest]]:
                     detail = "this key was given for another request"
-                    raise Refusal("idempotency-key-reused", detail) from None
+                    raise ApiError("idempotency-key-reused", detail) from None
             elif error == FAILED and isinstance(part, _Check):
-                raise Refusal(part.type, part.detail) from None
+                raise ApiError(part.type, part.detail) from None
             elif error.startswith(f"no such table: {STAGED}"):
-                raise Refusal("import-over", _OVER) from None
+                raise ApiError("import-over", _OVER) from None
             else:
-                raise refused(re.sub(staged(_ID.pattern, ""), "", error)) from None
+                raise import_error(re.sub(staged(_ID.pattern, ""), "", error)) from None
 
 
-async def _select(call: Call, local: Local, passage: Permit, *sql: str) -> list[list[Any]]:
+async def _select(call: Call, local: Local, permit: Permit, *sql: str) -> list[list[Any]]:
     """The rows of a read of ours, with its arguments, from the leader. Raises :class:`Retry`."""
-    await local.replica.confirm(call, passage, "strong")
+    await local.replica.confirm(call, permit, "strong")
     body = msgspec.json.encode([sql])
-    (result,), _ = await local.replica.request(passage, "/db/query?level=weak", body, call.deadline)
+    (result,), _ = await local.replica.request(permit, "/db/query?level=weak", body, call.deadline)
     if "error" in result:
-        raise Retry(Refusal("unavailable", f"rqlited: {result['error']}"))
+        raise Retry(ApiError("unavailable", f"rqlited: {result['error']}"))
     return result.get("values", [])
 
 
@@ -252,10 +253,10 @@ def _listed(columns: Sequence[str]) -> str:
 
 
 async def _check_literals(values: str) -> None:
-    """Raises :class:`Refusal` unless these are rows of literals, such as ``(1,'a'),(2,NULL)``."""
+    """Raises :class:`ApiError` unless these are rows of literals, such as ``(1,'a'),(2,NULL)``."""
     at = 1
     while found := _LITERALS.match(values, at):
         at = found.end()
         await asyncio.sleep(0)
     if at != len(values) or values[0] + values[-1] != "()":
-        raise Refusal("bad-request", "values must be rows of literals, such as (1,'a'),(2,NULL)")
+        raise ApiError("bad-request", "values must be rows of literals, such as (1,'a'),(2,NULL)")

@@ -14,7 +14,7 @@ import orjson
 
 from runtime.gateway.api.bodies import Listing, Problem
 from runtime.gateway.api.endpoint import Bounds, Endpoint, File, Page
-from runtime.gateway.api.tour import TOUR
+from runtime.gateway.api.examples import EXAMPLES
 from runtime.gateway.calls import Call, public_path
 from runtime.gateway.problems import PREFIX, status_and_title
 
@@ -131,7 +131,7 @@ def describe(endpoints: Sequence[Endpoint]) -> dict[str, Any]:
     } | {Problem}
     types.discard(Listing)  # its members are described as parameters
     ordered = sorted(types, key=lambda kind: kind.__name__)
-    toured = sorted(endpoints, key=lambda each: list(TOUR).index(each.path))
+    in_order = sorted(endpoints, key=lambda each: list(EXAMPLES).index(each.path))
     _refs, components = schema_components(ordered, ref_template=_REF)
     return {
         "openapi": "3.1.0",
@@ -146,7 +146,7 @@ def describe(endpoints: Sequence[Endpoint]) -> dict[str, Any]:
             "the header X-Torpor-Application is refused.",
             "license": {"name": "MIT", "identifier": "MIT"},
         },
-        "paths": {_path(each): _operations(each) for each in toured},
+        "paths": {_path(each): _operations(each) for each in in_order},
         "components": {
             "schemas": components,
             "securitySchemes": {
@@ -168,7 +168,7 @@ def _operations(endpoint: Endpoint) -> dict[str, Any]:
 def _operation(endpoint: Endpoint, method: str) -> dict[str, Any]:
     operation: dict[str, Any] = {
         "operationId": f"{method.lower()}-{endpoint.path.strip('/')}",
-        "summary": TOUR[endpoint.path][0],
+        "summary": EXAMPLES[endpoint.path][0],
     }
     if endpoint.scope:
         operation["description"] = f"Needs a key of scope {endpoint.scope}."
@@ -189,7 +189,10 @@ def _parameters(endpoint: Endpoint, method: str) -> list[dict[str, Any]]:
         for name, described in schema(Listing)["$defs"]["Listing"]["properties"].items():
             parameters.append({"name": name, "in": "query", "schema": described})
     elif (method == "GET" and endpoint.takes is not None) or endpoint.file is File.IN:
-        described = {"schema": {"type": "string"}, "example": TOUR[endpoint.path][1]["database"]}
+        described = {
+            "schema": {"type": "string"},
+            "example": EXAMPLES[endpoint.path][1]["database"],
+        }
         parameters.append({"name": "database", "in": "query", "required": True} | described)
     if endpoint.keyed:
         parameters.append(
@@ -207,7 +210,9 @@ def _content(endpoint: Endpoint) -> dict[str, Any]:
     if endpoint.file is File.IN:
         return {_SQLITE: {"schema": {"type": "string", "format": "binary"}}}
     assert endpoint.takes is not None
-    return {"application/json": {"schema": _ref(endpoint.takes), "example": TOUR[endpoint.path][1]}}
+    return {
+        "application/json": {"schema": _ref(endpoint.takes), "example": EXAMPLES[endpoint.path][1]}
+    }
 
 
 def _answer(endpoint: Endpoint) -> dict[str, Any]:

@@ -37,17 +37,16 @@ from runtime.gateway.api.endpoint import (
     GIVEN,
     LEFT,
     REQUEST,
-    SHARES,
+    SCHEDULER,
     Receive,
     Scope,
     Send,
     body_of_request,
     respond,
 )
-from runtime.gateway.api.endpoints import Endpoints, Reading
-from runtime.gateway.calls import MEMBERS, ByName, Call, Caller
-from runtime.gateway.names import checked
-from runtime.gateway.problems import Refusal
+from runtime.gateway.api.handlers import Handlers, Reading
+from runtime.gateway.calls import MEMBERS, ByName, Call, Caller, checked
+from runtime.gateway.problems import ApiError
 from runtime.gateway.sql import lexer
 from runtime.gateway.sql.messages import Form, Outcome, Request, Statement
 from runtime.gateway.worker_config import WorkerConfig
@@ -68,7 +67,7 @@ _DURATION: Final = re.compile(r"([0-9]{1,6}(?:\.[0-9]{1,3})?)(ms|s|m|h)")
 _UNITS: Final = {"ms": 0.001, "s": 1.0, "m": 60.0, "h": 3600.0}
 _PRETTY_BYTES: Final = 1 << 20
 _NOT_A_QUERY: Final = b'{"error":"attempt to change database via query operation"}'
-_OF_STATEMENTS: Final = ("sql-error", "sql-refused", "sql-too-long", "sql-too-deep")
+_STATEMENT_ERRORS: Final = ("sql-error", "sql-refused", "sql-too-long", "sql-too-deep")
 """Refusals that rqlite's clients expect among the results."""
 
 
@@ -77,9 +76,9 @@ class RqliteInterface:
     """Answers rqlite's requests."""
 
     config: WorkerConfig
-    sql: Endpoints
+    sql: Handlers
     ready: Callable[[], Awaitable[None]]
-    """Raises :class:`Refusal` while requests should go to another gateway."""
+    """Raises :class:`ApiError` while requests should go to another gateway."""
 
     def public(self) -> list[Route]:
         """The routes for clients of rqlite."""
@@ -106,18 +105,18 @@ class RqliteInterface:
 
     async def answer(self, call: Call) -> bytes:
         """The answer in rqlite's format. The call's endpoint has the operation and its options.
-        Raises :class:`Refusal`."""
+        Raises :class:`ApiError`."""
         operation, _, query = call.endpoint.removeprefix(FORWARDED).partition("?")
         options = dict(parse_qsl(query, keep_blank_values=True))
         name = checked(call, options.get("database", ""))
         texts = _texts(call.body, self.config.statements)
         try:
             return await self._answer(call, name, operation, options, texts)
-        except Refusal as refusal:
-            unknown = call.failure(refusal).may_have_committed and not call.caller.forwarded
-            if refusal.type not in _OF_STATEMENTS and not unknown:
+        except ApiError as problem:
+            unknown = call.failure(problem).may_have_committed and not call.caller.forwarded
+            if problem.type not in _STATEMENT_ERRORS and not unknown:
                 raise
-            return _errors(len(texts), refusal.detail)
+            return _errors(len(texts), problem.detail)
 
     async def _answer(
         self,
@@ -160,8 +159,8 @@ class RqliteInterface:
         level = "weak" if "freshness" in options else _LEVELS.get(options.get("level", ""), "weak")
         try:
             return await self.sql.execute(call, name, request, render, Reading(level, wake=True))
-        except Refusal as refusal:
-            if refusal.type != "no-such-database" or statements.writes(parsed):
+        except ApiError as problem:
+            if problem.type != "no-such-database" or statements.writes(parsed):
                 raise
         # These clients cannot create a database, and read before their first write: a pool checks
         # its connection, an ORM the schema. To them it exists, and is empty (R23).
@@ -171,8 +170,8 @@ class RqliteInterface:
 def _results(parsed: list[Statement], outcome: Outcome, atomic: bool) -> dict[int, bytes]:
     """One for each text: that of its last statement. A transaction ends with its first error."""
     error = outcome.error
-    if error is not None and not (atomic and error.type in _OF_STATEMENTS):
-        raise statements.refusal(error)
+    if error is not None and not (atomic and error.type in _STATEMENT_ERRORS):
+        raise statements.error_of(error)
     results: dict[int, bytes] = {}
     for one, result in zip(parsed, outcome.results, strict=False):
         # rqlite's counts are its connection's, so they outlast a COMMIT.
@@ -194,19 +193,19 @@ def _errors(count: int, detail: str) -> bytes:
     return orjson.dumps({"results": [{"error": detail}] * count})
 
 
-def _texts(body: bytes, most: int) -> list[statements.Given]:
+def _texts(body: bytes, limit: int) -> list[statements.Given]:
     """Read a JSON body: an array of texts, and of arrays that begin with a text. Raises
-    :class:`Refusal`."""
+    :class:`ApiError`."""
     try:
         members: Any = orjson.loads(body)
     except orjson.JSONDecodeError as error:
-        raise Refusal("bad-request", f"the body is no JSON: {error}") from None
+        raise ApiError("bad-request", f"the body is no JSON: {error}") from None
     if not isinstance(members, list) or not members:
-        raise Refusal("bad-request", "the body must be an array of statements")
+        raise ApiError("bad-request", "the body must be an array of statements")
     listed = cast("list[Any]", members)
-    if len(listed) > most:
-        raise Refusal(
-            "too-many-statements", f"{len(listed)} statements; at most {most} are allowed"
+    if len(listed) > limit:
+        raise ApiError(
+            "too-many-statements", f"{len(listed)} statements; at most {limit} are allowed"
         )
     return [*map(_text, listed)]
 
@@ -220,7 +219,7 @@ def _text(member: Any) -> statements.Given:
         case [str(sql), *values]:
             return sql, [*map(_value, values)]
         case _:
-            raise Refusal(
+            raise ApiError(
                 "bad-request",
                 'a statement is a text, or ["text", parameter, …], or ["text", {"name": …}]',
             )
@@ -229,13 +228,13 @@ def _text(member: Any) -> statements.Given:
 def _value(value: Any) -> Any:
     """A parameter. An array of numbers stands for bytes."""
     if type(value) is int and not -(1 << 63) <= value < 1 << 63:
-        raise Refusal("bad-request", "an integer is beyond 64 bits")
+        raise ApiError("bad-request", "an integer is beyond 64 bits")
     if value is None or isinstance(value, str | int | float):
         return value
     with contextlib.suppress(TypeError, ValueError):
         if isinstance(value, list):
             return bytes(cast("list[int]", value))
-    raise Refusal(
+    raise ApiError(
         "bad-request", "a parameter is null, a boolean, a number, a text, or an array of bytes"
     )
 
@@ -253,7 +252,7 @@ class _Operation:
         options = dict(QueryParams(scope["query_string"]))
         database = options.get("database", "") if caller.forwarded else scope[DATABASE]
         if not caller.may(_OPERATIONS[self.name]):
-            raise Refusal(
+            raise ApiError(
                 "forbidden", f"this key is for scope {caller.scope}; /db/{self.name} needs more"
             )
         if scope["method"] == "POST":
@@ -261,7 +260,7 @@ class _Operation:
         elif self.name == "query" and "q" in options:
             body = orjson.dumps([options.pop("q")])
         else:
-            raise Refusal("bad-request", "send the statements in the body of a POST")
+            raise ApiError("bad-request", "send the statements in the body of a POST")
         timeout_s = (
             config.transaction_timeout_s if "transaction" in options else config.query_timeout_s
         )
@@ -278,7 +277,7 @@ class _Operation:
             scope[CLOCK]() + timeout_s,
             self.name != "query",
         ).as_forwarded(scope[GIVEN])
-        await scope[SHARES].give_way(call.app, call.body)
+        await scope[SCHEDULER].yield_if_large(call.app, call.body)
         answer = await self.interface.answer(call)
         await respond(send, 200, _JSON, answer, [(b"x-request-id", call.request_id.encode())])
 
@@ -287,11 +286,11 @@ class _Operation:
 class _FixedPage:
     """A page that needs no statement, as an ASGI application."""
 
-    tell: Callable[[str], Awaitable[tuple[str, bytes]]]
+    render: Callable[[str], Awaitable[tuple[str, bytes]]]
 
     async def __call__(self, scope: Scope, _receive: Receive, send: Send) -> None:
         host, port = scope["server"] or ("localhost", 0)
-        kind, body = await self.tell(f"{host}:{port}")
+        kind, body = await self.render(f"{host}:{port}")
         await respond(send, 200, kind, body, [(b"x-request-id", scope[REQUEST].encode())])
 
 
@@ -322,7 +321,7 @@ async def _nodes(address: str) -> tuple[str, bytes]:
 
 
 def credentials(headers: ByName) -> tuple[str, str]:
-    """Read the database and the key from basic authentication. Raises :class:`Refusal`."""
+    """Read the database and the key from basic authentication. Raises :class:`ApiError`."""
     scheme, _, encoded = headers.get(b"authorization", b"").partition(b" ")
     try:
         if scheme.lower() != b"basic":
@@ -337,30 +336,30 @@ def credentials(headers: ByName) -> tuple[str, str]:
     return user, password
 
 
-def challenge(detail: str) -> Refusal:
+def challenge(detail: str) -> ApiError:
     """A refusal that tells the client how to authenticate."""
-    return Refusal("unauthorized", detail, headers=(("www-authenticate", 'Basic realm="torpor"'),))
+    return ApiError("unauthorized", detail, headers=(("www-authenticate", 'Basic realm="torpor"'),))
 
 
-async def refuse(refusal: Refusal, request_id: str, send: Send) -> None:
+async def send_error(problem: ApiError, request_id: str, send: Send) -> None:
     """Answer as rqlite would, with a status and the cause as text. But when a write may have
     happened, answer with HTTP 200, for the reason given at :func:`_errors`."""
-    if refusal.may_have_committed:
+    if problem.may_have_committed:
         await respond(
-            send, 200, _JSON, _errors(1, refusal.detail), [(b"x-request-id", request_id.encode())]
+            send, 200, _JSON, _errors(1, problem.detail), [(b"x-request-id", request_id.encode())]
         )
         return
-    headers = [(name.encode(), value.encode()) for name, value in refusal.headers]
+    headers = [(name.encode(), value.encode()) for name, value in problem.headers]
     headers.append((b"x-request-id", request_id.encode()))
     await respond(
-        send, refusal.status, _TEXT, f"{refusal.type}: {refusal.detail}\n".encode(), headers
+        send, problem.status, _TEXT, f"{problem.type}: {problem.detail}\n".encode(), headers
     )
 
 
 async def caller_of(headers: ByName, who: Callable[[str], Awaitable[Caller]]) -> tuple[Caller, str]:
-    """Find the caller, and the database that the request names. Raises :class:`Refusal`."""
+    """Find the caller, and the database that the request names. Raises :class:`ApiError`."""
     database, key = credentials(headers)
     try:
         return await who(key), database
-    except Refusal as refusal:
-        raise (challenge(refusal.detail) if refusal.type == "unauthorized" else refusal) from None
+    except ApiError as problem:
+        raise (challenge(problem.detail) if problem.type == "unauthorized" else problem) from None

@@ -17,11 +17,10 @@ from attrs import frozen
 
 from runtime.gateway.api import bodies, statements
 from runtime.gateway.api.endpoint import Bounds, Endpoint
-from runtime.gateway.api.endpoints import Endpoints, Reading
-from runtime.gateway.api.table import DATABASE, ROWS, SQL
-from runtime.gateway.calls import Call
-from runtime.gateway.names import checked
-from runtime.gateway.problems import Refusal
+from runtime.gateway.api.handlers import Handlers, Reading
+from runtime.gateway.api.routes import DATABASE, ROWS, SQL
+from runtime.gateway.calls import Call, checked
+from runtime.gateway.problems import ApiError
 from runtime.gateway.routing.gates import Permit
 from runtime.gateway.routing.router import Local
 from runtime.gateway.routing.sessions import GONE, Session, Sessions, Step, Token
@@ -43,7 +42,7 @@ class SessionEndpoints:
     """``/v1/database/session``, and all endpoints below ``/v1/transaction/``."""
 
     config: WorkerConfig
-    sql: Endpoints
+    sql: Handlers
     sessions: Sessions
 
     def table(self) -> tuple[Endpoint, ...]:
@@ -85,7 +84,7 @@ class SessionEndpoints:
         )
 
     async def _parse(self, call: Call, body: bodies.Steps | bodies.Commit) -> list[Statement]:
-        await self.sql.shares.give_way(call.app, call.body)
+        await self.sql.scheduler.yield_if_large(call.app, call.body)
         return statements.parse(call, statements.all_given(body.queries, self.config), self.config)
 
     async def _begin(
@@ -93,8 +92,8 @@ class SessionEndpoints:
     ) -> bytes:
         """Answer the first step, in a new session. If it raises, there is none."""
 
-        async def work(call: Call, local: Local, passage: Permit) -> bytes:
-            session = await self.sessions.begin(call, name, local, passage)
+        async def work(call: Call, local: Local, permit: Permit) -> bytes:
+            session = await self.sessions.begin(call, name, local, permit)
             try:
                 async with session.steps:
                     session.number, answer = number, await step(call, session)
@@ -122,7 +121,7 @@ class SessionEndpoints:
         def render(outcome: Outcome, session: Session | None = None) -> bytes:
             if outcome.error is not None and outcome.error.type in (GONE, "may-have-committed"):
                 failure = outcome.error
-                raise Refusal(failure.type, failure.detail, failure.type != GONE)
+                raise ApiError(failure.type, failure.detail, failure.type != GONE)
             results = statements.answers(parsed, outcome) if parsed else []
             results += [] if parsed else [result.json() for result in outcome.results]
             held = session is not None and session.holds_something
@@ -144,9 +143,9 @@ class SessionEndpoints:
         if body.session is not None:
             token = Token.read(body.session)
             if token.database != name:
-                raise Refusal("bad-request", "this session is of another database")
+                raise ApiError("bad-request", "this session is of another database")
             if not body.n:
-                raise Refusal("bad-request", "a step of a session needs its number n")
+                raise ApiError("bad-request", "a step of a session needs its number n")
             request.key = f"session {token.id} {body.n}"
             return await self.sessions.resume(call, token, body.n, step, request.key, render)
         if not parsed:
@@ -156,13 +155,13 @@ class SessionEndpoints:
 
             def whole(outcome: Outcome, _more: bytes) -> bytes:
                 if pages and outcome.error is not None and outcome.error.type in _TOO_LARGE:
-                    raise statements.refusal(outcome.error)
+                    raise statements.error_of(outcome.error)
                 return render(outcome)
 
             try:
                 return await self.sql.execute(call, name, request, whole, Reading(body.consistency))
-            except Refusal as refusal:
-                if not pages or refusal.type not in _TOO_LARGE:
+            except ApiError as problem:
+                if not pages or problem.type not in _TOO_LARGE:
                     raise  # otherwise it needs a cursor
         return await self._begin(call, name, request, body.n, step)
 
@@ -182,14 +181,14 @@ class SessionEndpoints:
             results = b",".join(statements.answers(parsed, outcome))
             return b'{"transaction":"%b","results":[%b]}' % (str(session.token).encode(), results)
 
-        def settled(outcome: Outcome) -> bytes:
+        def resolved(outcome: Outcome) -> bytes:
             if outcome.error is None:
-                raise Refusal("already-committed", "the transaction has been committed")
-            raise Refusal(GONE, f"{outcome.error.detail}: begin again")
+                raise ApiError("already-committed", "the transaction has been committed")
+            raise ApiError(GONE, f"{outcome.error.detail}: begin again")
 
         if token is None:
             return await self._begin(call, name, request, body.n, step)
-        return await self.sessions.resume(call, token, body.n, step, _key(token), settled)
+        return await self.sessions.resume(call, token, body.n, step, _key(token), resolved)
 
     async def _within(
         self, call: Call, session: Session, request: Request, consistency: str = "weak"
@@ -215,12 +214,12 @@ class SessionEndpoints:
             statements.check(parsed, outcome, numbered=len(body.queries) > 1)
             return _COMMITTED
 
-        def settled(outcome: Outcome) -> bytes:
+        def resolved(outcome: Outcome) -> bytes:
             if outcome.error is not None:
-                raise Refusal(GONE, f"{outcome.error.detail}: begin again")
+                raise ApiError(GONE, f"{outcome.error.detail}: begin again")
             return _COMMITTED
 
-        return await self.sessions.resume(call, token, _COMMIT_STEP, step, request.key, settled)
+        return await self.sessions.resume(call, token, _COMMIT_STEP, step, request.key, resolved)
 
     async def rollback(self, call: Call) -> bytes:
         token = _token(call, bodies.decode(call.body, bodies.Ended).transaction)
@@ -229,30 +228,30 @@ class SessionEndpoints:
             self.sessions.end(session, "it was rolled back")
             return _SUCCESS
 
-        def settled(outcome: Outcome) -> bytes:
+        def resolved(outcome: Outcome) -> bytes:
             if outcome.error is None:
-                raise Refusal("already-committed", "the transaction has been committed")
+                raise ApiError("already-committed", "the transaction has been committed")
             return _SUCCESS
 
-        return await self.sessions.resume(call, token, 0, step, _key(token), settled)
+        return await self.sessions.resume(call, token, 0, step, _key(token), resolved)
 
     async def outcome(self, call: Call) -> bytes:
         token = _token(call, bodies.decode(call.body, bodies.Ended).transaction)
         if not call.caller.may("write"):
-            raise Refusal("forbidden", "this key is for scope read, so it has committed no write")
+            raise ApiError("forbidden", "this key is for scope read, so it has committed no write")
 
         async def step(_call: Call, session: Session) -> bytes:
             self.sessions.end(session, "somebody has asked for its outcome")
-            return settled(None)
+            return resolved(None)
 
-        def settled(outcome: Outcome | None) -> bytes:
+        def resolved(outcome: Outcome | None) -> bytes:
             return orjson.dumps({"committed": outcome is not None and outcome.error is None})
 
-        return await self.sessions.resume(call, token, 0, step, _key(token), settled)
+        return await self.sessions.resume(call, token, 0, step, _key(token), resolved)
 
 
 def _token(call: Call, text: str) -> Token:
-    """A token, if the caller's key opens its database. Raises :class:`Refusal`."""
+    """A token, if the caller's key opens its database. Raises :class:`ApiError`."""
     token = Token.read(text)
     checked(call, token.database)
     return token

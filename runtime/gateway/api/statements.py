@@ -11,7 +11,7 @@ import msgspec
 
 from runtime.gateway.api import bodies
 from runtime.gateway.calls import Call
-from runtime.gateway.problems import Refusal
+from runtime.gateway.problems import ApiError
 from runtime.gateway.sql import lexer
 from runtime.gateway.sql.messages import Failure, Form, Outcome, Request, Result, Statement
 from runtime.gateway.worker_config import WorkerConfig
@@ -27,7 +27,7 @@ Given = tuple[str, list[Any] | dict[str, Any] | None]
 
 
 def given(sql: str, args: bodies.Arguments) -> Given:
-    """Raises :class:`Refusal`."""
+    """Raises :class:`ApiError`."""
     if isinstance(args, dict):
         return sql, {name: _value(value) for name, value in args.items()}
     if args and bodies.Typed in map(type, args):
@@ -36,10 +36,10 @@ def given(sql: str, args: bodies.Arguments) -> Given:
 
 
 def all_given(queries: Sequence[str | bodies.Statement], config: WorkerConfig) -> list[Given]:
-    """Raises :class:`Refusal`."""
+    """Raises :class:`ApiError`."""
     if len(queries) > config.statements:
         detail = f"{len(queries)} statements; at most {config.statements} are allowed"
-        raise Refusal("too-many-statements", detail)
+        raise ApiError("too-many-statements", detail)
     return [(one, None) if isinstance(one, str) else given(one.sql, one.args) for one in queries]
 
 
@@ -47,30 +47,30 @@ def _value(value: bodies.Argument) -> Any:
     if not isinstance(value, bodies.Typed):
         return value
     if (value.base64 is msgspec.UNSET) == (value.real is msgspec.UNSET):
-        raise Refusal("bad-request", "an argument that is an object has either base64 or real")
+        raise ApiError("bad-request", "an argument that is an object has either base64 or real")
     return {"Infinity": math.inf, "-Infinity": -math.inf}.get(value.real or "", value.base64)
 
 
 def parse(call: Call, texts: Sequence[Given], config: WorkerConfig) -> list[Statement]:
-    """The statements of these texts. Raises :class:`Refusal` if they exceed a limit, or need more
+    """The statements of these texts. Raises :class:`ApiError` if they exceed a limit, or need more
     than the caller's key allows."""
     statements: list[Statement] = []
-    most = _PER_TEXT * config.statements
+    limit = _PER_TEXT * config.statements
     for entry, (sql, args) in enumerate(texts):
         if 4 * len(sql) > config.sql_bytes and len(sql.encode()) > config.sql_bytes:
-            raise Refusal("sql-too-long", f"more than {config.sql_bytes} bytes")
+            raise ApiError("sql-too-long", f"more than {config.sql_bytes} bytes")
         if args and len(args) > config.parameters:
             detail = f"{len(args)} arguments; at most {config.parameters} are allowed"
-            raise Refusal("too-many-parameters", detail)
-        parts = lexer.split(sql, most)
-        if len(statements) + len(parts) > most:
-            raise Refusal("too-many-statements", f"its texts have more than {most} statements")
+            raise ApiError("too-many-parameters", detail)
+        parts = lexer.split(sql, limit)
+        if len(statements) + len(parts) > limit:
+            raise ApiError("too-many-statements", f"its texts have more than {limit} statements")
         if len(parts) > 1 and args and isinstance(args, list):
             detail = "a text with several statements takes only named arguments"
-            raise Refusal("sql-error", detail, code="SQLITE_RANGE")
+            raise ApiError("sql-error", detail, code="SQLITE_RANGE")
         statements += [Statement(text, verb, args, entry) for text, verb in parts]
     if not call.caller.may("write") and writes(statements):
-        raise Refusal("forbidden", "this statement writes, and this key is for scope read")
+        raise ApiError("forbidden", "this statement writes, and this key is for scope read")
     return statements
 
 
@@ -81,18 +81,18 @@ def writes(statements: Sequence[Statement]) -> bool:
 
 def in_transaction(statements: list[Statement], *, begins: bool, ends: bool) -> list[Statement]:
     """Statements within a transaction of the gateway's, with the BEGIN and the COMMIT that it
-    needs. The client may bring these itself. Raises :class:`Refusal` for any other ones."""
+    needs. The client may bring these itself. Raises :class:`ApiError` for any other ones."""
     first = begins and bool(statements) and statements[0].verb in lexer.BEGINS
     last = ends and bool(statements) and statements[-1].verb == "commit"
     for one in statements[first : len(statements) - last]:
         if one.verb in lexer.BEGINS | lexer.ENDS:
             detail = "a transaction cannot begin or end within this one: use a script or a session"
-            raise Refusal("sql-refused", f"queries[{one.entry}]: {detail}")
+            raise ApiError("sql-refused", f"queries[{one.entry}]: {detail}")
     return [*[BEGIN] * (begins and not first), *statements, *[COMMIT] * (ends and not last)]
 
 
 def check_closed(statements: Sequence[Statement]) -> None:
-    """Raises :class:`Refusal` if a request without a session would leave its transaction open."""
+    """Raises :class:`ApiError` if a request without a session would leave its transaction open."""
     begun, savepoints = False, list[str]()
     for one in statements:
         if one.verb in ("savepoint", "release"):
@@ -106,7 +106,7 @@ def check_closed(statements: Sequence[Statement]) -> None:
         elif one.verb in lexer.ENDS:
             begun, savepoints = False, []
     if begun or savepoints:
-        raise Refusal(
+        raise ApiError(
             "sql-refused",
             "this transaction would be rolled back when its request ends: send its COMMIT in the "
             "same request, or use an open transaction or a session",
@@ -149,12 +149,12 @@ def shaped(result: Result, endpoint: str, body: bodies.Query | bodies.Exec) -> R
     return Result(rows=result.rows or rows + b',"count":0')
 
 
-def refusal(failure: Failure, where: str = "") -> Refusal:
-    return Refusal(failure.type, where + failure.detail, code=failure.code)
+def error_of(failure: Failure, where: str = "") -> ApiError:
+    return ApiError(failure.type, where + failure.detail, code=failure.code)
 
 
 def check(statements: Sequence[Statement], outcome: Outcome, *, numbered: bool = False) -> None:
-    """Raises the outcome's error as a :class:`Refusal`. ``numbered``: it says which of the
+    """Raises the outcome's error as a :class:`ApiError`. ``numbered``: it says which of the
     request's ``queries`` has failed. Within one text, it says which statement."""
     if outcome.error is None:
         return
@@ -164,4 +164,4 @@ def check(statements: Sequence[Statement], outcome: Outcome, *, numbered: bool =
         same = [n for n, one in enumerate(statements) if one.entry == entry]
         where = f"queries[{entry}]: " * numbered
         where += f"statement {done - same[0] + 1}: " * (len(same) > 1)
-    raise refusal(outcome.error, where)
+    raise error_of(outcome.error, where)

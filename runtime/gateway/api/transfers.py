@@ -25,18 +25,17 @@ from typing import BinaryIO, Final
 from attrs import frozen
 
 from runtime.gateway.api.bodies import Named, decode
-from runtime.gateway.calls import MEMBERS, Call
+from runtime.gateway.calls import MEMBERS, Call, checked
 from runtime.gateway.frames import Hop
-from runtime.gateway.names import checked
-from runtime.gateway.problems import Refusal, Retry
-from runtime.gateway.routing.forwarding import Forwarding, refusal_of
+from runtime.gateway.problems import ApiError, Retry
+from runtime.gateway.routing.forwarding import Forwarding, error_of
 from runtime.gateway.routing.gates import Gates, Permit
 from runtime.gateway.routing.hops import Hops
 from runtime.gateway.routing.queues import Queues
 from runtime.gateway.routing.router import Local, Router
-from runtime.gateway.routing.sealed import Copies
+from runtime.gateway.routing.sealed import SealedReader
 from runtime.gateway.routing.storage import Storage
-from runtime.gateway.routing.writer import Rejected
+from runtime.gateway.routing.write_lock import Rejected
 from runtime.gateway.sandbox import files
 from runtime.gateway.sandbox.files import FileChecks
 from runtime.gateway.sql import batch
@@ -65,49 +64,49 @@ class Exports:
     def __init__(
         self,
         config: WorkerConfig,
-        doors: Gates,
+        gates: Gates,
         queues: Queues,
         router: Router,
         storage: Storage,
         forwarding: Forwarding,
-        copies: Copies,
+        sealed_reader: SealedReader,
     ) -> None:
-        self._copies = copies
-        self._gates = doors
+        self._sealed = sealed_reader
+        self._gates = gates
         self._queues = queues
         self._router, self._storage = router, storage
         self.reading: list[str] = []
         """The files of the awake databases that are being copied. A snapshot would end that."""
         self._forwarding = forwarding
         self._hops: Hops = forwarding.hops
-        self._refusal_bytes = config.result_bytes
+        self._error_bytes = config.result_bytes
 
     async def run(self, call: Call, sink: Sink) -> None:
-        """Send the file piece by piece. Raises :class:`Refusal`, or :class:`Broken` when the answer
-        has already begun."""
+        """Send the file piece by piece. Raises :class:`ApiError`, or :class:`Broken` when the
+        answer has already begun."""
         name = checked(call, decode(call.body, Named).database)
         try:
             async with asyncio.timeout_at(call.deadline):
                 self._storage.admit(call, name)
-                if file := await self._copies.whole(call, name):
+                if file := await self._sealed.whole(call, name):
                     await _send(file, sink)
                     return
                 for tried in range(_TRIES):
                     way = await self._router.way(call, name, tried)
                     if isinstance(way, Permit):
-                        if await self._by(way, call, _Once(sink)):
+                        if await self._try(way, call, _TrackedSink(sink)):
                             return
                         if call.caller.forwarded:
-                            raise Refusal("not-leading", "this node does not lead the database")
+                            raise ApiError("not-leading", "this node does not lead the database")
                         way = await self._queues.others(call.app, name, call.deadline)
                     for hop in self._hops.best_first(way):
-                        if await self._by(hop, call, _Once(sink)):
+                        if await self._try(hop, call, _TrackedSink(sink)):
                             return
         except TimeoutError:
-            raise Refusal("query-timeout", call.too_late) from None
-        raise Refusal("unavailable", "no replica could be read")
+            raise ApiError("query-timeout", call.too_late) from None
+        raise ApiError("unavailable", "no replica could be read")
 
-    async def _by(self, way: Permit | Hop, call: Call, sink: _Once) -> bool:
+    async def _try(self, way: Permit | Hop, call: Call, sink: _TrackedSink) -> bool:
         """Try one way. False means that nothing was sent, and that it may be tried again."""
         try:
             if isinstance(way, Permit):
@@ -118,26 +117,26 @@ class Exports:
             if sink.begun:
                 raise
             return False
-        except Refusal as refusal:
-            if refusal.type not in _TRIED_ELSEWHERE or sink.begun:
+        except ApiError as problem:
+            if problem.type not in _TRIED_ELSEWHERE or sink.begun:
                 raise
             return False
         return True
 
-    async def _local(self, passage: Permit, call: Call, sink: _Once) -> None:
+    async def _local(self, permit: Permit, call: Call, sink: _TrackedSink) -> None:
         try:
-            replica = self._router.local(passage).replica
-            await replica.confirm(call, passage)
-            self.reading.append(replica.door.file)
+            replica = self._router.local(permit).replica
+            await replica.confirm(call, permit)
+            self.reading.append(replica.gate.file)
             try:
                 file = await files.exported(replica.source.paths)
             finally:
-                self.reading.remove(replica.door.file)
+                self.reading.remove(replica.gate.file)
             await _send(file, sink)
         finally:
-            self._gates.leave(passage)
+            self._gates.leave(permit)
 
-    async def _elsewhere(self, hop: Hop, call: Call, sink: _Once) -> None:
+    async def _elsewhere(self, hop: Hop, call: Call, sink: _TrackedSink) -> None:
         headers = call.hop_headers(call.deadline - asyncio.get_running_loop().time())
         self._forwarding.in_flight += 1
         try:
@@ -146,7 +145,9 @@ class Exports:
             ) as incoming:
                 status = await incoming.begun
                 if status != 200:
-                    raise refusal_of(Response(status, await self._all(incoming)), hop, writes=False)
+                    raise error_of(
+                        Response(status, await self._error_body(incoming)), hop, writes=False
+                    )
                 async for chunk in incoming:
                     await sink(chunk)
         except (NotSent, Broken):
@@ -155,12 +156,12 @@ class Exports:
         finally:
             self._forwarding.in_flight -= 1
 
-    async def _all(self, incoming: Incoming) -> bytes:
+    async def _error_body(self, incoming: Incoming) -> bytes:
         """Read the body of a failure."""
         body = b""
         async for chunk in incoming:
             body += chunk
-            if len(body) > self._refusal_bytes:
+            if len(body) > self._error_bytes:
                 break
         return body
 
@@ -171,7 +172,7 @@ async def _send(file: BinaryIO, sink: Sink) -> None:
             await sink(chunk)
 
 
-class _Once:
+class _TrackedSink:
     """A sink that remembers whether anything was written to it."""
 
     def __init__(self, sink: Sink) -> None:
@@ -183,9 +184,9 @@ class _Once:
         await self._sink(chunk)
 
 
-def refused(error: str) -> Refusal:
+def import_error(error: str) -> ApiError:
     """Why rqlited has rejected a statement of an import, and everything with it."""
-    return Refusal(
+    return ApiError(
         "not-empty" if any(known in error for known in _EXISTS) else "invalid-file", error
     )
 
@@ -205,14 +206,14 @@ class Imports:
         # Before its database is created, so that a bad file leaves nothing behind.
         body = await self.checks.body_of(call, _TEXT * self.file_bytes)
 
-        async def work(call: Call, local: Local, passage: Permit) -> bytes:
-            self.storage.check(call.app, passage.incarnation, ANYTHING)
+        async def work(call: Call, local: Local, permit: Permit) -> bytes:
+            self.storage.check(call.app, permit.incarnation, ANYTHING)
             try:
-                await local.writer.execute(call, passage, [[batch.CHECKS_ON], body[1:-1]])
+                await local.writer.execute(call, permit, [[batch.CHECKS_ON], body[1:-1]])
             except Rejected as rejected:
                 if (rejected.index, rejected.error) == (1, batch.FAILED):
-                    raise Refusal("not-empty", "it has tables already") from None
-                raise refused(rejected.error) from None
+                    raise ApiError("not-empty", "it has tables already") from None
+                raise import_error(rejected.error) from None
             return b'{"success":true}'
 
         return await self.router.run(call, name, "writer", work)

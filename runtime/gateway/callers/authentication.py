@@ -21,7 +21,7 @@ from runtime.gateway.callers.key_ring import KeyRing, id_of
 from runtime.gateway.callers.tokens import Tokens, is_token, unauthorized
 from runtime.gateway.calls import APPLICATION, ByName, Caller
 from runtime.gateway.frames import Keys
-from runtime.gateway.problems import Refusal
+from runtime.gateway.problems import ApiError
 from runtime.gateway.worker_config import WorkerConfig
 
 KEYS_WITHIN_S: Final = 5.0
@@ -59,11 +59,11 @@ class Callers:
         return self._complete
 
     def of(self, headers: ByName) -> Awaitable[Caller]:
-        """The caller with these headers. Raises :class:`Refusal`."""
+        """The caller with these headers. Raises :class:`ApiError`."""
         return self.who(presented(headers))
 
     async def who(self, text: str) -> Caller:
-        """The caller with this key or token. Raises :class:`Refusal`."""
+        """The caller with this key or token. Raises :class:`ApiError`."""
         if is_token(text):
             return self._tokens.caller(text)
         key_id = id_of(text)
@@ -76,7 +76,7 @@ class Callers:
             await self.complete()
             key = self._ring.find(text)
         if key is None and not self._complete:
-            raise Refusal(
+            raise ApiError(
                 "unavailable",
                 f"this gateway does not know the API key {key_id}, and not yet all that there are",
             )
@@ -90,11 +90,11 @@ class Callers:
 
 
 def check_application(headers: ByName, caller: Caller) -> None:
-    """Raises :class:`Refusal` when the request is meant for another application than the key's."""
+    """Raises :class:`ApiError` when the request is meant for another application than the key's."""
     value = headers.get(APPLICATION)
     if value is not None and value != caller.app.encode():
         meant = value.decode("latin-1")[:LONGEST_SHOWN]
-        raise Refusal(
+        raise ApiError(
             "forbidden",
             f"this key is of the application {caller.app}, and the request is for {meant!r}",
         )
@@ -102,7 +102,7 @@ def check_application(headers: ByName, caller: Caller) -> None:
 
 def presented(headers: ByName) -> str:
     """Read the key or token from ``Authorization: Bearer …`` or ``X-API-Key: …``. Raises
-    :class:`Refusal` when there is none, or more than one."""
+    :class:`ApiError` when there is none, or more than one."""
     authorization = headers.get(b"authorization", b"").decode("latin-1")
     scheme, _, bearer = authorization.partition(" ")
     if authorization and scheme.lower() != "bearer":

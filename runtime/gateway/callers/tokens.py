@@ -25,7 +25,7 @@ from attrs import frozen
 from protocol.ids import DatabaseName, InvalidName, check_pattern
 from protocol.wire.records import SCOPES
 from runtime.gateway.calls import Caller
-from runtime.gateway.problems import Refusal
+from runtime.gateway.problems import ApiError
 from runtime.gateway.worker_config import Issuer
 
 if TYPE_CHECKING:
@@ -45,8 +45,10 @@ class BadKey(ValueError):
     """A key file that does not fit its algorithm. The text is one line that says why."""
 
 
-def unauthorized(detail: str) -> Refusal:
-    return Refusal("unauthorized", detail, headers=(("www-authenticate", 'Bearer realm="torpor"'),))
+def unauthorized(detail: str) -> ApiError:
+    return ApiError(
+        "unauthorized", detail, headers=(("www-authenticate", 'Bearer realm="torpor"'),)
+    )
 
 
 def is_token(text: str) -> bool:
@@ -94,7 +96,7 @@ class Tokens:
         self._verified: OrderedDict[str, _Verified] = OrderedDict()
 
     def caller(self, token: str) -> Caller:
-        """The caller with this token. Raises :class:`Refusal`."""
+        """The caller with this token. Raises :class:`ApiError`."""
         known = self._verified.get(token)
         if known is not None and self._wall() < known.expires:
             return known.caller
@@ -117,14 +119,16 @@ class Tokens:
             algorithm = jwt.get_unverified_header(token).get("alg")
         except jwt.InvalidTokenError:
             raise unauthorized("the token is malformed") from None
-        meant = [(issuer, key) for issuer, key in self._issuers if issuer.algorithm == algorithm]
-        if not meant:
+        candidates = [
+            (issuer, key) for issuer, key in self._issuers if issuer.algorithm == algorithm
+        ]
+        if not candidates:
             raise unauthorized("the token's algorithm is none of those of security.jwt")
-        refusal: Refusal | None = None
+        problem: ApiError | None = None
         for (
             issuer,
             key,
-        ) in meant:  # several while a key is being replaced, or for several audiences
+        ) in candidates:  # several while a key is being replaced, or for several audiences
             try:
                 claims = jwt.decode(
                     token,
@@ -139,14 +143,14 @@ class Tokens:
                     },
                 )
             except jwt.InvalidTokenError as error:
-                if refusal is None or not isinstance(error, jwt.InvalidSignatureError):
-                    refusal = _refusal(error, issuer)
+                if problem is None or not isinstance(error, jwt.InvalidSignatureError):
+                    problem = _token_error(error, issuer)
                 continue
-            return self._carried(claims, issuer)
-        assert refusal is not None
-        raise refusal
+            return self._from_claims(claims, issuer)
+        assert problem is not None
+        raise problem
 
-    def _carried(self, claims: dict[str, Any], issuer: Issuer) -> _Verified:
+    def _from_claims(self, claims: dict[str, Any], issuer: Issuer) -> _Verified:
         """Read the application and scope from a token with a valid signature."""
         expires = _time(claims, "exp")
         if self._wall() >= expires:
@@ -179,14 +183,14 @@ class Tokens:
 
 
 def _time(claims: dict[str, Any], name: str) -> float:
-    """A NumericDate. Raises :class:`Refusal`."""
+    """A NumericDate. Raises :class:`ApiError`."""
     value = claims[name]
     if isinstance(value, bool) or not isinstance(value, int | float):
         raise unauthorized(f"the token's claim {name!r} is no time")
     return float(value)
 
 
-def _refusal(error: jwt.InvalidTokenError, issuer: Issuer) -> Refusal:
+def _token_error(error: jwt.InvalidTokenError, issuer: Issuer) -> ApiError:
     import jwt
 
     if isinstance(error, jwt.MissingRequiredClaimError):

@@ -20,8 +20,8 @@ It extends uvicorn's own connection. These rules hold:
   connection only when it knows that nothing is on its way there. A connection that has sent nothing
   yet gets an answer when it does.
 
-:meth:`Connection.look` checks the times, once a second for all connections. A timer for each
-connection would cost every request more than the problem that it prevents.
+:meth:`Connection.check_timeouts` checks the times, once a second for all connections. A timer for
+each connection would cost every request more than the problem that it prevents.
 """
 
 from __future__ import annotations
@@ -42,8 +42,8 @@ from uvicorn.server import ServerState
 
 from runtime.gateway.api.endpoint import CALLER, Scope
 from runtime.gateway.edge.exchange import HARDENED, Exchange
-from runtime.gateway.edge.intake import SLICE, Intake, Turns
-from runtime.gateway.problems import Refusal
+from runtime.gateway.edge.parse_budget import SLICE, InputBuffer, ParseBudget
+from runtime.gateway.problems import ApiError
 
 HEAD_BYTES: Final = 64 << 10
 HEADERS: Final = 100
@@ -64,7 +64,7 @@ it first, and only the client knows whether it is about to send."""
 
 _AT_ONCE: Final = 8 << 10
 """An answer of this size reaches its client without waiting for it."""
-_MUCH: Final = 1 << 20
+_LARGE: Final = 1 << 20
 """With answers of this size, the next look at all connections would come too late (F288)."""
 _ASGI: Final[Any] = {"version": "3.0", "spec_version": "2.3"}
 
@@ -82,37 +82,37 @@ def _target(url: bytes) -> tuple[str, bytes, bytes]:
     return urllib.parse.unquote(path.decode("ascii")), path, parsed.query or b""
 
 
-class Keeper(Protocol):
+class Owner(Protocol):
     """Counts the connections of one listening socket."""
 
-    turns: Turns
+    budget: ParseBudget
 
     def began(self, connection: Connection) -> None: ...
 
     def ended(self, connection: Connection) -> None: ...
 
-    def bound_untaken(self) -> None: ...
+    def limit_unread(self) -> None: ...
 
 
 class Connection(HttpToolsProtocol):
-    """``patience``: seconds for the head of a request."""
+    """``client_timeout``: seconds for the head of a request."""
 
     def __init__(
-        self, config: Config, state: ServerState, app: Any, patience: float, keeper: Keeper
+        self, config: Config, state: ServerState, app: Any, client_timeout: float, owner: Owner
     ) -> None:
         super().__init__(config, state, {})
         self.app = app
         self.keep_alive_s = KEEP_ALIVE_S
         self.leaving = False
         self.costly = False
-        self.born = self.loop.time()
-        self._known = False  # an earlier request had a key
+        self.created_at = self.loop.time()
+        self._authenticated = False  # an earlier request had a key
         self._sent = 0  # bytes of answers since the client last waited for one
-        self._lingers = 0.0  # until when its last answer may be on its way; 0: there is none
+        self._linger_until = 0.0  # until when its last answer may be on its way; 0: there is none
         self._parts = 0  # of this slice
-        self._patience = patience
-        self._keeper = keeper
-        self._asked = False  # there was a request
+        self._client_timeout = client_timeout
+        self._owner = owner
+        self._had_request = False  # there was a request
         self._phase = _WAITING
         self._since = self.loop.time()  # when the phase began
         self._unread = 0  # bytes since the request began, or since the last piece of its body
@@ -120,33 +120,35 @@ class Connection(HttpToolsProtocol):
         self._length = 0  # of the body, if its head says so
         self._pieces = 0
         self._closed = 0.0  # when it was first seen closing
-        self._full = 0.0  # when the answer began to wait for a slow client; 0: it does not wait
-        self._owed = 0  # bytes that waited then
-        self._at_work: Any = None  # the exchange that is answered now, or was last
-        self._wrong: Refusal | None = (
+        self._blocked_at = (
+            0.0  # when the answer began to wait for a slow client; 0: it does not wait
+        )
+        self._blocked_bytes = 0  # bytes that waited then
+        self._current: Any = None  # the exchange that is answered now, or was last
+        self._pending_error: ApiError | None = (
             None  # is sent after the answers to earlier requests; nothing more is read
         )
 
     @property
     def idle(self) -> bool:
         """As far as this side knows, nothing is on its way."""
-        waits = self._intake.unparsed or self._lingers
+        waits = self._input.unparsed or self._linger_until
         return self._phase == _WAITING and self.unserved and not waits
 
     @property
     def unserved(self) -> bool:
         """The gateway does nothing for this client, whose next request may be half here."""
-        return (not self._running or bool(self._lingers)) and not self._full
+        return (not self._running or bool(self._linger_until)) and not self._blocked_at
 
     @property
-    def stranger(self) -> bool:
+    def anonymous(self) -> bool:
         """No request has had a valid key, so none has any effect."""
-        return not self._known and not self.application
+        return not self._authenticated and not self.application
 
     @property
     def _running(self) -> bool:
         """The application has not finished its answer."""
-        return self._asked and not self.cycle.response_complete
+        return self._had_request and not self.cycle.response_complete
 
     @property
     def since(self) -> float:
@@ -154,28 +156,28 @@ class Connection(HttpToolsProtocol):
         return self._since
 
     @property
-    def untaken(self) -> int:
+    def unread_bytes(self) -> int:
         """Bytes of answers that wait for a slow client."""
-        if not self._full:
+        if not self._blocked_at:
             return 0
-        unsent = self._at_work.unsent if self._asked else 0
+        unsent = self._current.unsent if self._had_request else 0
         return self.transport.get_write_buffer_size() + unsent
 
     @property
     def application(self) -> str:
         """Whose request is answered, or was last. Empty: no key is known."""
-        caller = self._at_work.scope.get(CALLER) if self._at_work is not None else None
+        caller = self._current.scope.get(CALLER) if self._current is not None else None
         return caller.app if caller else ""
 
     @property
-    def taking_since(self) -> float:
+    def blocked_since(self) -> float:
         """Loop time at which its client began to be slow."""
-        return self._full
+        return self._blocked_at
 
     def too_slow(self, until: float) -> bool:
         """Whether its client had to take more of its answer by this loop time than it has."""
-        taken = self._owed - self.transport.get_write_buffer_size()
-        return bool(self._full) and taken <= RATE * (until - self._full)
+        taken = self._blocked_bytes - self.transport.get_write_buffer_size()
+        return bool(self._blocked_at) and taken <= RATE * (until - self._blocked_at)
 
     def leave(self) -> None:
         """Make the next answer the last one."""
@@ -186,34 +188,45 @@ class Connection(HttpToolsProtocol):
     def make_room(self) -> None:
         """End with the next answer. Requests behind it never begin."""
         self.leaving = True
-        if self._running and not self._at_work.response_started:
-            self._at_work.keep_alive = False
+        if self._running and not self._current.response_started:
+            self._current.keep_alive = False
 
-    def look(self, now: float) -> None:
+    def check_timeouts(self, now: float) -> None:
         """End whatever takes too long. ``now``: loop time."""
-        if self._full and now - self._full > self._patience + self._owed / RATE:
+        if (
+            self._blocked_at
+            and now - self._blocked_at > self._client_timeout + self._blocked_bytes / RATE
+        ):
             self.transport.abort()
         elif self.transport.is_closing():
             self._closed = self._closed or now
-            if not self._full and now - self._closed > self._patience + HIGH_WATER_LIMIT / RATE:
+            if (
+                not self._blocked_at
+                and now - self._closed > self._client_timeout + HIGH_WATER_LIMIT / RATE
+            ):
                 self.transport.abort()
-        elif self._lingers:
-            if now > self._lingers or not self._on_its_way():
+        elif self._linger_until:
+            if now > self._linger_until or not self._has_unsent():
                 self.transport.close()
-        elif self.flow.read_paused or self._intake.unparsed:
+        elif self.flow.read_paused or self._input.unparsed:
             self._since = now  # the client waits for us, so its time does not count
-        elif self._phase == _HEAD and now - self._since > self._patience:
-            self.refuse(
-                Refusal("request-timeout", f"its head has not arrived within {self._patience:g} s")
+        elif self._phase == _HEAD and now - self._since > self._client_timeout:
+            self.reject(
+                ApiError(
+                    "request-timeout", f"its head has not arrived within {self._client_timeout:g} s"
+                )
             )
-        elif self._phase == _BODY and now - self._since > self._patience + self._received / RATE:
-            self.refuse(
-                Refusal(
+        elif (
+            self._phase == _BODY
+            and now - self._since > self._client_timeout + self._received / RATE
+        ):
+            self.reject(
+                ApiError(
                     "request-timeout", f"its body arrives more slowly than {RATE} bytes a second"
                 )
             )
         elif self.idle and now - self._since > (
-            self.keep_alive_s if self._asked else self._patience
+            self.keep_alive_s if self._had_request else self._client_timeout
         ):
             self.transport.close()
 
@@ -222,48 +235,48 @@ class Connection(HttpToolsProtocol):
         close, and the system does so at once if requests are left unread. So after a large answer,
         the close waits until the client has taken it (F293)."""
         if self._sent > _AT_ONCE and not self.transport.is_closing():
-            self._lingers = self.loop.time() + self._patience + self._sent / RATE
-            self._intake.discard()
+            self._linger_until = self.loop.time() + self._client_timeout + self._sent / RATE
+            self._input.discard()
             if self.transport.can_write_eof():
                 self.transport.write_eof()
         else:
             self.transport.close()
 
-    def _on_its_way(self) -> bool:
+    def _has_unsent(self) -> bool:
         """Whether the system has bytes for the client. If it has none, no layer above it has."""
         fileno = self.transport.get_extra_info("socket").fileno()
         return any(fcntl.ioctl(fileno, termios.TIOCOUTQ, bytes(4)))
 
-    def refuse(self, refusal: Refusal) -> None:
+    def reject(self, problem: ApiError) -> None:
         """Answer without the application, and end the connection. Complete requests that came
         earlier are answered first."""
-        if self.transport.is_closing() or self._wrong is not None:
+        if self.transport.is_closing() or self._pending_error is not None:
             return
         if (
             self._phase == _BODY and self.pipeline
         ):  # the newest request is incomplete and has not been started: drop it
             self.pipeline.popleft()
-            self.cycle = self.pipeline[0][0] if self.pipeline else self._at_work
+            self.cycle = self.pipeline[0][0] if self.pipeline else self._current
             self._phase = _ANSWERING
         if self._phase != _BODY and self._running:
-            self._wrong = refusal
+            self._pending_error = problem
             if not self.cycle.response_started:
                 self.cycle.keep_alive = False
             # If bytes were left unread at the close, the connection would be reset before the
             # client has read its answer.
-            self._intake.discard()
+            self._input.discard()
             return
         running = self._running
         if not running or not self.cycle.response_started:
-            self._write(refusal)
+            self._write(problem)
         if running:  # the rest of its answer cannot be sent any more
             self.cycle.disconnected = True
             self.cycle.message_event.set()
         self.transport.close()
 
-    def _write(self, refusal: Refusal) -> None:
+    def _write(self, problem: ApiError) -> None:
         request_id = secrets.token_hex(8)
-        body = refusal.document(request_id)
+        body = problem.document(request_id)
         head = {
             "content-type": "application/problem+json",
             "content-length": str(len(body)),
@@ -272,27 +285,27 @@ class Connection(HttpToolsProtocol):
         }
         lines = "".join(f"{name}: {value}\r\n" for name, value in head.items())
         self.transport.write(
-            STATUS_LINE[refusal.status] + lines.encode() + HARDENED + b"\r\n" + body
+            STATUS_LINE[problem.status] + lines.encode() + HARDENED + b"\r\n" + body
         )
 
     # Called by uvicorn.
 
     def connection_made(self, transport: asyncio.Transport) -> None:
         super().connection_made(transport)
-        self.flow = self._intake = Intake(transport, self, self._keeper.turns)
+        self.flow = self._input = InputBuffer(transport, self, self._owner.budget)
         self._since = self.loop.time()
-        self._keeper.began(self)
+        self._owner.began(self)
 
     def connection_lost(self, exc: Exception | None) -> None:
         super().connection_lost(exc)
-        self._intake.discard()
-        self._keeper.ended(self)
+        self._input.discard()
+        self._owner.ended(self)
 
     def data_received(self, data: bytes) -> None:
-        if self._wrong is None and not self._lingers:
-            self._intake.receive(data)
+        if self._pending_error is None and not self._linger_until:
+            self._input.receive(data)
 
-    def appetite(self) -> int:
+    def parse_size(self) -> int:
         """A body of known length costs the same in one piece as a slice does."""
         return 0 if self.pipeline else max(SLICE, self._length - self._received)
 
@@ -306,19 +319,19 @@ class Connection(HttpToolsProtocol):
                 try:
                     self.parser.feed_data(data)
                     break
-                except httptools.HttpParserUpgrade as asked:
-                    data = self._head_without_upgrade() + data[asked.args[0] :]
+                except httptools.HttpParserUpgrade as upgrade:
+                    data = self._head_without_upgrade() + data[upgrade.args[0] :]
         except httptools.HttpParserError as error:
             ours = error.__context__
-            self.refuse(
+            self.reject(
                 ours
-                if isinstance(ours, Refusal)
-                else Refusal("bad-request", "this is not HTTP/1.1")
+                if isinstance(ours, ApiError)
+                else ApiError("bad-request", "this is not HTTP/1.1")
             )
         self.costly |= self._parts > COSTLY
         if self._unread > HEAD_BYTES and self._phase in (_HEAD, _BODY):
-            self.refuse(Refusal("head-too-large", f"more than {HEAD_BYTES} bytes"))
-        elif self._phase == _BODY and not (self._running or self._intake.unparsed):
+            self.reject(ApiError("head-too-large", f"more than {HEAD_BYTES} bytes"))
+        elif self._phase == _BODY and not (self._running or self._input.unparsed):
             self.flow.pause_reading()
             self.loop.call_later(DISCARD_S, self._discard_more)
 
@@ -347,7 +360,7 @@ class Connection(HttpToolsProtocol):
 
     def on_header(self, name: bytes, value: bytes) -> None:
         if len(self.headers) >= HEADERS:
-            raise Refusal("head-too-large", f"more than {HEADERS} headers")
+            raise ApiError("head-too-large", f"more than {HEADERS} headers")
         self._parts += 1
         super().on_header(name, value)
 
@@ -381,7 +394,7 @@ class Connection(HttpToolsProtocol):
             expects_100=self.expect_100_continue,
         )
         self.cycle = cycle
-        self._asked = True
+        self._had_request = True
         self._phase, self._since = _BODY, self.loop.time()
         self._unread = 0
         for name, value in self.headers:
@@ -394,8 +407,10 @@ class Connection(HttpToolsProtocol):
             self._start_asgi_task(cycle, self.app)
 
     def _start_asgi_task(self, cycle: Any, app: Any) -> None:
-        self._known = self._known or (self._at_work is not None and not self.stranger)
-        self._at_work = cycle
+        self._authenticated = self._authenticated or (
+            self._current is not None and not self.anonymous
+        )
+        self._current = cycle
         cycle.start(self.loop, app, self.tasks)
 
     def on_body(self, body: bytes) -> None:
@@ -404,7 +419,7 @@ class Connection(HttpToolsProtocol):
         self._pieces += 1
         self._parts += 1
         if self._pieces > PIECES + self._received // PIECE_BYTES:
-            raise Refusal("bad-request", "its body comes in too many small pieces")
+            raise ApiError("bad-request", "its body comes in too many small pieces")
         cycle = self.cycle
         if not cycle.response_complete:
             cycle.body += body
@@ -427,27 +442,30 @@ class Connection(HttpToolsProtocol):
     def on_response_complete(self) -> None:
         if self._phase == _ANSWERING:
             self._phase, self._since = _WAITING, self.loop.time()
-        self._sent += self._at_work.sent
-        if not self._at_work.keep_alive:
+        self._sent += self._current.sent
+        if not self._current.keep_alive:
             self._end()
-        if self.transport.is_closing() or self._lingers:
+        if self.transport.is_closing() or self._linger_until:
             return
         if self.pipeline:
             self._start_asgi_task(*self.pipeline.pop())
-        elif self._wrong is not None:
-            self._write(self._wrong)
+        elif self._pending_error is not None:
+            self._write(self._pending_error)
             self.transport.close()
-        elif not self._intake.unparsed:
+        elif not self._input.unparsed:
             self._sent = 0
         if not self.pipeline:  # only the newest request can lack bytes
             self.flow.resume_reading()
 
     def pause_writing(self) -> None:
         super().pause_writing()
-        self._full, self._owed = self.loop.time(), self.transport.get_write_buffer_size()
-        if self.untaken > _MUCH:
-            self._keeper.bound_untaken()
+        self._blocked_at, self._blocked_bytes = (
+            self.loop.time(),
+            self.transport.get_write_buffer_size(),
+        )
+        if self.unread_bytes > _LARGE:
+            self._owner.limit_unread()
 
     def resume_writing(self) -> None:
         super().resume_writing()
-        self._full = 0.0
+        self._blocked_at = 0.0

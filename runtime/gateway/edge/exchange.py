@@ -131,7 +131,7 @@ class Exchange:
         elif len(message.get("body", b"")) > _PIECE and self.scope["scheme"] == "https":
             await self._in_pieces(message)
         else:
-            self._go_on(message)
+            self._send_body(message)
 
     async def _in_pieces(self, message: Message) -> None:
         """TLS hands a whole write to the layer below it, and then reports that nothing waits. No
@@ -168,7 +168,7 @@ class Exchange:
         )
         self._head = STATUS_LINE[status] + _lines(headers) + hardened + b"\r\n"
 
-    def _go_on(self, message: Message) -> None:
+    def _send_body(self, message: Message) -> None:
         if message["type"] != "http.response.body":
             raise RuntimeError(f"an answer goes on with {message['type']}")
         body: bytes = message.get("body", b"")

@@ -21,11 +21,12 @@ import socket
 from collections.abc import Callable, Generator, Sequence
 from typing import Any, Final
 
+from starlette.middleware.cors import CORSMiddleware
 from uvicorn.config import Config
 from uvicorn.server import Server as UvicornServer
 from uvicorn.server import ServerState
 
-from runtime.gateway.edge.listening import Listening
+from runtime.gateway.edge.listener import Listener
 
 _POLL_S: Final = 0.02
 """Between two checks while the server stops."""
@@ -38,13 +39,13 @@ class Server(UvicornServer):
     def __init__(
         self,
         config: Config,
-        listen: Callable[[ServerState], Sequence[Listening]],
+        listen: Callable[[ServerState], Sequence[Listener]],
         serving: asyncio.Event,
     ) -> None:
         super().__init__(config)
         self._listen = listen
         self._serving = serving
-        self._listening: Sequence[Listening] = ()
+        self._listening: Sequence[Listener] = ()
         self._idle_until = self._until = math.inf
         # Our own log reports on requests, so uvicorn's plain text is not needed.
         logging.getLogger("uvicorn").setLevel(logging.CRITICAL)
@@ -104,4 +105,31 @@ def configured(app: Any) -> Config:
         server_header=False,
         date_header=False,
         proxy_headers=False,
+    )
+
+
+_TAKES: Final = (
+    "Authorization",
+    "X-API-Key",
+    "X-Torpor-Application",
+    "Content-Type",
+    "Idempotency-Key",
+)
+_SHOWS: Final = ("X-Request-Id", "Retry-After", "WWW-Authenticate", "Allow")
+_PREFLIGHT_S: Final = 600
+"""How long a browser may remember what is allowed."""
+
+
+def with_cors(app: Any, origins: tuple[str, ...]) -> Any:
+    """Wrap the application for clients. ``origins``: the sites whose pages may read its answers;
+    ``*`` means every site."""
+    if not origins:
+        return app
+    return CORSMiddleware(
+        app,
+        allow_origins=origins,
+        allow_methods=("GET", "POST"),
+        allow_headers=_TAKES,
+        expose_headers=_SHOWS,
+        max_age=_PREFLIGHT_S,
     )

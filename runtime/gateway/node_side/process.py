@@ -15,8 +15,7 @@ import structlog
 import trio
 from attrs import define, field
 
-from runtime.gateway.channel import FrameReader, pack
-from runtime.gateway.frames import ChannelBroken, Lease, SealedAck, SealedCopy
+from runtime.gateway.frames import ChannelBroken, FrameReader, Lease, SealedAck, SealedReplica, pack
 from runtime.loading import same_release
 
 QUEUE: Final = 10_000
@@ -24,14 +23,14 @@ QUEUE: Final = 10_000
 LEASE_PERIOD_S: Final = 1.0
 STARTUP_S: Final = 30.0
 """A worker that does not serve after this time is killed."""
-SILENCE_S: Final = 10.0
+UNRESPONSIVE_S: Final = 10.0
 """A serving worker that has not answered a lease for this time is killed."""
 REVOKE_S: Final = 1.0
 """A worker that has not closed a sealed copy after this time is killed, because the start of the
 database waits for it."""
 KILL_MARGIN_S: Final = 1.0
 """How long a worker has to end after its own drain."""
-_TURNS: Final = 6
+_ITERATIONS: Final = 6
 """Turns of the loop that a frame and its answer need."""
 
 log = structlog.stdlib.get_logger("gateway")
@@ -46,7 +45,7 @@ class WorkerProcess:
     stream: trio.SocketStream
     outgoing: trio.MemorySendChannel[bytes]
     pending: trio.MemoryReceiveChannel[bytes]
-    heard: float
+    last_seen: float
     """When it last sent something, in trio's time."""
     joined: bool = False
     """It serves."""
@@ -67,10 +66,10 @@ class WorkerProcess:
         log.warning("gateway worker killed", worker=self.number, because=because)
         self.process.kill()
 
-    def expect_closed(self, copy: SealedCopy) -> None:
+    def expect_closed(self, replica: SealedReplica) -> None:
         """If this closes a sealed copy, the worker has to answer soon with a SealedAck."""
-        if copy.incarnation and not copy.open:
-            self.closing[copy.incarnation] = (copy.generation, trio.current_time())
+        if replica.incarnation and not replica.open:
+            self.closing[replica.incarnation] = (replica.generation, trio.current_time())
 
     def note_closed(self, ack: SealedAck) -> None:
         generation, _ = self.closing.get(ack.incarnation, (ack.generation + 1, 0.0))
@@ -88,14 +87,14 @@ class WorkerProcess:
         except (trio.BrokenResourceError, trio.ClosedResourceError):
             self.process.kill()
 
-    async def read(self, hear: Callable[[Any], None]) -> None:
-        """Give each frame to ``hear`` until the channel ends, and see to it that the process ends
-        as well."""
+    async def read(self, on_frame: Callable[[Any], None]) -> None:
+        """Give each frame to ``on_frame`` until the channel ends, and see to it that the process
+        ends as well."""
         reader = FrameReader()
         try:
             while data := await self.stream.receive_some():
                 for frame in reader.feed(data):
-                    hear(frame)
+                    on_frame(frame)
             because = "it closed its channel"
         except ChannelBroken as error:
             because = f"its channel is broken: {error}"
@@ -116,17 +115,17 @@ class WorkerProcess:
             await trio.sleep(min(LEASE_PERIOD_S, lease_s / 4))
             now = trio.current_time()
             # If this node is the one that is late, the worker's answer may only wait to be read.
-            for _ in range(_TURNS):
+            for _ in range(_ITERATIONS):
                 await trio.lowlevel.checkpoint()
-            silent = now - self.heard
-            if silent > (SILENCE_S if self.joined else STARTUP_S):
-                self.kill(f"silent for {silent:.1f} s")
+            idle_s = now - self.last_seen
+            if idle_s > (UNRESPONSIVE_S if self.joined else STARTUP_S):
+                self.kill(f"silent for {idle_s:.1f} s")
             if any(now - since > REVOKE_S for _, since in self.closing.values()):
                 self.kill("a start waits for its readers")
 
-    async def kill_when_late(self, asked: trio.Event, drain_s: float) -> None:
-        """Kill it if it has not ended in time after ``asked``."""
-        await asked.wait()
+    async def kill_when_late(self, stopping: trio.Event, drain_s: float) -> None:
+        """Kill it if it has not ended in time after ``stopping``."""
+        await stopping.wait()
         await trio.sleep(drain_s + KILL_MARGIN_S)
         self.process.kill()
 
@@ -141,12 +140,12 @@ class Restart:
 
 
 @define(eq=False)
-class Place:
+class Slot:
     """Keeps one worker running, and starts the next when it ends, until another place takes
     over."""
 
     worker: WorkerProcess | None = None
-    settled: trio.Event = field(factory=trio.Event)
+    started: trio.Event = field(factory=trio.Event)
     """Its first worker serves, or has ended."""
     left: trio.Event = field(factory=trio.Event)
     scope: trio.CancelScope = field(factory=trio.CancelScope)

@@ -22,7 +22,7 @@ from cryptography import x509
 from runtime.settings import tls_pair
 from runtime.settings.tls_pair import InvalidPair, Pair
 
-LOOK_S: Final = 1.0
+POLL_S: Final = 1.0
 _SOON: Final = dt.timedelta(days=14)
 _AGAIN_S: Final = 86400.0
 """Time between two warnings that a certificate ends soon."""
@@ -38,7 +38,7 @@ class PublicTls:
 
     def __init__(self, certificate: Path, key: Path) -> None:
         self._files = (certificate, key)
-        self._seen = self._look()
+        self._seen = self._signature()
         self.pair: Pair = tls_pair.read(certificate, key)
         self.problem = ""
         """Why the pair in use is not the one in the files; empty when it is."""
@@ -48,7 +48,7 @@ class PublicTls:
         """When the certificate stops being valid."""
         return x509.load_pem_x509_certificate(self.pair.certificate).not_valid_after_utc
 
-    async def watch(self, changed: Callable[[Pair], None]) -> None:
+    async def monitor(self, changed: Callable[[Pair], None]) -> None:
         """Call ``changed`` with each new pair, until cancelled."""
         warned = -_AGAIN_S
         before = self._seen
@@ -63,8 +63,8 @@ class PublicTls:
                     ends=self.ends.isoformat(),
                     file=str(self._files[0]),
                 )
-            await trio.sleep(LOOK_S)
-            now = await trio.to_thread.run_sync(self._look)
+            await trio.sleep(POLL_S)
+            now = await trio.to_thread.run_sync(self._signature)
             if (
                 now == before and now != self._seen
             ):  # it has changed, and not again since the last check
@@ -97,7 +97,7 @@ class PublicTls:
             log.info("the gateway's certificate was renewed", ends=self.ends.isoformat())
         return other
 
-    def _look(self) -> _Signature:
+    def _signature(self) -> _Signature:
         """Values that change when a file is written, replaced or removed."""
         found: list[tuple[int, int, int] | None] = []
         for file in self._files:

@@ -24,7 +24,7 @@ DRAIN: Final = 1.5
 def worker_config(settings: Settings) -> WorkerConfig:
     """The workers' share of the settings. Raises
     :class:`runtime.gateway.node_side.bind.GatewayFailed`."""
-    gateway, most = settings.gateway, settings.database.max_size
+    gateway, limit = settings.gateway, settings.database.max_size
     return WorkerConfig(
         keys={key.sha256: key.application for key in settings.security.api_keys},
         scopes={key.sha256: key.scope for key in settings.security.api_keys},
@@ -52,9 +52,9 @@ def worker_config(settings: Settings) -> WorkerConfig:
         change_bytes=gateway.max_change,
         session_bytes=gateway.max_session_memory,
         # A little more, so that it is seen to be full, and deletes still have room.
-        database_bytes=most + min(SLACK, most // 8) * 2,
+        database_bytes=limit + min(SLACK, limit // 8) * 2,
         client_connections=gateway.max_connections,
-        patience_s=gateway.client_timeout,
+        client_timeout_s=gateway.client_timeout,
         origins=gateway.cors_origins,
         access=settings.logging.access,
         drain_s=DRAIN,

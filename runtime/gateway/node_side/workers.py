@@ -21,7 +21,7 @@ The host stores no doors. After WorkerJoined, the engine sends the new worker th
 from __future__ import annotations
 
 import socket
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from functools import partial
 from typing import Any, Final
@@ -31,31 +31,32 @@ import structlog
 import trio
 from attrs import define, field
 
-from runtime.gateway.channel import pack
 from runtime.gateway.frames import (
+    SNAPSHOT_WAIT_S,
     Alive,
     ChannelBroken,
     Closed,
     FromWorker,
     Leave,
-    Renewed,
+    NewCertificate,
     SealedAck,
-    SealedCopy,
+    SealedReplica,
     Served,
+    SnapshotPending,
     ToHost,
     ToWorker,
     Unpinned,
     WorkerJoined,
     WorkerLeft,
     Writes,
+    pack,
 )
 from runtime.gateway.node_side.bind import bound
-from runtime.gateway.node_side.folds import Folds
 from runtime.gateway.node_side.process import (
     KILL_MARGIN_S,
     STARTUP_S,
-    Place,
     Restart,
+    Slot,
     WorkerProcess,
     reap,
     start,
@@ -65,6 +66,54 @@ from runtime.gateway.worker_config import WorkerConfig
 from runtime.machine.quota import AppLimits, Full
 from runtime.settings.load import Address
 from runtime.settings.tls_pair import Pair
+
+
+@define(eq=False)
+class _PendingSnapshot:
+    awaited: set[int]
+    """The workers that have not answered."""
+    unpinned: trio.Event = field(factory=trio.Event)
+
+    def answered(self, worker: int) -> None:
+        self.awaited.discard(worker)
+        if not self.awaited:
+            self.unpinned.set()
+
+
+@define(eq=False)
+class PendingSnapshots:
+    """The snapshots that wait."""
+
+    send: Callable[[SnapshotPending], Iterable[int]]
+    """Sends a frame to all workers that serve, and returns their numbers."""
+    _last: int = 0
+    _running: dict[int, _PendingSnapshot] = field(factory=dict[int, _PendingSnapshot], init=False)
+
+    async def unpinned(self, file: str) -> bool:
+        """Wait until no session reads an old state of the database at this path. False: there was
+        no such moment."""
+        self._last += 1
+        number = self._last
+        snapshot = self._running[number] = _PendingSnapshot(
+            set(self.send(SnapshotPending(number, file)))
+        )
+        try:
+            if snapshot.awaited:
+                with trio.move_on_after(SNAPSHOT_WAIT_S):
+                    await snapshot.unpinned.wait()
+            return not snapshot.awaited
+        finally:
+            del self._running[number]
+
+    def on_frame(self, frame: Unpinned) -> None:
+        if frame.number in self._running:
+            self._running[frame.number].answered(frame.worker)
+
+    def left(self, worker: int) -> None:
+        """This worker has ended."""
+        for snapshot in self._running.values():
+            snapshot.answered(worker)
+
 
 IDLE_S: Final = 5.0
 """How long a worker that is being replaced keeps its idle connections."""
@@ -107,10 +156,10 @@ class GatewayHost:
     """Where it serves, as soon as it does."""
     rqlite_url: str = field(default="", init=False)
     """Where it serves clients of rqlite, if it does."""
-    folds: Folds = field(init=False)
+    snapshots: PendingSnapshots = field(init=False)
     _running: dict[int, WorkerProcess] = field(factory=dict[int, WorkerProcess], init=False)
     _started: int = field(default=0, init=False)
-    _places: list[Place] = field(factory=list[Place], init=False)
+    _slots: list[Slot] = field(factory=list[Slot], init=False)
     _nursery: trio.Nursery | None = field(default=None, init=False)
     _restart: Restart | None = field(default=None, init=False)
     _listener: socket.socket | None = field(default=None, init=False)
@@ -118,7 +167,7 @@ class GatewayHost:
     _idle: trio.Event = field(factory=trio.Event, init=False)
 
     def __attrs_post_init__(self) -> None:
-        self.folds = Folds(lambda frame: self.tell(None, frame))
+        self.snapshots = PendingSnapshots(lambda frame: self.send(None, frame))
 
     async def run(
         self, task_status: trio.TaskStatus[tuple[str, int]] = trio.TASK_STATUS_IGNORED
@@ -132,19 +181,19 @@ class GatewayHost:
             self._close()
             raise
         try:
-            async with trio.open_nursery() as watching:
+            async with trio.open_nursery() as monitoring:
                 if self.tls is not None:
-                    self._show(self.tls.pair)
-                    watching.start_soon(self.tls.watch, self._show)
+                    self._use_certificate(self.tls.pair)
+                    monitoring.start_soon(self.tls.monitor, self._use_certificate)
                 self._listener = listener
                 async with trio.open_nursery() as self._nursery:
                     for _ in range(self.workers):
-                        self._keep_another()
+                        self._add_slot()
                     host, port = listener.getsockname()[:2]
                     self.url = self._url(listener)
                     self.rqlite_url = "" if self.rqlite is None else self._url(self.rqlite)
                     task_status.started((host, port))
-                watching.cancel_scope.cancel()
+                monitoring.cancel_scope.cancel()
         finally:
             self._nursery = None
             listener.close()
@@ -178,12 +227,12 @@ class GatewayHost:
 
     async def _replace_all(self, restart: Restart) -> None:
         try:
-            for place in list(self._places):
-                successor = self._keep_another()
+            for slot in list(self._slots):
+                successor = self._add_slot()
                 with trio.move_on_after(STARTUP_S):
-                    await successor.settled.wait()
+                    await successor.started.wait()
                 if successor.worker is None or not successor.worker.joined:
-                    self._places.remove(successor)
+                    self._slots.remove(successor)
                     successor.scope.cancel()
                     if not self._stopping.is_set():
                         restart.because = (
@@ -191,20 +240,20 @@ class GatewayHost:
                             "it serve on"
                         )
                     return
-                self._leave(place)
+                self._leave(slot)
             restart.because = ""
             log.info("gateway workers restarted", workers=self.workers)
         finally:
             self._restart = None
             restart.ended.set()
 
-    def _leave(self, place: Place) -> None:
+    def _leave(self, slot: Slot) -> None:
         """End the worker in this place: its successor serves."""
-        self._places.remove(place)
-        place.left.set()
-        worker = place.worker
+        self._slots.remove(slot)
+        slot.left.set()
+        worker = slot.worker
         if worker is None:  # it has ended, and the next one is not started yet
-            place.scope.cancel()
+            slot.scope.cancel()
         elif worker.joined:
             worker.send(pack(Leave(self.longest_s, IDLE_S)))
         else:
@@ -225,42 +274,42 @@ class GatewayHost:
             worker.process.terminate()
         await self._idle.wait()
 
-    def tell(self, worker: int | None, frame: ToWorker) -> list[int]:
+    def send(self, worker: int | None, frame: ToWorker) -> list[int]:
         """Send a frame to one worker, or to all (None). Only those that have joined get it. When
         the worker has gone, nothing is sent. Returns the numbers of those that get it."""
         data = pack(frame)
-        told = [
+        receivers = [
             one for one in self._running.values() if one.joined and worker in (None, one.number)
         ]
-        for one in told:
-            if isinstance(frame, SealedCopy):
+        for one in receivers:
+            if isinstance(frame, SealedReplica):
                 one.expect_closed(frame)
             one.send(data)
-        return [one.number for one in told]
+        return [one.number for one in receivers]
 
     def take_writes(self, taken: bool) -> None:
         """Whether this node accepts writes from now on."""
-        self._tell_for_good(Writes(taken), writes=taken)
+        self._reconfigure(Writes(taken), writes=taken)
 
     def limit(self, full: Full) -> None:
         """These databases and applications hold as much as they may, and no others."""
-        self._tell_for_good(full, full=full)
+        self._reconfigure(full, full=full)
 
     def allow(self, limits: AppLimits) -> None:
         """These applications have limits of their own, and no others."""
-        self._tell_for_good(limits, limits=limits)
+        self._reconfigure(limits, limits=limits)
 
     def close(self, names: tuple[str, ...]) -> None:
         """These databases are being recovered, and no others."""
-        self._tell_for_good(Closed(names), closed=names)
+        self._reconfigure(Closed(names), closed=names)
 
-    def _show(self, pair: Pair) -> None:
+    def _use_certificate(self, pair: Pair) -> None:
         """Use this certificate for clients from now on."""
-        self._tell_for_good(
-            Renewed(pair.certificate, pair.key), certificate=pair.certificate, key=pair.key
+        self._reconfigure(
+            NewCertificate(pair.certificate, pair.key), certificate=pair.certificate, key=pair.key
         )
 
-    def _tell_for_good(self, frame: ToWorker, **changes: Any) -> None:
+    def _reconfigure(self, frame: ToWorker, **changes: Any) -> None:
         """Send this to every worker that runs or starts, and put it into the settings for later
         ones."""
         self.config = attrs.evolve(self.config, **changes)
@@ -268,20 +317,20 @@ class GatewayHost:
         for worker in self._running.values():
             worker.send(data)
 
-    def _keep_another(self) -> Place:
+    def _add_slot(self) -> Slot:
         assert self._nursery is not None
-        place = Place()
-        self._places.append(place)
-        self._nursery.start_soon(self._keep_one, place)
-        return place
+        slot = Slot()
+        self._slots.append(slot)
+        self._nursery.start_soon(self._supervise, slot)
+        return slot
 
-    async def _keep_one(self, place: Place) -> None:
+    async def _supervise(self, slot: Slot) -> None:
         backoff = _FIRST_BACKOFF_S
-        with place.scope:
-            while not self._stopping.is_set() and not place.left.is_set():
+        with slot.scope:
+            while not self._stopping.is_set() and not slot.left.is_set():
                 began = trio.current_time()
-                code = await self._one(place)
-                if self._stopping.is_set() or place.left.is_set():
+                code = await self._run_worker(slot)
+                if self._stopping.is_set() or slot.left.is_set():
                     return
                 lasted = trio.current_time() - began
                 backoff = (
@@ -298,21 +347,21 @@ class GatewayHost:
                 with trio.move_on_after(backoff):
                     await self._stopping.wait()
 
-    async def _one(self, place: Place) -> int | None:
+    async def _run_worker(self, slot: Slot) -> int | None:
         """Run one worker until it is reaped. Returns its exit code."""
         self._started += 1
-        worker = place.worker = await start(self._started, self._sockets(), self.stderr)
+        worker = slot.worker = await start(self._started, self._sockets(), self.stderr)
         self._running[worker.number] = worker
         worker.send(pack(attrs.evolve(self.config, worker=worker.number)))
         try:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(worker.write)
-                nursery.start_soon(worker.read, partial(self._hear, worker, place))
+                nursery.start_soon(worker.read, partial(self._on_frame, worker, slot))
                 nursery.start_soon(worker.lease, self.config.lease_s)
                 if self._stopping.is_set():  # it started while the stop began
                     worker.process.terminate()
                 nursery.start_soon(worker.kill_when_late, self._stopping, self.config.drain_s)
-                nursery.start_soon(worker.kill_when_late, place.left, self.longest_s)
+                nursery.start_soon(worker.kill_when_late, slot.left, self.longest_s)
                 await worker.process.wait()
                 nursery.cancel_scope.cancel()
         finally:
@@ -320,9 +369,9 @@ class GatewayHost:
                 await reap(worker.process, self.config.drain_s + KILL_MARGIN_S)
                 await worker.stream.aclose()
             del self._running[worker.number]
-            place.worker = None
-            place.settled.set()
-            self.folds.left(worker.number)
+            slot.worker = None
+            slot.started.set()
+            self.snapshots.left(worker.number)
             if worker.joined:
                 self.deliver(WorkerLeft(worker.number))
         return worker.process.returncode
@@ -332,16 +381,16 @@ class GatewayHost:
         given = {"listen": self._listener, "internal": self.internal, "rqlite": self.rqlite}
         return {name: each for name, each in given.items() if each is not None}
 
-    def _hear(self, worker: WorkerProcess, place: Place, frame: Any) -> None:
+    def _on_frame(self, worker: WorkerProcess, slot: Slot, frame: Any) -> None:
         if isinstance(frame, WorkerLeft) or not isinstance(frame, FromWorker | ToHost):
             raise ChannelBroken(f"a {type(frame).__name__} goes the other way")
         if frame.worker != worker.number:
             raise ChannelBroken("it speaks for another worker")
-        worker.heard = trio.current_time()
+        worker.last_seen = trio.current_time()
         if isinstance(frame, Alive):
             return
         if isinstance(frame, Unpinned):
-            self.folds.hear(frame)
+            self.snapshots.on_frame(frame)
             return
         if isinstance(frame, Served):
             self.served(frame)
@@ -350,6 +399,6 @@ class GatewayHost:
             worker.note_closed(frame)
         if isinstance(frame, WorkerJoined):
             worker.joined = True
-            place.settled.set()
+            slot.started.set()
             log.debug("gateway worker serves", worker=worker.number, pid=worker.process.pid)
         self.deliver(frame)

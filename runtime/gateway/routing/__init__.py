@@ -3,5 +3,5 @@
 That is the replica of the Raft leader, on this node or another one, or the sealed copy of a
 hibernating database. A call for a database that has to wake waits in a queue.
 
-Read ``doors`` first, then ``router``, ``replica``, ``writer`` and ``sessions``.
+Read ``gates`` first, then ``router``, ``replica``, ``writer`` and ``sessions``.
 """

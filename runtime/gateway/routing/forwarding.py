@@ -25,14 +25,14 @@ from attrs import define, field, frozen
 
 from runtime.gateway.calls import MEMBERS, Call
 from runtime.gateway.frames import Hop
-from runtime.gateway.problems import PREFIX, Refusal
+from runtime.gateway.problems import PREFIX, ApiError
 from runtime.gateway.routing.hops import Hops, Unreached
 from runtime.gateway.upstream.connection import Attempt, Broken, Response, TooLarge
 from runtime.gateway.worker_config import WorkerConfig
 
 _NOT_ENTERED: Final = ("not-a-member", "not-leading", "stopping")
 """A member's gateway fails with these types only when the call may be sent to another one."""
-_NOT_ITS_FAULT: Final = ("may-have-committed", "not-leading", "query-timeout")
+_MEMBER_IS_HEALTHY: Final = ("may-have-committed", "not-leading", "query-timeout")
 _WIDER: Final = 4
 """An answer may be this many times larger than its results: a script repeats its last one."""
 SHARED: Final = 8
@@ -46,7 +46,7 @@ _GRACE_S: Final = 1.0
 class NotEntered(Exception):
     """The call has passed no door, or it is safe to repeat: it may be sent to another node."""
 
-    refusal: Refusal
+    problem: ApiError
     """What the client gets when there is no other node."""
 
 
@@ -63,29 +63,29 @@ class Forwarding:
     async def send(self, hops: tuple[Hop, ...], call: Call) -> tuple[Hop, bytes]:
         """Send a call, and return who has answered and the JSON body, by the call's deadline. When
         a member does not lead, stops or has lost its replica, the next one is tried.
-        Raises :class:`Refusal` and :class:`NotEntered`."""
+        Raises :class:`ApiError` and :class:`NotEntered`."""
         left = list(hops)
-        follower: Refusal | None = None  # its answer says most: the database lives
+        follower: ApiError | None = None  # its answer says most: the database lives
         while True:
             try:
                 hop, response = await self._post(left, call)
             except NotEntered as error:
-                raise NotEntered(follower or error.refusal) from None
+                raise NotEntered(follower or error.problem) from None
             if response.status == 200:
                 return hop, response.body
-            refusal = refusal_of(response, hop, writes=call.writes)
-            entered = refusal.type not in _NOT_ENTERED
+            problem = error_of(response, hop, writes=call.writes)
+            entered = problem.type not in _NOT_ENTERED
             # A write is mostly in doubt because the leader is gone, and not this member.
-            if refusal.status >= 500 and refusal.type not in _NOT_ITS_FAULT:
+            if problem.status >= 500 and problem.type not in _MEMBER_IS_HEALTHY:
                 self.hops.avoid(hop)
             if entered:
-                raise refusal
-            call.doubt.there = call.doubt.there or refusal.may_have_committed
+                raise problem
+            call.doubt.exists = call.doubt.exists or problem.may_have_committed
             left.remove(hop)
-            if refusal.type == "not-leading":
-                follower, call = refusal, msgspec.structs.replace(call, awake=True)
+            if problem.type == "not-leading":
+                follower, call = problem, msgspec.structs.replace(call, awake=True)
             if not left:
-                raise NotEntered(follower or refusal)
+                raise NotEntered(follower or problem)
 
     async def _post(self, hops: list[Hop], call: Call) -> tuple[Hop, Response]:
         """POST to the first of ``hops`` that can be reached, and return its answer."""
@@ -97,8 +97,8 @@ class Forwarding:
 
         target = MEMBERS + call.endpoint
         self.in_flight += 1
-        shares = self._sharing[call.app] < SHARED
-        self._sharing[call.app] += shares
+        shared = self._sharing[call.app] < SHARED
+        self._sharing[call.app] += shared
         try:
             return await self.hops.post(
                 hops,
@@ -109,39 +109,39 @@ class Forwarding:
                 attempt,
                 call.content_type,
                 call.deadline + _GRACE_S,
-                "" if shares else call.app,
+                "" if shared else call.app,
             )
         except Unreached as error:
             raise NotEntered(
-                Refusal("unavailable", f"no member can be reached: {error.causes}")
+                ApiError("unavailable", f"no member can be reached: {error.causes}")
             ) from None
         except Broken as error:
             if not call.repeatable:
-                raise Refusal(
+                raise ApiError(
                     "may-have-committed",
                     f"{error}; it may still happen: repeat it only with its key",
                     True,
                 ) from None
-            call.doubt.there = call.writes
-            raise NotEntered(Refusal("unavailable", str(error))) from None
+            call.doubt.exists = call.writes
+            raise NotEntered(ApiError("unavailable", str(error))) from None
         except TooLarge:
-            raise Refusal(
+            raise ApiError(
                 "result-too-large", "the answer is too large: use LIMIT", call.writes
             ) from None
         except TimeoutError:
-            raise Refusal("query-timeout", call.too_late, call.writes and attempt.sent) from None
+            raise ApiError("query-timeout", call.too_late, call.writes and attempt.sent) from None
         finally:
             self.in_flight -= 1
-            self._sharing[call.app] -= shares
+            self._sharing[call.app] -= shared
 
 
-def refusal_of(response: Response, hop: Hop, *, writes: bool) -> Refusal:
+def error_of(response: Response, hop: Hop, *, writes: bool) -> ApiError:
     """The failure from the member's problem document, unchanged."""
     try:
         document: Any = orjson.loads(response.body)
         kind, detail = str(document["type"]), str(document["detail"])
         doubt, code = document.get("may_have_committed") is True, str(document.get("code", ""))
-        return Refusal(kind.removeprefix(PREFIX), detail, doubt, code=code)
+        return ApiError(kind.removeprefix(PREFIX), detail, doubt, code=code)
     except (ValueError, LookupError, TypeError, AttributeError):
         detail = f"the gateway of {hop.peer} answered with status {response.status} and no reason"
-        return Refusal("may-have-committed" if writes else "unavailable", detail, writes)
+        return ApiError("may-have-committed" if writes else "unavailable", detail, writes)

@@ -40,7 +40,7 @@ class Permit:
 
     incarnation: str
     url: str = field(repr=False)
-    given_back: bool = False
+    released: bool = False
 
 
 @define
@@ -66,9 +66,9 @@ class Gates:
     clock: Callable[[], float]
     """Monotonic seconds that go on while the process is stopped. A worker that was paused for a
     minute must find that its lease is over *before* it reads its channel."""
-    still: set[str] = field(factory=set[str])
+    stalled: set[str] = field(factory=set[str])
     """The URLs of rqlited processes that stand still while other members serve their databases
-    (:mod:`runtime.gateway.routing.liveness`)."""
+    (:mod:`runtime.gateway.routing.stalls`)."""
     _routes: dict[str, Gate] = field(factory=dict[str, Gate], init=False)
     """Incarnation → the newest known state of its door."""
     _named: dict[tuple[str, str], str] = field(factory=dict[tuple[str, str], str], init=False)
@@ -97,24 +97,24 @@ class Gates:
         """Whether any query may enter at all."""
         return not self._shut and self.clock() < self._leased_until
 
-    def tell(self, door: Gate) -> bool:
+    def update(self, gate: Gate) -> bool:
         """Take in the node's message about a door, and acknowledge it. Returns True when the door
         is now open."""
-        known = self._routes.get(door.incarnation)
-        if known is not None and door.generation < known.generation:
+        known = self._routes.get(gate.incarnation)
+        if known is not None and gate.generation < known.generation:
             return False
-        self._routes[door.incarnation] = door
-        if door.open:
-            self._named[door.app, door.name] = door.incarnation
-        counts = self._counts.setdefault(door.incarnation, _Counts())
-        self.send(GateAck(self.worker, door.incarnation, door.generation, counts.in_flight))
-        return door.open
+        self._routes[gate.incarnation] = gate
+        if gate.open:
+            self._named[gate.app, gate.name] = gate.incarnation
+        counts = self._counts.setdefault(gate.incarnation, _Counts())
+        self.send(GateAck(self.worker, gate.incarnation, gate.generation, counts.in_flight))
+        return gate.open
 
     def forget(self, incarnation: str) -> None:
         """Remove the door of a database. Its queries that are still in flight stay counted."""
-        door = self._routes.pop(incarnation, None)
-        if door is not None and self._named.get((door.app, door.name)) == incarnation:
-            del self._named[door.app, door.name]
+        gate = self._routes.pop(incarnation, None)
+        if gate is not None and self._named.get((gate.app, gate.name)) == incarnation:
+            del self._named[gate.app, gate.name]
         self._drop_if_idle(incarnation)
 
     def enter(self, app: str, name: str) -> Permit | None:
@@ -125,9 +125,9 @@ class Gates:
         incarnation = self._named.get((app, name))
         if incarnation is None:
             return None
-        door = self._routes[incarnation]
+        gate = self._routes[incarnation]
         now = self.clock()
-        if not door.open or door.url in self.still or self._shut or now >= self._leased_until:
+        if not gate.open or gate.url in self.stalled or self._shut or now >= self._leased_until:
             return None
         counts = self._counts[incarnation]
         counts.in_flight += 1
@@ -135,53 +135,53 @@ class Gates:
         self.in_flight += 1
         if now - counts.reported_at >= REPORT_S:
             self._report(incarnation, counts, now)
-        return Permit(incarnation, door.url)
+        return Permit(incarnation, gate.url)
 
-    def again(self, passage: Permit) -> Permit:
+    def again(self, permit: Permit) -> Permit:
         """Another passage for work that may outlive the query which began it. The door may be
         closed by now: its database waits for that query anyway."""
-        assert not passage.given_back
-        self._counts[passage.incarnation].in_flight += 1
+        assert not permit.released
+        self._counts[permit.incarnation].in_flight += 1
         self.in_flight += 1
-        return Permit(passage.incarnation, passage.url)
+        return Permit(permit.incarnation, permit.url)
 
     def in_flight_of(self, app: str) -> int:
         """Queries in flight at the doors of this application."""
-        doors = self._routes.values()
-        return sum(self._counts[door.incarnation].in_flight for door in doors if door.app == app)
+        gates = self._routes.values()
+        return sum(self._counts[gate.incarnation].in_flight for gate in gates if gate.app == app)
 
-    def of(self, passage: Permit) -> Gate | None:
+    def of(self, permit: Permit) -> Gate | None:
         """The door that this passage came through, as it is now."""
-        return self._routes.get(passage.incarnation)
+        return self._routes.get(permit.incarnation)
 
     def at(self, url: str) -> Gate | None:
         """The door to the rqlited at this address."""
-        return next((door for door in self._routes.values() if door.url == url), None)
+        return next((gate for gate in self._routes.values() if gate.url == url), None)
 
-    def stands_still(self, app: str, name: str) -> bool:
+    def is_stalled(self, app: str, name: str) -> bool:
         """Whether the rqlited of this database stands still while other members serve it."""
         incarnation = self._named.get((app, name))
-        return incarnation is not None and self._routes[incarnation].url in self.still
+        return incarnation is not None and self._routes[incarnation].url in self.stalled
 
     def is_open(self, app: str, name: str) -> bool:
         """Whether a query would get a passage now."""
         incarnation = self._named.get((app, name))
         return incarnation is not None and self._routes[incarnation].open and self.serving
 
-    def leave(self, passage: Permit) -> None:
+    def leave(self, permit: Permit) -> None:
         """Count a query out: rqlited has answered it, or can do nothing more for it. A second call
         for the same passage changes nothing."""
-        if passage.given_back:
+        if permit.released:
             return
-        passage.given_back = True
-        counts = self._counts[passage.incarnation]
+        permit.released = True
+        counts = self._counts[permit.incarnation]
         counts.in_flight -= 1
         self.in_flight -= 1
-        door = self._routes.get(passage.incarnation)
-        if door is None:
-            self._drop_if_idle(passage.incarnation)
-        elif not door.open and counts.in_flight == 0:
-            self.send(GateAck(self.worker, passage.incarnation, door.generation, 0))
+        gate = self._routes.get(permit.incarnation)
+        if gate is None:
+            self._drop_if_idle(permit.incarnation)
+        elif not gate.open and counts.in_flight == 0:
+            self.send(GateAck(self.worker, permit.incarnation, gate.generation, 0))
 
     def report(self) -> None:
         """Report new traffic to the node. Call this about once a second; a quiet database costs no

@@ -52,9 +52,9 @@ UNREACHED_S: Final = 1.3
 """A machine that does not acknowledge what it was sent for so long is gone. Without this limit each
 kept connection to it would cost one more query all of its time. The kernel looks only when it sends
 again: 0.2, 0.6, 1.4 and 3 s after the first time, or later on a slow network."""
-GREET_S: Final = 0.4
+PING_S: Final = 0.4
 """A gateway is greeted when a query waits for its answer for longer than this."""
-SILENT_S: Final = 3.0
+STALL_S: Final = 3.0
 """A gateway that does not answer a greeting for so long stands still. A busy one answers in time: a
 write that is given up would be in doubt."""
 IDLE_S: Final = 30.0
@@ -124,7 +124,7 @@ class Hops:
     clock: Callable[[], float]
     _pools: dict[Hop, Upstream] = field(factory=dict[Hop, Upstream], init=False)
     _avoided: dict[Hop, float] = field(factory=dict[Hop, float], init=False)
-    _watches: dict[Hop, asyncio.Task[None]] = field(
+    _monitors: dict[Hop, asyncio.Task[None]] = field(
         factory=dict[Hop, asyncio.Task[None]], init=False
     )
     """One for each gateway that has a query of ours."""
@@ -149,8 +149,8 @@ class Hops:
         causes: list[str] = []
         for hop in self.best_first(hops):
             pool = self._pool(hop)
-            if hop not in self._watches:
-                self._watches[hop] = asyncio.create_task(self._watch(hop, pool))
+            if hop not in self._monitors:
+                self._monitors[hop] = asyncio.create_task(self._monitor(hop, pool))
             try:
                 response = await pool.post(
                     f"https://{hop.gateway}#{lane}",
@@ -200,33 +200,33 @@ class Hops:
     def keep(self, fingerprints: Iterable[bytes]) -> None:
         """Trust only these certificates from now on. Connections to other gateways close when they
         are idle."""
-        believed = set(fingerprints)
-        for hop in [hop for hop in self._pools if hop.fingerprint not in believed]:
+        trusted = set(fingerprints)
+        for hop in [hop for hop in self._pools if hop.fingerprint not in trusted]:
             self._pools.pop(hop).retire_all()
             self._avoided.pop(hop, None)
 
-    async def _watch(self, hop: Hop, pool: Upstream) -> None:
+    async def _monitor(self, hop: Hop, pool: Upstream) -> None:
         """Give up the queries at a gateway that stands still. Ends when it has had none for a
         while. All greetings use one connection: a handshake holds up both workers (F285)."""
         host, _, port = hop.gateway.rpartition(":")
         address = host.strip("[]"), int(port)
         make = functools.partial(Connection, "the member's gateway")
         before = set[asyncio.Future[Response]]()
-        greeted: Connection | None = None
+        pinged: Connection | None = None
         quiet = 0
         try:
-            while quiet * GREET_S < CONNECT_S:  # the first query may still wait for its connection
-                await asyncio.sleep(GREET_S)
-                now = pool.under_way()
+            while quiet * PING_S < CONNECT_S:  # the first query may still wait for its connection
+                await asyncio.sleep(PING_S)
+                now = pool.pending()
                 quiet = 0 if now else quiet + 1
                 if not before.isdisjoint(now):
                     try:
-                        async with asyncio.timeout(SILENT_S):
+                        async with asyncio.timeout(STALL_S):
                             await reach(*address)
-                            if greeted is not None and greeted.reusable:
-                                await _greet(greeted, *address)
+                            if pinged is not None and pinged.reusable:
+                                await _ping(pinged, *address)
                             else:
-                                greeted = await self._dial(hop.fingerprint, *address, make)
+                                pinged = await self._dial(hop.fingerprint, *address, make)
                     except TimeoutError:
                         self.avoid(hop)
                         pool.give_up("it was silent")
@@ -234,9 +234,9 @@ class Hops:
                         pass  # its connections end by themselves
                 before = now
         finally:
-            del self._watches[hop]
-            if greeted is not None:
-                greeted.abort()
+            del self._monitors[hop]
+            if pinged is not None:
+                pinged.abort()
 
     def _pool(self, hop: Hop) -> Upstream:
         pool = self._pools.get(hop)
@@ -244,7 +244,7 @@ class Hops:
             dial = functools.partial(self._dial, hop.fingerprint)
             pool = self._pools[hop] = Upstream(
                 self.connections,
-                whom="the member's gateway",
+                peer_name="the member's gateway",
                 dial=dial,
                 connect_s=CONNECT_S,
                 idle_s=IDLE_S,
@@ -267,11 +267,11 @@ class Hops:
         if fingerprint_of(transport.get_extra_info("ssl_object")) != fingerprint:
             connection.abort()
             raise NotSent("its certificate is not the one that its node has signed")
-        await _greet(connection, host, port)
+        await _ping(connection, host, port)
         return connection
 
 
-async def _greet(connection: Connection, host: str, port: int) -> None:
+async def _ping(connection: Connection, host: str, port: int) -> None:
     """Wait until the gateway has answered. Raises :class:`NotSent`, and closes the connection."""
     request = f"GET {HELLO} HTTP/1.1\r\nHost: {host}:{port}\r\n\r\n"
     try:

@@ -30,7 +30,7 @@ from runtime.gateway.frames import (
     Routed,
     request_of,
 )
-from runtime.gateway.problems import Refusal
+from runtime.gateway.problems import ApiError
 from runtime.gateway.routing.gates import Gates, Permit
 from runtime.gateway.routing.hops import Routes
 from runtime.gateway.worker_config import WorkerConfig
@@ -49,7 +49,7 @@ _Key = tuple[str, str, bool, bool]
 class _Queue:
     """All queries of one worker that wait for one database."""
 
-    asked: Request | None = None
+    pending: Request | None = None
     """The question that the node has not answered yet, on behalf of all of them."""
     extended: float = 0.0
     """Loop time until which they wait at least, because the start has made progress."""
@@ -63,18 +63,18 @@ class Queues:
     def __init__(
         self,
         config: WorkerConfig,
-        doors: Gates,
+        gates: Gates,
         routes: Routes,
         send: Callable[[DatabaseRequest | ListNames | DropDatabase], None],
     ) -> None:
         self._config = config
-        self._gates = doors
+        self._gates = gates
         self._routes = routes
         self._send = send
-        self._asked = 0
+        self._sequence = 0
         self._waiting = 0
         self._queues: dict[_Key, _Queue] = {}
-        self._questions: dict[Request, _Key] = {}
+        self._pending: dict[Request, _Key] = {}
         self._direct: dict[Request, asyncio.Future[Any]] = {}
         """Requests that wait for an answer of their own."""
 
@@ -86,7 +86,7 @@ class Queues:
         *,
         forwarded: bool,
         creates: bool,
-        refused: int = 0,
+        failed_tries: int = 0,
     ) -> Permit | tuple[Hop, ...]:
         """Wait until ``deadline`` (loop time) for a passage, or for the gateways that serve the
         database.
@@ -94,16 +94,20 @@ class Queues:
         ``forwarded``: the query came from another gateway, so it can only get a passage.
         ``creates``: the database is created if there is none.
         ``refused``: how many tries led nowhere. After one such try the node is asked even if the
-        door looks open, and each further one makes the pause longer. Raises :class:`Refusal` with
+        door looks open, and each further one makes the pause longer. Raises :class:`ApiError` with
         the node's cause, or ``wake-timeout``, ``busy``, ``stopping``."""
-        if not refused and (way := self._known_way(app, name, forwarded)):
+        if not failed_tries and (way := self._known_way(app, name, forwarded)):
             return way
         until = min(deadline, asyncio.get_running_loop().time() + self._config.wait_timeout_s)
-        pause = min(_FIRST_PAUSE_S * 2 ** min(refused - 1, 8), _LONGEST_PAUSE_S) if refused else 0.0
+        pause = (
+            min(_FIRST_PAUSE_S * 2 ** min(failed_tries - 1, 8), _LONGEST_PAUSE_S)
+            if failed_tries
+            else 0.0
+        )
         while True:
             if pause:
                 await self._pause(pause, until)
-            until = await self._one_turn((app, name, forwarded, creates), until, deadline)
+            until = await self._wait_once((app, name, forwarded, creates), until, deadline)
             if way := self._known_way(app, name, forwarded):
                 return way
             # The door has closed again before this query could enter, or the node takes it for open
@@ -111,40 +115,40 @@ class Queues:
             pause = min(2 * pause, _LONGEST_PAUSE_S) or _FIRST_PAUSE_S
 
     def _known_way(self, app: str, name: str, forwarded: bool) -> Permit | tuple[Hop, ...] | None:
-        passage = self._gates.enter(app, name)
-        if passage is not None or forwarded or not self._gates.serving:
-            return passage
+        permit = self._gates.enter(app, name)
+        if permit is not None or forwarded or not self._gates.serving:
+            return permit
         return self._routes.get(app, name)
 
     async def _pause(self, seconds: float, deadline: float) -> None:
         left = deadline - asyncio.get_running_loop().time()
         if left <= seconds:
-            raise Refusal("wake-timeout", "the database did not stay open")
+            raise ApiError("wake-timeout", "the database did not stay open")
         await asyncio.sleep(seconds)
 
-    async def _one_turn(self, key: _Key, until: float, deadline: float) -> float:
+    async def _wait_once(self, key: _Key, until: float, deadline: float) -> float:
         """Wait until the door opens or the node answers. Progress of the start moves ``until``, at
         most to ``deadline``; returns where it is then. Raises the node's cause."""
         if not self._gates.serving:
-            raise Refusal("stopping", "this gateway has lost its node")
+            raise ApiError("stopping", "this gateway has lost its node")
         config = self._config
         queue = self._queues.get(key)
         if self._waiting >= config.waiting or (
             queue is None and len(self._queues) >= config.waiting
         ):
-            raise Refusal("busy", f"{self._waiting} queries wait for databases to open")
+            raise ApiError("busy", f"{self._waiting} queries wait for databases to open")
         if queue is None:
             queue = self._queues[key] = _Queue()
         if len(queue.waiters) >= config.waiting_per_database:
-            raise Refusal("busy", f"{len(queue.waiters)} queries wait for this database to open")
-        if queue.asked is None:
-            queue.asked = self._next()
-            self._questions[queue.asked] = key
+            raise ApiError("busy", f"{len(queue.waiters)} queries wait for this database to open")
+        if queue.pending is None:
+            queue.pending = self._next()
+            self._pending[queue.pending] = key
             app, name, forwarded, creates = key
-            elsewhere = self._gates.stands_still(app, name)
+            elsewhere = self._gates.is_stalled(app, name)
             self._send(
                 DatabaseRequest(
-                    config.worker, queue.asked, app, name, forwarded, elsewhere, creates
+                    config.worker, queue.pending, app, name, forwarded, elsewhere, creates
                 )
             )
         waiter = asyncio.get_running_loop().create_future()
@@ -158,7 +162,7 @@ class Queues:
                     waiter.result()
                     return until
                 if until == before:
-                    raise Refusal(
+                    raise ApiError(
                         "wake-timeout", "the database did not open in time; it may yet: try again"
                     )
         finally:
@@ -175,48 +179,48 @@ class Queues:
                 queue.extended = until
 
     async def names(self, app: str, prefix: str, cursor: str, deadline: float) -> Names:
-        """Ask the node for a page of the application's databases. Raises :class:`Refusal`."""
-        question = ListNames(self._config.worker, self._next(), app, prefix, cursor)
-        return await self._answer(question, deadline)
+        """Ask the node for a page of the application's databases. Raises :class:`ApiError`."""
+        request = ListNames(self._config.worker, self._next(), app, prefix, cursor)
+        return await self._answer(request, deadline)
 
     async def drop(self, app: str, name: str, deadline: float) -> None:
-        """Have a database dropped. Raises :class:`Refusal`."""
+        """Have a database dropped. Raises :class:`ApiError`."""
         order = DropDatabase(self._config.worker, self._next(), app, name, time.monotonic())
         try:
             await self._answer(order, deadline)
-        except Refusal as refusal:
-            unknown = refusal.type in ("stopping", "query-timeout", "members-unheard")
-            raise Refusal(refusal.type, refusal.detail, may_have_committed=unknown) from None
+        except ApiError as problem:
+            unknown = problem.type in ("stopping", "query-timeout", "members-unheard")
+            raise ApiError(problem.type, problem.detail, may_have_committed=unknown) from None
 
     async def others(self, app: str, name: str, deadline: float) -> tuple[Hop, ...]:
         """Ask the node for the gateways of other members that serve this database. Raises
-        :class:`Refusal`."""
-        question = DatabaseRequest(self._config.worker, self._next(), app, name, False, True)
-        return await self._answer(question, deadline) or ()
+        :class:`ApiError`."""
+        request = DatabaseRequest(self._config.worker, self._next(), app, name, False, True)
+        return await self._answer(request, deadline) or ()
 
     async def elsewhere(self, app: str, name: str, deadline: float) -> bool:
         """Whether other members can serve a database whose rqlited here stands still."""
         try:
             return bool(await self.others(app, name, deadline))
-        except Refusal:
+        except ApiError:
             return False
 
     async def _answer(
-        self, question: DatabaseRequest | ListNames | DropDatabase, deadline: float
+        self, request: DatabaseRequest | ListNames | DropDatabase, deadline: float
     ) -> Any:
         if not self._gates.serving:
-            raise Refusal("stopping", "this gateway has lost its node")
+            raise ApiError("stopping", "this gateway has lost its node")
         if len(self._direct) >= self._config.waiting:
-            raise Refusal("busy", "too many requests wait for the node")
-        answer = self._direct[question.request] = asyncio.get_running_loop().create_future()
-        self._send(question)
+            raise ApiError("busy", "too many requests wait for the node")
+        answer = self._direct[request.request] = asyncio.get_running_loop().create_future()
+        self._send(request)
         try:
             async with asyncio.timeout_at(deadline):
                 return await answer
         except TimeoutError:
-            raise Refusal("query-timeout", "the node did not answer") from None
+            raise ApiError("query-timeout", "the node did not answer") from None
         finally:
-            del self._direct[question.request]
+            del self._direct[request.request]
 
     def opened(self, app: str, name: str) -> None:
         """The door of this database has opened."""
@@ -228,36 +232,34 @@ class Queues:
 
     def answered(self, answer: Answer) -> None:
         """Take in the node's answer to a question. A late or unknown answer changes nothing."""
-        refusal = Refusal(answer.type, answer.detail) if answer.type else None
+        problem = ApiError(answer.type, answer.detail) if answer.type else None
         direct = self._direct.get(answer.request)
         if direct is not None and not direct.done():
-            direct.set_exception(refusal) if refusal else direct.set_result(None)
-        self._end_question(self._questions.pop(answer.request, None), refusal)
+            direct.set_exception(problem) if problem else direct.set_result(None)
+        self._finish(self._pending.pop(answer.request, None), problem)
 
     def routed(self, routed: Routed) -> None:
         """Take in the node's answer that other nodes serve the database."""
-        key = self._questions.pop(routed.request, None)
+        key = self._pending.pop(routed.request, None)
         direct = self._direct.get(routed.request)
         if direct is not None and not direct.done():
             direct.set_result(routed.hops)
         if key is not None and key[2]:
-            self._end_question(
-                key, Refusal("not-a-member", "this node does not serve the database")
-            )
+            self._finish(key, ApiError("not-a-member", "this node does not serve the database"))
         else:
             self._routes.learn(routed.app, routed.name, routed.hops)
-            self._end_question(key, None)
+            self._finish(key, None)
 
-    def _end_question(self, key: _Key | None, refusal: Refusal | None) -> None:
+    def _finish(self, key: _Key | None, problem: ApiError | None) -> None:
         queue = self._queues.get(key) if key is not None else None
         if key is None or queue is None:
             return
-        queue.asked = None
+        queue.pending = None
         for waiter in queue.waiters:
             if waiter.done():
                 continue
-            if refusal is not None:
-                waiter.set_exception(refusal)
+            if problem is not None:
+                waiter.set_exception(problem)
             else:
                 waiter.set_result(None)
         self._drop_if_over(key, queue)
@@ -273,15 +275,15 @@ class Queues:
         for queue in self._queues.values():
             for waiter in queue.waiters:
                 if not waiter.done():
-                    waiter.set_exception(Refusal("stopping", "this gateway has lost its node"))
+                    waiter.set_exception(ApiError("stopping", "this gateway has lost its node"))
         for answer in self._direct.values():
             if not answer.done():
-                answer.set_exception(Refusal("stopping", "this gateway has lost its node"))
+                answer.set_exception(ApiError("stopping", "this gateway has lost its node"))
 
     def _drop_if_over(self, key: _Key, queue: _Queue) -> None:
-        if not queue.waiters and queue.asked is None and self._queues.get(key) is queue:
+        if not queue.waiters and queue.pending is None and self._queues.get(key) is queue:
             del self._queues[key]
 
     def _next(self) -> Request:
-        self._asked += 1
-        return request_of(self._config.worker, self._asked)
+        self._sequence += 1
+        return request_of(self._config.worker, self._sequence)

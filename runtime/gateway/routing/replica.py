@@ -23,12 +23,12 @@ import orjson
 
 from runtime.gateway.calls import Call
 from runtime.gateway.frames import Gate
-from runtime.gateway.problems import Refusal, Retry
+from runtime.gateway.problems import ApiError, Retry
 from runtime.gateway.routing.gates import Gates, Permit
 from runtime.gateway.routing.sandboxes import Source
 from runtime.gateway.sql import batch
-from runtime.gateway.sql.answers import results_of
 from runtime.gateway.sql.messages import Reply
+from runtime.gateway.sql.responses import results_of
 from runtime.gateway.upstream.client import Upstream
 from runtime.gateway.upstream.connection import Attempt, Broken, NotSent, Response, TooLarge
 
@@ -47,15 +47,15 @@ _POSITION: Final = orjson.dumps([batch.POSITION])
 
 
 def not_leading() -> Retry:
-    return Retry(Refusal("not-leading", "this node does not lead the database"))
+    return Retry(ApiError("not-leading", "this node does not lead the database"))
 
 
 class Replica:
-    """``door``: the newest that the node has sent."""
+    """``gate``: the newest that the node has sent."""
 
-    def __init__(self, door: Gate, doors: Gates, upstream: Upstream) -> None:
-        self.door, self._gates, self._upstream = door, doors, upstream
-        self.source = Source.running(door.file, door.run)
+    def __init__(self, gate: Gate, gates: Gates, upstream: Upstream) -> None:
+        self.gate, self._gates, self._upstream = gate, gates, upstream
+        self.source = Source.running(gate.file, gate.run)
         self.trusted = False
         """It has led, with its log applied, and nothing has suggested a change since."""
         self._doubts = 0
@@ -68,11 +68,11 @@ class Replica:
         self._doubts += 1
 
     async def post(
-        self, passage: Permit, target: str, body: bytes, deadline: float, attempt: Attempt
+        self, permit: Permit, target: str, body: bytes, deadline: float, attempt: Attempt
     ) -> Response:
         """One request to rqlited. It keeps the database awake until rqlited is done with it, even
         if nobody waits any more (P30). Raises what :meth:`Upstream.post` raises."""
-        own = self._gates.again(passage)
+        own = self._gates.again(permit)
         leave = functools.partial(self._gates.leave, own)
         try:
             response = await self._upstream.post(
@@ -88,93 +88,93 @@ class Replica:
         return response
 
     async def request(
-        self, passage: Permit, target: str, body: bytes, deadline: float
+        self, permit: Permit, target: str, body: bytes, deadline: float
     ) -> tuple[list[dict[str, Any]], bool]:
         """A request that may be repeated. Returns its results, and whether this replica has given
         them, rather than its leader. Raises :class:`Retry`."""
         try:
-            response = await self.post(passage, target, body, deadline, Attempt())
+            response = await self.post(permit, target, body, deadline, Attempt())
             return results_of(response, write=False), not response.served_by
         except (NotSent, Broken, TooLarge, TimeoutError) as error:
-            raise Retry(Refusal("unavailable", str(error) or "rqlited did not answer")) from error
-        except Refusal as refusal:
+            raise Retry(ApiError("unavailable", str(error) or "rqlited did not answer")) from error
+        except ApiError as problem:
             self.doubt()
-            raise not_leading() if "stale read" in refusal.detail else Retry(refusal) from None
+            raise not_leading() if "stale read" in problem.detail else Retry(problem) from None
 
-    async def check_role(self, passage: Permit, deadline: float) -> None:
+    async def check_role(self, permit: Permit, deadline: float) -> None:
         """Raises :class:`Retry` unless rqlited believes that it leads."""
-        await self.request(passage, _LEADER_ONLY, _NOTHING, deadline)
+        await self.request(permit, _LEADER_ONLY, _NOTHING, deadline)
 
-    async def barrier(self, passage: Permit, deadline: float) -> bool:
+    async def barrier(self, permit: Permit, deadline: float) -> bool:
         """Have a majority confirm the leader. Returns whether that is this replica, which then has
         everything that was committed before. Raises :class:`Retry`."""
         doubts, began = self._doubts, time.monotonic()
-        _, leads = await self.request(passage, "/db/query?level=strong&noparse", _NOTHING, deadline)
+        _, leads = await self.request(permit, "/db/query?level=strong&noparse", _NOTHING, deadline)
         if leads and doubts == self._doubts:
             self.trusted, self._leads_until = True, max(self._leads_until, began + LEASE_S)
         return leads
 
-    async def position(self, passage: Permit, level: str, deadline: float) -> list[int]:
+    async def position(self, permit: Permit, level: str, deadline: float) -> list[int]:
         """The row of :data:`batch.POSITION`, at a consistency level. Raises :class:`Retry`."""
         target = f"/db/query?level={level}&noparse"
-        (result, *_), _ = await self.request(passage, target, _POSITION, deadline)
+        (result, *_), _ = await self.request(permit, target, _POSITION, deadline)
         if "no such table" in result.get("error", ""):
             return [0, 0, 0, 0]
         if not result.get("values"):
-            raise Retry(Refusal("unavailable", f"rqlited: {result.get('error')}"))
+            raise Retry(ApiError("unavailable", f"rqlited: {result.get('error')}"))
         return result["values"][0]
 
-    async def confirm(self, call: Call, passage: Permit, consistency: str = "weak") -> int:
+    async def confirm(self, call: Call, permit: Permit, consistency: str = "weak") -> int:
         """Make sure that a read of the files from now on has this consistency. Returns how many
         batches they must show for that. Raises :class:`Retry`."""
         arrived = time.monotonic()
         if consistency == "none":
             return 0
         if call.stand_in:
-            return (await self.position(passage, "strong", call.deadline))[1]
+            return (await self.position(permit, "strong", call.deadline))[1]
         if consistency == "strong":
             if not self.trusted:
-                await self.check_role(passage, call.deadline)
-            if not await self.barrier(passage, call.deadline):
+                await self.check_role(permit, call.deadline)
+            if not await self.barrier(permit, call.deadline):
                 raise not_leading()
             return 0
         while arrived >= self._leads_until:
             if self._check is None:  # all reads that wait share one check
-                self._check = asyncio.create_task(self._checked(self._gates.again(passage)))
+                self._check = asyncio.create_task(self._checked(self._gates.again(permit)))
             check = self._check
             await asyncio.wait((check,), timeout=call.deadline - asyncio.get_running_loop().time())
             if not check.done():
-                raise Refusal("query-timeout", call.too_late)
+                raise ApiError("query-timeout", call.too_late)
             if (retry := check.result()) is not None:
-                raise Retry(retry.refusal)
+                raise Retry(retry.problem)
         return 0
 
-    async def _checked(self, passage: Permit) -> Retry | None:
+    async def _checked(self, permit: Permit) -> Retry | None:
         began, deadline = time.monotonic(), asyncio.get_running_loop().time() + _CHECK_S
         try:
-            await self.check_role(passage, deadline)
+            await self.check_role(permit, deadline)
             if self.trusted and time.monotonic() < began + SLOW_S:
                 self._leads_until = began + LEASE_S
-            elif not await self.barrier(passage, deadline):
+            elif not await self.barrier(permit, deadline):
                 return not_leading()
         except Retry as retry:
             return retry
         finally:
             self._check = None
-            self._gates.leave(passage)
+            self._gates.leave(permit)
         return None
 
     async def caught_up(
-        self, passage: Permit, deadline: float, run: Callable[[], Awaitable[Reply]]
+        self, permit: Permit, deadline: float, run: Callable[[], Awaitable[Reply]]
     ) -> Reply:
         """The first reply of ``run`` in which the replica is not behind. Raises :class:`Retry`."""
         reply = await run()
         if reply.status == "behind":
             clock = asyncio.get_running_loop().time
             until = min(deadline, clock() + CATCH_UP_S)
-            await self.barrier(passage, deadline)  # its entry tells followers what is committed
+            await self.barrier(permit, deadline)  # its entry tells followers what is committed
             while (reply := await run()).status == "behind":
                 if clock() > until:
-                    raise Retry(Refusal("unavailable", "this replica is behind its leader"))
+                    raise Retry(ApiError("unavailable", "this replica is behind its leader"))
                 await asyncio.sleep(_POLL_S)
         return reply

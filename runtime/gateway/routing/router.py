@@ -25,7 +25,7 @@ from attrs import frozen
 
 from runtime.gateway.calls import Call
 from runtime.gateway.frames import Gate, Hop, LeaderSuspected
-from runtime.gateway.problems import NODE, Refusal, Retry
+from runtime.gateway.problems import NODE, ApiError, Retry
 from runtime.gateway.routing.forwarding import Forwarding, NotEntered
 from runtime.gateway.routing.gates import Permit
 from runtime.gateway.routing.hops import ROUTES, Routes
@@ -34,7 +34,7 @@ from runtime.gateway.routing.replica import Replica
 from runtime.gateway.routing.sandboxes import Source
 from runtime.gateway.routing.siblings import Siblings
 from runtime.gateway.routing.storage import recovers
-from runtime.gateway.routing.writer import FINAL, Services, Writer
+from runtime.gateway.routing.write_lock import FINAL, Services, Writer
 from runtime.gateway.upstream.client import Upstream
 from runtime.gateway.worker_config import WorkerConfig
 
@@ -44,7 +44,7 @@ STAND_IN_S: Final = 5.0
 SUSPECT_AFTER_S: Final = 0.1
 SUSPECT_EVERY_S: Final = 0.5
 """The least time between two such reports about one database."""
-_LAST_WORD_S: Final = 0.5
+_MIN_RETRY_S: Final = 0.5
 """With less time left, a call is not tried again. Its client gets the cause, not just a timeout."""
 _OPENS_S: Final = 0.25
 """After a wake, the doors of the members open at about the same time."""
@@ -65,7 +65,7 @@ class Local:
 
 
 Work = Callable[[Call, Local, Permit], Awaitable[bytes]]
-"""Answers a call on this node. Raises :class:`Retry` and :class:`Refusal`."""
+"""Answers a call on this node. Raises :class:`Retry` and :class:`ApiError`."""
 
 
 @frozen
@@ -95,7 +95,7 @@ class Router:
         self._config, self._services, self._queues = config, services, queues
         self._upstream, self._routes = upstream, routes
         self._forwarding, self._siblings = forwarding, siblings
-        self._gates, self._storage = services.doors, services.storage
+        self._gates, self._storage = services.gates, services.storage
         self._locals: dict[str, Local] = {}
         """By incarnation."""
         self._servers: dict[tuple[str, str], _Server] = {}
@@ -110,15 +110,15 @@ class Router:
 
     # News from the node.
 
-    def opened(self, door: Gate) -> None:
+    def opened(self, gate: Gate) -> None:
         """A door has opened, perhaps to an rqlited that has restarted."""
-        if (local := self._locals.get(door.incarnation)) and local.replica.door != door:
+        if (local := self._locals.get(gate.incarnation)) and local.replica.gate != gate:
             replica = local.replica
-            if door.run != replica.door.run:
+            if gate.run != replica.gate.run:
                 # Files that were moved away look like those of a database that nobody writes to.
                 self._services.sandboxes.forget(replica.source)
-                replica.source = Source.running(door.file, door.run)
-            replica.door = door
+                replica.source = Source.running(gate.file, gate.run)
+            replica.gate = gate
             replica.doubt()
 
     def new_leader(self, incarnation: str) -> None:
@@ -127,8 +127,8 @@ class Router:
                 if of == incarnation and not waiting.expired():
                     waiting.reschedule(self._clock())
             local.replica.doubt()
-            door = local.replica.door
-            server = self._servers.pop((door.app, door.name), None)
+            gate = local.replica.gate
+            server = self._servers.pop((gate.app, gate.name), None)
             if server is not None and server.hop is not None:
                 self._forwarding.hops.avoid(server.hop)  # its machine may be gone
 
@@ -138,7 +138,7 @@ class Router:
         if local := self._locals.pop(incarnation, None):
             self._siblings.release(local.claim)
             self._services.sandboxes.forget(local.replica.source)
-            self._servers.pop((local.replica.door.app, local.replica.door.name), None)
+            self._servers.pop((local.replica.gate.app, local.replica.gate.name), None)
 
     def leave(self) -> None:
         """This worker is being replaced. Its successor becomes the writer of its databases."""
@@ -148,25 +148,25 @@ class Router:
 
     # Calls.
 
-    def local(self, passage: Permit) -> Local:
+    def local(self, permit: Permit) -> Local:
         """The database behind this passage."""
-        if (local := self._locals.get(passage.incarnation)) is None:
-            door = self._gates.of(passage)
-            if door is None:
-                raise Retry(Refusal("unavailable", "the database is not awake here any more"))
-            replica = Replica(door, self._gates, self._upstream)
+        if (local := self._locals.get(permit.incarnation)) is None:
+            gate = self._gates.of(permit)
+            if gate is None:
+                raise Retry(ApiError("unavailable", "the database is not awake here any more"))
+            replica = Replica(gate, self._gates, self._upstream)
             # The password is in it, so no other user of the machine can take the name first.
-            secret = f"{door.url.rpartition('@')[0]} {door.file} {self._config.peer}"
+            secret = f"{gate.url.rpartition('@')[0]} {gate.file} {self._config.peer}"
             claim = hashlib.sha256(secret.encode()).hexdigest()[:32]
             local = Local(replica, Writer(replica, self._services), claim)
-            self._locals[passage.incarnation] = local
+            self._locals[permit.incarnation] = local
         return local
 
     async def run(self, call: Call, name: str, place: Place, work: Work) -> bytes:
         """The JSON body of the answer: that of ``work`` on this node, or that of the gateway to
-        which the call was forwarded. Raises :class:`Refusal`."""
+        which the call was forwarded. Raises :class:`ApiError`."""
         began = self._clock()
-        until = call.deadline - _LAST_WORD_S
+        until = call.deadline - _MIN_RETRY_S
         tries = 0
         while True:
             way = await self.way(call, name, tries)
@@ -177,12 +177,12 @@ class Router:
             try:
                 return await self._round(call, name, way, place, work, stand_in)
             except Retry as retry:
-                refusal = retry.refusal
+                problem = retry.problem
                 if isinstance(way, Permit):
                     self._suspect(way.incarnation)
-            except Refusal as error:
+            except ApiError as error:
                 if error.type in FINAL and call.repeatable:
-                    call.doubt.there = False  # its key is stored, so no earlier try can happen
+                    call.doubt.exists = False  # its key is stored, so no earlier try can happen
                 raise
             finally:
                 if slow is not None:
@@ -190,18 +190,18 @@ class Router:
                 if isinstance(way, Permit):
                     self._gates.leave(way)
             if self._clock() >= call.deadline:
-                raise Refusal("query-timeout", call.too_late)
+                raise ApiError("query-timeout", call.too_late)
             if call.caller.forwarded:
-                raise Refusal("not-leading", refusal.detail)
+                raise ApiError("not-leading", problem.detail)
             # Counted from the first failure: that try may have waited long for a disk (F163).
             until = min(until, self._clock() + self._config.wait_timeout_s)
             self._routes.drop(call.app, name)
             # While no member answers at all, this node is asked for the way only once more (F14).
-            hopeless = tries and not isinstance(way, Permit) and refusal.type != "not-leading"
+            hopeless = tries and not isinstance(way, Permit) and problem.type != "not-leading"
             if hopeless or self._clock() >= until:
-                if refusal.type == "not-leading":
-                    raise Refusal("unavailable", f"no member leads the database: {refusal.detail}")
-                raise refusal
+                if problem.type == "not-leading":
+                    raise ApiError("unavailable", f"no member leads the database: {problem.detail}")
+                raise problem
             tries += 1
 
     def _suspect(self, incarnation: str) -> None:
@@ -220,22 +220,22 @@ class Router:
         stand_in: bool,
     ) -> bytes:
         """Try each member once. Raises :class:`Retry`."""
-        passage, hops = (way, ()) if isinstance(way, Permit) else (None, way)
+        permit, hops = (way, ()) if isinstance(way, Permit) else (None, way)
         key = (call.app, name)
-        if passage is not None and (call.caller.forwarded or place == "any replica"):
-            return await self._here(call, passage, place, work)
-        if passage is not None:
-            self.local(passage)  # so that it hears of a new leader
+        if permit is not None and (call.caller.forwarded or place == "any replica"):
+            return await self._here(call, permit, place, work)
+        if permit is not None:
+            self.local(permit)  # so that it hears of a new leader
             call = msgspec.structs.replace(call, awake=True)
 
-        async def ask(members: tuple[Hop, ...] | None, stands_in_until: float = 0.0) -> bytes:
+        async def send_to(members: tuple[Hop, ...] | None, stands_in_until: float = 0.0) -> bytes:
             sent = msgspec.structs.replace(call, stand_in=True) if stands_in_until else call
             if members is None:
-                if passage is None:
-                    raise Retry(Refusal("unavailable", "this node has no replica"))
-                hop, body = None, await self._here(sent, passage, place, work)
-            elif passage is not None and call.repeatable:
-                hop, body = await self._forward_to_leader(sent, members, passage.incarnation)
+                if permit is None:
+                    raise Retry(ApiError("unavailable", "this node has no replica"))
+                hop, body = None, await self._here(sent, permit, place, work)
+            elif permit is not None and call.repeatable:
+                hop, body = await self._forward_to_leader(sent, members, permit.incarnation)
             else:
                 hop, body = await self._forward(sent, members)
             if hop is None and not stands_in_until:
@@ -245,60 +245,60 @@ class Router:
             self._servers[key] = _Server(hop, stands_in_until)
             return body
 
-        failures: list[Refusal] = []
+        failures: list[ApiError] = []
         if (server := self._servers.get(key)) is not None:
             try:
                 if not server.stands_in_until or self._clock() < server.stands_in_until:
-                    return await ask(server.hop and (server.hop,), server.stands_in_until)
+                    return await send_to(server.hop and (server.hop,), server.stands_in_until)
             except Retry as retry:
-                failures.append(retry.refusal)
-            except Refusal as refusal:
-                if refusal.status >= 500:
+                failures.append(retry.problem)
+            except ApiError as problem:
+                if problem.status >= 500:
                     self._servers.pop(key, None)
                 raise
             self._servers.pop(key, None)
-        if passage is not None:
+        if permit is not None:
             try:
-                return await ask(None)
+                return await send_to(None)
             except Retry as retry:
-                failures.append(retry.refusal)
+                failures.append(retry.problem)
             hops = await self._queues.others(call.app, name, call.deadline)
         if server is not None and failures and not server.stands_in_until:
             hops = tuple(hop for hop in hops if hop != server.hop) or hops
         try:
             if hops:
-                return await ask(hops)
+                return await send_to(hops)
         except Retry as retry:
-            failures.append(retry.refusal)
+            failures.append(retry.problem)
         if stand_in:
             members = {hop.peer: (hop,) for hop in hops if not self._forwarding.hops.avoids(hop)}
-            own = {self._config.peer: None} if passage is not None else {}
+            own = {self._config.peer: None} if permit is not None else {}
             if candidates := members | own:
-                return await ask(candidates[min(candidates)], self._clock() + STAND_IN_S)
+                return await send_to(candidates[min(candidates)], self._clock() + STAND_IN_S)
         raise Retry(next((one for one in failures if one.type == "not-leading"), failures[-1]))
 
-    async def _here(self, call: Call, passage: Permit, place: Place, work: Work) -> bytes:
-        local = self.local(passage)
+    async def _here(self, call: Call, permit: Permit, place: Place, work: Work) -> bytes:
+        local = self.local(permit)
         try:
             if place == "writer" and self._leaving:
                 try:
-                    return await self._siblings.ask(local.claim, call)
+                    return await self._siblings.call(local.claim, call)
                 except Retry:
                     pass  # nobody has taken its place yet
             elif place == "writer" and not self._siblings.claim(local.claim):
-                return await self._siblings.ask(local.claim, call)
-            return await work(call, local, passage)
-        except Refusal as refusal:
-            if refusal.type != "may-have-committed" or not call.repeatable:
+                return await self._siblings.call(local.claim, call)
+            return await work(call, local, permit)
+        except ApiError as problem:
+            if problem.type != "may-have-committed" or not call.repeatable:
                 raise
-            call.doubt.there = True
-            raise Retry(refusal) from None
+            call.doubt.exists = True
+            raise Retry(problem) from None
 
     async def _forward(self, call: Call, hops: tuple[Hop, ...]) -> tuple[Hop, bytes]:
         try:
             return await self._forwarding.send(hops, call)
         except NotEntered as error:
-            raise Retry(error.refusal) from None
+            raise Retry(error.problem) from None
 
     async def _forward_to_leader(
         self, call: Call, hops: tuple[Hop, ...], incarnation: str
@@ -312,8 +312,8 @@ class Router:
                 finally:
                     del self._forwarded[waiting]
         except TimeoutError:
-            call.doubt.there = call.writes
-            raise Retry(Refusal("not-leading", "another leader was elected meanwhile")) from None
+            call.doubt.exists = call.writes
+            raise Retry(ApiError("not-leading", "another leader was elected meanwhile")) from None
 
     async def to(self, call: Call, name: str, peer: str) -> bytes:
         """The answer of this peer. Raises :class:`Retry` if it cannot be reached, or is no member.
@@ -328,17 +328,17 @@ class Router:
                 if hop.peer == peer:
                     return (await self._forward(call, (hop,)))[1]
             await asyncio.sleep(_POLL_S)
-        raise Retry(Refusal("unavailable", "that node cannot be reached"))
+        raise Retry(ApiError("unavailable", "that node cannot be reached"))
 
     async def way(self, call: Call, name: str, tries: int) -> Permit | tuple[Hop, ...]:
         """Where the call can go: a passage to the local replica, or the gateways of the nodes that
-        serve the database. ``tries``: how many have led nowhere. Raises :class:`Refusal`."""
+        serve the database. ``tries``: how many have led nowhere. Raises :class:`ApiError`."""
         if not self._room(call.app):
-            raise Refusal("busy", f"{self._in_flight} queries are in flight")
+            raise ApiError("busy", f"{self._in_flight} queries are in flight")
         storage = self._storage
         if not (tries or storage.closed or recovers(call)):
-            if (passage := self._gates.enter(call.app, name)) is not None:
-                return passage
+            if (permit := self._gates.enter(call.app, name)) is not None:
+                return permit
         by_write = self._config.writes_create
         wanted = call.writes and by_write if call.creates is None else call.creates
         room = recovers(call) or not storage.is_full(call.app)
@@ -351,21 +351,21 @@ class Router:
                 forwarded=call.caller.forwarded,
                 # A database takes room on several nodes for good (F128, F144).
                 creates=wanted and call.caller.may("write") and room,
-                refused=tries,
+                failed_tries=tries,
             )
-        except Refusal as refusal:
-            if call.awake and refusal.type in NODE:
-                raise Refusal("not-leading", refusal.detail) from None
-            if refusal.type != "no-such-database":
+        except ApiError as problem:
+            if call.awake and problem.type in NODE:
+                raise ApiError("not-leading", problem.detail) from None
+            if problem.type != "no-such-database":
                 raise
             storage.admit(call, name)  # a recovery may have dropped it meanwhile
             if wanted:
                 storage.check_new(call)
             how = "its first write, or `torpor create`," if by_write else "`torpor create`"
-            raise Refusal(refusal.type, f"{refusal.detail}: {how} creates it") from None
+            raise ApiError(problem.type, f"{problem.detail}: {how} creates it") from None
         try:
             storage.admit(call, name)  # it may have waited since before the recovery
-        except Refusal:
+        except ApiError:
             if isinstance(way, Permit):
                 self._gates.leave(way)
             raise
@@ -378,5 +378,5 @@ class Router:
     def _room(self, app: str) -> bool:
         """Queries whose clients have left may stay for ever. They must not keep out an application
         that has only a few of them (F289)."""
-        most = self._config.in_flight
-        return self._in_flight < most or self._gates.in_flight_of(app) < most // 4
+        limit = self._config.in_flight
+        return self._in_flight < limit or self._gates.in_flight_of(app) < limit // 4

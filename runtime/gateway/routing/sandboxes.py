@@ -19,7 +19,7 @@ import msgspec
 from attrs import define
 
 from runtime.gateway.calls import Call
-from runtime.gateway.problems import Refusal, Retry
+from runtime.gateway.problems import ApiError, Retry
 from runtime.gateway.sandbox.child import Ended
 from runtime.gateway.sandbox.processes import Confined, Processes
 from runtime.gateway.sql.messages import Limits, Reply, Run, encode
@@ -66,10 +66,10 @@ class Crashed(Exception):
     def __init__(self, *, late: bool) -> None:
         self.late = late
 
-    def refusal(self, call: Call) -> Refusal:
+    def problem(self, call: Call) -> ApiError:
         if self.late:
-            return Refusal("query-timeout", call.too_late)
-        return Refusal("limit-exceeded", "the statement has crashed SQLite; nothing was changed")
+            return ApiError("query-timeout", call.too_late)
+        return ApiError("limit-exceeded", "the statement has crashed SQLite; nothing was changed")
 
 
 class Slots:
@@ -95,7 +95,7 @@ class Slots:
         return True
 
     async def take(self, tenant: _Tenant, deadline: float) -> None:
-        """Wait for a slot until this loop time. Raises :class:`Refusal`."""
+        """Wait for a slot until this loop time. Raises :class:`ApiError`."""
         if tenant not in self._waiting and self.try_take(tenant):
             return
         given = asyncio.get_running_loop().create_future()
@@ -108,7 +108,7 @@ class Slots:
             if not given.cancelled():
                 self.release(tenant)
             if isinstance(error, TimeoutError):
-                raise Refusal("busy", "too many statements of this database are running") from None
+                raise ApiError("busy", "too many statements of this database are running") from None
             raise
 
     def release(self, tenant: _Tenant) -> None:
@@ -141,7 +141,7 @@ class Sandbox:
     process: Confined
     slots: Slots
     tenant: _Tenant
-    most: int
+    limit: int
     """The largest reply, in bytes."""
     sources: set[Source]
     """Those that the process may have open."""
@@ -155,9 +155,9 @@ class Sandbox:
         self.busy = True
         self.sources.add(source)
         try:
-            channel.tell(encode(run))
+            channel.send(encode(run))
             while True:
-                answer = await channel.answer(self.most, deadline + _GRACE_S - loop.time())
+                answer = await channel.answer(self.limit, deadline + _GRACE_S - loop.time())
                 if (reply := _decode(answer)).status != "files":
                     self.busy = False
                     return reply
@@ -168,7 +168,7 @@ class Sandbox:
             raise Crashed(late=loop.time() >= deadline) from None
         except OSError as error:
             raise Retry(
-                Refusal("unavailable", f"its files cannot be read: {error.strerror}")
+                ApiError("unavailable", f"its files cannot be read: {error.strerror}")
             ) from None
 
     def _give(self, source: Source) -> None:
@@ -190,7 +190,7 @@ class Sandboxes:
 
     def __init__(self, limits: Limits) -> None:
         self._processes = Processes(_PROCESS, (msgspec.json.encode(limits).decode(),), IDLE)
-        self._most = 4 * limits.result_bytes + 2 * limits.change_bytes + (16 << 20)
+        self._limit = 4 * limits.result_bytes + 2 * limits.change_bytes + (16 << 20)
         self._requests, self._sessions = Slots(REQUESTS), Slots(SESSIONS)
         self._running: dict[Sandbox, tuple[Source, float]] = {}
         """Those with a request: its source, and when it began."""
@@ -202,7 +202,7 @@ class Sandboxes:
 
     async def run(self, tenant: _Tenant, source: Source, run: Run, deadline: float) -> Reply:
         """Run requests without a session. If this is cancelled, their process is killed. Raises
-        :class:`Crashed`, :class:`Retry` and :class:`Refusal`."""
+        :class:`Crashed`, :class:`Retry` and :class:`ApiError`."""
         for last in (False, True):
             await self._requests.take(tenant, deadline)
             sandbox = await self._start(self._requests, tenant)
@@ -223,9 +223,9 @@ class Sandboxes:
         return any(file in one.paths and began < before for one, began in self._running.values())
 
     async def for_session(self, app: str, name: str) -> Sandbox:
-        """A sandbox until :meth:`release`. Raises :class:`Refusal`."""
+        """A sandbox until :meth:`release`. Raises :class:`ApiError`."""
         if not self._sessions.try_take((app, name)):
-            raise Refusal("busy", "this database has too many open transactions and sessions")
+            raise ApiError("busy", "this database has too many open transactions and sessions")
         return await self._start(self._sessions, (app, name))
 
     async def _start(self, slots: Slots, tenant: _Tenant) -> Sandbox:
@@ -234,9 +234,11 @@ class Sandboxes:
         except BaseException as error:
             slots.release(tenant)
             if isinstance(error, OSError):
-                raise Refusal("busy", f"no process for SQL could be started: {error}") from None
+                raise ApiError("busy", f"no process for SQL could be started: {error}") from None
             raise
-        return Sandbox(process, slots, tenant, self._most, self._sources.setdefault(process, set()))
+        return Sandbox(
+            process, slots, tenant, self._limit, self._sources.setdefault(process, set())
+        )
 
     def release(self, sandbox: Sandbox) -> None:
         """Its request or its session is over."""
@@ -244,7 +246,7 @@ class Sandboxes:
             self._processes.discard(sandbox.process)
         else:
             if sandbox.slots is self._sessions:
-                sandbox.process.channel.tell(b"")
+                sandbox.process.channel.send(b"")
             self._close_uncached(sandbox.process)
             self._processes.keep(sandbox.process)
         sandbox.slots.release(sandbox.tenant)
@@ -260,7 +262,7 @@ class Sandboxes:
         for source in [one for one in sources if not one.cached]:
             sources.remove(source)
             if not process.channel.reader.at_eof():
-                process.channel.tell(encode(Run(source.name, [])))
+                process.channel.send(encode(Run(source.name, [])))
 
     async def end(self) -> None:
         """The worker ends."""

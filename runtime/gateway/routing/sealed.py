@@ -34,21 +34,21 @@ from typing import Any, BinaryIO, Final
 from attrs import define, field
 
 from runtime.gateway.calls import Call
-from runtime.gateway.frames import ReadSealed, SealedAck, SealedCopy, Visited
-from runtime.gateway.problems import Refusal, Retry
+from runtime.gateway.file_stat import is_sealed
+from runtime.gateway.frames import ReadSealed, SealedAck, SealedReplica, Visited
+from runtime.gateway.problems import ApiError, Retry
 from runtime.gateway.routing.gates import Gates
 from runtime.gateway.routing.hops import Routes
 from runtime.gateway.routing.sandboxes import Source
 from runtime.gateway.sandbox import files
 from runtime.gateway.sql.messages import Reply
-from runtime.gateway.stamp import is_sealed
 from runtime.gateway.worker_config import WorkerConfig
 from runtime.machine import clock as since_boot
 
 READERS: Final = 200
 """Readers of one application in one worker, those that wait for a process included. Beyond it, a
 query fails with `busy` (F277)."""
-PATIENCE_S: Final = 0.5
+NODE_TIMEOUT_S: Final = 0.5
 """How long a query waits for the node's answer before it goes the ordinary way."""
 NEWEST_S: Final = 1.0
 """The same, if the node has to ask the other members first."""
@@ -65,11 +65,11 @@ _Name = tuple[str, str]
 
 
 @define(eq=False)
-class _Question:
+class _Check:
     """Whether a copy has the newest rows. The answer is good for queries that came before."""
 
-    asked_at: float
-    answer: asyncio.Future[SealedCopy]
+    sent_at: float
+    answer: asyncio.Future[SealedReplica]
 
 
 @define(eq=False)
@@ -80,67 +80,67 @@ class _Reading:
     incarnation: str
     result: asyncio.Task[Reply | None]
     """Cancelled to end the process. Done when the process has closed the copy."""
-    void: asyncio.Future[SealedCopy]
+    void: asyncio.Future[SealedReplica]
     """Done when the copy was closed, with the message that closed it."""
 
 
 @define(eq=False)
-class Copies:
+class SealedReader:
     """All sealed copies that one worker may read."""
 
     config: WorkerConfig
-    doors: Gates
+    gates: Gates
     routes: Routes
     """Receives the nodes that may have a copy, when this node has none."""
     send: Callable[[ReadSealed | Visited | SealedAck], None]
     """Takes frames for the node."""
-    _open: dict[_Name, SealedCopy] = field(factory=dict[_Name, SealedCopy], init=False)
-    _closed: dict[str, SealedCopy] = field(factory=dict[str, SealedCopy], init=False)
+    _open: dict[_Name, SealedReplica] = field(factory=dict[_Name, SealedReplica], init=False)
+    _closed: dict[str, SealedReplica] = field(factory=dict[str, SealedReplica], init=False)
     """Incarnation → the message that closed its copy, as long as readers are in it."""
-    _asked: dict[_Name, asyncio.Future[None]] = field(
+    _lookups: dict[_Name, asyncio.Future[None]] = field(
         factory=dict[_Name, asyncio.Future[None]], init=False
     )
-    _questions: dict[_Name, _Question] = field(factory=dict[_Name, _Question], init=False)
+    _checks: dict[_Name, _Check] = field(factory=dict[_Name, _Check], init=False)
     _readings: set[_Reading] = field(factory=set[_Reading], init=False)
     _visited: set[str] = field(factory=set[str], init=False)
     """Incarnations of which the node knows that a client has come back during this sleep."""
 
     # Messages from the node.
 
-    def learn(self, copy: SealedCopy) -> None:
+    def learn(self, replica: SealedReplica) -> None:
         """Take in the node's message about a copy. When it closes the copy, acknowledge that."""
-        name = (copy.app, copy.name)
-        if copy.open:
-            self._open[name] = copy
-        elif copy.incarnation:
-            self._close(name, copy)
-        elif copy.hops:
-            self.routes.learn(*name, copy.hops)
-        asked = self._asked.pop(name, None)
-        if asked is not None and not asked.done():
-            asked.set_result(None)
-        if copy.proven or not copy.open:
-            question = self._questions.pop(name, None)
-            if question is not None and not question.answer.done():
-                question.answer.set_result(copy)
+        name = (replica.app, replica.name)
+        if replica.open:
+            self._open[name] = replica
+        elif replica.incarnation:
+            self._close(name, replica)
+        elif replica.hops:
+            self.routes.learn(*name, replica.hops)
+        lookup = self._lookups.pop(name, None)
+        if lookup is not None and not lookup.done():
+            lookup.set_result(None)
+        if replica.proven or not replica.open:
+            check = self._checks.pop(name, None)
+            if check is not None and not check.answer.done():
+                check.answer.set_result(replica)
 
-    def _close(self, name: _Name, copy: SealedCopy) -> None:
+    def _close(self, name: _Name, replica: SealedReplica) -> None:
         known = self._open.get(name)
-        if known is not None and known.incarnation == copy.incarnation:
+        if known is not None and known.incarnation == replica.incarnation:
             del self._open[name]
-        self._visited.discard(copy.incarnation)
-        inside = [one for one in self._readings if one.incarnation == copy.incarnation]
+        self._visited.discard(replica.incarnation)
+        inside = [one for one in self._readings if one.incarnation == replica.incarnation]
         for reading in inside:
             reading.result.cancel()
             if not reading.void.done():
-                reading.void.set_result(copy)
+                reading.void.set_result(replica)
         if inside:
-            self._closed[copy.incarnation] = copy
+            self._closed[replica.incarnation] = replica
             asyncio.get_running_loop().call_later(GIVEN_UP_S, self._give_up, inside)
-        self._acknowledge(copy, len(inside))
+        self._acknowledge(replica, len(inside))
 
-    def _acknowledge(self, copy: SealedCopy, in_flight: int) -> None:
-        self.send(SealedAck(self.config.worker, copy.incarnation, copy.generation, in_flight))
+    def _acknowledge(self, replica: SealedReplica, in_flight: int) -> None:
+        self.send(SealedAck(self.config.worker, replica.incarnation, replica.generation, in_flight))
 
     def _give_up(self, readings: list[_Reading]) -> None:
         for reading in readings:
@@ -168,20 +168,20 @@ class Copies:
     ) -> tuple[Reply, float] | None:
         """What ``run`` gives for the sealed copy, and its age in seconds. None means that the
         database has to wake. ``max_stale_s``: how old the copy may be; None: it has to have the
-        newest rows. Raises :class:`Refusal` when it takes too long, or too many reads are under
+        newest rows. Raises :class:`ApiError` when it takes too long, or too many reads are under
         way."""
-        wanted = self._copy if max_stale_s is not None else self._newest
-        copy = await wanted(call, name)
-        if copy is None or not self._fresh(copy, max_stale_s):
+        wanted = self._any_age if max_stale_s is not None else self._newest
+        replica = await wanted(call, name)
+        if replica is None or not self._fresh(replica, max_stale_s):
             return None
         if sum(one.app == call.app for one in self._readings) >= READERS:
             if max_stale_s is None:
                 return None  # an awake database can answer more
-            raise Refusal("busy", f"this application has {READERS} reads of sleeping databases")
+            raise ApiError("busy", f"this application has {READERS} reads of sleeping databases")
         loop = asyncio.get_running_loop()
         left = call.deadline - loop.time()
-        result = loop.create_task(_while_sealed(copy, run))
-        reading = _Reading(call.app, copy.incarnation, result, loop.create_future())
+        result = loop.create_task(_while_sealed(replica, run))
+        reading = _Reading(call.app, replica.incarnation, result, loop.create_future())
         self._readings.add(reading)
         result.add_done_callback(functools.partial(self._finished, reading))
         try:
@@ -189,10 +189,10 @@ class Copies:
                 (result, reading.void), timeout=left, return_when=asyncio.FIRST_COMPLETED
             )
             if not ended:
-                raise Refusal("query-timeout", call.too_late)
+                raise ApiError("query-timeout", call.too_late)
             if not reading.void.done():
-                reply = result.result() if self._fresh(copy, max_stale_s) else None
-                return None if reply is None else (reply, self._age(copy) / 1e6)
+                reply = result.result() if self._fresh(replica, max_stale_s) else None
+                return None if reply is None else (reply, self._age(replica) / 1e6)
         finally:
             result.cancel()
         if max_stale_s is None and reading.void.result().retry:
@@ -202,40 +202,40 @@ class Copies:
     async def whole(self, call: Call, name: str) -> BinaryIO | None:
         """An open file with the newest rows of the database. None means that it has to
         wake."""
-        copy = await self._newest(call, name)
-        return None if copy is None else await exported(copy)
+        replica = await self._newest(call, name)
+        return None if replica is None else await exported(replica)
 
     def _finished(self, reading: _Reading, done: asyncio.Task[Reply | None]) -> None:
         if not done.cancelled():
             done.exception()  # mark it as seen: the client has got it, or has left
         self._ended(reading)
 
-    async def _copy(self, call: Call, name: str) -> SealedCopy | None:
+    async def _any_age(self, call: Call, name: str) -> SealedReplica | None:
         key = (call.app, name)
         known = self._open.get(key)
         elsewhere = not call.caller.forwarded and self.routes.get(*key)
-        if known is not None or self.doors.is_open(*key) or elsewhere or not self.doors.serving:
+        if known is not None or self.gates.is_open(*key) or elsewhere or not self.gates.serving:
             return known
-        asked = self._asked.get(key)
-        if asked is None:
-            if len(self._asked) >= self.config.waiting:
-                raise Refusal("busy", f"{len(self._asked)} sleeping databases are asked for")
-            asked = self._asked[key] = asyncio.get_running_loop().create_future()
+        lookup = self._lookups.get(key)
+        if lookup is None:
+            if len(self._lookups) >= self.config.waiting:
+                raise ApiError("busy", f"{len(self._lookups)} sleeping databases are asked for")
+            lookup = self._lookups[key] = asyncio.get_running_loop().create_future()
             self.send(ReadSealed(self.config.worker, *key))
-        await asyncio.wait((asked,), timeout=PATIENCE_S)
-        if not asked.done() and self._asked.get(key) is asked:
-            del self._asked[key]
+        await asyncio.wait((lookup,), timeout=NODE_TIMEOUT_S)
+        if not lookup.done() and self._lookups.get(key) is lookup:
+            del self._lookups[key]
         return self._open.get(key)
 
     def visit(self, app: str, name: str) -> None:
         """A client has read the newest rows. Tell the node, so that it can wake the database before
         a write comes."""
-        copy = self._open.get((app, name))
-        if copy is not None and copy.incarnation not in self._visited:
-            self._visited.add(copy.incarnation)
-            self.send(Visited(self.config.worker, copy.incarnation))
+        replica = self._open.get((app, name))
+        if replica is not None and replica.incarnation not in self._visited:
+            self._visited.add(replica.incarnation)
+            self.send(Visited(self.config.worker, replica.incarnation))
 
-    async def _newest(self, call: Call, name: str) -> SealedCopy | None:
+    async def _newest(self, call: Call, name: str) -> SealedReplica | None:
         """The copy, if the node finds out that it has the newest rows (P35). If another query is
         waiting for that already, its question was asked too early for this one. So a question is
         kept until its answer comes, even if nobody waits any more: otherwise the answer would be
@@ -244,58 +244,58 @@ class Copies:
         came, pauses = clock(), iter(RETRY_S)
         if not call.caller.forwarded and self.routes.get(*key):
             return None
-        while self.doors.serving and not self.doors.is_open(*key):
-            question = self._questions.get(key)
-            if question is None:
+        while self.gates.serving and not self.gates.is_open(*key):
+            check = self._checks.get(key)
+            if check is None:
                 answer = asyncio.get_running_loop().create_future()
-                question = self._questions[key] = _Question(clock(), answer)
+                check = self._checks[key] = _Check(clock(), answer)
                 self.send(ReadSealed(self.config.worker, *key, current=True))
-            await asyncio.wait((question.answer,), timeout=NEWEST_S)
-            if not question.answer.done():
+            await asyncio.wait((check.answer,), timeout=NEWEST_S)
+            if not check.answer.done():
                 return None
-            if question.asked_at >= came:
-                copy = question.answer.result()
-                if not copy.retry or (pause := next(pauses, None)) is None:
-                    return copy if copy.open else None
+            if check.sent_at >= came:
+                replica = check.answer.result()
+                if not replica.retry or (pause := next(pauses, None)) is None:
+                    return replica if replica.open else None
                 await asyncio.sleep(pause)
         return None
 
-    def _fresh(self, copy: SealedCopy, max_stale_s: float | None) -> bool:
+    def _fresh(self, replica: SealedReplica, max_stale_s: float | None) -> bool:
         age = math.inf if max_stale_s is None else min(max_stale_s, OLDEST_S) * 1e6
-        return self.doors.serving and self._age(copy) <= age
+        return self.gates.serving and self._age(replica) <= age
 
     @staticmethod
-    def _age(copy: SealedCopy) -> int:
-        return since_boot.microseconds() - copy.current_at
+    def _age(replica: SealedReplica) -> int:
+        return since_boot.microseconds() - replica.current_at
 
 
 async def _while_sealed(
-    copy: SealedCopy, run: Callable[[Source], Coroutine[Any, Any, Reply]]
+    replica: SealedReplica, run: Callable[[Source], Coroutine[Any, Any, Reply]]
 ) -> Reply | None:
     """None: the file is not, or no longer, what the clean stop left; or it cannot be read."""
-    if not is_sealed(copy.path, copy.stamp):
+    if not is_sealed(replica.path, replica.stat):
         return None
     try:
-        reply = await run(Source(f"{copy.path} {copy.stamp}", (copy.path,), cached=False))
+        reply = await run(Source(f"{replica.path} {replica.stat}", (replica.path,), cached=False))
     except Retry:
         return None
-    except Refusal as refusal:
-        if refusal.type == "limit-exceeded":
+    except ApiError as problem:
+        if problem.type == "limit-exceeded":
             return None
         raise
     error = reply.outcomes[0].error
     damaged = error is not None and error.type == "storage-failed"
-    return reply if not damaged and is_sealed(copy.path, copy.stamp) else None
+    return reply if not damaged and is_sealed(replica.path, replica.stat) else None
 
 
-async def exported(copy: SealedCopy) -> BinaryIO | None:
+async def exported(replica: SealedReplica) -> BinaryIO | None:
     """A sealed copy for an export. None: the database has to wake, for example because it has
     started meanwhile (F234). The start never waits for this."""
     try:
-        file = await files.exported([copy.path])
-    except Refusal:
+        file = await files.exported([replica.path])
+    except ApiError:
         return None
-    if is_sealed(copy.path, copy.stamp):
+    if is_sealed(replica.path, replica.stat):
         return file
     file.close()
     return None

@@ -25,13 +25,13 @@ import msgspec
 from attrs import define, evolve, field, frozen
 
 from runtime.gateway.calls import Call
-from runtime.gateway.problems import Refusal, Retry
+from runtime.gateway.problems import ApiError, Retry
 from runtime.gateway.routing.gates import Permit
 from runtime.gateway.routing.router import Local, Router
 from runtime.gateway.routing.sandboxes import Crashed, Sandbox, Source, seconds_until
 from runtime.gateway.routing.siblings import Siblings
 from runtime.gateway.routing.storage import growth_of
-from runtime.gateway.routing.writer import Services, origin
+from runtime.gateway.routing.write_lock import Services, origin
 from runtime.gateway.sql import lexer
 from runtime.gateway.sql.messages import Failure, Outcome, Position, Reply, Request, Run
 from runtime.gateway.worker_config import WorkerConfig
@@ -73,10 +73,10 @@ class Token:
 
     @classmethod
     def read(cls, text: str) -> Token:
-        """Raises :class:`Refusal`."""
+        """Raises :class:`ApiError`."""
         found = _TOKEN.fullmatch(text)
         if found is None:
-            raise Refusal("bad-request", "the token must be what an earlier step has answered")
+            raise ApiError("bad-request", "the token must be what an earlier step has answered")
         return cls(*found.groups())
 
     @property
@@ -92,7 +92,7 @@ class Session:
     app: str
     local: Local
     source: Source
-    passage: Permit
+    permit: Permit
     sandbox: Sandbox | None
     """None: it has ended."""
     stand_in: bool
@@ -105,7 +105,7 @@ class Session:
     steps: asyncio.Lock = field(factory=asyncio.Lock)
     number: int = 0
     """That of the last step."""
-    answer: bytes | Refusal | None = None
+    answer: bytes | ApiError | None = None
     """The answer to the last step."""
     because: str = "it has ended"
     committed: bool | None = False
@@ -123,7 +123,7 @@ class Session:
 
 
 Step = Callable[[Call, Session], Awaitable[bytes]]
-"""Runs a step in its session, and returns the body of its answer. Raises :class:`Refusal`."""
+"""Runs a step in its session, and returns the body of its answer. Raises :class:`ApiError`."""
 
 
 class Sessions:
@@ -134,17 +134,17 @@ class Sessions:
     ) -> None:
         self._config, self._services = config, services
         self._router, self._siblings = router, siblings
-        self._place = secrets.token_hex(8)
+        self._worker_id = secrets.token_hex(8)
         self._open: dict[Token, Session] = {}
         self._ended = OrderedDict[Token, Session]()
         self._clock = asyncio.get_running_loop().time
 
-    async def begin(self, call: Call, name: str, local: Local, passage: Permit) -> Session:
-        """A new session on this node. Raises :class:`Refusal`."""
+    async def begin(self, call: Call, name: str, local: Local, permit: Permit) -> Session:
+        """A new session on this node. Raises :class:`ApiError`."""
         sandbox = await self._services.sandboxes.for_session(call.app, name)
         id_ = f"{int(time.time()):x}-{secrets.token_hex(12)}"
-        token = Token(self._config.peer, self._place, id_, name)
-        own = self._services.doors.again(passage)
+        token = Token(self._config.peer, self._worker_id, id_, name)
+        own = self._services.gates.again(permit)
         source, now = local.replica.source, self._clock()
         session = Session(token, call.app, local, source, own, sandbox, call.stand_in, now)
         self._open[token] = session
@@ -158,13 +158,13 @@ class Sessions:
         session.because = because
         self._unlock(session)
         self._services.sandboxes.release(sandbox)
-        self._services.doors.leave(session.passage)
+        self._services.gates.leave(session.permit)
         self._ended[session.token] = self._open.pop(session.token)
         self.answered(session, session.answer)
         if len(self._ended) > _ENDED:
             self._ended.popitem(last=False)
 
-    def answered(self, session: Session, answer: bytes | Refusal | None) -> None:
+    def answered(self, session: Session, answer: bytes | ApiError | None) -> None:
         """Keep the answer to its last step, in case that is repeated."""
         large = isinstance(answer, bytes) and len(answer) > _ENDED_BYTES
         session.answer = None if large and session.sandbox is None else answer
@@ -183,21 +183,21 @@ class Sessions:
         """Run statements, and replicate what they commit. ``request.key`` is stored with that.
 
         An error that the session survives is in the outcome. Otherwise the session ends, and this
-        raises :class:`Refusal`; or :class:`Retry`, if nothing of the step has happened."""
+        raises :class:`ApiError`; or :class:`Retry`, if nothing of the step has happened."""
         call = msgspec.structs.replace(call, stand_in=session.stand_in)
         outcome = Outcome([], state=request.state)
         session.committed = False
         try:
             await self._statements(call, session, request, consistency, outcome)
         except BaseException as error:
-            refusal = error.refusal if isinstance(error, Retry) else error
+            problem = error.problem if isinstance(error, Retry) else error
             if isinstance(error, Crashed):
-                refusal = error.refusal(call)
-            self.end(session, refusal.detail if isinstance(refusal, Refusal) else "it has failed")
-            if not isinstance(refusal, Refusal) or refusal.may_have_committed:
+                problem = error.problem(call)
+            self.end(session, problem.detail if isinstance(problem, ApiError) else "it has failed")
+            if not isinstance(problem, ApiError) or problem.may_have_committed:
                 session.committed = None
-            elif session.committed or isinstance(error, Crashed) or refusal.type == "conflict":
-                outcome.error = Failure(refusal.type, refusal.detail, refusal.code)
+            elif session.committed or isinstance(error, Crashed) or problem.type == "conflict":
+                outcome.error = Failure(problem.type, problem.detail, problem.code)
                 return outcome
             raise
         return outcome
@@ -205,23 +205,23 @@ class Sessions:
     async def _statements(
         self, call: Call, session: Session, request: Request, consistency: str, outcome: Outcome
     ) -> None:
-        writer, door = session.local.writer, session.local.replica.door
+        writer, gate = session.local.writer, session.local.replica.gate
         rest, key = request.statements, request.key
         if any(one.verb in lexer.WRITES for one in rest):
             growth = growth_of(rest, keyed=False)
-            outcome.error = self._services.storage.failure(door.app, door.incarnation, growth)
+            outcome.error = self._services.storage.failure(gate.app, gate.incarnation, growth)
         while outcome.error is None:
             part = msgspec.structs.replace(request, statements=rest, key=key)
             reply = await self._run(call, session, part, consistency)
             (ran,) = reply.outcomes
             if ran.stored is not None:
-                raise Refusal(GONE, "somebody has asked for its outcome before it was sent")
+                raise ApiError(GONE, "somebody has asked for its outcome before it was sent")
             done, rest = rest[: len(ran.results)], rest[len(ran.results) :]
             outcome.results += ran.results
             outcome.error, outcome.state = ran.error, ran.state or outcome.state
             if reply.status == "lock":
                 if not rest or rest[0].verb not in lexer.WRITES or session.locked_at is not None:
-                    raise Refusal("sql-refused", "this statement cannot write")
+                    raise ApiError("sql-refused", "this statement cannot write")
                 await writer.acquire(call.deadline)
                 session.locked_at = self._clock()
                 continue
@@ -233,34 +233,34 @@ class Sessions:
                     whole = not rest or outcome.error is not None
                     result = outcome if whole else Outcome(error=_INTERRUPTED)
                     keys = writer.key(request.key, "", result) if request.key else []
-                    await writer.commit(call, session.passage, reply.changes, keys, session.origins)
+                    await writer.commit(call, session.permit, reply.changes, keys, session.origins)
                     session.committed, key = True, ""
                 self._unlock(session)
             if not rest:
                 return
 
     async def _run(self, call: Call, session: Session, request: Request, consistency: str) -> Reply:
-        replica, passage, sandbox = session.local.replica, session.passage, session.sandbox
+        replica, permit, sandbox = session.local.replica, session.permit, session.sandbox
         assert sandbox is not None
         mode = "open" if session.last is None else "resume"
 
         def run(lock: Position | None, batches: int = 0) -> Awaitable[Reply]:
             if session.source is not replica.source:
-                raise Retry(Refusal("unavailable", "its replica has restarted"))
+                raise Retry(ApiError("unavailable", "its replica has restarted"))
             request.seconds = seconds_until(call.deadline)
             message = Run(replica.source.name, [request], lock, batches, mode)
             return sandbox.run(replica.source, message, call.deadline)
 
         last = session.last
         if session.locked_at is not None and (last is None or last.status == "lock"):
-            reply = await session.local.writer.run(call, passage, run)
+            reply = await session.local.writer.run(call, permit, run)
         elif last is not None and last.pinned and (last.in_transaction or not request.statements):
             reply = await run(None)
         else:
             # A session may write later, so it has to be on the leader.
             least = "weak" if consistency == "none" else consistency
-            batches = await replica.confirm(call, passage, least)
-            reply = await replica.caught_up(passage, call.deadline, lambda: run(None, batches))
+            batches = await replica.confirm(call, permit, least)
+            reply = await replica.caught_up(permit, call.deadline, lambda: run(None, batches))
         if len(reply.outcomes) != 1:
             raise Crashed(late=False)
         session.last = msgspec.structs.replace(reply, outcomes=[], changes=[])
@@ -273,12 +273,12 @@ class Sessions:
         number: int,
         step: Step,
         key: str,
-        settled: Callable[[Outcome], bytes],
+        resolved: Callable[[Outcome], bytes],
     ) -> bytes:
         """Answer a later step, wherever its session is. ``number``: that of the step, or 0.
 
-        If the session is gone, ``settled`` gets what is stored under ``key``, which says for good
-        whether the step has happened. Raises :class:`Refusal`."""
+        If the session is gone, ``resolved`` gets what is stored under ``key``, which says for good
+        whether the step has happened. Raises :class:`ApiError`."""
         call = msgspec.structs.replace(call, once=True, creates=False)
         because = "the node or the worker that had it cannot be reached"
         try:
@@ -287,26 +287,26 @@ class Sessions:
             elif token.peer != self._config.peer:
                 if not call.caller.forwarded:
                     return await self._router.to(call, token.database, token.peer)
-            elif token.worker != self._place:
-                return await self._siblings.ask(token.worker, call)
+            elif token.worker != self._worker_id:
+                return await self._siblings.call(token.worker, call)
             elif (session := self._find(call, token)) is not None:
                 if (answer := await self._in_order(call, session, number, step)) is not None:
                     return answer
                 because = session.because
                 if session.committed is False:
-                    return settled(Outcome(error=Failure(GONE, because)))
+                    return resolved(Outcome(error=Failure(GONE, because)))
                 if session.committed and not number:
-                    return settled(Outcome())
+                    return resolved(Outcome())
         except Retry:
             pass
-        except Refusal as refusal:
-            if refusal.type == "may-have-committed":
-                call.doubt.there = True
-            elif refusal.type != "no-such-database":  # every node answers that in the same way
+        except ApiError as problem:
+            if problem.type == "may-have-committed":
+                call.doubt.exists = True
+            elif problem.type != "no-such-database":  # every node answers that in the same way
                 raise
         if not call.caller.may("write"):
-            return settled(Outcome(error=Failure(GONE, because)))
-        return await self.settle(call, token, key, settled, because)
+            return resolved(Outcome(error=Failure(GONE, because)))
+        return await self.resolve(call, token, key, resolved, because)
 
     def _find(self, call: Call, token: Token) -> Session | None:
         session = self._open.get(token) or self._ended.get(token)
@@ -324,12 +324,14 @@ class Sessions:
             async with asyncio.timeout_at(call.deadline):
                 await session.steps.acquire()
         except TimeoutError:
-            raise Refusal("query-timeout", call.too_late, call.writes) from None
+            raise ApiError("query-timeout", call.too_late, call.writes) from None
         try:
             if number and number < session.number:
                 if session.sandbox is None:
                     return None
-                raise Refusal("bad-request", f"step {session.number} has come before step {number}")
+                raise ApiError(
+                    "bad-request", f"step {session.number} has come before step {number}"
+                )
             if not number or number != session.number:
                 if session.sandbox is None:
                     return None
@@ -338,56 +340,56 @@ class Sessions:
                     session.answer = await step(call, session)
                 except Retry:
                     return None
-                except Refusal as refusal:
+                except ApiError as problem:
                     if session.committed is None:
                         return None
-                    session.answer = refusal
-            if isinstance(session.answer, Refusal):
+                    session.answer = problem
+            if isinstance(session.answer, ApiError):
                 raise session.answer
             return session.answer
         finally:
             self.answered(session, session.answer)
             session.steps.release()
 
-    async def settle(
-        self, call: Call, token: Token, key: str, settled: Callable[[Outcome], bytes], because: str
+    async def resolve(
+        self, call: Call, token: Token, key: str, resolved: Callable[[Outcome], bytes], because: str
     ) -> bytes:
-        """Give ``settled`` the outcome that is stored under this key. If there is none, the step
-        has not happened, and from now on it cannot. Raises :class:`Refusal`."""
+        """Give ``resolved`` the outcome that is stored under this key. If there is none, the step
+        has not happened, and from now on it cannot. Raises :class:`ApiError`."""
         if time.time() - token.began > self._config.idempotency_ttl_s / 2:
-            raise Refusal(GONE, "it is too long ago: nobody knows any more", call.writes)
+            raise ApiError(GONE, "it is too long ago: nobody knows any more", call.writes)
 
-        async def work(call: Call, local: Local, passage: Permit) -> bytes:
+        async def work(call: Call, local: Local, permit: Permit) -> bytes:
             if (session := self._find(call, token)) is not None and not session.steps.locked():
                 self.end(session, "somebody has asked for its outcome")
             request = Request([], key=key, rejected=Failure(GONE, because))
-            outcome = await local.writer.submit(call, passage, request, "")
-            call.doubt.there = False
-            return settled(outcome)
+            outcome = await local.writer.submit(call, permit, request, "")
+            call.doubt.exists = False
+            return resolved(outcome)
 
-        asking = msgspec.structs.replace(call, once=True, creates=False, settling=True)
+        resolving = msgspec.structs.replace(call, once=True, creates=False, settling=True)
         try:
-            return await self._router.run(asking, token.database, "writer", work)
-        except Refusal as refusal:
-            if refusal.type == "no-such-database":
-                return settled(Outcome(error=Failure(GONE, "its database was dropped")))
+            return await self._router.run(resolving, token.database, "writer", work)
+        except ApiError as problem:
+            if problem.type == "no-such-database":
+                return resolved(Outcome(error=Failure(GONE, "its database was dropped")))
             # Whoever asks by a commit may have sent one before.
-            doubt = call.writes and (refusal.may_have_committed or refusal.status >= 500)
-            raise evolve(refusal, may_have_committed=doubt) from None
+            doubt = call.writes and (problem.may_have_committed or problem.status >= 500)
+            raise evolve(problem, may_have_committed=doubt) from None
 
     # Ending those that nobody uses.
 
     def forget(self, incarnation: str) -> None:
         """The database was dropped, or has left this node."""
         for session in [*self._open.values()]:
-            if session.passage.incarnation == incarnation and not session.steps.locked():
+            if session.permit.incarnation == incarnation and not session.steps.locked():
                 self.end(session, "its database was dropped, or has moved")
 
     def has_old_snapshot(self, file: str) -> bool:
         """Whether a session may read an older state than the newest of the database at this
         path."""
         return any(
-            session.local.replica.door.file == file
+            session.local.replica.gate.file == file
             and session.locked_at is None
             and (session.last is None or session.last.pinned or session.steps.locked())
             for session in self._open.values()
@@ -395,7 +397,7 @@ class Sessions:
 
     async def run(self) -> None:
         """Until cancelled."""
-        self._siblings.claim(self._place)
+        self._siblings.claim(self._worker_id)
         while True:
             await asyncio.sleep(_POLL_S)
             for session in [*self._open.values()]:

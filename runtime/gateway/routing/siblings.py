@@ -18,7 +18,7 @@ from typing import Any, Final
 import msgspec
 
 from runtime.gateway.calls import Call
-from runtime.gateway.problems import Refusal, Retry
+from runtime.gateway.problems import ApiError, Retry
 from runtime.gateway.sandbox.framing import LENGTH, framed
 
 _CREDENTIALS: Final = struct.Struct("3i")
@@ -111,9 +111,9 @@ class Siblings:
             call = _CALL.decode(await _receive(reader))
             try:
                 answer = await self._answer(call)
-            except Refusal as error:
-                refusal = call.failure(error)
-                answer = (refusal.type, refusal.detail, refusal.may_have_committed, refusal.code)
+            except ApiError as error:
+                problem = call.failure(error)
+                answer = (problem.type, problem.detail, problem.may_have_committed, problem.code)
             writer.writelines(framed(msgspec.msgpack.encode(answer)))
             await writer.drain()
             writer.write_eof()
@@ -123,12 +123,12 @@ class Siblings:
         finally:
             writer.close()
 
-    async def ask(self, name: str, call: Call) -> bytes:
+    async def call(self, name: str, call: Call) -> bytes:
         """The answer of the worker with this name, which does not forward the call. Raises
-        :class:`Retry` if there is none, or its node does not lead; and :class:`Refusal`."""
+        :class:`Retry` if there is none, or its node does not lead; and :class:`ApiError`."""
         # Processes of one machine share the monotonic clock, so the deadline stays as it is.
         caller = msgspec.structs.replace(call.caller, forwarded=True, charge=None)
-        question = msgspec.msgpack.encode(msgspec.structs.replace(call, caller=caller))
+        request = msgspec.msgpack.encode(msgspec.structs.replace(call, caller=caller))
         writer, sent = None, False
         try:
             async with asyncio.timeout_at(call.deadline + 1):
@@ -136,23 +136,23 @@ class Siblings:
                 _check(writer)
                 await reader.readexactly(len(_GREETING))
                 sent = True
-                writer.writelines(framed(question))
+                writer.writelines(framed(request))
                 answer = _ANSWER.decode(await _receive(reader))
         except TimeoutError:
-            raise Refusal("query-timeout", call.too_late, call.writes and sent) from None
+            raise ApiError("query-timeout", call.too_late, call.writes and sent) from None
         except (OSError, asyncio.IncompleteReadError, msgspec.MsgspecError):
             detail = "a worker of this gateway has ended"
             if sent and not call.repeatable:
-                raise Refusal("may-have-committed", detail, True) from None
-            call.doubt.there = call.doubt.there or (sent and call.writes)
-            raise Retry(Refusal("unavailable", detail)) from None
+                raise ApiError("may-have-committed", detail, True) from None
+            call.doubt.exists = call.doubt.exists or (sent and call.writes)
+            raise Retry(ApiError("unavailable", detail)) from None
         finally:
             if writer is not None:
                 writer.close()
         if isinstance(answer, bytes):
             return answer
-        refusal = Refusal(*answer[:3], code=answer[3])
-        if refusal.type != "not-leading":
-            raise refusal
-        call.doubt.there = call.doubt.there or refusal.may_have_committed
-        raise Retry(refusal)
+        problem = ApiError(*answer[:3], code=answer[3])
+        if problem.type != "not-leading":
+            raise problem
+        call.doubt.exists = call.doubt.exists or problem.may_have_committed
+        raise Retry(problem)

@@ -12,7 +12,7 @@ from typing import Final
 from attrs import define, field
 
 from runtime.gateway.calls import Call
-from runtime.gateway.problems import Refusal
+from runtime.gateway.problems import ApiError
 from runtime.gateway.sql import lexer
 from runtime.gateway.sql.messages import Failure, Statement
 from runtime.machine.quota import ANYTHING, AT_ITS_LIMIT, KEYED, NOTHING, TRIGGERED, AppLimits, Full
@@ -49,27 +49,27 @@ class Storage:
     """The databases that an operator recovers, as APP/NAME."""
 
     def admit(self, call: Call, name: str) -> None:
-        """Raises :class:`Refusal` if this database is being recovered, unless the call is a step of
-        that. Such a step is refused at any other time, since clients may have written (F297)."""
+        """Raises :class:`ApiError` if this database is being recovered, unless the call is a step
+        of that. Such a step is refused at any other time, since clients may have written (F297)."""
         if (f"{call.app}/{name}" in self.closed) != recovers(call):
             closed = "an operator is recovering this database"
-            raise Refusal("unavailable", "its recovery is over" if recovers(call) else closed)
+            raise ApiError("unavailable", "its recovery is over" if recovers(call) else closed)
 
     def is_full(self, app: str) -> bool:
         """Whether the databases of this application hold as much as they may."""
         return app in self.full.applications
 
     def check_new(self, call: Call) -> None:
-        """Raises :class:`Refusal` if a limit is why this call has created no database."""
+        """Raises :class:`ApiError` if a limit is why this call has created no database."""
         self.check(call.app, "", ANYTHING)
-        if (most := self.limits.databases.get(call.app)) and call.caller.may("write"):
-            detail = f"this application may have {most} databases: drop one, or ask for more"
-            raise Refusal("quota-reached", detail)
+        if (limit := self.limits.databases.get(call.app)) and call.caller.may("write"):
+            detail = f"this application may have {limit} databases: drop one, or ask for more"
+            raise ApiError("quota-reached", detail)
 
     def check(self, app: str, incarnation: str, growth: int) -> None:
-        """Raises :meth:`failure` as a :class:`Refusal`."""
+        """Raises :meth:`failure` as a :class:`ApiError`."""
         if (failure := self.failure(app, incarnation, growth)) is not None:
-            raise Refusal(failure.type, failure.detail)
+            raise ApiError(failure.type, failure.detail)
 
     def failure(self, app: str, incarnation: str, growth: int) -> Failure | None:
         """Why a write to this database may not add so much. ``growth``: one of :data:`NOTHING` to

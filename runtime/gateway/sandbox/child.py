@@ -79,25 +79,25 @@ class Channel:
         """Use this socket, which belongs to the channel from now on."""
         return cls(*await asyncio.open_connection(sock=ours, limit=_BUFFER))
 
-    async def ask(self, *messages: bytes, most: int, within: float | None) -> bytes:
-        """The answer to one or more messages: at most ``most`` bytes, within so many seconds
+    async def request(self, *messages: bytes, limit: int, within: float | None) -> bytes:
+        """The answer to one or more messages: at most ``limit`` bytes, within so many seconds
         (None: the caller limits the time). Raises :class:`Ended`. The process must not be used
         after that."""
         for message in messages:
-            self.tell(message)
-        return await self.answer(most, within)
+            self.send(message)
+        return await self.answer(limit, within)
 
-    def tell(self, message: bytes) -> None:
+    def send(self, message: bytes) -> None:
         """Send a message, and wait for nothing."""
         self.writer.writelines(framed(message))
 
-    async def answer(self, most: int, within: float | None) -> bytes:
-        """The next message of the process. See :meth:`ask`."""
+    async def answer(self, limit: int, within: float | None) -> bytes:
+        """The next message of the process. See :meth:`request`."""
         try:
             async with asyncio.timeout(within):
                 await self.writer.drain()
                 (size,) = LENGTH.unpack(await self.reader.readexactly(LENGTH.size))
-                if size > most:
+                if size > limit:
                     raise Ended
                 return await self.reader.readexactly(size)
         except (OSError, asyncio.IncompleteReadError) as error:  # a TimeoutError is an OSError

@@ -12,16 +12,16 @@ from typing import BinaryIO, Final
 import msgspec
 from attrs import define, field
 
-from runtime.gateway.callers.shares import Shares
+from runtime.gateway.callers.scheduler import Scheduler
 from runtime.gateway.calls import Call
-from runtime.gateway.problems import Refusal
-from runtime.gateway.sandbox import file_process
+from runtime.gateway.file_stat import FileStat
+from runtime.gateway.problems import ApiError
+from runtime.gateway.sandbox import import_check
 from runtime.gateway.sandbox.child import Child, Ended
-from runtime.gateway.sandbox.file_process import REFUSED
-from runtime.gateway.sandbox.file_staging import Plan
 from runtime.gateway.sandbox.framing import READY
+from runtime.gateway.sandbox.import_check import REJECTED
+from runtime.gateway.sandbox.import_plan import Plan
 from runtime.gateway.sandbox.processes import Processes
-from runtime.gateway.stamp import Stamp
 from runtime.machine.directories import TEMPORARY
 
 _EXPORT: Final = "runtime.gateway.session.export"
@@ -35,39 +35,39 @@ _DETAIL: Final = 65536
 class FileChecks:
     """Checks the files of imports for one worker, each in a new process."""
 
-    shares: Shares
+    scheduler: Scheduler
     _processes: Processes = field(
-        factory=lambda: Processes(file_process.__name__, (), 0), init=False
+        factory=lambda: Processes(import_check.__name__, (), 0), init=False
     )
 
-    async def body_of(self, call: Call, most: int) -> bytes:
-        """The body with which rqlited makes the same database, of at most ``most`` bytes. The file
-        has no more either. Raises :class:`Refusal`."""
-        return await self._asked(call, call.body, "", most)
+    async def body_of(self, call: Call, limit: int) -> bytes:
+        """The body with which rqlited makes the same database, of at most ``limit`` bytes. The file
+        has no more either. Raises :class:`ApiError`."""
+        return await self._check(call, call.body, "", limit)
 
-    async def plan_of(self, call: Call, outline: bytes, import_id: str, most: int) -> Plan:
-        """How an import in steps begins and ends. Raises :class:`Refusal`."""
-        return msgspec.json.decode(await self._asked(call, outline, import_id, most), type=Plan)
+    async def plan_of(self, call: Call, outline: bytes, import_id: str, limit: int) -> Plan:
+        """How an import in steps begins and ends. Raises :class:`ApiError`."""
+        return msgspec.json.decode(await self._check(call, outline, import_id, limit), type=Plan)
 
-    async def _asked(self, call: Call, file: bytes, import_id: str, most: int) -> bytes:
-        question = f"{most} {import_id}".encode()
+    async def _check(self, call: Call, file: bytes, import_id: str, limit: int) -> bytes:
+        header = f"{limit} {import_id}".encode()
         try:
             async with (
-                self.shares.heavy(call, "file"),
+                self.scheduler.heavy(call, "file"),
                 asyncio.timeout_at(call.deadline),
                 self._processes.one(call.app) as one,
             ):
-                answer = await one.channel.ask(question, file, most=most + _DETAIL, within=None)
+                answer = await one.channel.request(header, file, limit=limit + _DETAIL, within=None)
         except TimeoutError:
-            raise Refusal("busy", "the file could not be checked in time") from None
+            raise ApiError("busy", "the file could not be checked in time") from None
         except OSError as error:
-            raise Refusal("busy", f"the file cannot be checked now: {error.strerror}") from None
+            raise ApiError("busy", f"the file cannot be checked now: {error.strerror}") from None
         except Ended:
             detail = "it cannot be checked within the limits of processor time and memory"
-            raise Refusal("invalid-file", detail) from None
-        if answer[:1] == REFUSED:
+            raise ApiError("invalid-file", detail) from None
+        if answer[:1] == REJECTED:
             kind, _, detail = answer[1:].decode(errors="replace").partition(" ")
-            raise Refusal(kind, detail)
+            raise ApiError(kind, detail)
         return answer
 
     async def end(self) -> None:
@@ -77,13 +77,13 @@ class FileChecks:
 
 async def exported(paths: Sequence[str]) -> BinaryIO:
     """An open file without a name that has the newest state of a database. ``paths``: its file and,
-    if rqlited has it open, its log and the log's index. Raises :class:`Refusal`."""
+    if rqlited has it open, its log and the log's index. Raises :class:`ApiError`."""
     database = Path(paths[0])
     temporary = database.parents[1] / TEMPORARY
     try:
-        size = sum(Stamp.of(path).size for path in paths)
+        size = sum(FileStat.of(path).size for path in paths)
         if shutil.disk_usage(database).free < _ROOM * size:
-            raise Refusal("storage-low", "this node has no room to write the file")
+            raise ApiError("storage-low", "this node has no room to write the file")
         temporary.mkdir(mode=0o700, exist_ok=True)
         with tempfile.TemporaryDirectory(dir=temporary, ignore_cleanup_errors=True) as place:
             into = Path(place) / "export"
@@ -94,4 +94,4 @@ async def exported(paths: Sequence[str]) -> BinaryIO:
                 await child.end()
             return into.open("rb")
     except (OSError, Ended):
-        raise Refusal("unavailable", "the file could not be written on this node") from None
+        raise ApiError("unavailable", "the file could not be written on this node") from None

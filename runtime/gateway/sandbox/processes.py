@@ -1,6 +1,6 @@
 """Processes of which each serves one application, for one worker.
 
-They are made by :mod:`runtime.gateway.sandbox.forking`. One is kept for a while after its work,
+They are made by :mod:`runtime.gateway.sandbox.fork_server`. One is kept for a while after its work,
 since a new one takes some milliseconds. The process that makes the others is started for the first
 of them, and again whenever it has ended.
 """
@@ -18,7 +18,7 @@ from typing import Final
 from attrs import define, field
 
 from runtime.gateway.sandbox.child import STARTS_S, Channel, pair, spawn
-from runtime.gateway.sandbox.forking import NUMBER
+from runtime.gateway.sandbox.fork_server import NUMBER
 from runtime.gateway.sandbox.framing import READY
 
 IDLE_S: Final = 30.0
@@ -26,7 +26,7 @@ IDLE_S: Final = 30.0
 
 
 @define(eq=False)
-class _Source:
+class _ForkServer:
     """The process that makes the others."""
 
     process: asyncio.subprocess.Process
@@ -34,7 +34,7 @@ class _Source:
     _numbers: count[int] = field(factory=count, init=False)
 
     @classmethod
-    async def start(cls, module: str, arguments: Sequence[str]) -> _Source:
+    async def start(cls, module: str, arguments: Sequence[str]) -> _ForkServer:
         """Raises OSError."""
         ours, theirs = pair()
         try:
@@ -42,16 +42,16 @@ class _Source:
         except BaseException:
             ours.close()
             raise
-        source = cls(process, ours)
+        server = cls(process, ours)
         try:
             async with asyncio.timeout(STARTS_S):
-                heard = await asyncio.get_running_loop().sock_recv(source.control, len(READY))
-            if heard != READY:
+                received = await asyncio.get_running_loop().sock_recv(server.control, len(READY))
+            if received != READY:
                 raise OSError(0, "it ended before it was ready")
         except BaseException:
-            await source.end()
+            await server.end()
             raise
-        return source
+        return server
 
     async def make(self, app: str) -> Confined:
         """A new process for this application. Raises OSError."""
@@ -84,12 +84,12 @@ class Confined:
     """A process that serves one application."""
 
     app: str
-    source: _Source
+    server: _ForkServer
     number: int
     files: socket.socket
     """The socket of the channel again, for open files."""
     channel: Channel
-    rests: asyncio.TimerHandle | None = None
+    idle_timer: asyncio.TimerHandle | None = None
     """Ends it when no more work comes."""
 
     def give(self, files: Sequence[int]) -> None:
@@ -97,7 +97,7 @@ class Confined:
         socket.send_fds(self.files, [b"f"], files)
 
     def kill(self) -> None:
-        self.source.kill(self.number)
+        self.server.kill(self.number)
         self.files.close()
 
 
@@ -109,7 +109,7 @@ class Processes:
     module: str
     arguments: tuple[str, ...]
     kept: int
-    _source: asyncio.Task[_Source] | None = field(default=None, init=False)
+    _server: asyncio.Task[_ForkServer] | None = field(default=None, init=False)
     idle: list[Confined] = field(factory=list[Confined], init=False)
     """The last one has rested for the shortest time."""
 
@@ -130,17 +130,17 @@ class Processes:
         for one in reversed(self.idle):
             if one.app == app and not one.channel.reader.at_eof():
                 self.idle.remove(one)
-                if one.rests is not None:
-                    one.rests.cancel()
+                if one.idle_timer is not None:
+                    one.idle_timer.cancel()
                 return one
         return await self._made(app)
 
     def keep(self, one: Confined) -> None:
         """It has done its work."""
-        one.rests = asyncio.get_running_loop().call_later(IDLE_S, self._dismiss, one)
+        one.idle_timer = asyncio.get_running_loop().call_later(IDLE_S, self._evict, one)
         self.idle.append(one)
         if len(self.idle) > self.kept:
-            self._dismiss(self.idle[0])
+            self._evict(self.idle[0])
 
     @staticmethod
     async def kill(one: Confined) -> None:
@@ -155,10 +155,10 @@ class Processes:
         one.kill()
         one.channel.close()
 
-    def _dismiss(self, one: Confined) -> None:
+    def _evict(self, one: Confined) -> None:
         self.idle.remove(one)
-        if one.rests is not None:
-            one.rests.cancel()
+        if one.idle_timer is not None:
+            one.idle_timer.cancel()
         self.discard(one)
 
     async def prepare(self) -> None:
@@ -166,21 +166,21 @@ class Processes:
         with contextlib.suppress(OSError):  # the first one that is needed tries again
             await asyncio.shield(self._started())
 
-    def _started(self) -> asyncio.Task[_Source]:
-        if self._source is None:
-            self._source = asyncio.create_task(_Source.start(self.module, self.arguments))
-        return self._source
+    def _started(self) -> asyncio.Task[_ForkServer]:
+        if self._server is None:
+            self._server = asyncio.create_task(_ForkServer.start(self.module, self.arguments))
+        return self._server
 
     async def _made(self, app: str, again: bool = True) -> Confined:
         """A new process. Raises OSError."""
-        source = self._started()
+        server = self._started()
         try:
-            return await (await asyncio.shield(source)).make(app)
+            return await (await asyncio.shield(server)).make(app)
         except OSError:  # it was killed, since it never ends by itself
-            if self._source is source:
-                self._source = None
-                if source.exception() is None:
-                    await source.result().end()
+            if self._server is server:
+                self._server = None
+                if server.exception() is None:
+                    await server.result().end()
             if not again:
                 raise
         return await self._made(app, again=False)
@@ -188,7 +188,7 @@ class Processes:
     async def end(self) -> None:
         """The worker ends: end all processes."""
         while self.idle:
-            self._dismiss(self.idle[0])
-        if self._source is not None:
+            self._evict(self.idle[0])
+        if self._server is not None:
             with contextlib.suppress(OSError):
-                await (await self._source).end()
+                await (await self._server).end()

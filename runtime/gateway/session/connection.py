@@ -412,7 +412,7 @@ class Connection:
             self._permitted = name
         elif value is None:
             return "" if name in pragmas.ACTIONS else statement.sql
-        elif name in pragmas.REFUSED or (name == "writable_schema" and pragmas.is_on(value)):
+        elif name in pragmas.FORBIDDEN or (name == "writable_schema" and pragmas.is_on(value)):
             raise Failed("sql-refused", f"PRAGMA {name} cannot be set")
         elif name not in pragmas.SETTINGS:
             return ""

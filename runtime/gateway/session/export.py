@@ -13,8 +13,8 @@ from pathlib import Path
 from typing import Final
 
 from runtime.gateway.sandbox import limits
-from runtime.gateway.sandbox.database import connected
 from runtime.gateway.sandbox.framing import READY, send
+from runtime.gateway.sandbox.sqlite_file import connected
 from runtime.gateway.session.snapshot import Snapshot
 from runtime.machine import landlock
 

@@ -43,7 +43,7 @@ ANSWERED: Final = {
 """These answer for the replica's file, with or without a value."""
 ACTIONS: Final = _names("optimize incremental_vacuum wal_checkpoint")
 """These act although they have no value."""
-REFUSED: Final = _names("schema_version temp_store_directory data_store_directory")
+FORBIDDEN: Final = _names("schema_version temp_store_directory data_store_directory")
 _HOW_TO_KEEP: Final = "send it in the same request as the statements that need it, or use a session"
 
 

@@ -15,7 +15,7 @@ from typing import Final
 import apsw
 import msgspec
 
-from runtime.gateway.sandbox import forking
+from runtime.gateway.sandbox import fork_server
 from runtime.gateway.sandbox.framing import receive, send
 from runtime.gateway.sandbox.limits import confine
 from runtime.gateway.session.connection import Connection, load_vector_search
@@ -92,4 +92,4 @@ if __name__ == "__main__":
     loaded = apsw.Connection(":memory:")
     load_vector_search(loaded)
     given = msgspec.json.decode(sys.argv[1], type=Limits)
-    sys.exit(forking.main(partial(_serve, limits=given)))
+    sys.exit(fork_server.main(partial(_serve, limits=given)))

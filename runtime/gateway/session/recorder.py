@@ -7,6 +7,8 @@ shadow tables. A definition is recorded as the difference of ``sqlite_schema``.
 
 from __future__ import annotations
 
+import math
+import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import chain, islice, pairwise
 from typing import Any, Final
@@ -16,7 +18,6 @@ from attrs import evolve, frozen
 from msgspec import Raw
 from msgspec.msgpack import Ext
 
-from runtime.gateway.session import portability
 from runtime.gateway.session.errors import Aborted
 from runtime.gateway.session.snapshot import Snapshot, vfs
 from runtime.gateway.sql import lexer
@@ -421,7 +422,7 @@ class Recorder:
         args = statement.args or []
         if len(self._touched) != 1 or self.nested or isinstance(args, dict):
             return False
-        if len(encode(statement)) > _TEXT_BYTES or not all(map(portability.is_plain, args)):
+        if len(encode(statement)) > _TEXT_BYTES or not all(map(is_plain, args)):
             return False
         (name,) = self._touched
         table = self._table(name)
@@ -432,17 +433,14 @@ class Recorder:
         # Versions of SQLite may round a decimal literal differently, and no authorizer is told of
         # the functions in a default.
         computed = ("default", "(") in pairwise(defined)
-        if "returning" in words or computed or not all(map(portability.is_exact, words)):
+        if "returning" in words or computed or not all(map(is_exact, words)):
             return False
         uses = self._uses(statement)
         reads = any(action == apsw.SQLITE_READ for action, *_ in uses)
-        if "conflict" in defined or portability.depends_on_plan(statement.verb, words, reads=reads):
+        if "conflict" in defined or depends_on_plan(statement.verb, words, reads=reads):
             return False
         for action, first, second in uses:
-            if (
-                action == apsw.SQLITE_FUNCTION
-                and str(second).lower() not in portability.SAME_EVERYWHERE
-            ):
+            if action == apsw.SQLITE_FUNCTION and str(second).lower() not in SAME_EVERYWHERE:
                 return False
             if action in (apsw.SQLITE_INSERT, apsw.SQLITE_UPDATE, apsw.SQLITE_DELETE):
                 if first != name and not self._table(str(first)):
@@ -470,3 +468,52 @@ def _dropped_column(
     tokens = list(lexer.tokens(statement.sql))
     action = tokens[5 if tokens[3] == "." else 3].lower()
     return (edited[0][0], lexer.unquoted(tokens[-1])) if action == "drop" else None
+
+
+SAME_EVERYWHERE: Final = frozenset(
+    """
+    abs char coalesce count hex ifnull instr json_extract length lower ltrim max min nullif
+    octet_length replace rtrim sign substr substring trim typeof unhex unicode upper zeroblob
+    """.split()  # noqa: SIM905 (a list would take a line for each)
+)
+"""Deterministic functions that have not changed between rqlited's SQLite and ours."""
+_GUIDE_THE_PLAN: Final = frozenset({"where", "order", "group", "distinct", "over", "min", "max"})
+_EXPONENT: Final = re.compile(r"\d*e\d*|\d{19,}")
+"""The token that has a number's exponent, or an integer that may be too large for 64 bits."""
+
+
+def depends_on_plan(verb: str, words: list[str], *, reads: bool) -> bool:
+    """Whether another query plan could give other rows, as that of an older SQLite. The order of a
+    scan decides new row ids, who wins a conflict, and the value of a subquery with several rows.
+    ``reads``: the statement reads a stored table."""
+    if verb != "insert":
+        resolves = {("or", "ignore"), ("or", "replace")} & {*pairwise(words)}
+        return bool(resolves) or "select" in words or words.count("from") != (verb == "delete")
+    if reads and (words.count("select") > 1 or not _GUIDE_THE_PLAN.isdisjoint(words)):
+        return True
+    # What remains has a choice only if it is a join.
+    sources = [False]  # for each open parenthesis: whether a FROM clause has begun in it
+    for word in words:
+        if word == "join" or (sources[-1] and word in (",", "(")):
+            return True
+        if word == "(":
+            sources.append(False)
+        elif word == ")":
+            sources.pop()
+        elif word in ("from", "where", "select"):
+            sources[-1] = word == "from"
+    return False
+
+
+def is_plain(value: Any) -> bool:
+    return not isinstance(value, bytes) and value not in (math.inf, -math.inf)
+
+
+def is_exact(token: str) -> bool:
+    """Whether it is anything but a decimal number that no float represents exactly."""
+    if _EXPONENT.fullmatch(token):
+        return False
+    whole, point, fraction = token.partition(".")
+    if not point or not fraction.isdecimal() or not (whole or "0").isdecimal():
+        return True
+    return len(token) < 16 and int(fraction) % 5 ** len(fraction) == 0

@@ -195,8 +195,8 @@ class Runner:
                 try:
                     # Only a session can keep a cursor, so more rows are an error here.
                     pages = request.fetch and statement is request.statements[-1]
-                    most = request.fetch if pages and statement.verb in lexer.READS else 0
-                    outcome.results.append(self._statement(statement, request, most))
+                    limit = request.fetch if pages and statement.verb in lexer.READS else 0
+                    outcome.results.append(self._statement(statement, request, limit))
                 except Failed as error:
                     fatal = isinstance(error, Aborted) or error.failure.type == "query-timeout"
                     if fatal or not request.keep_going:

@@ -87,10 +87,10 @@ def words(sql: str, count: int, at: int = 0) -> list[str]:
     return found + [""] * (count - len(found))
 
 
-def split(sql: str, most: int) -> tuple[tuple[str, str], ...]:
+def split(sql: str, limit: int) -> tuple[tuple[str, str], ...]:
     """The text and the verb of each statement, without its semicolon. There is always at least one.
     It stops after ``most + 1`` statements."""
-    return _split_short(sql) if len(sql) <= _CACHED else tuple(islice(_split(sql), most + 1))
+    return _split_short(sql) if len(sql) <= _CACHED else tuple(islice(_split(sql), limit + 1))
 
 
 @lru_cache(4096)

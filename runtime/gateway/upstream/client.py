@@ -34,16 +34,16 @@ from runtime.gateway.upstream.connection import (
     LeaderChanged,
     NotSent,
     Response,
-    Still,
+    Stalled,
 )
 from runtime.gateway.upstream.pool import Pool
 
 CONNECT_S: Final = 5.0
 """On the same machine a connection is made or refused at once. A longer wait means that the other
 side's queue is full."""
-LOOK_S: Final = 0.1
+SWEEP_S: Final = 0.1
 """Time between two checks of the deadlines, while requests are on their way."""
-FORSAKEN_S: Final = 1.0
+OLD_LEADER_S: Final = 1.0
 """How long the old leader of a database still has to answer when there is a new one. If it lives,
 it needs a moment to learn that, and then ends its writes itself."""
 
@@ -75,32 +75,32 @@ async def plain(host: str, port: int, make: Callable[[], Connection]) -> Connect
 class Upstream:
     """Connections to every server that gets queries.
 
-    ``connections``: the most to one server. ``whom``: what the servers are, for the texts of
+    ``connections``: the most to one server. ``peer_name``: what the servers are, for the texts of
     failures. ``connect_s``: how long making a connection may take. ``idle_s``: a connection that
-    was idle for longer is not used again. ``still``: the URLs of servers that stand still, and get
-    no new requests."""
+    was idle for longer is not used again. ``stalled``: the URLs of servers that stand still, and
+    get no new requests."""
 
     def __init__(
         self,
         connections: int,
         *,
-        whom: str = "rqlited",
+        peer_name: str = "rqlited",
         dial: Dial = plain,
         connect_s: float = CONNECT_S,
         idle_s: float = float("inf"),
-        still: Container[str] = (),
+        stalled: Container[str] = (),
     ) -> None:
         self._connections = connections
-        self._whom = whom
+        self._peer_name = peer_name
         self._dial = dial
         self._connect_s = connect_s
         self._idle_s = idle_s
-        self._still = still
+        self._stalled = stalled
         self._pools: dict[str, Pool] = {}
         self._loop = asyncio.get_running_loop()
         self._sent: set[Connection] = set()
         """Connections with a request on its way."""
-        self._looking: asyncio.TimerHandle | None = None
+        self._sweep_timer: asyncio.TimerHandle | None = None
 
     async def post(
         self,
@@ -118,27 +118,27 @@ class Upstream:
         ``user:password@`` before the host if it asks for them), and return the answer. ``headers``:
         more headers, each with its line end. With a fragment, ``url`` gets connections of its own.
 
-        Raises :class:`NotSent`, :class:`Broken` (also :class:`LeaderChanged` and :class:`Still`)
+        Raises :class:`NotSent`, :class:`Broken` (also :class:`LeaderChanged` and :class:`Stalled`)
         and :class:`TooLarge`, and TimeoutError at the loop time ``until``, or a moment later. When
         ``body`` is a function that raises an exception, this raises it too, and nothing was sent.
 
         When this call is cancelled or too late, it closes the connection. With ``done`` it leaves
         the connection open instead, and calls ``done`` when the other side has finished with a
         request that was sent."""
-        if url in self._still:
-            raise NotSent(Still.why)
+        if url in self._stalled:
+            raise NotSent(Stalled.why)
         pool = self._pools.get(url) or self._pool(url)
         # Make the request before taking a connection, so that a failure here leaves none taken.
         request = (
             _request(pool, target, body, headers, content_type) if isinstance(body, bytes) else b""
         )
-        connection = pool.at_hand(self._loop.time())
+        connection = pool.take_idle(self._loop.time())
         if connection is None:
             async with asyncio.timeout_at(until):
                 connection = await self._taken(pool)
-            if url in self._still:
+            if url in self._stalled:
                 self._give_back(pool, connection)
-                raise NotSent(Still.why)
+                raise NotSent(Stalled.why)
         if not isinstance(body, bytes):
             try:
                 request = _request(pool, target, body(), headers, content_type)
@@ -156,8 +156,8 @@ class Upstream:
         connection.done = over
         connection.until = math.inf if until is None else until
         self._sent.add(connection)
-        if until is not None and self._looking is None:
-            self._looking = self._loop.call_later(LOOK_S, self._look)
+        if until is not None and self._sweep_timer is None:
+            self._sweep_timer = self._loop.call_later(SWEEP_S, self._sweep)
         attempt.begin()
         answer = connection.send(request, max_bytes)
         try:
@@ -176,7 +176,7 @@ class Upstream:
         :class:`NotSent` and :class:`Broken`."""
         pool = self._pools.get(url) or self._pool(url)
         request = _request(pool, target, body, headers, JSON)
-        connection = pool.at_hand(self._loop.time()) or await self._taken(pool)
+        connection = pool.take_idle(self._loop.time()) or await self._taken(pool)
         connection.done = functools.partial(self._give_back, pool, connection)
         incoming = connection.stream(request)
         try:
@@ -186,14 +186,14 @@ class Upstream:
             if not incoming.complete:
                 connection.abort()
 
-    def _look(self) -> None:
+    def _sweep(self) -> None:
         """End the requests that are too late."""
         now = self._loop.time()
         for connection in [one for one in self._sent if one.until <= now]:
             connection.late()
-        self._looking = self._loop.call_later(LOOK_S, self._look) if self._sent else None
+        self._sweep_timer = self._loop.call_later(SWEEP_S, self._sweep) if self._sent else None
 
-    def under_way(self) -> set[asyncio.Future[Response]]:
+    def pending(self) -> set[asyncio.Future[Response]]:
         """The answers that callers wait for."""
         return {one.answer for one in self._sent if one.answer is not None}
 
@@ -205,12 +205,12 @@ class Upstream:
         for connection in tuple(self._sent):
             connection.fail(because)
 
-    def forsake(self, url: str) -> None:
+    def leader_changed(self, url: str) -> None:
         """The database at ``url`` has another leader. Requests that are on their way now may have
         gone to the one before. Those that it does not answer soon raise :class:`LeaderChanged`."""
         waiting = [(one, one.answer) for one in self._sent if one.url == url]
         if waiting:
-            self._loop.call_later(FORSAKEN_S, _forsake, waiting)
+            self._loop.call_later(OLD_LEADER_S, _detach, waiting)
 
     def unanswered(self, seconds: float) -> set[str]:
         """The URLs of servers that have left a request without an answer for so long."""
@@ -218,15 +218,15 @@ class Upstream:
         return {one.url for one in self._sent if one.sent_at <= before}
 
     def abandon(self, url: str) -> None:
-        """The server at ``url`` stands still. Requests that it has raise :class:`Still`, and those
-        that wait for a connection to it raise :class:`NotSent`."""
+        """The server at ``url`` stands still. Requests that it has raise :class:`Stalled`, and
+        those that wait for a connection to it raise :class:`NotSent`."""
         pool = self._pools.get(url)
         if pool is not None:
             self.retire(url)
-            pool.refuse(NotSent(Still.why))
+            pool.fail_waiters(NotSent(Stalled.why))
         for one in tuple(self._sent):
             if one.url == url:
-                one.forsake(Still)
+                one.detach(Stalled)
 
     def _give_back(self, pool: Pool, connection: Connection) -> None:
         """Return a connection: the other side has finished with the request on it."""
@@ -262,12 +262,12 @@ class Upstream:
 
     async def _taken(self, pool: Pool) -> Connection:
         """Wait for a turn, and take a connection. It must be given back."""
-        new = await pool.turn()
+        new = await pool.acquire()
         try:
             return pool.last_idle(self._loop.time()) or await self._made(pool)
         except BaseException as error:
             if isinstance(error, NotSent):  # the others that wait would find the same
-                pool.refuse(error)
+                pool.fail_waiters(error)
             pool.leave()
             raise
         finally:
@@ -278,19 +278,21 @@ class Upstream:
         try:
             async with asyncio.timeout(self._connect_s):
                 connection = await self._dial(
-                    pool.host.strip("[]"), pool.port, functools.partial(Connection, self._whom)
+                    pool.host.strip("[]"), pool.port, functools.partial(Connection, self._peer_name)
                 )
         except TimeoutError as error:
-            raise NotSent(f"no connection to {self._whom} within {self._connect_s:g} s") from error
+            raise NotSent(
+                f"no connection to {self._peer_name} within {self._connect_s:g} s"
+            ) from error
         except OSError as error:
-            raise NotSent(f"no connection to {self._whom}: {error}") from error
+            raise NotSent(f"no connection to {self._peer_name}: {error}") from error
         connection.url = pool.url
         if not connection.reusable:  # it has already ended, and will not report that again
-            raise NotSent(f"{self._whom} closed the connection at once")
+            raise NotSent(f"{self._peer_name} closed the connection at once")
         return connection
 
 
-def _forsake(waiting: list[tuple[Connection, asyncio.Future[Response] | None]]) -> None:
+def _detach(waiting: list[tuple[Connection, asyncio.Future[Response] | None]]) -> None:
     for connection, answer in waiting:
         if connection.answer is answer:  # it has no later request
-            connection.forsake(LeaderChanged)
+            connection.detach(LeaderChanged)

@@ -52,7 +52,7 @@ class LeaderChanged(Unanswered):
     why = "the database has a new leader, and the one before does not answer"
 
 
-class Still(Unanswered):
+class Stalled(Unanswered):
     """The server that has the request stands still, and others can take its place."""
 
     why = "rqlited stands still"
@@ -147,11 +147,11 @@ class Incoming:
 
 
 class Connection(asyncio.Protocol):
-    """One connection to ``whom``. ``answer`` is the future of the present request, or None between
-    requests. ``incoming`` is the answer when it is streamed."""
+    """One connection to ``peer_name``. ``answer`` is the future of the present request, or None
+    between requests. ``incoming`` is the answer when it is streamed."""
 
-    def __init__(self, whom: str) -> None:
-        self.whom = whom
+    def __init__(self, peer_name: str) -> None:
+        self.peer_name = peer_name
         self.url = ""
         """The server's."""
         self.idle_since = 0.0
@@ -164,7 +164,7 @@ class Connection(asyncio.Protocol):
         """Loop time after which no caller waits for the answer."""
         self.kept = False
         """After that time, it stays open until the answer has come."""
-        self.forsaken = False
+        self.detached = False
         """No caller waits for the answer any more."""
         self.transport: asyncio.Transport | None = None
         self.answer: asyncio.Future[Response] | None = None
@@ -191,7 +191,7 @@ class Connection(asyncio.Protocol):
         self._parts, self._size, self.max_bytes = [], 0, max_bytes
         self._head, self._headed = b"", False
         answer = self.answer = self._loop.create_future()
-        self.sent_at, self.forsaken = self._loop.time(), False
+        self.sent_at, self.detached = self._loop.time(), False
         self.transport.write(request)
         return answer
 
@@ -204,11 +204,11 @@ class Connection(asyncio.Protocol):
         if not self.kept:
             self.abort()
 
-    def forsake(self, why: type[Unanswered]) -> None:
+    def detach(self, why: type[Unanswered]) -> None:
         """Tell the caller that its answer may never come, and wait on for it."""
-        if self.forsaken or self.answer is None or self.answer.done():
+        if self.detached or self.answer is None or self.answer.done():
             return
-        self.forsaken = True
+        self.detached = True
         caller, self.answer = self.answer, self._loop.create_future()
         self.answer.add_done_callback(asyncio.Future[Response].exception)  # perhaps nobody asks
         self.until, self.kept = math.inf, True
@@ -216,7 +216,7 @@ class Connection(asyncio.Protocol):
 
     def fail(self, because: str) -> None:
         """Close the connection as if the other side had done so."""
-        self._fail(Broken(f"{self.whom} is gone: {because}"))
+        self._fail(Broken(f"{self.peer_name} is gone: {because}"))
 
     def stream(self, request: bytes) -> Incoming:
         """Send a request whose answer is read as it arrives."""
@@ -246,11 +246,11 @@ class Connection(asyncio.Protocol):
         try:
             self._parser.feed_data(data)
         except httptools.HttpParserError as error:
-            self._fail(Broken(f"the answer of {self.whom} is no HTTP: {error}"))
+            self._fail(Broken(f"the answer of {self.peer_name} is no HTTP: {error}"))
 
     def connection_lost(self, exc: Exception | None) -> None:
         self._keep = False
-        self._fail(Broken(str(exc) if exc else f"{self.whom} closed the connection"))
+        self._fail(Broken(str(exc) if exc else f"{self.peer_name} closed the connection"))
 
     # Called by the parser.
 
@@ -276,7 +276,7 @@ class Connection(asyncio.Protocol):
         incoming, self.incoming = self.incoming, None
         self._keep = self._keep and self._parser.should_keep_alive()
         parts, self._parts = self._parts, []
-        self._tell_done()
+        self._notify_done()
         if incoming is not None:
             incoming.end(None)
         if answer is not None and not answer.done():
@@ -288,13 +288,13 @@ class Connection(asyncio.Protocol):
         incoming, self.incoming = self.incoming, None
         self._parts = []
         self.abort()
-        self._tell_done()
+        self._notify_done()
         if incoming is not None:
             incoming.end(error)
         if answer is not None and not answer.done():
             answer.set_exception(error)
 
-    def _tell_done(self) -> None:
+    def _notify_done(self) -> None:
         done, self.done = self.done, None
         if done is not None:
             done()

@@ -18,7 +18,7 @@ from attrs import define, field
 
 from runtime.gateway.upstream.connection import Connection
 
-MAKING: Final = 4
+MAX_CONNECTING: Final = 4
 """The most connections that are made to one server at the same time."""
 
 
@@ -32,19 +32,19 @@ class Pool:
     headers: str = field(repr=False)
     """What every request to the server has, with line ends: its address, and its password if it
     asks for one."""
-    most: int
+    limit: int
     """How many turns there are at the same time."""
     idle_s: float
     """A connection that was idle for longer is not used again."""
     idle: list[Connection] = field(factory=list[Connection], init=False)
     _taken: int = field(default=0, init=False)
-    _making: int = field(default=0, init=False)
+    _connecting: int = field(default=0, init=False)
     """Turns whose connection is being made."""
     _waiting: deque[asyncio.Future[bool]] = field(factory=deque[asyncio.Future[bool]], init=False)
 
-    def at_hand(self, now: float) -> Connection | None:
+    def take_idle(self, now: float) -> Connection | None:
         """Take a turn together with an idle connection, if both are free now."""
-        if not self.idle or self._taken >= self.most:
+        if not self.idle or self._taken >= self.limit:
             return None
         connection = self.last_idle(now)
         if connection is not None:
@@ -60,49 +60,49 @@ class Pool:
             connection.abort()
         return None
 
-    async def turn(self) -> bool:
+    async def acquire(self) -> bool:
         """Wait for a turn. Returns whether it is meant for a new connection. Then call
         :meth:`made` when there is one, or when there will be none."""
-        if self._taken < self.most and self._making < MAKING:
+        if self._taken < self.limit and self._connecting < MAX_CONNECTING:
             # Nobody else waits, since a free turn goes to a waiting caller first.
             self._taken += 1
-            self._making += 1
+            self._connecting += 1
             return True
-        turn = asyncio.get_running_loop().create_future()
-        self._waiting.append(turn)
+        waiter = asyncio.get_running_loop().create_future()
+        self._waiting.append(waiter)
         try:
-            return await turn
+            return await waiter
         except asyncio.CancelledError:
-            if turn.cancelled():
-                self._waiting.remove(turn)
-            elif turn.exception() is None:
+            if waiter.cancelled():
+                self._waiting.remove(waiter)
+            elif waiter.exception() is None:
                 self.leave()
-                if turn.result():
+                if waiter.result():
                     self.made()
             raise
 
     def made(self) -> None:
         """A connection is no longer being made: the next one may be."""
-        self._making -= 1
-        if self._taken < self.most and self._pass_on(new=True):
+        self._connecting -= 1
+        if self._taken < self.limit and self._pass_on(new=True):
             self._taken += 1
-            self._making += 1
+            self._connecting += 1
 
     def leave(self) -> None:
         """End a turn. It goes to the caller that has waited for longest."""
         if not self._pass_on(new=False):
             self._taken -= 1
 
-    def refuse(self, error: Exception) -> None:
+    def fail_waiters(self, error: Exception) -> None:
         """End the wait of all callers with this error."""
-        for turn in [one for one in self._waiting if not one.done()]:
-            self._waiting.remove(turn)
-            turn.set_exception(error)
+        for waiter in [one for one in self._waiting if not one.done()]:
+            self._waiting.remove(waiter)
+            waiter.set_exception(error)
 
     def _pass_on(self, *, new: bool) -> bool:
-        for turn in self._waiting:
-            if not turn.done():
-                turn.set_result(new)
-                self._waiting.remove(turn)
+        for waiter in self._waiting:
+            if not waiter.done():
+                waiter.set_result(new)
+                self._waiting.remove(waiter)
                 return True
         return False

@@ -10,24 +10,24 @@ import sys
 
 
 def in_worker() -> None:
-    from runtime.gateway.routing.peers import Peers
+    from runtime.gateway.routing.divergence import DivergenceCheck
     from runtime.gateway.routing.replica import Replica
-    from runtime.gateway.routing.writer import Writer
+    from runtime.gateway.routing.write_lock import Writer
     from runtime.gateway.upstream.connection import Attempt, Broken
 
-    post, settle, compare = Replica.post, Writer._settle, Peers.compare
+    post, resolve, compare = Replica.post, Writer._resolve, DivergenceCheck.compare
     lost, late = set(), set()
 
-    async def faulty_post(self, passage, target, body, deadline, attempt):
-        name = self.door.name
+    async def faulty_post(self, permit, target, body, deadline, attempt):
+        name = self.gate.name
         if "without-fence" in name:
             body = body.replace(b"iif(epoch > ?, NULL, ?)", b"max(epoch, ?, ?)")
         fault = next((one for one in (b"lose the answer", b"delay the batch") if one in body), None)
         if fault is None or name in lost:
-            return await post(self, passage, target, body, deadline, attempt)
+            return await post(self, permit, target, body, deadline, attempt)
         lost.add(name)
         if fault == b"lose the answer":
-            await post(self, passage, target, body, deadline, attempt)
+            await post(self, permit, target, body, deadline, attempt)
         else:
 
             async def deliver(own):
@@ -37,17 +37,21 @@ def in_worker() -> None:
                 print('{"event": "delayed batch delivered"}', file=sys.stderr, flush=True)
 
             attempt.begin()
-            late.add(asyncio.create_task(deliver(self._gates.again(passage))))
+            late.add(asyncio.create_task(deliver(self._gates.again(permit))))
         raise Broken("the test has cut the connection")
 
-    async def maybe_settle(self, *arguments):
-        return "without-settling" not in self._replica.door.name and await settle(self, *arguments)
+    async def maybe_resolve(self, *arguments):
+        return "without-settling" not in self._replica.gate.name and await resolve(self, *arguments)
 
-    async def maybe_compare(self, door, *arguments):
-        if "without-comparison" not in door.name:
-            await compare(self, door, *arguments)
+    async def maybe_compare(self, gate, *arguments):
+        if "without-comparison" not in gate.name:
+            await compare(self, gate, *arguments)
 
-    Replica.post, Writer._settle, Peers.compare = faulty_post, maybe_settle, maybe_compare
+    Replica.post, Writer._resolve, DivergenceCheck.compare = (
+        faulty_post,
+        maybe_resolve,
+        maybe_compare,
+    )
 
 
 def in_sandbox() -> None:

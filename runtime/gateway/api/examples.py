@@ -1,0 +1,54 @@
+"""What ``/docs`` says of each endpoint: one line, and a request that works (R25).
+
+The page shows them in this order. Whoever sends them from the top to the bottom leaves only the
+imported copy behind. Only the rollback fails, if its transaction has been committed.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+PASTED: Final = "paste here the transaction that step has answered"
+
+_DATABASE: Final = {"database": "docs-example"}
+_ENDED: Final = {"transaction": PASTED}
+_CREATE: Final = "CREATE TABLE IF NOT EXISTS notes (id INTEGER PRIMARY KEY, text TEXT)"
+_INSERT: Final = {"sql": "INSERT INTO notes (text) VALUES (?)", "args": ["Hello"]}
+_SELECT: Final = "SELECT * FROM notes"
+
+EXAMPLES: Final[dict[str, tuple[str, dict[str, Any]]]] = {
+    "create": ("Create a database, unless it exists", _DATABASE),
+    "create-table": ("Create a table", _DATABASE | {"schema": _CREATE}),
+    "sql": ("Any statement", _DATABASE | _INSERT | {"sql": f"{_INSERT['sql']} RETURNING *"}),
+    "query": ("Read", _DATABASE | {"sql": _SELECT}),
+    "exec": ("Write", _DATABASE | _INSERT),
+    "transaction": (
+        "Several statements, all or nothing",
+        _DATABASE | {"queries": [_INSERT, _SELECT]},
+    ),
+    "transaction/step": (
+        "Begin a transaction that stays open, or go on with it",
+        _DATABASE | {"queries": [_SELECT, _INSERT]},
+    ),
+    "transaction/commit": ("Make it happen, within 30 seconds of its last step", _ENDED),
+    "transaction/rollback": ("Give it up, instead of committing it", _ENDED),
+    "transaction/outcome": ("Whether it has happened", _ENDED),
+    "session": (
+        "Statements of a connection: BEGIN and COMMIT, pragmas, temporary tables, cursors",
+        _DATABASE | {"queries": ["BEGIN IMMEDIATE", _INSERT, "COMMIT"]},
+    ),
+    "settings": ("Read or change the settings of a database", _DATABASE),
+    "schema": ("The tables of a database", _DATABASE),
+    "list": ("The databases that the key opens", {}),
+    "export": ("The database as an SQLite file", _DATABASE),
+    "import": ("Fill an empty database from an SQLite file", {"database": "docs-example-copy"}),
+    "import-step": (
+        "One step of an import of any size, as `torpor import` sends it",
+        _DATABASE | {"do": "abandon"},
+    ),
+    "drop-table": ("Drop a table", _DATABASE | {"table_name": "notes"}),
+    "drop": ("Drop a database, with its data", _DATABASE),
+    "/healthz": ("Whether this worker serves", {}),
+    "/readyz": ("Whether requests should be sent to it", {}),
+}
+"""By the path of the endpoint."""

@@ -1,0 +1,341 @@
+"""The endpoints for requests without a session, with what each takes and answers (R30–R35).
+
+Every statement takes one path: to the leader's node, and there into a sandbox. One that may write
+goes through the database's writer. A hibernating database answers reads from its sealed copy.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable
+from typing import Any, Final
+
+import msgspec
+import orjson
+from attrs import frozen
+
+from runtime import durations
+from runtime.gateway.api import bodies, statements
+from runtime.gateway.api.transfers import Exports
+from runtime.gateway.callers.scheduler import Scheduler
+from runtime.gateway.calls import Call, checked
+from runtime.gateway.problems import ApiError
+from runtime.gateway.routing import divergence
+from runtime.gateway.routing.gates import Permit
+from runtime.gateway.routing.queues import Queues
+from runtime.gateway.routing.router import Local, Router
+from runtime.gateway.routing.sandboxes import EMPTY, Crashed, Sandboxes, Source, seconds_until
+from runtime.gateway.routing.sealed import SealedReader
+from runtime.gateway.routing.storage import Storage
+from runtime.gateway.routing.write_lock import Rejected
+from runtime.gateway.sandbox.files import FileChecks
+from runtime.gateway.sql import lexer
+from runtime.gateway.sql.batch import unmarked
+from runtime.gateway.sql.messages import (
+    STAGING,
+    STATE,
+    Form,
+    Outcome,
+    Reply,
+    Request,
+    Run,
+    Statement,
+)
+from runtime.gateway.worker_config import WorkerConfig
+
+_TABLES: Final = f"""
+    SELECT m.name, m.sql, (SELECT json_group_array(name) FROM pragma_table_info(m.name))
+    FROM sqlite_schema AS m WHERE m.type = 'table'
+    AND m.name NOT GLOB 'sqlite_*' AND m.name NOT GLOB '{STAGING}*' ORDER BY m.name"""  # noqa: S608
+_SUCCESS: Final = b'{"success":true}'
+_REPEATED: Final = b'"repeated":true'
+
+Render = Callable[[Outcome, bytes], bytes]
+"""Writes the body of an answer, with more members of JSON or none. Raises :class:`ApiError`."""
+
+
+@frozen
+class Reading:
+    """How current a read has to be."""
+
+    consistency: str = "weak"
+    max_stale_s: float = 0.0
+    wake: bool | None = None
+
+
+AWAKE: Final = Reading(wake=True)
+
+
+@frozen
+class Handlers:
+    """The endpoints below ``/v1/database/``."""
+
+    config: WorkerConfig
+    queues: Queues
+    router: Router
+    sandboxes: Sandboxes
+    sealed_reader: SealedReader
+    storage: Storage
+    exports: Exports
+    checks: FileChecks
+    scheduler: Scheduler
+
+    # The one path.
+
+    async def execute(
+        self, call: Call, name: str, request: Request, render: Render, reading: Reading = AWAKE
+    ) -> bytes:
+        """Run a request without a session, wherever its database is. Raises :class:`ApiError`."""
+        if statements.writes(request.statements):
+            return await self._write(call, name, request, render)
+        if call.writes:
+            # A program may begin with pragmas, and SQLite makes its file for these too.
+            sets = any(
+                one.verb == "pragma" and lexer.pragma(one.sql)[1] for one in request.statements
+            )
+            creates = sets and call.endpoint == "exec" and self.config.writes_create
+            call = msgspec.structs.replace(call, writes=False, creates=call.creates or creates)
+        if answer := await self._read_sealed(call, name, request, render, reading):
+            return answer
+
+        async def work(call: Call, local: Local, permit: Permit) -> bytes:
+            replica = local.replica
+            batches = await replica.confirm(call, permit, reading.consistency)
+            reply = await replica.caught_up(
+                permit,
+                call.deadline,
+                lambda: self._in_sandbox(call, name, replica.source, request, batches),
+            )
+            return render(reply.outcomes[0], b"")
+
+        place = "any replica" if reading.consistency == "none" else "leader"
+        return await self.router.run(call, name, place, work)
+
+    async def _write(self, call: Call, name: str, request: Request, render: Render) -> bytes:
+        request.key = call.idempotency_key
+        digest = statements.digest_of(call, request) if request.key else ""
+
+        async def work(call: Call, local: Local, permit: Permit) -> bytes:
+            outcome = await local.writer.submit(call, permit, request, digest)
+            return render(outcome, _REPEATED * outcome.repeated)
+
+        return await self.router.run(call, name, "writer", work)
+
+    async def _read_sealed(
+        self, call: Call, name: str, request: Request, render: Render, reading: Reading
+    ) -> bytes | None:
+        """The answer from the copy of a hibernating database, if there is one."""
+        if self.sealed_reader.gates.is_open(call.app, name):
+            return None
+        newest = self.config.cold_reads and reading.wake is not True
+        for max_stale_s in [reading.max_stale_s] * bool(reading.max_stale_s) + [None] * newest:
+            self.storage.admit(call, name)
+            found = await self.sealed_reader.read(
+                call, name, max_stale_s, lambda files: self._in_sandbox(call, name, files, request)
+            )
+            if found is None:
+                continue
+            reply, age_s = found
+            if max_stale_s is not None:
+                return render(reply.outcomes[0], b'"age_s":%.3f' % (math.ceil(age_s * 1e3) / 1e3))
+            if reading.wake is None and not reading.max_stale_s:
+                self.sealed_reader.visit(call.app, name)
+            return render(reply.outcomes[0], b'"asleep":true')
+        return None
+
+    async def on_empty(self, call: Call, name: str, request: Request) -> Outcome:
+        """What a request that only reads gives in a database without tables."""
+        return (await self._in_sandbox(call, name, EMPTY, request)).outcomes[0]
+
+    async def _in_sandbox(
+        self, call: Call, name: str, source: Source, request: Request, batches: int = 0
+    ) -> Reply:
+        request.seconds = seconds_until(call.deadline)
+        run = Run(source.name, [request], None, batches)
+        try:
+            reply = await self.sandboxes.run((call.app, name), source, run, call.deadline)
+            if len(reply.outcomes) != 1:
+                raise Crashed(late=False)
+        except Crashed as crashed:
+            raise crashed.problem(call) from None
+        return reply
+
+    # SQL.
+
+    async def sql(self, call: Call) -> bytes:
+        return await self._text(call, bodies.decode(call.body, bodies.Sql))
+
+    async def query(self, call: Call) -> bytes:
+        return await self._text(call, bodies.decode(call.body, bodies.Query))
+
+    async def exec(self, call: Call) -> bytes:
+        return await self._text(call, bodies.decode(call.body, bodies.Exec))
+
+    async def _text(self, call: Call, body: bodies.Query | bodies.Exec) -> bytes:
+        name = checked(call, body.database)
+        await self.scheduler.yield_if_large(call.app, call.body)
+        parsed = statements.parse(call, [statements.given(body.sql, body.args)], self.config)
+        if call.endpoint == "query" and statements.writes(parsed):
+            raise ApiError("wrong-endpoint", "this statement writes: send it to /v1/database/exec")
+        if call.endpoint == "exec" and all(one.verb in lexer.READS for one in parsed):
+            detail = "this statement only reads: send it to /v1/database/query"
+            raise ApiError("wrong-endpoint", detail)
+        statements.check_closed(parsed)
+
+        def render(outcome: Outcome, more: bytes) -> bytes:
+            statements.check(parsed, outcome)
+            if outcome.results and call.endpoint != "sql":  # each has its shape, even for a pragma
+                outcome.results[-1] = statements.shaped(outcome.results[-1], call.endpoint, body)
+            return statements.answers(parsed, outcome, more)[0]
+
+        reading = _reading(body) if isinstance(body, bodies.Query) else AWAKE
+        request = Request(parsed, statements.form_of(body))
+        return await self.execute(call, name, request, render, reading)
+
+    async def transaction(self, call: Call) -> bytes:
+        body = bodies.decode(call.body, bodies.Transaction)
+        name = checked(call, body.database)
+        await self.scheduler.yield_if_large(call.app, call.body)
+        parsed = statements.parse(
+            call, statements.all_given(body.queries, self.config), self.config
+        )
+        parsed = statements.in_transaction(parsed, begins=True, ends=True)
+
+        def render(outcome: Outcome, more: bytes) -> bytes:
+            statements.check(parsed, outcome, numbered=True)
+            results = b",".join(statements.answers(parsed, outcome))
+            return b'{"success":true,"results":[%b]%b}' % (results, more and b"," + more)
+
+        request = Request(parsed, statements.form_of(body), implicit=True)
+        return await self.execute(call, name, request, render)
+
+    async def _rows(
+        self, call: Call, name: str, sql: str, render: Callable[[list[list[Any]]], bytes]
+    ) -> bytes:
+        """Answer with what ``render`` makes of the rows of one read of ours."""
+        request = Request([Statement(sql, lexer.verb(sql))], Form(rows=True))
+
+        def rendered(outcome: Outcome, _more: bytes) -> bytes:
+            statements.check(request.statements, outcome)
+            return render(orjson.loads(outcome.results[0].json())["rows"])
+
+        return await self.execute(call, name, request, rendered)
+
+    async def schema(self, call: Call) -> bytes:
+        def render(rows: list[list[Any]]) -> bytes:
+            tables = [
+                {"name": name, "columns": orjson.loads(columns), "sql": unmarked(sql)}
+                for name, sql, columns in rows
+            ]
+            return orjson.dumps({"tables": tables})
+
+        name = checked(call, bodies.decode(call.body, bodies.Named).database)
+        return await self._rows(call, name, _TABLES, render)
+
+    async def create_table(self, call: Call) -> bytes:
+        body = bodies.decode(call.body, bodies.CreateTable)
+        name = checked(call, body.database)
+        parsed = statements.parse(call, [(body.schema, None)], self.config)
+        head = lexer.words(parsed[0].sql, 3)
+        if len(parsed) > 1 or parsed[0].verb != "create" or "table" not in head[1:]:
+            raise ApiError("wrong-endpoint", "schema must be one CREATE TABLE statement")
+        return await self._definition(call, name, parsed)
+
+    async def drop_table(self, call: Call) -> bytes:
+        body = bodies.decode(call.body, bodies.DropTable)
+        name = checked(call, body.database)
+        if "\0" in body.table_name:
+            raise ApiError("bad-request", "table_name must be the name of a table")
+        sql = f"DROP TABLE {lexer.quoted(body.table_name)}"
+        return await self._definition(
+            call, name, statements.parse(call, [(sql, None)], self.config)
+        )
+
+    async def _definition(self, call: Call, name: str, parsed: list[Statement]) -> bytes:
+        def render(outcome: Outcome, more: bytes) -> bytes:
+            statements.check(parsed, outcome)
+            return b'{"rows_affected":0%b}' % (more and b"," + more)
+
+        return await self.execute(call, name, Request(parsed), render)
+
+    # Databases.
+
+    async def settings(self, call: Call) -> bytes:
+        body = bodies.decode(call.body, bodies.Settings)
+        name = checked(call, body.database)
+        call = msgspec.structs.replace(call, once=True, creates=False)
+
+        def render(enabled: object) -> bytes:
+            return orjson.dumps({"foreign_keys": bool(enabled)})
+
+        async def work(call: Call, local: Local, permit: Permit) -> bytes:
+            sql = f"UPDATE {STATE} SET foreign_keys = ?"  # noqa: S608
+            try:
+                await local.writer.execute(call, permit, [[sql, int(bool(body.foreign_keys))]])
+            except Rejected as rejected:
+                raise rejected.problem() from None
+            return render(body.foreign_keys)
+
+        if body.foreign_keys is None:
+            return await self._rows(
+                call, name, "PRAGMA foreign_keys", lambda rows: render(rows[0][0])
+            )
+        if not call.caller.may("admin"):
+            raise ApiError(
+                "forbidden", f"this key is for scope {call.caller.scope}; this needs admin"
+            )
+        return await self.router.run(call, name, "writer", work)
+
+    async def databases(self, call: Call) -> bytes:
+        """Without a limit, all of them. The node's own cursor is never shown: it may be the name of
+        a database that the key does not open."""
+        body = bodies.parameters(call.body, bodies.Listing)
+        names, cursor = list[str](), body.cursor
+        while True:
+            page = await self.queues.names(call.app, body.prefix, cursor, call.deadline)
+            names += filter(call.caller.opens, page.names)
+            if body.limit is not msgspec.UNSET and len(names) > body.limit:
+                del names[body.limit :]
+                return orjson.dumps({"databases": names, "next_cursor": names[-1]})
+            if not (cursor := page.cursor):
+                return orjson.dumps({"databases": names})
+
+    async def create(self, call: Call) -> bytes:
+        """Succeeds once the database answers, also if it was there before."""
+        name = checked(call, bodies.decode(call.body, bodies.Named).database)
+
+        async def work(call: Call, local: Local, permit: Permit) -> bytes:
+            await local.replica.position(permit, "weak", call.deadline)
+            return _SUCCESS
+
+        return await self.router.run(call, name, "any replica", work)
+
+    async def drop(self, call: Call) -> bytes:
+        name = checked(call, bodies.decode(call.body, bodies.Named).database)
+        self.storage.admit(call, name)
+        await self.queues.drop(call.app, name, call.deadline)
+        return _SUCCESS
+
+    async def position(self, call: Call) -> bytes:
+        """For the gateway of another member, whose writer takes over."""
+        request = bodies.decode(call.body, divergence.PositionRequest)
+
+        async def work(call: Call, local: Local, permit: Permit) -> bytes:
+            return await divergence.answer(local.replica, permit, request, call.deadline - 0.1)
+
+        return await self.router.run(call, checked(call, request.database), "any replica", work)
+
+
+def _reading(body: bodies.Query) -> Reading:
+    """Raises :class:`ApiError`."""
+    given = 0 if body.max_stale is None else body.max_stale
+    age = durations.seconds(given) if isinstance(given, str) else float(given)
+    if age is None or not 0 <= age < math.inf:
+        raise ApiError(
+            "bad-request", "max_stale must be a number of seconds, or a duration as 30s, 5m or 1h"
+        )
+    if age and body.consistency == "strong":
+        raise ApiError(
+            "bad-request", "consistency strong accepts no old answer: leave max_stale out"
+        )
+    return Reading(body.consistency, age, body.wake)

@@ -1,0 +1,200 @@
+"""Lists the endpoints for SQL: the scope, bounds, bodies and problems of each (R30–R35)."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from runtime.gateway.api import bodies
+from runtime.gateway.api.endpoint import Bounds, Endpoint, File
+from runtime.gateway.api.handlers import Handlers
+from runtime.gateway.api.transfers import Imports
+from runtime.gateway.callers.scheduler import Slots
+from runtime.gateway.problems import NODE
+
+DATABASE: Final = (
+    "bad-request",
+    "body-too-large",
+    "invalid-name",
+    "result-too-large",
+    "storage-failed",
+    "storage-low",
+    "quota-reached",
+    "unavailable",
+    "busy",
+    "stopping",
+    "query-timeout",
+    *sorted(NODE),
+)
+"""The problems that any call about a database can end with."""
+SQL: Final = (
+    *("sql-error", "sql-refused", "sql-too-long", "sql-too-deep"),
+    *("too-many-parameters", "too-many-statements", "limit-exceeded"),
+)
+ROWS: Final = ("too-many-rows", "value-not-exact")
+
+
+def endpoints_of(sql: Handlers) -> tuple[Endpoint, ...]:
+    """All of them, the most used first, because routes are searched in order."""
+    config = sql.config
+    json = Bounds(config.query_timeout_s, config.body_bytes)
+    several = Bounds(config.transaction_timeout_s, config.body_bytes)
+    out = Bounds(config.transfer_timeout_s, config.body_bytes, Slots(config.transfers))
+    into = Bounds(config.transfer_timeout_s, config.import_bytes, Slots(config.transfers))
+    write = (*DATABASE, *SQL, "may-have-committed")
+    key = "idempotency-key-reused"
+    definition = (*DATABASE, *SQL, "wrong-endpoint", "may-have-committed", key)
+    return (
+        Endpoint(
+            "query",
+            ("POST",),
+            "read",
+            sql.query,
+            json,
+            bodies.Query,
+            bodies.Rows,
+            problems=(*DATABASE, *SQL, *ROWS, "wrong-endpoint"),
+        ),
+        Endpoint(
+            "exec",
+            ("POST",),
+            "write",
+            sql.exec,
+            json,
+            bodies.Exec,
+            bodies.Executed,
+            writes=True,
+            keyed=True,
+            problems=(*write, *ROWS, "wrong-endpoint", key),
+        ),
+        Endpoint(
+            "sql",
+            ("POST",),
+            "read",
+            sql.sql,
+            json,
+            bodies.Sql,
+            bodies.Answered,
+            writes=True,
+            keyed=True,
+            problems=(*write, *ROWS, key),
+        ),
+        Endpoint(
+            "transaction",
+            ("POST",),
+            "read",
+            sql.transaction,
+            several,
+            bodies.Transaction,
+            bodies.Done,
+            writes=True,
+            keyed=True,
+            problems=(*write, *ROWS, key),
+        ),
+        Endpoint(
+            "schema",
+            ("GET", "POST"),
+            "read",
+            sql.schema,
+            json,
+            bodies.Named,
+            bodies.Schema,
+            problems=(*DATABASE, *SQL, *ROWS),
+        ),
+        Endpoint(
+            "create-table",
+            ("POST",),
+            "write",
+            sql.create_table,
+            json,
+            bodies.CreateTable,
+            bodies.Affected,
+            writes=True,
+            keyed=True,
+            problems=definition,
+        ),
+        Endpoint(
+            "drop-table",
+            ("POST",),
+            "write",
+            sql.drop_table,
+            json,
+            bodies.DropTable,
+            bodies.Affected,
+            writes=True,
+            keyed=True,
+            problems=definition,
+        ),
+        Endpoint(
+            "settings",
+            ("GET", "POST"),
+            "read",
+            sql.settings,
+            json,
+            bodies.Settings,
+            bodies.Configured,
+            problems=(*DATABASE, "conflict", "may-have-committed"),
+        ),
+        Endpoint(
+            "list",
+            ("GET",),
+            "read",
+            sql.databases,
+            json,
+            bodies.Listing,
+            bodies.Databases,
+            problems=("bad-request", "busy", "stopping", "query-timeout"),
+        ),
+        Endpoint(
+            "create",
+            ("POST",),
+            "write" if config.writes_create else "admin",
+            sql.create,
+            json,
+            bodies.Named,
+            bodies.Success,
+            problems=DATABASE,
+            creates=True,
+        ),
+        Endpoint(
+            "drop",
+            ("POST",),
+            "admin",
+            sql.drop,
+            json,
+            bodies.Named,
+            bodies.Success,
+            keyed=None,
+            problems=DATABASE,
+        ),
+        Endpoint(
+            "export",
+            ("GET",),
+            "read",
+            sql.exports.run,
+            out,
+            bodies.Named,
+            file=File.OUT,
+            problems=DATABASE,
+        ),
+        Endpoint(
+            "import",
+            ("POST",),
+            "admin",
+            Imports(sql.router, sql.storage, sql.checks, config.import_bytes).run,
+            into,
+            None,
+            bodies.Success,
+            writes=True,
+            file=File.IN,
+            creates=True,
+            problems=(
+                *DATABASE,
+                "may-have-committed",
+                "conflict",
+                "not-empty",
+                "file-too-large",
+                "invalid-file",
+                "value-not-exact",
+            ),
+        ),
+    )

@@ -1,0 +1,105 @@
+"""Limits how much one key, and one application, may ask of a gateway worker.
+
+A key has two limits: requests each second, and requests at the same time. They are checked before
+any work is done. Tokens with the same database claim count as one key. What is rejected for its key
+takes nothing from another key, and a rejected client learns when to try again (F92).
+
+An application may also have a rate for all its keys together (R69). Its databases share that rate
+fairly, so a request is charged when the name of its database has been checked.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Generator
+from contextlib import AbstractContextManager, contextmanager, nullcontext
+from functools import partial
+from typing import Final
+
+from msgspec.structs import replace
+
+from runtime.gateway.calls import Caller
+from runtime.gateway.problems import ApiError
+from runtime.rates import FairRate, Rates
+
+KEYS: Final = 10_000
+"""For so many keys the use is remembered."""
+
+_KeyId = tuple[str, str, str]
+"""The application, the id of the key, and the databases that it opens. All tokens have the same id,
+so the last part is what keeps one tenant's tokens from using up the limits of the others."""
+
+
+class RateLimits:
+    """``per_second`` and ``at_once`` are the limits for each key; 0 means no limit. ``clock``:
+    seconds that never go back. ``of_app``: the rate of an application, or 0."""
+
+    def __init__(
+        self,
+        per_second: int,
+        at_once: int,
+        clock: Callable[[], float],
+        of_app: Callable[[str], int] = lambda _: 0,
+    ) -> None:
+        self._of_app = of_app
+        self._apps: dict[str, FairRate] = {}
+        self._rates: Rates[_KeyId] | None = (
+            Rates(per_second, per_second, KEYS) if per_second else None
+        )
+        self._per_second = per_second
+        self._at_once = at_once
+        self._clock = clock
+        self._running: dict[_KeyId, int] = {}
+
+    def of(self, caller: Caller, path: str = "") -> AbstractContextManager[Caller]:
+        """Make room for one request of this caller's key, as long as it runs. Gives the caller to
+        use for it, whose ``charge`` applies the application's rate. Raises :class:`ApiError`.
+
+        Requests from another gateway were already counted there, and requests without a key are
+        not counted. The steps of an import count only for their key: other clients must not keep
+        it, or a recovery, from its end (F317)."""
+        rate = self._of_app(caller.app)
+        if rate and path.endswith("/import-step") and caller.may("admin"):
+            rate = 0
+        limited = caller.key_id and (self._rates or self._at_once or rate)
+        return self._counted(caller, rate, path) if limited else nullcontext(caller)
+
+    def _charge(self, app: str, rate: int, database: str) -> None:
+        now = self._clock()
+        if app not in self._apps or self._apps[app].rate != rate:
+            self._apps[app] = FairRate(rate, now)
+        if not self._apps[app].take(database, now):
+            raise _limited(
+                f"this application may make {rate} requests a second, which its databases share", 1
+            )
+
+    @contextmanager
+    def _counted(self, caller: Caller, of_app: int, path: str) -> Generator[Caller]:
+        key = (caller.app, caller.key_id, caller.databases)
+        running = self._running.get(key, 0)
+        if self._at_once and running >= self._at_once:
+            raise _limited(
+                f"this key has {running} requests under way, and may have "
+                f"{self._at_once} at one time",
+                1,
+            )
+        if self._rates is not None and not self._rates.take(key, self._clock()):
+            wait = self._rates.wait(key, self._clock())
+            raise _limited(f"this key may make {self._per_second} requests a second", wait)
+        if of_app and path.endswith("/list"):
+            self._charge(caller.app, of_app, caller.databases)  # it names no single database
+        elif of_app:
+            caller = replace(caller, charge=partial(self._charge, caller.app, of_app))
+        self._running[key] = running + 1
+        try:
+            yield caller
+        finally:
+            self._running[key] -= 1
+            if not self._running[key]:
+                del self._running[key]
+
+
+def _limited(detail: str, wait: float) -> ApiError:
+    return ApiError(
+        "rate-limited", detail, headers=(("retry-after", str(max(1, math.ceil(wait)))),)
+    )

@@ -1,0 +1,227 @@
+"""Shares one worker among applications, so that none waits behind the work of another (F276).
+
+An application that is alone has the whole worker. While others ask too, these rules hold:
+
+- It begins only a few requests in each millisecond, or in each turn of the loop if that takes
+  longer. The rest wait in their order, and the requests of others pass them.
+- If the machine has no processor to spare, its files are checked one at a time, and for a tenth of
+  the time. Its ordinary queries do not wait.
+
+Alone or not, it never has all the room for requests under way (F277). And in one turn of the loop,
+its large requests are worked on only for a moment, however many there are (F281).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import time
+from collections import Counter, deque
+from collections.abc import AsyncGenerator, Callable
+from contextlib import asynccontextmanager
+from typing import Final, Literal
+
+from attrs import Factory, define
+
+from runtime.gateway.calls import Call
+from runtime.gateway.problems import ApiError
+from runtime.rates import Rates
+
+ALONE_AFTER_S: Final = 2.0
+"""An application is alone when no other one has asked for so long."""
+TICK_S: Final = 0.001
+PER_TICK: Final = 2
+"""So many requests of one application begin at each beat. They take about half of it."""
+HEAVY: Final = 0.1
+"""The part of the time in which one kind of heavy work of an application may be under way."""
+BURST_S: Final = 0.5
+"""So much of it can be saved up. No single piece counts for more."""
+SMALL: Final = 1_024
+"""A body of so many bytes takes less than a millisecond, whatever is in it."""
+STEPS_S: Final = 0.005
+"""After so much of a turn, no further step of an application's large requests begins in it."""
+BODIES: Final = 512 << 20
+"""The most bytes that the large requests of one application may have together."""
+_ACCOUNTS: Final = 10_000
+ANONYMOUS: Final = ""
+"""In place of an application: all who have no key. They give way, and nobody gives way to them."""
+
+Work = Literal["file"]
+
+
+@define
+class _Queue:
+    """The requests of one application at the present beat."""
+
+    begun: int = 0
+    waiting: deque[asyncio.Future[None]] = Factory(deque[asyncio.Future[None]])
+
+
+@define
+class _Steps:
+    """The large requests of one application."""
+
+    began: float
+    """When the first of them went on in this turn."""
+    waiting: deque[asyncio.Future[None]] = Factory(deque[asyncio.Future[None]])
+
+
+@define
+class _Heavy:
+    """One kind of heavy work of one application."""
+
+    lock: asyncio.Lock = Factory(asyncio.Lock)
+    users: int = 0
+
+
+class Scheduler:
+    """``limit``: how many requests one application may have under way. ``cpu_short``: whether the
+    machine has too little of the processor."""
+
+    def __init__(self, limit: int, cpu_short: Callable[[], bool]) -> None:
+        self._cpu_short = cpu_short
+        self._limit = limit
+        self._loop = asyncio.get_running_loop()
+        self._in_flight: dict[str, int] = {}
+        self._held = Counter[str]()
+        self._last = ANONYMOUS
+        """The application that has asked last."""
+        self._last_at = self._other_at = -math.inf
+        """When it has asked, and when any other one has."""
+        self._queues: dict[str, _Queue] = {}
+        self._steps: dict[str, _Steps] = {}
+        self._heavy: dict[tuple[str, Work], _Heavy] = {}
+        self._accounts = Rates[tuple[str, Work]](HEAVY, BURST_S, _ACCOUNTS)
+
+    def _alone(self, app: str, now: float) -> bool:
+        return now - (self._other_at if app == self._last else self._last_at) > ALONE_AFTER_S
+
+    def admit(self, app: str) -> asyncio.Future[None] | None:
+        """What a request has to wait for before anything is done for it, even a refusal."""
+        now = self._loop.time()
+        if app != ANONYMOUS:
+            if app != self._last:
+                self._last, self._other_at = app, self._last_at
+            self._last_at = now
+        if self._alone(app, now):
+            return None
+        if not self._queues:
+            self._loop.call_later(TICK_S, self._tick)
+        queue = self._queues.setdefault(app, _Queue())
+        if queue.begun < PER_TICK:
+            queue.begun += 1
+            return None
+        queue.waiting.append(self._loop.create_future())
+        return queue.waiting[-1]
+
+    def _tick(self) -> None:
+        self._queues = {app: queue for app, queue in self._queues.items() if queue.waiting}
+        for queue in self._queues.values():
+            queue.begun = 0
+            while queue.waiting and queue.begun < PER_TICK:
+                if not (waiter := queue.waiting.popleft()).done():
+                    waiter.set_result(None)
+                    queue.begun += 1
+        if self._queues:
+            self._loop.call_later(TICK_S, self._tick)
+
+    async def yield_if_large(self, app: str, given: bytes) -> None:
+        """Comes before each step that takes as long as these bytes of a request are many."""
+        if len(given) <= SMALL:
+            return
+        steps = self._steps.get(app)
+        if steps is None:
+            self._steps[app] = _Steps(time.monotonic())
+            self._loop.call_soon(self._stepped, app)
+        elif time.monotonic() > steps.began + STEPS_S:
+            steps.waiting.append(self._loop.create_future())
+            await steps.waiting[-1]
+
+    def _stepped(self, app: str) -> None:
+        """In company, the others get the loop for as long as this application has had it."""
+        took = time.monotonic() - self._steps[app].began
+        pauses = took > STEPS_S and not self._alone(app, self._loop.time())
+        self._loop.call_later(min(took, BURST_S) if pauses else 0, self._next_step, app)
+
+    def _next_step(self, app: str) -> None:
+        steps = self._steps[app]
+        while steps.waiting and steps.waiting[0].done():
+            steps.waiting.popleft()
+        if not steps.waiting:
+            del self._steps[app]
+            return
+        steps.began = time.monotonic()
+        steps.waiting.popleft().set_result(None)
+        self._loop.call_soon(self._stepped, app)
+
+    def enter(self, app: str) -> None:
+        """Count a request in, until :meth:`leave`. Raises :class:`ApiError`."""
+        count = self._in_flight.get(app, 0)
+        if count >= self._limit and app != ANONYMOUS:  # their connections make room anyway
+            raise ApiError("busy", f"this application has {count} requests under way here")
+        self._in_flight[app] = count + 1
+
+    def hold(self, app: str, size: int) -> None:
+        """Count more bytes of a request's body, until :meth:`leave`. Raises :class:`ApiError`."""
+        if self._held[app] + size > BODIES:
+            raise ApiError("busy", f"this application's requests here have {BODIES} bytes already")
+        self._held[app] += size
+
+    def leave(self, app: str, held: int = 0) -> None:
+        if held:
+            self._held -= Counter({app: held})
+        if count := self._in_flight.pop(app) - 1:
+            self._in_flight[app] = count
+
+    @asynccontextmanager
+    async def heavy(self, call: Call, work: Work) -> AsyncGenerator[None]:
+        """Do heavy work for this call, when its turn has come. Raises :class:`ApiError`."""
+        if self._alone(call.app, self._loop.time()) or not self._cpu_short():
+            yield
+            return
+        key = (call.app, work)
+        heavy = self._heavy.setdefault(key, _Heavy())
+        heavy.users += 1
+        try:
+            async with asyncio.timeout_at(call.deadline):
+                await heavy.lock.acquire()
+        except BaseException as error:
+            self._left(key)
+            if isinstance(error, TimeoutError):
+                raise ApiError("busy", f"too many {work}s of this application wait") from None
+            raise
+        began = self._loop.time()
+        try:
+            yield
+        finally:
+            now = self._loop.time()
+            cooldown = self._accounts.owed(key, now, min(now - began, BURST_S))
+            self._loop.call_later(cooldown if self._cpu_short() else 0, self._cooled_down, key)
+
+    def _cooled_down(self, key: tuple[str, Work]) -> None:
+        self._heavy[key].lock.release()
+        self._left(key)
+
+    def _left(self, key: tuple[str, Work]) -> None:
+        self._heavy[key].users -= 1
+        if not self._heavy[key].users:
+            del self._heavy[key]
+
+
+@define
+class Slots:
+    """Room for ``limit`` long requests, such as exports. As many places again are kept for
+    applications that have none (F277)."""
+
+    limit: int
+    _taken: Counter[str] = Factory(Counter[str])
+
+    def take(self, app: str) -> bool:
+        """False: there is no place for this application now."""
+        if self._taken.total() >= self.limit * (1 if app in self._taken else 2):
+            return False
+        self._taken[app] += 1
+        return True
+
+    def release(self, app: str) -> None:
+        self._taken -= Counter([app])

@@ -1,0 +1,254 @@
+"""Accepts connections from a listening socket that all workers of a node share.
+
+These rules hold:
+
+- Every accepted connection is served. A worker stops accepting only between two connections, and it
+  counts each one that it has accepted, even during the handshake, until it ends. The others stay in
+  the socket's queue, which belongs to the node and outlives every worker.
+- The number of connections is limited. At the limit, some are closed to make room: first those that
+  hang in their handshake or have never shown a key, then those that have been without a complete
+  request for longest (F149), then those whose clients do not take their answers (F282). If all are
+  served, new ones wait in the queue, and the others end with their next answers. So nobody keeps
+  his place by always having a request under way (F290).
+- Answers that clients have not taken yet are limited in bytes. Beyond the limit, the oldest one of
+  the application that has the most is given up (F148, F277).
+- Each handshake uses the certificate that is valid at that moment.
+
+asyncio's own servers do not fit: they accept until they are closed, and do not report what they
+have accepted.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import heapq
+import math
+import socket
+import ssl
+from collections import Counter
+from collections.abc import Callable
+from itertools import islice
+from typing import Final
+
+from runtime.gateway.edge.connection import Connection, Owner
+from runtime.gateway.edge.parse_budget import ParseBudget
+from runtime.gateway.log import Log
+
+HANDSHAKE_S: Final = 5.0
+TLS_CLOSE_S: Final = 2.0
+"""How long the other side has to close a TLS connection that we end."""
+SWEEP_S: Final = 1.0
+"""Time between two checks for slow connections."""
+GRACE_S: Final = 1.0
+"""A connection that has waited for a request for less than this is not closed to make room, because
+the request may be on its way."""
+UNREAD_BYTES: Final = 256 << 20
+"""Answers that clients have not taken yet may use so much memory. A single one may be larger."""
+_AT_ONCE: Final = 16
+"""The most connections that are accepted before the event loop runs anything else."""
+_SHED: Final = 256
+"""If most connections are in their handshake, so many of the oldest are given up, however young
+they are. Otherwise new clients would wait in the queue for longer than they try."""
+_SHED_PAUSE_S: Final = 0.5
+"""The pause after all connections were asked to make room, which takes some milliseconds."""
+_FULL: Final = frozenset({errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM})
+
+
+class Listener:
+    """One listening socket.
+
+    ``make``: makes a connection that this object counts. ``context``: gives the TLS context for the
+    next handshake, or None for no TLS. ``limit``: the limit of connections."""
+
+    def __init__(
+        self,
+        listener: socket.socket,
+        make: Callable[[Owner], Connection],
+        context: Callable[[], ssl.SSLContext | None],
+        limit: int,
+        log: Log,
+    ) -> None:
+        self.budget = ParseBudget()
+        self._listener = listener
+        self._make = make
+        self._context = context
+        self._limit = limit
+        self._log = log
+        self._loop = asyncio.get_running_loop()
+        self._opening: dict[asyncio.Task[None], float] = {}
+        """Handshake → when it began."""
+        self._open: set[Connection] = set()
+        self._accepting = self._leaving = False
+        self._shed_at = -math.inf
+        self._tick: asyncio.TimerHandle | None = None
+
+    def start(self) -> None:
+        """Accept connections from now on."""
+        self._resume()
+        self._sweep()
+
+    @property
+    def busy(self) -> bool:
+        """There are connections, or some are being made."""
+        return bool(self._opening or self._open)
+
+    def leave(self) -> None:
+        """Accept no more connections. Those that exist get their last answers."""
+        self._leaving = True
+        self._pause()
+        for connection in self._open:
+            connection.leave()
+
+    def close_idle(self) -> None:
+        """After :meth:`leave`: close the connections on which nothing is on its way."""
+        for connection in [one for one in self._open if one.idle]:
+            connection.transport.close()
+
+    def abort(self) -> None:
+        """End whatever is left."""
+        if self._tick is not None:
+            self._tick.cancel()
+        for task in self._opening:
+            task.cancel()
+        for connection in list(self._open):
+            connection.transport.abort()
+
+    def _resume(self) -> None:
+        if not self._accepting and not self._leaving:
+            self._accepting = True
+            self._loop.add_reader(self._listener.fileno(), self._accept)
+
+    def _pause(self) -> None:
+        if self._accepting:
+            self._accepting = False
+            self._loop.remove_reader(self._listener.fileno())
+
+    def _accept(self) -> None:
+        if self._is_full():
+            if self._loop.time() >= self._shed_at + _SHED_PAUSE_S:
+                self._make_room()
+            self._pause()  # until a connection has ended, or until the next look
+        for _ in range(_AT_ONCE):
+            if self._is_full():  # room is made only once it is certain that somebody waits
+                return
+            try:
+                accepted, _address = self._listener.accept()
+            except (
+                BlockingIOError,
+                ConnectionAbortedError,
+            ):  # another worker took it, or the client has gone
+                return
+            except OSError as error:
+                if error.errno == errno.EINVAL:  # the node stops, and lets nobody connect any more
+                    self._pause()
+                    return
+                if error.errno not in _FULL:
+                    raise
+                self._log.info(
+                    "no connection taken", because=error.strerror, connections=len(self._open)
+                )
+                self._pause()  # until the next look
+                return
+            task = self._loop.create_task(self._serve(accepted))
+            self._opening[task] = self._loop.time()
+            task.add_done_callback(self._opened)
+
+    def _opened(self, task: asyncio.Task[None]) -> None:
+        del self._opening[task]
+        self._resume()
+
+    def _is_full(self) -> bool:
+        return len(self._open) + len(self._opening) >= self._limit
+
+    def _make_room(self) -> None:
+        before = self._loop.time() - GRACE_S
+        stuck = [task for task, began in self._opening.items() if began <= before]
+        if len(self._opening) > max(_SHED, self._limit // 2):
+            stuck = stuck or list(islice(self._opening, _SHED))
+        for task in stuck:
+            task.cancel()
+        if stuck:
+            return
+        waiting = [one for one in self._open if one.anonymous and one.created_at <= before]
+        waiting = waiting or [one for one in self._open if one.unserved and one.since <= before]
+        waiting = waiting or [one for one in self._open if one.too_slow(before)]
+        several = max(1, min(_AT_ONCE, self._limit // 100))
+        for connection in heapq.nsmallest(several, waiting, key=lambda one: one.since):
+            connection.transport.abort()
+        if not waiting:
+            self._shed_at = self._loop.time()
+            for connection in self._open:
+                connection.make_room()
+
+    async def _serve(self, accepted: socket.socket) -> None:
+        context = self._context()
+        try:
+            if context is None:
+                await self._loop.connect_accepted_socket(self._one, accepted)
+            else:
+                await self._first_byte(accepted)
+                await self._loop.connect_accepted_socket(
+                    self._one,
+                    accepted,
+                    ssl=context,
+                    ssl_handshake_timeout=HANDSHAKE_S,
+                    ssl_shutdown_timeout=TLS_CLOSE_S,
+                )
+        except (
+            OSError
+        ) as error:  # TLS errors too: the other side speaks something else, or has gone
+            self._log.debug("no connection made", because=str(error))
+
+    async def _first_byte(self, accepted: socket.socket) -> None:
+        """Wait for the first byte. Only then is a connection worth the memory and the time of TLS.
+        Raises TimeoutError."""
+        readable = asyncio.Event()
+        try:
+            self._loop.add_reader(accepted.fileno(), readable.set)
+            try:
+                async with asyncio.timeout(HANDSHAKE_S):
+                    await readable.wait()
+            finally:
+                self._loop.remove_reader(accepted.fileno())
+        except BaseException:
+            accepted.close()
+            raise
+
+    def _one(self) -> Connection:
+        return self._make(self)
+
+    def began(self, connection: Connection) -> None:
+        """A connection is made, and its handshake is over."""
+        self._open.add(connection)
+        if self._leaving:
+            connection.leave()
+
+    def ended(self, connection: Connection) -> None:
+        """A connection is lost."""
+        self._open.discard(connection)
+        if not self._leaving:
+            self._resume()
+
+    def _sweep(self) -> None:
+        now = self._loop.time()
+        for connection in list(self._open):
+            connection.check_timeouts(now)
+        self.limit_unread()
+        self._resume()
+        self._tick = self._loop.call_later(SWEEP_S, self._sweep)
+
+    def limit_unread(self) -> None:
+        """Close connections until the answers that wait for slow clients fit into their limit."""
+        slow = sorted(
+            (one for one in self._open if one.unread_bytes), key=lambda one: one.blocked_since
+        )
+        sizes = Counter[str]()
+        for one in slow:
+            sizes[one.application] += one.unread_bytes
+        while len(slow) > 1 and sizes.total() > UNREAD_BYTES:
+            ((limit, _),) = sizes.most_common(1)
+            oldest = next(one for one in slow if one.application == limit)
+            slow.remove(oldest)
+            sizes[limit] -= oldest.unread_bytes
+            oldest.transport.abort()

@@ -1,0 +1,135 @@
+"""Hands what clients send to the parser, in slices and by turns (F287).
+
+Some bytes cost a thousand times as much as others: tiny chunks, headers, requests that are sent
+ahead. Limits for one request do not help if thousands of connections send such bytes at one moment.
+So these rules hold:
+
+- In one turn of the loop, all connections of a listener together are parsed only for a moment.
+- Connections that have shown a key come first, and those that have been costly come last.
+- While a connection has bytes that are not parsed, no more are read from it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections import deque
+from typing import Final, Protocol
+
+from uvicorn.protocols.http.flow_control import FlowControl
+
+BUDGET_S: Final = 0.002
+SLICE: Final = 1_024
+"""So many bytes are parsed at once, whatever they are. The worst take half a millisecond."""
+_NOTHING: Final = memoryview(b"")
+
+
+class Reader(Protocol):
+    """Parses the bytes of one connection."""
+
+    @property
+    def costly(self) -> bool: ...
+
+    @property
+    def anonymous(self) -> bool: ...
+
+    def parse_size(self) -> int:
+        """How many bytes it takes now, or 0."""
+        ...
+
+    def parse(self, data: bytes) -> None: ...
+
+
+class ParseBudget:
+    """The time for parsing that the connections of one listener share."""
+
+    def __init__(self) -> None:
+        self._loop = asyncio.get_running_loop()
+        self._queues = deque[InputBuffer](), deque[InputBuffer](), deque[InputBuffer]()
+        """The connections that wait: those with a key, those without, and the costly ones."""
+        self._until = 0.0
+        """When the time of this turn is over. 0: nothing was parsed in it."""
+
+    def left(self) -> bool:
+        """Whether this turn has time for one more slice."""
+        if not self._until:
+            self._until = time.monotonic() + BUDGET_S
+            self._loop.call_soon(self._next)
+            return True
+        return time.monotonic() < self._until
+
+    def wait(self, buffer: InputBuffer, reader: Reader) -> None:
+        self._queues[2 if reader.costly else reader.anonymous].append(buffer)
+        self.left()
+
+    def _next(self) -> None:
+        """Each line gets at least one slice, so that nobody waits for ever."""
+        self._until = 0.0
+        for queue in filter(None, self._queues):
+            more = True
+            while more:
+                queue.popleft().resume_parsing()
+                more = bool(queue) and self.left()
+            if queue:
+                self.left()
+
+
+class InputBuffer(FlowControl):
+    """The bytes of one connection that are not parsed yet."""
+
+    def __init__(self, transport: asyncio.Transport, reader: Reader, budget: ParseBudget) -> None:
+        super().__init__(transport)
+        self.unparsed = _NOTHING
+        self._reader, self._budget = reader, budget
+        self._reading = True
+        self._queued = False
+
+    def receive(self, data: bytes) -> None:
+        reader = self._reader
+        whole = not (self.unparsed or self.read_paused) and len(data) <= reader.parse_size()
+        if whole and not reader.costly and self._budget.left():
+            reader.parse(data)
+            return
+        self.unparsed = memoryview(bytes(self.unparsed) + data)
+        while not (self._queued or reader.costly) and self._wanted() and self._budget.left():
+            self._slice()
+        self._update()
+
+    def resume_parsing(self) -> None:
+        self._queued = False
+        self._slice()
+        self._update()
+
+    def _slice(self) -> None:
+        if size := self._wanted():
+            data, self.unparsed = self.unparsed[:size], self.unparsed[size:] or _NOTHING
+            self._reader.parse(bytes(data))
+
+    def _update(self) -> None:
+        """Get in line if there is something to parse, and read only if there is nothing."""
+        if not self._queued and self._wanted():
+            self._queued = True
+            self._budget.wait(self, self._reader)
+        reading = not (self.unparsed or self.read_paused)
+        if reading != self._reading and not self._transport.is_closing():
+            self._reading = reading
+            (self._transport.resume_reading if reading else self._transport.pause_reading)()
+
+    def _wanted(self) -> int:
+        if not self.unparsed or self.read_paused or self._transport.is_closing():
+            return 0
+        return self._reader.parse_size()
+
+    def discard(self) -> None:
+        """Nothing more will be parsed."""
+        self.unparsed, self.read_paused = _NOTHING, False
+        self._update()
+
+    def pause_reading(self) -> None:
+        self.read_paused = True
+        self._update()
+
+    def resume_reading(self) -> None:
+        if self.read_paused or self.unparsed:
+            self.read_paused = False
+            self._update()

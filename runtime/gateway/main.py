@@ -1,0 +1,481 @@
+"""The life of one gateway worker, from its first frame to the end of its process.
+
+A worker must not let queries pass when its node can no longer close the doors (P30). So it shuts
+all doors at once when the channel ends (the node has died), when a frame is invalid, or when it has
+had no lease for ``lease_s`` (the node is stopped). Then the process ends, at the latest a moment
+after the drain. After SIGTERM, requests in flight may end first. A worker leaves nothing behind: it
+has no child processes and no files.
+"""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import math
+import os
+import resource
+import signal
+import socket
+import ssl
+import time
+from collections.abc import Callable
+from typing import Final, cast
+
+import uvloop
+from attrs import frozen
+from uvicorn.config import Config
+from uvicorn.server import ServerState
+
+from runtime.gateway import tls
+from runtime.gateway.api.app import Gateway
+from runtime.gateway.api.handlers import Handlers
+from runtime.gateway.api.metrics import RequestMetrics
+from runtime.gateway.api.sessions import SessionEndpoints
+from runtime.gateway.api.transfers import Exports
+from runtime.gateway.callers.authentication import Callers
+from runtime.gateway.callers.rate_limits import RateLimits
+from runtime.gateway.callers.scheduler import Scheduler
+from runtime.gateway.calls import Call
+from runtime.gateway.edge.connection import Connection, Owner
+from runtime.gateway.edge.exchange import App
+from runtime.gateway.edge.listener import Listener
+from runtime.gateway.edge.member_port import MemberConnection, MemberPort
+from runtime.gateway.edge.server import Server, configured, with_cors
+from runtime.gateway.frames import (
+    SNAPSHOT_WAIT_S,
+    Alive,
+    Answer,
+    ChannelBroken,
+    Closed,
+    Forget,
+    FrameReader,
+    FromWorker,
+    Gate,
+    Keys,
+    Lease,
+    Leave,
+    Names,
+    NewCertificate,
+    NewLeader,
+    Routed,
+    SealedReplica,
+    SnapshotPending,
+    ToHost,
+    Trusted,
+    Unpinned,
+    Waking,
+    WorkerJoined,
+    Writes,
+    pack,
+)
+from runtime.gateway.log import Log
+from runtime.gateway.routing.divergence import DivergenceCheck
+from runtime.gateway.routing.forwarding import Forwarding
+from runtime.gateway.routing.gates import REPORT_S, Gates
+from runtime.gateway.routing.hops import Hops, Routes
+from runtime.gateway.routing.queues import Queues
+from runtime.gateway.routing.router import Router
+from runtime.gateway.routing.sandboxes import Sandboxes
+from runtime.gateway.routing.sealed import SealedReader
+from runtime.gateway.routing.sessions import Sessions
+from runtime.gateway.routing.siblings import Siblings
+from runtime.gateway.routing.stalls import StallDetector
+from runtime.gateway.routing.storage import Storage
+from runtime.gateway.routing.write_lock import Services
+from runtime.gateway.sandbox.files import FileChecks
+from runtime.gateway.sql.messages import Limits
+from runtime.gateway.upstream.client import Upstream
+from runtime.gateway.worker_config import WorkerConfig
+from runtime.machine.quota import AppLimits, Full
+from runtime.machine.saturation import CpuSaturation
+from runtime.settings import tls_pair
+
+
+@frozen
+class Components:
+    """The parts of a worker that its node's frames concern, and the application that uses them."""
+
+    gates: Gates
+    queues: Queues
+    sealed_reader: SealedReader
+    sandboxes: Sandboxes
+    checks: FileChecks
+    exports: Exports
+    upstream: Upstream
+    router: Router
+    stalls: StallDetector
+    hops: Hops
+    callers: Callers
+    sessions: Sessions
+    siblings: Siblings
+    metrics: RequestMetrics
+    gateway: Gateway
+    member_port: MemberPort
+
+
+def assemble(
+    config: WorkerConfig, send: Callable[[FromWorker | ToHost], None], log: Log, storage: Storage
+) -> Components:
+    """``storage`` tells what the node has room for now."""
+    gates = Gates(config.worker, config.lease_s, send, time.monotonic)
+    routes = Routes(time.monotonic)
+    queues = Queues(config, gates, routes, send)
+    sealed_reader = SealedReader(config, gates, routes, send)
+    upstream = Upstream(config.connections, stalled=gates.stalled)
+    context = tls.client(config.identity, config.authority) if config.identity else None
+    hops = Hops(context, config.connections, time.monotonic)
+    forwarding = Forwarding(config, hops)
+    callers = Callers(config, time.time)
+    scheduler = Scheduler(config.of_one_application, CpuSaturation(time.monotonic).saturated)
+    sandboxes = Sandboxes(
+        Limits(
+            config.rows,
+            config.result_bytes,
+            config.change_bytes,
+            config.session_bytes,
+            config.database_bytes,
+            config.depth,
+            config.parameters,
+        )
+    )
+
+    async def answer(call: Call) -> bytes:
+        return await gateway.sibling(call)
+
+    siblings = Siblings(answer)
+    peers = DivergenceCheck(config.worker, queues, forwarding, send, log)
+    services = Services(gates, sandboxes, storage, peers, round(config.idempotency_ttl_s))
+    router = Router(config, services, queues, upstream, routes, forwarding, siblings, send)
+    exports = Exports(config, gates, queues, router, storage, forwarding, sealed_reader)
+    rate_limits = RateLimits(
+        config.requests_per_second,
+        config.concurrent_requests,
+        time.monotonic,
+        lambda app: storage.limits.rates.get(app, 0),
+    )
+    checks = FileChecks(scheduler)
+    sql = Handlers(
+        config, queues, router, sandboxes, sealed_reader, storage, exports, checks, scheduler
+    )
+    sessions = Sessions(config, services, router, siblings)
+    of_sessions = SessionEndpoints(config, sql, sessions)
+    metrics = RequestMetrics(config.worker, send)
+    gateway = Gateway(config, gates, sql, of_sessions, callers, rate_limits, log, metrics)
+    member_port = MemberPort(gateway.internal, config.client_timeout_s)
+    return Components(
+        gates,
+        queues,
+        sealed_reader,
+        sandboxes,
+        checks,
+        exports,
+        upstream,
+        router,
+        StallDetector(gates, queues, upstream),
+        hops,
+        callers,
+        sessions,
+        siblings,
+        metrics,
+        gateway,
+        member_port,
+    )
+
+
+_UNPIN_TRIES: Final = 200
+_ORPHANED_S = 0.3
+"""How long requests in flight may still take when the node is gone. This is short, because the next
+node needs the listening socket's port."""
+_LEAVE_S = 0.5
+"""How long uvicorn has to finish after the drain. Then the process ends, whatever still runs."""
+_GRACE_S: Final = 0.2
+"""How long an idle connection is kept after SIGTERM, so that a client that has just connected gets
+an answer."""
+
+
+class _Channel(asyncio.Protocol):
+    """The worker's end of the channel. Frames are applied in the callback that has read them, so
+    that no query runs between two of them."""
+
+    def __init__(self, worker: Worker) -> None:
+        self._worker = worker
+        self._reader = FrameReader()
+        self._transport: asyncio.Transport | None = None
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._transport = cast(
+            asyncio.Transport, transport
+        )  # uvloop's class does not inherit from it
+
+    def data_received(self, data: bytes) -> None:
+        try:
+            for frame in self._reader.feed(data):
+                self._worker.on_frame(frame)
+        except ChannelBroken as error:
+            self._worker.orphaned(f"the node's channel is broken: {error}")
+
+    def eof_received(self) -> bool:
+        self._worker.orphaned("the node is gone")
+        return False
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        self._worker.orphaned(f"the node is gone ({exc})" if exc else "the node is gone")
+
+    def send(self, frame: FromWorker | ToHost) -> None:
+        if self._transport is not None and not self._transport.is_closing():
+            self._transport.write(pack(frame))
+
+
+class Worker:
+    """One worker, from its first frame to its end."""
+
+    def __init__(
+        self,
+        channel: socket.socket,
+        listener: socket.socket,
+        internal: socket.socket | None = None,
+        rqlite: socket.socket | None = None,
+    ) -> None:
+        self._listener = listener
+        self._internal = internal
+        self._rqlite = rqlite
+        self._socket = channel
+        self._configured: asyncio.Future[WorkerConfig] = asyncio.get_running_loop().create_future()
+        self._channel = _Channel(self)
+        self._parts: Components | None = None
+        """None until the configuration has come."""
+        self._urls: dict[str, str] = {}
+        self._server: Server | None = None
+        self._public: ssl.SSLContext | None = None
+        self._storage = Storage()
+        self._log = Log("info", 0)
+        self._ends_at = math.inf
+
+    async def run(self) -> None:
+        """Serve until the node ends, or ends this worker."""
+        loop = asyncio.get_running_loop()
+        await loop.create_connection(lambda: self._channel, sock=self._socket)
+        async with asyncio.timeout(10):  # a node that sends nothing is dead
+            config = await self._configured
+        self._log = Log(config.log_level, config.worker, access=config.access)
+        self._parts = parts = assemble(config, self._channel.send, self._log, self._storage)
+        if config.certificate and self._public is None:
+            self._public = tls_pair.context(tls_pair.Pair(config.certificate, config.key))
+        serving = asyncio.Event()
+        app = with_cors(parts.gateway, config.origins)
+        http = configured(app)
+        self._server = server = Server(
+            http, lambda state: self._listen(http, state, parts, app, config), serving
+        )
+        loop.add_signal_handler(signal.SIGTERM, self._stop, config.drain_s)
+        loop.add_signal_handler(signal.SIGINT, lambda: None)  # Ctrl-C is the node's
+        async with asyncio.TaskGroup() as tasks:
+            helpers = [
+                tasks.create_task(parts.sandboxes.prepare()),
+                tasks.create_task(parts.sessions.run()),
+                tasks.create_task(self._joined(serving, config.worker)),
+                tasks.create_task(self._monitor(parts, config.lease_s)),
+            ]
+            await server.serve()
+            await parts.siblings.end()
+            parts.metrics.report()
+            for helper in helpers:
+                helper.cancel()
+            await parts.sandboxes.end()
+            await parts.checks.end()
+
+    def _listen(
+        self, http: Config, state: ServerState, parts: Components, app: App, config: WorkerConfig
+    ) -> list[Listener]:
+        """The sockets for clients, for clients of rqlite and for other gateways, as far as they
+        exist."""
+        client_timeout, limit = config.client_timeout_s, config.client_connections
+
+        def clients(socket: socket.socket, app: App) -> Listener:
+            def make(owner: Owner) -> Connection:
+                return Connection(http, state, app, client_timeout, owner)
+
+            return Listener(socket, make, lambda: self._public, limit, self._log)
+
+        listening = [clients(self._listener, app)]
+        if self._rqlite is not None:
+            listening.append(clients(self._rqlite, parts.gateway.rqlite))
+        if self._internal is not None:
+            context = tls.server(config.identity, config.authority)
+            listening.append(
+                Listener(
+                    self._internal,
+                    lambda owner: MemberConnection(parts.member_port, http, state, owner),
+                    lambda: context,
+                    limit,
+                    self._log,
+                )
+            )
+        return listening
+
+    async def _joined(self, serving: asyncio.Event, worker: int) -> None:
+        await serving.wait()
+        self._channel.send(WorkerJoined(worker))
+        # Load in a thread what the first log line needs, so that requests do not wait for it.
+        await asyncio.get_running_loop().run_in_executor(None, _import_the_rest)
+
+    async def _monitor(self, parts: Components, lease_s: float) -> None:
+        """Check the lease, report the use of databases, and look for queries without an answer."""
+        while True:
+            await asyncio.sleep(min(REPORT_S, lease_s) / 4)
+            if not parts.gates.serving:
+                self.orphaned(f"the node was not heard for {lease_s:g} s")
+            parts.gates.report()
+            parts.metrics.report()
+            parts.stalls.poll()
+
+    def on_frame(self, frame: object) -> None:
+        """Apply one frame from the node."""
+        if isinstance(frame, WorkerConfig):
+            if not self._configured.done():
+                self._storage.takes_writes, self._storage.full = frame.writes, frame.full
+                self._storage.closed, self._storage.limits = frame.closed, frame.limits
+                self._configured.set_result(frame)
+            return
+        if isinstance(frame, Writes):
+            self._storage.takes_writes = frame.taken
+            return
+        if isinstance(frame, Closed):
+            self._storage.closed = frame.names
+            return
+        if isinstance(frame, Full):
+            self._storage.full = frame
+            return
+        if isinstance(frame, AppLimits):
+            self._storage.limits = frame
+            return
+        if isinstance(frame, NewCertificate):  # this may also come before the worker is ready
+            self._public = tls_pair.context(tls_pair.Pair(frame.certificate, frame.key))
+            return
+        parts = self._parts
+        if parts is None:  # leases may come before the worker is ready
+            return
+        parts.gates.renew()
+        match frame:
+            case Lease():
+                self._channel.send(Alive(parts.gates.worker))
+            case Gate():
+                if parts.gates.update(frame):
+                    parts.router.opened(frame)
+                    parts.queues.opened(frame.app, frame.name)
+                    self._set_url(frame.incarnation, frame.url)
+            case NewLeader():
+                if url := self._urls.get(frame.incarnation):
+                    parts.upstream.leader_changed(url)
+                parts.router.new_leader(frame.incarnation)
+            case SnapshotPending():
+                self._unpin(parts, frame, _UNPIN_TRIES)
+            case Forget():
+                parts.gates.forget(frame.incarnation)
+                parts.sessions.forget(frame.incarnation)
+                parts.router.forget(frame.incarnation)
+                self._set_url(frame.incarnation, None)
+            case Answer():
+                parts.queues.answered(frame)
+            case Routed():
+                parts.queues.routed(frame)
+            case SealedReplica():
+                parts.sealed_reader.learn(frame)
+            case Waking():
+                parts.queues.progressed(frame.app, frame.name)
+            case Trusted():
+                parts.hops.keep(frame.fingerprints)
+                parts.member_port.trust(frame.fingerprints)
+            case Keys():
+                parts.callers.learn(frame)
+            case Names():
+                parts.queues.listed(frame)
+            case Leave():
+                parts.router.leave()
+                self.end(frame.drain_s, frame.idle_s)
+            case _:
+                raise ChannelBroken(f"a {type(frame).__name__} goes the other way")
+
+    def _unpin(self, parts: Components, frame: SnapshotPending, tries: int) -> None:
+        """Answer as soon as no statement reads an old state of this database. A short one may: it
+        is run again."""
+        file = frame.file
+        reads = parts.sessions.has_old_snapshot(file) or parts.sandboxes.reads_long(file)
+        if reads or file in parts.exports.reading:
+            if tries:
+                loop = asyncio.get_running_loop()
+                loop.call_later(
+                    SNAPSHOT_WAIT_S / _UNPIN_TRIES, self._unpin, parts, frame, tries - 1
+                )
+        else:
+            self._channel.send(Unpinned(parts.gates.worker, frame.number))
+
+    def _set_url(self, incarnation: str, url: str | None) -> None:
+        """Remember the address of a database, and close the connections to its old one: another
+        database may soon use that port."""
+        before = self._urls.pop(incarnation, None)
+        if url is not None:
+            self._urls[incarnation] = url
+        if before is None or self._parts is None:
+            return
+        self._parts.stalls.renewed(before)
+        if before != url:
+            self._parts.upstream.retire(before)
+
+    def _stop(self, drain_s: float) -> None:
+        """The node stops. From now on the worker answers that queries should go elsewhere."""
+        if self._parts is not None:
+            self._parts.gates.stopping = True
+        self.end(drain_s, _GRACE_S)
+
+    def orphaned(self, because: str) -> None:
+        """The node is gone, or may be: let no query pass a door any more, and end the process."""
+        if self._parts is not None:
+            self._parts.gates.shut()
+            self._parts.queues.shut()
+        if self._ends_at == math.inf:
+            self._log.info("gateway worker ends", because=because)
+        self.end(_ORPHANED_S, 0)
+
+    def end(self, drain_s: float, idle_s: float) -> None:
+        """Accept nothing new, let requests in flight end within ``drain_s``, and end the process.
+        When this is called again, the earlier end counts."""
+        loop = asyncio.get_running_loop()
+        if loop.time() + drain_s >= self._ends_at:
+            return
+        self._ends_at = loop.time() + drain_s
+        # End the process even if something hangs. An orphan would keep the listening port.
+        loop.call_later(drain_s + _LEAVE_S, os._exit, 1)
+        if self._server is None:
+            os._exit(1)
+        self._server.leave(drain_s, idle_s)
+
+
+def _import_the_rest() -> None:
+    import structlog  # noqa: F401  # pyright: ignore[reportUnusedImport]
+
+
+def main() -> int:
+    """The process."""
+    options = argparse.ArgumentParser(prog="runtime.gateway.worker")
+    options.add_argument("--channel", type=int, required=True)
+    options.add_argument("--listen", type=int, required=True)
+    options.add_argument("--internal", type=int)
+    options.add_argument("--rqlite", type=int)
+    given = options.parse_args()
+    channel, listener = socket.socket(fileno=given.channel), socket.socket(fileno=given.listen)
+    internal, rqlite = (
+        None if fd is None else socket.socket(fileno=fd) for fd in (given.internal, given.rqlite)
+    )
+    channel.setblocking(False)
+    # Each client, each database and each gateway takes a descriptor. The default limit of a shell
+    # (1024) is too low for that.
+    _soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
+
+    async def run() -> None:
+        await Worker(channel, listener, internal, rqlite).run()
+
+    with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
+        runner.run(run())
+    return 0

@@ -1,0 +1,476 @@
+"""The one writer of a database: its write lock, its fencing token, and group commit.
+
+These rules hold (decision 0048):
+
+- Writes run under the write lock, on a replica that shows exactly this writer's epoch and count of
+  batches. Those that wait run one after the other, and their changes go to rqlited as one batch.
+- Nobody is answered before that batch is committed. An empty batch is sent too, since an error or
+  "no row" is true only if this writer was still the newest.
+- A writer begins with a takeover, which raises the epoch. A batch with a lower epoch has no effect.
+- A batch is never sent twice. After an unknown outcome its epoch is ended, and the count says
+  whether it has happened.
+- An idempotency key is stored in the batch of its request, with the outcome.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import secrets
+import time
+from collections import deque
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Final
+
+import msgspec
+import orjson
+from attrs import define, frozen
+from msgspec import Raw
+
+from runtime.gateway.calls import Call
+from runtime.gateway.problems import ApiError, Retry
+from runtime.gateway.routing.divergence import DivergenceCheck
+from runtime.gateway.routing.gates import Gates, Permit
+from runtime.gateway.routing.replica import Replica
+from runtime.gateway.routing.sandboxes import Crashed, Sandboxes, seconds_until
+from runtime.gateway.routing.storage import Storage, growth_of
+from runtime.gateway.sql import batch
+from runtime.gateway.sql.batch import Sql
+from runtime.gateway.sql.messages import (
+    Failure,
+    Outcome,
+    Position,
+    Reply,
+    Request,
+    Result,
+    Run,
+    Statement,
+    encode,
+)
+from runtime.gateway.sql.responses import is_local, results_of
+from runtime.gateway.upstream.connection import Attempt, Broken, NotSent, TooLarge
+
+FINAL: Final = ("sql-error", "sql-refused", "transaction-gone")
+"""Failures that use up an idempotency key. After any other one the request may be tried again."""
+STORED_BYTES: Final = 64 << 10
+"""Rows are stored with an idempotency key only up to this size."""
+RESOLVE_S: Final = 10.0
+"""How long a writer waits for a leader that could tell it an unknown outcome."""
+_POLL_S: Final = 0.05
+_GROUP: Final = 128
+_GROUP_BYTES: Final = 1 << 20
+_GROUP_S: Final = 2.0
+"""If a sandbox has not answered for several requests by then, each is run alone."""
+_COMMIT_S: Final = 10.0
+"""rqlited gets at least so long for a batch, even if its clients have left by then."""
+_IN_A_THREAD: Final = 1 << 18
+"""The SQL for a change set of more bytes is written while the worker serves others."""
+_ORIGIN_CHARACTERS: Final = 200
+_ORIGIN_STATEMENTS: Final = 32
+_OPTIONS: Final = "noparse&retries=0"
+"""A follower passes a batch on only once, or nobody would know the outcome of the first try."""
+_decode: Final = msgspec.msgpack.Decoder(Outcome).decode
+
+
+class Rejected(Exception):
+    """Statement ``index`` of a batch has failed on every member, and nothing has happened."""
+
+    def __init__(self, index: int, error: str) -> None:
+        self.index, self.error = index, error
+
+    def problem(self) -> ApiError:
+        cause = self.error
+        if batch.DIFFERS in cause:
+            cause = (
+                "for one of the rows they compute another value of an index or a generated column. "
+                "Keep that value in an ordinary column, or change the expression"
+            )
+        detail = f"the replicas, whose SQLite is 3.45, cannot store this: {cause}"
+        return ApiError("sql-refused", detail)
+
+
+class Fenced(Retry):
+    """Another writer has taken over, and nothing has happened."""
+
+    def __init__(self) -> None:
+        super().__init__(ApiError("unavailable", "another writer has taken over"))
+
+
+@frozen
+class Services:
+    """What all writers of a worker share."""
+
+    gates: Gates
+    sandboxes: Sandboxes
+    storage: Storage
+    peers: DivergenceCheck
+    key_ttl_s: int
+
+
+@define(eq=False)
+class _Write:
+    call: Call
+    request: Request
+    digest: str
+    answer: asyncio.Future[Outcome]
+    alone: bool = False
+    """It shares no batch: it may be what has failed one."""
+    sent: bool = False
+
+
+def origin(call: Call, statements: Sequence[Statement]) -> dict[str, object]:
+    """What the log says of a request: no arguments, and only the beginning of each text."""
+    texts = dict.fromkeys(one.sql[:_ORIGIN_CHARACTERS] for one in statements if one.entry >= 0)
+    return {"request": call.request_id, "key": call.key_id, "sql": [*texts][:_ORIGIN_STATEMENTS]}
+
+
+def stored(found: tuple[str, bytes], digest: str) -> Outcome:
+    """The outcome of the request that has stored this key. ``digest``: that of the new request."""
+    if found[0] != digest:
+        reused = Failure("idempotency-key-reused", "this key was given for another request")
+        return Outcome(error=reused, repeated=True)
+    try:
+        outcome = _decode(found[1])
+    except msgspec.MsgspecError:  # the key of an import
+        outcome = Outcome()
+    outcome.repeated = True
+    return outcome
+
+
+class Writer:
+    """Writes to one replica's database."""
+
+    def __init__(self, replica: Replica, services: Services) -> None:
+        self._replica, self._services = replica, services
+        self._position: Position | None = None
+        """None: it has to take over first."""
+        self._lock = asyncio.Lock()
+        self._queue = deque[_Write]()
+        self._draining: asyncio.Task[None] | None = None
+        self._waiting = 0
+
+    # The write lock.
+
+    @property
+    def contended(self) -> bool:
+        """Whether somebody waits for the write lock."""
+        return bool(self._waiting or self._queue)
+
+    async def acquire(self, deadline: float) -> None:
+        """Wait for the write lock, in the order of arrival, until this loop time. Raises
+        :class:`ApiError`."""
+        self._waiting += 1
+        try:
+            async with asyncio.timeout(seconds_until(deadline)):
+                await self._lock.acquire()
+        except TimeoutError:
+            raise _locked() from None
+        finally:
+            self._waiting -= 1
+
+    def release(self) -> None:
+        self._lock.release()
+
+    async def run(
+        self, call: Call, permit: Permit, run: Callable[[Position], Awaitable[Reply]]
+    ) -> Reply:
+        """With the lock: have a sandbox run something at this writer's position. Raises
+        :class:`Retry`, and what ``run`` raises."""
+        while True:
+            position = await self._ready(call, permit)
+            try:
+                reply = await self._replica.caught_up(permit, call.deadline, lambda: run(position))  # noqa: B023
+            except Retry:
+                self._position = None
+                raise
+            if reply.status != "fenced":
+                return reply
+            self._position = None
+
+    # Requests without a session.
+
+    async def submit(self, call: Call, permit: Permit, request: Request, digest: str) -> Outcome:
+        """Run a request, and commit it. ``digest`` tells whether the request that has stored its
+        key was the same. Raises :class:`Retry` and :class:`ApiError`."""
+        write = _Write(call, request, digest, asyncio.get_running_loop().create_future())
+        self._queue.append(write)
+        if self._draining is None:
+            self._draining = asyncio.create_task(self._drain(self._services.gates.again(permit)))
+        try:
+            async with asyncio.timeout_at(call.deadline):
+                return await write.answer
+        except TimeoutError:
+            if write in self._queue:
+                self._queue.remove(write)
+            raise ApiError("query-timeout", call.too_late, write.sent) from None
+
+    async def _drain(self, permit: Permit) -> None:
+        try:
+            while self._queue:
+                async with self._lock:
+                    if group := self._next_group():
+                        permit.url = self._replica.gate.url
+                        await self._run_group(group, permit)
+        finally:
+            self._draining = None
+            self._services.gates.leave(permit)
+
+    def _next_group(self) -> list[_Write]:
+        group: list[_Write] = []
+        size, keys = 0, set[str]()
+        while self._queue and len(group) < _GROUP and size < _GROUP_BYTES:
+            write = self._queue[0]
+            if group and (write.alone or group[0].alone or write.request.key in keys):
+                break
+            if not self._queue.popleft().answer.done():
+                group.append(write)
+                size += len(write.call.body)
+                keys.update(filter(None, [write.request.key]))
+        return group
+
+    async def _run_group(self, group: list[_Write], permit: Permit) -> None:
+        """Each write gets its answer, or goes back to the head of the queue."""
+        try:
+            reply = await self.run(group[0].call, permit, lambda at: self._in_sandbox(group, at))
+            if reply.status == "done":
+                await self._commit_group(group, permit, reply)
+            elif (error := reply.outcomes[-1].error) is not None:
+                _answer(group[len(reply.outcomes) - 1], Outcome(error=error))
+            else:
+                group[len(reply.outcomes) - 1].alone = True
+        except Fenced:
+            pass
+        except (Crashed, Rejected) as error:
+            for write in group:
+                write.alone = True
+            if len(group) == 1:
+                call = group[0].call
+                _answer(
+                    group[0], error.problem(call) if isinstance(error, Crashed) else error.problem()
+                )
+        except Exception as error:  # noqa: BLE001 (each caller raises it)
+            doubtful = isinstance(error, ApiError) and error.may_have_committed
+            for write in group:
+                if write.sent or not doubtful:
+                    _answer(write, error)
+        for write in reversed(group):
+            if not write.answer.done():
+                write.sent = False
+                self._queue.appendleft(write)
+
+    async def _in_sandbox(self, group: list[_Write], position: Position) -> Reply:
+        gate, source, storage = self._replica.gate, self._replica.source, self._services.storage
+        for write in group:
+            request = write.request
+            request.seconds = seconds_until(write.call.deadline)
+            if request.statements:
+                growth = growth_of(request.statements, keyed=bool(request.key))
+                request.rejected = storage.failure(gate.app, gate.incarnation, growth)
+        deadline = group[0].call.deadline
+        if len(group) > 1:
+            deadline = min(deadline, asyncio.get_running_loop().time() + _GROUP_S)
+        run = Run(source.name, [write.request for write in group], position)
+        # It counts as a database of its own, so that slow reads cannot keep it waiting.
+        tenant = (gate.app, f"{gate.name} writer")
+        reply = await self._services.sandboxes.run(tenant, source, run, deadline)
+        if not 0 < len(reply.outcomes) <= len(group):
+            raise Crashed(late=False)
+        return reply
+
+    async def _commit_group(self, group: list[_Write], permit: Permit, reply: Reply) -> None:
+        ran = list(zip(group, reply.outcomes, strict=False))
+        keys: list[Sql] = []
+        origins: list[object] = []
+        for write, outcome in ran:
+            request, error = write.request, outcome.error
+            used_up = error is None or error.type in FINAL
+            partial = bool(outcome.results) and not request.implicit
+            if outcome.stored is None and (used_up or error != request.rejected):
+                origins.append(origin(write.call, request.statements))
+                if request.key and (used_up or partial):
+                    keys += self.key(request.key, write.digest, outcome)
+        if origins:  # otherwise all were stored already, or rejected for lack of room
+            statements, vacuums = await _statements(reply.changes)
+            if any(write.answer.done() for write, _ in ran):
+                return  # a client has been told that its write took too long, and did not happen
+            for write, _ in ran:
+                write.sent = True
+            deadline = max(write.call.deadline for write, _ in ran)
+            await self._send(permit, [*statements, *keys], origins, deadline, vacuums=vacuums)
+        for write, outcome in ran:
+            _answer(
+                write, outcome if outcome.stored is None else stored(outcome.stored, write.digest)
+            )
+
+    # Batches.
+
+    def key(self, key: str, digest: str, outcome: Outcome) -> list[Sql]:
+        """The statements that store an idempotency key with this outcome."""
+        if sum(len(result.rows) for result in outcome.results) > STORED_BYTES:
+            counts = [Result(result.counts) for result in outcome.results]
+            outcome = msgspec.structs.replace(outcome, results=counts)
+        return batch.store_key(
+            key, digest, encode(outcome), int(time.time()), self._services.key_ttl_s
+        )
+
+    async def commit(
+        self,
+        call: Call,
+        permit: Permit,
+        changes: list[Raw],
+        more: list[Sql],
+        origins: Sequence[object],
+    ) -> None:
+        """With the lock, after :meth:`run`: replicate a change set. Raises :class:`Retry` if
+        nothing has happened, and :class:`ApiError`."""
+        try:
+            statements, vacuums = await _statements(changes)
+            await self._send(permit, [*statements, *more], origins, call.deadline, vacuums=vacuums)
+        except Rejected as rejected:
+            raise rejected.problem() from None
+
+    async def execute(self, call: Call, permit: Permit, statements: Sequence[Sql | bytes]) -> None:
+        """Have rqlited itself run statements of ours, as one batch under the write lock. One that
+        is bytes is JSON for any number of them. Raises :class:`Rejected`, :class:`Retry` and
+        :class:`ApiError`."""
+        await self.acquire(call.deadline)
+        try:
+            await self._ready(call, permit)
+            fragments = [orjson.Fragment(s) if isinstance(s, bytes) else s for s in statements]
+            about = {"request": call.request_id, "key": call.key_id, "endpoint": call.endpoint}
+            await self._send(permit, fragments, [about], call.deadline)
+        finally:
+            self.release()
+
+    async def _send(
+        self,
+        permit: Permit,
+        statements: Sequence[Sql | orjson.Fragment],
+        origins: Sequence[object],
+        deadline: float,
+        *,
+        vacuums: bool = False,
+    ) -> None:
+        assert self._position is not None
+        epoch = self._position.epoch
+        await self._apply(permit, [batch.fence(epoch, origins), *statements], deadline)
+        if vacuums:
+            try:
+                await self._apply(permit, [batch.vacuum(epoch)], deadline, "")
+            except (Retry, Rejected):  # the batch before it must not be run again
+                self._position = None
+                detail = "the changes are committed, but VACUUM has failed: try it again"
+                raise ApiError("may-have-committed", detail, True) from None
+
+    async def _apply(
+        self, permit: Permit, statements: object, deadline: float, mode: str = "&transaction"
+    ) -> None:
+        position, self._position = self._position, None
+        if position is None:
+            raise Fenced
+        now = asyncio.get_running_loop().time()
+        deadline = max(deadline, now + _COMMIT_S)
+        target = f"/db/execute?{_OPTIONS}{mode}&timeout={round(deadline - now)}s"
+        attempt = Attempt()
+        try:
+            body = orjson.dumps(statements)
+            response = await self._replica.post(permit, target, body, deadline, attempt)
+            results = results_of(response, write=True)
+        except (NotSent, Broken, TooLarge, TimeoutError, ApiError) as error:
+            self._replica.doubt()
+            detail = error.detail if isinstance(error, ApiError) else str(error) or "no answer came"
+            doubtful = error.may_have_committed if isinstance(error, ApiError) else attempt.sent
+            happened = await self._resolve(permit, position, deadline) if doubtful else False
+            if happened is None:
+                detail = f"{detail}; it may still happen: repeat it only with its key"
+                raise ApiError("may-have-committed", detail, True) from None
+            if not happened:
+                raise Retry(ApiError("unavailable", detail)) from None
+            return
+        error = str(results[-1].get("error", ""))
+        if error == batch.FENCED:
+            raise Fenced
+        if is_local(error):
+            raise ApiError("storage-failed", error, may_have_committed=True)
+        self._position = Position(position.epoch, position.batches + (not error))
+        if error:
+            raise Rejected(len(results) - 2, error)
+
+    async def _resolve(self, permit: Permit, position: Position, deadline: float) -> bool | None:
+        """Whether the batch after this position has happened. If not, it never will. None: nobody
+        can tell, because rqlited is gone or finds no leader, or several writers have come since."""
+        clock = asyncio.get_running_loop().time
+        waited = 0.0
+        while clock() < deadline and waited < RESOLVE_S:
+            try:
+                (epoch, _, began, _), _ = await self._state(
+                    permit, batch.end_of(position.epoch), deadline
+                )
+            except Retry as retry:
+                if isinstance(retry.__cause__, NotSent):
+                    return None
+                waited += _POLL_S
+                await asyncio.sleep(_POLL_S)
+            else:
+                return began > position.batches if epoch == position.epoch + 1 else None
+        return None
+
+    # Takeover.
+
+    async def _ready(self, call: Call, permit: Permit) -> Position:
+        replica = self._replica
+        if not call.stand_in and (self._position is None or not replica.trusted):
+            # A follower must not take over from the leader's writer.
+            await replica.check_role(permit, call.deadline)
+            if self._position is not None:
+                await replica.confirm(call, permit)
+        if self._position is None:
+            self._position = await self._take_over(call, permit)
+        return self._position
+
+    async def _take_over(self, call: Call, permit: Permit) -> Position:
+        replica, writer = self._replica, secrets.randbits(62) + 1
+        (epoch, batches, _, _), own = await self._state(
+            permit, batch.takeover(writer), call.deadline
+        )
+        # A follower has got the leader's numbers, and its own have to become equal to them anyway.
+        if own:
+            await replica.barrier(permit, call.deadline)  # tells followers that it is committed
+            await self._services.peers.compare(
+                replica.gate, call.request_id, writer, (epoch, batches)
+            )
+        return Position(epoch, batches)
+
+    async def _state(
+        self, permit: Permit, statements: list[Sql], deadline: float
+    ) -> tuple[list[int], bool]:
+        """The row that these statements end with, and whether it is this replica's."""
+        target = f"/db/request?{_OPTIONS}&transaction"
+        results, own = await self._replica.request(
+            permit, target, orjson.dumps(statements), deadline
+        )
+        if error := next((result["error"] for result in results if "error" in result), None):
+            raise Retry(ApiError("storage-failed", str(error)))
+        return results[-1]["values"][0], own
+
+
+def _locked() -> ApiError:
+    detail = "database is locked: another transaction has kept the write lock for too long"
+    return ApiError("conflict", detail, code="SQLITE_BUSY")
+
+
+def _answer(write: _Write, answer: Outcome | Exception) -> None:
+    if write.answer.done():
+        return
+    if isinstance(answer, Exception):
+        write.answer.set_exception(answer)
+    else:
+        write.answer.set_result(answer)
+
+
+async def _statements(changes: list[Raw]) -> tuple[list[Sql], bool]:
+    try:
+        if sum(map(len, changes)) > _IN_A_THREAD:
+            return await asyncio.to_thread(batch.statements, changes)
+        return batch.statements(changes)
+    except batch.Invalid as invalid:
+        raise Rejected(0, str(invalid)) from None

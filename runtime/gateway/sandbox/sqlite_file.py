@@ -1,0 +1,46 @@
+"""Opens a file for an import or an export, with the version of SQLite that sessions have.
+
+Python's own SQLite may be older, and then cannot read every schema (F246, F265).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import AbstractContextManager, closing
+from pathlib import Path
+from typing import Any, Final, Protocol
+
+import apsw
+
+_FLAGS: Final = apsw.SQLITE_OPEN_READWRITE | apsw.SQLITE_OPEN_CREATE | apsw.SQLITE_OPEN_URI
+
+
+class Database(Protocol):
+    """What is used of a connection. apsw's own hints name a class that Python 3.11 has not."""
+
+    def execute(self, sql: str, arguments: Sequence[Any] = ..., /) -> Any: ...
+    def serialize(self, name: str, /) -> bytes: ...
+    def deserialize(self, name: str, file: bytes, /) -> None: ...
+    def limit(self, which: int, limit: int, /) -> int: ...
+
+
+def connected(file: Path | str = ":memory:") -> AbstractContextManager[Database]:
+    """``file``: a path or a URI. Raises :class:`apsw.Error`."""
+    return closing(apsw.Connection(str(file), _FLAGS))
+
+
+MAGIC: Final = b"SQLite format 3\0"
+HEADER: Final = 100
+"""Its bytes."""
+
+
+def plain(file: bytes) -> bytes:
+    """The same database, marked as one without a write-ahead log, because the file comes without
+    that log. The two bytes at 18 are 2 with such a log, and 1 without."""
+    return file[:18] + b"\x01\x01" + file[20:]
+
+
+def page_size(header: bytes) -> int:
+    """In bytes. Two bytes cannot say 65536, so 1 stands for it."""
+    page = int.from_bytes(header[16:18])
+    return page if page > 1 else 65536

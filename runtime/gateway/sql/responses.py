@@ -1,0 +1,75 @@
+"""Reads the results and the failures in rqlited's answers.
+
+An answer with HTTP 200 can still be a failure. This module decides whether a failed write may have
+committed; in doubt, it may have (F86).
+"""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+import orjson
+
+from runtime.gateway.problems import ApiError
+from runtime.gateway.upstream.connection import Response
+
+_NOT_APPLIED: Final = (
+    "not leader",
+    "leader not found",
+    "no leader",
+    "stale read",
+    "not ready",
+    "store not open",
+    "not open",
+    "pool get: ",
+    "write protobuf ",
+)
+"""Failures that rqlited reports before it gives a statement to Raft.
+
+The last two come from a follower that could not connect to its leader, or could not send it the
+whole statement. (When the connection broke while the follower was *reading*, the leader may have
+received the statement.) *Leadership lost* comes later than that, so it is not in this list."""
+_LOCAL: Final = (
+    "disk i/o error",
+    "database disk image is malformed",
+    "database or disk is full",
+    "database is locked",
+    "unable to open",
+    "out of memory",
+)
+_UNAUTHORIZED: Final = 401
+"""The HTTP status when rqlited, or the leader to which it has passed the request on, was shown a
+wrong password. Nothing of the request has run."""
+
+
+def results_of(response: Response, *, write: bool) -> list[dict[str, Any]]:
+    """The results in rqlited's answer, including errors of single statements. Raises
+    :class:`ApiError` for rqlited's own failures."""
+    if response.status == _UNAUTHORIZED:
+        raise ApiError("unavailable", "rqlited does not accept the password of this gateway")
+    if response.status != 200:
+        raise failure(response.body.decode("utf-8", "replace").strip(), write=write)
+    try:
+        answer = orjson.loads(response.body)
+        error = answer.get("error")
+        results: list[Any] = [] if error else answer["results"]
+        good = bool(results) and {*map(type, results)} <= {dict}
+    except (ValueError, LookupError, AttributeError, TypeError):
+        error, results, good = "", [], False
+    if error:
+        raise failure(str(error), write=write)
+    if not good:
+        raise failure("rqlited's answer is not understood", write=write)
+    return results
+
+
+def failure(text: str, *, write: bool) -> ApiError:
+    """A failure of rqlited itself, not of a statement."""
+    if write and not any(known in text.lower() for known in _NOT_APPLIED):
+        return ApiError("may-have-committed", f"rqlited: {text[:200]}", may_have_committed=True)
+    return ApiError("unavailable", f"rqlited: {text[:200]}")
+
+
+def is_local(error: str) -> bool:
+    """Whether a statement may have failed on one member alone, while the others have applied it."""
+    return any(known in error.lower() for known in _LOCAL)

@@ -1,0 +1,189 @@
+"""What clients can do to a worker before anybody has asked for their key (F282, F283)."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import socket
+import ssl
+import threading
+import time
+from pathlib import Path
+
+import pytest
+
+from runtime.gateway.api.endpoint import CALLER, Receive, Scope, Send, body_of_request, respond
+from runtime.gateway.calls import Caller
+from runtime.gateway.edge import listener
+from runtime.gateway.edge.connection import HEADERS, PIECE_BYTES, PIECES
+from tests.gateway.edge_world import Served, answer, rest, serve
+from tests.gateway.pair_world import certificate
+
+pytestmark = pytest.mark.slow
+
+
+async def app(scope: Scope, receive: Receive, send: Send) -> None:
+    """The path is the size of the answer."""
+    await body_of_request(receive, 1 << 30)
+    await respond(send, 200, "text/plain", bytes(int(scope["path"][1:])), [])
+
+
+async def keyed(scope: Scope, receive: Receive, send: Send) -> None:
+    scope[CALLER] = Caller("one")
+    await app(scope, receive, send)
+
+
+def never_reading(served: Served, size: int) -> socket.socket:
+    """A client whose last answer does not fit into the buffers of the system."""
+    client = socket.socket()
+    client.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1024)
+    client.connect(served.address)
+    client.sendall(b"GET /0 HTTP/1.1\r\n\r\n")
+    answer(client)
+    (ours,) = served.server.server_state.connections
+    ours.transport.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 1024)
+    client.sendall(b"GET /%d HTTP/1.1\r\nConnection: close\r\n\r\n" % size)
+    return client
+
+
+@pytest.mark.parametrize("size", [50_000, 5_000_000])
+def test_F282_who_does_not_take_his_answer_makes_room(size: int) -> None:
+    with (
+        serve(keyed, client_timeout=600, limit=1) as served,
+        never_reading(served, size),
+        served.client() as other,
+    ):
+        other.sendall(b"GET /0 HTTP/1.1\r\n\r\n")
+        assert answer(other).startswith(b"HTTP/1.1 200")
+
+
+@pytest.mark.timeout(60)
+def test_F282_a_closed_connection_ends_although_its_last_bytes_are_never_taken() -> None:
+    with serve(app, client_timeout=1) as served, never_reading(served, 50_000):
+        while served.server.server_state.connections:
+            time.sleep(0.1)
+
+
+def chunked(size: int) -> bytes:
+    chunks = b"%x\r\n%b\r\n" % (size, bytes(size)) * (2 * PIECES)
+    return b"Transfer-Encoding: chunked\r\n\r\n" + chunks + b"0\r\n\r\n"
+
+
+@pytest.mark.parametrize(
+    ("sent", "told"),
+    [
+        (chunked(1), b"too many small pieces"),
+        (chunked(PIECE_BYTES), b"200 OK"),
+        (b"a: b\r\n" * HEADERS + b"\r\n", b"head-too-large"),
+    ],
+    ids=["tiny chunks", "chunks", "headers"],
+)
+def test_F283_a_request_has_only_so_many_parts(sent: bytes, told: bytes) -> None:
+    with serve(app) as served, served.client() as client:
+        with contextlib.suppress(ConnectionError):
+            client.sendall(b"POST /0 HTTP/1.1\r\nConnection: close\r\n" + sent)
+        assert told in rest(client)
+
+
+def test_F287_an_ordinary_request_passes_a_crowd_of_costly_ones() -> None:
+    """All bytes are there before the server looks at any, and the ordinary request is the last."""
+    one = b"POST /0 HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n" + b"1\r\na\r\n" * 4000
+    parsed: list[int] = []
+
+    async def noting(scope: Scope, receive: Receive, send: Send) -> None:
+        if scope["path"] == "/1":
+            crowd = served.server.server_state.connections
+            parsed.append(sum(connection._received for connection in crowd))
+        await app(scope, receive, send)
+
+    with serve(noting) as served, contextlib.ExitStack() as stack:
+        *crowd, ordinary = [stack.enter_context(served.client()) for _ in range(200)]
+        for client in (*crowd, ordinary):
+            client.sendall(b"GET /0 HTTP/1.1\r\n\r\n")
+            answer(client)
+        sent = threading.Event()
+        served.call(sent.wait)
+        for client in crowd:
+            client.sendall(one + b"0\r\n\r\n")
+        ordinary.sendall(b"GET /1 HTTP/1.1\r\n\r\n")
+        sent.set()
+        for client in (ordinary, *crowd):
+            assert answer(client).startswith(b"HTTP/1.1 200")
+    assert parsed[0] < len(crowd) * 4000 / 4
+
+
+@pytest.mark.parametrize("application", ["", "one"])
+def test_F290_who_always_has_a_request_under_way_makes_room(application: str) -> None:
+    async def slow(scope: Scope, receive: Receive, send: Send) -> None:
+        scope[CALLER] = Caller(application)
+        await asyncio.sleep(0.1)
+        await app(scope, receive, send)
+
+    with serve(slow, limit=1) as served, served.client() as first, served.client() as second:
+        first.sendall(1000 * b"GET /0 HTTP/1.1\r\n\r\n")
+        second.sendall(b"GET /0 HTTP/1.1\r\n\r\n")
+        assert answer(second).startswith(b"HTTP/1.1 200")
+
+
+def test_F149_who_never_begins_his_handshake_makes_room(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(listener, "HANDSHAKE_S", 600.0)
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    with serve(app, limit=1, tls=tls) as served, served.client() as silent, served.client():
+        assert rest(silent) == b""
+
+
+def test_F290_who_has_no_key_makes_room_in_the_middle_of_a_request() -> None:
+    with serve(app, client_timeout=600, limit=1) as served, served.client() as first:
+        first.sendall(b"POST /0 HTTP/1.1\r\nContent-Length: 9\r\n\r\n{")
+        with served.client() as second:
+            second.sendall(b"GET /0 HTTP/1.1\r\n\r\n")
+            assert answer(second).startswith(b"HTTP/1.1 200")
+
+
+def test_F283_a_refused_body_in_chunks_is_discarded_in_large_steps() -> None:
+    async def refuse(_scope: Scope, _receive: Receive, send: Send) -> None:
+        await respond(send, 401, "text/plain", b"", [])
+
+    with serve(refuse) as served, served.client() as client:
+        client.sendall(b"POST / HTTP/1.1\r\n" + chunked(4 * PIECE_BYTES))
+        assert answer(client).startswith(b"HTTP/1.1 401")
+
+
+@pytest.mark.parametrize("secure", [False, True])
+def test_F293_a_slow_client_is_counted_and_gets_all_of_its_last_answer(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, secure: bool
+) -> None:
+    monkeypatch.setattr(listener, "TLS_CLOSE_S", 0.01)
+    size = 32 << 20
+    ours, theirs = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    ours.load_cert_chain(certificate(tmp_path, "a").file)
+    theirs.check_hostname, theirs.verify_mode = False, ssl.CERT_NONE
+    with (
+        serve(app, tls=ours if secure else None) as served,
+        served.client() as plain,
+        theirs.wrap_socket(plain) if secure else plain as client,
+    ):
+        client.sendall(b"GET /%d HTTP/1.1\r\nConnection: close\r\n\r\n" % size)
+        got = len(client.recv(1))
+        (connection,) = served.server.server_state.connections
+        while connection.unread_bytes < size / 2:
+            time.sleep(0.01)
+        while got < size:
+            more = client.recv(1 << 20)
+            assert more, "it was cut off"
+            got += len(more)
+            time.sleep(0.001)
+
+
+def test_F290_nobody_makes_room_while_nobody_waits() -> None:
+    with serve(app, limit=2) as served, served.client() as first:
+        first.sendall(b"GET /0 HTTP/1.1\r\n\r\n")
+        answer(first)
+        (connection,) = served.server.server_state.connections
+        while served.server._listening[0]._opening:  # until then it is counted twice
+            time.sleep(0.01)
+        connection.created_at -= 2 * listener.GRACE_S
+        with served.client() as second:
+            for client in (second, first):
+                client.sendall(b"GET /0 HTTP/1.1\r\n\r\n")
+                assert answer(client).startswith(b"HTTP/1.1 200")

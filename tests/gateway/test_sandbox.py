@@ -1,0 +1,200 @@
+"""Statements and files that break the process that reads them, while others are served (F85,
+F121)."""
+
+from __future__ import annotations
+
+import signal
+import sqlite3
+import subprocess
+import sys
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+
+import psutil
+import pytest
+import trio
+from attrs import evolve
+
+from runtime.machine import landlock
+from tests.gateway.gateway_world import ENDLESS, World, gateway, kind_of, one_database, post
+from tests.gateway.sealed_world import sealed_copy
+
+pytestmark = pytest.mark.real
+
+QUOTES = f"CREATE VIRTUAL TABLE t USING fts5(a({40 * chr(39) * 2} (x)))"
+"""A regular expression once needed more than a day for it."""
+DEEP = f"SELECT * FROM ({','.join(20_000 * ['a'])})"
+ONE_STEP = "SELECT instr(hex(zeroblob(1500000)), hex(zeroblob(750000)) || '1')"
+"""A single instruction of SQLite, which takes minutes and cannot be interrupted."""
+HUGE = ENDLESS.replace("count(*)", "zeroblob(1000000) || x AS a") + " ORDER BY a"
+SLOW_FILE = (
+    "CREATE TABLE t (a CHECK ((WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c) "
+    "SELECT count(*) FROM c) > 0))"
+)
+
+
+CONFINED = """
+import os, socket, sys, time
+from runtime.gateway.sandbox import limits
+limits.confine(64 << 20)
+limits.allow_seconds(1)
+refused = 0
+for harm in (
+    lambda: open("/etc/hostname"),
+    lambda: open("/tmp/torpor-escaped", "w"),
+    lambda: socket.create_connection(("127.0.0.1", 9)),
+    lambda: os.unlink(sys.argv[1]),
+    lambda: bytearray(1 << 30),
+):
+    try:
+        harm()
+    except (OSError, MemoryError):
+        refused += 1
+os.write(2, b"%d refused" % refused)
+while True:
+    pass
+"""
+
+
+async def test_F121_F291_a_statement_that_needs_too_much_fails_alone(tmp_path: Path) -> None:
+    expected = {
+        QUOTES: "sql-error",
+        DEEP: "sql-error",
+        HUGE: "limit-exceeded",
+        ENDLESS: "query-timeout",
+        ONE_STEP: "query-timeout",
+    }
+    failures: dict[str, str] = {}
+
+    async def attack(sql: str) -> None:
+        failures[sql] = kind_of(await post(client, "sql", sql=sql))
+
+    limits = {"query_timeout_s": 4.0, "session_bytes": 128 << 20}
+    async with (
+        one_database(tmp_path, "CREATE TABLE t (a)", **limits) as world,
+        world.client() as client,
+    ):
+        async with trio.open_nursery() as nursery:
+            for sql in expected:
+                nursery.start_soon(attack, sql)
+            while len(failures) < len(expected):
+                answer = await post(client, "exec", sql="INSERT INTO t VALUES (1)")
+                assert answer.status_code == 200, answer.text
+                await trio.sleep(0.1)
+        assert [failures[sql] for sql in expected] == [*expected.values()]
+        await until(lambda: not running(world))
+
+
+async def test_F121_a_file_that_breaks_its_reader_is_refused_and_others_are_served(
+    tmp_path: Path,
+) -> None:
+    """The check of the data evaluates a definition that never ends."""
+    file = tmp_path / "endless.db"
+    with sqlite3.connect(file) as made:
+        made.execute("CREATE TABLE t (a)")
+        made.execute("INSERT INTO t VALUES (1)")
+        made.execute("PRAGMA writable_schema = ON")
+        made.execute("UPDATE sqlite_schema SET sql = ?", (SLOW_FILE,))
+    made.close()
+    refused: list[str] = []
+    async with one_database(tmp_path, "CREATE TABLE t (a)") as world, world.client("one") as client:
+
+        async def attack() -> None:
+            answer = await client.post(
+                "/v1/database/import?database=other", content=file.read_bytes()
+            )
+            refused.append(kind_of(answer))
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(attack)
+            while not refused:
+                answer = await post(client, "query", sql="SELECT count(*) FROM t")
+                assert answer.status_code == 200, answer.text
+    assert refused == ["invalid-file"]
+
+
+def test_F121_who_reads_what_strangers_send_can_open_nothing_and_is_ended_in_time(
+    tmp_path: Path,
+) -> None:
+    """Also without Landlock no file or socket can be opened."""
+    kept = tmp_path / "kept"
+    kept.touch()
+    done = subprocess.run(
+        [sys.executable, "-c", CONFINED, str(kept)], capture_output=True, check=False, timeout=60
+    )
+    assert done.returncode == -signal.SIGXCPU, done.stderr
+    assert done.stderr == b"5 refused" if landlock.abi() >= landlock.LEAST else b"4 refused"
+
+
+def running(world: World) -> list[psutil.Process]:
+    found: list[psutil.Process] = []
+    for sandbox in world.sandboxes():
+        with suppress(psutil.NoSuchProcess):
+            if sandbox.status() == psutil.STATUS_RUNNING:
+                found.append(sandbox)
+    return found
+
+
+async def until(holds: Callable[[], object]) -> None:
+    with trio.fail_after(20):
+        while not holds():  # noqa: ASYNC110 (other processes send no events)
+            await trio.sleep(0.02)
+
+
+async def test_F121_sandboxes_are_confined_not_shared_and_replaced(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def count(app: str) -> None:
+        async with world.client(app) as client:
+            answer = await post(client, "query", sql="SELECT count(*) AS n FROM t", max_stale="1h")
+            assert answer.json()["items"] == [{"n": 100}]
+
+    monkeypatch.setenv("TZ", "XYZ-7")
+    async with gateway() as world, world.client() as client:
+        for app in ("one", "two"):
+            copy = sealed_copy(tmp_path, f"{app} with ?% space")
+            world.engine.sealed[app, "users"] = evolve(copy, app=app, incarnation=app)
+        await count("one")
+        (first,) = world.sandboxes()
+        assert "NoNewPrivs:\t1" in await trio.Path(f"/proc/{first.pid}/status").read_text()
+        assert first.rlimit(psutil.RLIMIT_FSIZE) == (0, 0)
+        assert first.rlimit(psutil.RLIMIT_AS)[0] < 2 << 30
+        sql = "SELECT datetime(0, 'unixepoch', 'localtime') AS at"
+        local = await post(client, "query", sql=sql, max_stale="1h")
+        assert local.json()["items"] == [{"at": "1970-01-01 00:00:00"}], "F115: on every node"
+        assert world.sandboxes() == [first]
+        await count("two")
+        assert len(world.sandboxes()) == 2
+        first.kill()
+        await count("one")
+        psutil.Process(world.sandboxes()[0].ppid()).kill()
+        await count("one")
+
+
+async def test_F181_F288_large_answers_are_exact_or_rejected(tmp_path: Path) -> None:
+    schema = ("CREATE TABLE t (a, b)", "INSERT INTO t VALUES (hex(zeroblob(500000)), 0)")
+    numbers = "WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c LIMIT 9999) SELECT n"
+    async with one_database(tmp_path, *schema) as world, world.client() as client:
+        for endpoint, members in (
+            ("query", {"sql": "SELECT a FROM t"}),
+            ("transaction", {"queries": ["UPDATE t SET b = 1", "SELECT a FROM t"]}),
+            ("exec", {"sql": "UPDATE t SET b = 1 RETURNING a"}),
+        ):
+            answer = (await post(client, endpoint, **members)).json()
+            assert answer.get("results", [answer])[-1]["items"] == [{"a": 1_000_000 * "0"}]
+        name = '],"types":[' + 200 * "x"
+        answer = await post(client, "query", sql=f"{numbers} AS `{name}` FROM c")
+        assert answer.json()["items"][0] == {name: 1}
+        escaped = await post(client, "query", sql=f"{numbers} AS `{4000 * chr(1)}` FROM c")
+        assert kind_of(escaped) == "result-too-large"
+
+
+async def test_F281_a_small_request_does_not_become_a_huge_batch(tmp_path: Path) -> None:
+    insert = "INSERT INTO t VALUES " + ",".join(["(randomblob(1024))"] * 50)
+    async with (
+        one_database(tmp_path, "CREATE TABLE t (a)", change_bytes=1 << 20) as world,
+        world.client() as client,
+    ):
+        assert kind_of(await post(client, "transaction", queries=[insert] * 50)) == "limit-exceeded"
+        assert (await post(client, "exec", sql=insert)).json()["last_insert_id"] == 50

@@ -1,0 +1,258 @@
+"""No application has a worker for itself while others ask (F276, F277)."""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+import socket
+import time
+from collections.abc import Coroutine
+from functools import partial
+from pathlib import Path
+from typing import Any, cast
+
+import pytest
+import trio
+
+from runtime.gateway.api.endpoint import CALLER, HELD, SCHEDULER, body_of_request
+from runtime.gateway.callers import scheduler as module
+from runtime.gateway.callers.scheduler import ANONYMOUS, BODIES, PER_TICK, Scheduler, Slots, Work
+from runtime.gateway.calls import Call, Caller
+from runtime.gateway.frames import Used
+from runtime.gateway.problems import ApiError
+from runtime.gateway.routing.forwarding import SHARED
+from runtime.machine.saturation import CpuSaturation
+from tests.gateway.gateway_world import gateway, kind_of, post, rqliteds
+from tests.gateway.pair_world import certificate, pair
+
+pytestmark = pytest.mark.slow
+
+
+LONG = 1e6
+"""Seconds that no leap reaches."""
+
+
+class Clock(asyncio.SelectorEventLoop):
+    """An event loop whose time is ``now``."""
+
+    now = 1000.0
+
+    def time(self) -> float:
+        return self.now
+
+
+def play(story: Coroutine[Any, Any, None]) -> None:
+    with asyncio.Runner(loop_factory=Clock) as runner:
+        runner.run(story)
+
+
+async def leap(seconds: float) -> None:
+    cast("Clock", asyncio.get_running_loop()).now += seconds
+    for _ in range(10):
+        await asyncio.sleep(0)
+
+
+def held_up(scheduler: Scheduler, app: str) -> list[asyncio.Future[None]]:
+    """Those of a hundred requests that have to wait."""
+    return [waiter for _ in range(100) if (waiter := scheduler.admit(app)) is not None]
+
+
+async def work(
+    scheduler: Scheduler, app: str, kind: Work, takes: float = 0, within: float = LONG
+) -> None:
+    deadline = asyncio.get_running_loop().time() + within
+    async with scheduler.heavy(Call(Caller(app), "id", "query", b"", within, deadline), kind):
+        await leap(takes)
+
+
+@pytest.mark.parametrize("flooder", ["bad", ANONYMOUS])
+def test_F276_a_flood_waits_in_its_order_and_others_pass_it(flooder: str) -> None:
+    async def story() -> None:
+        scheduler = Scheduler(1, lambda: True)
+        scheduler.admit("good")
+        flood = held_up(scheduler, flooder)
+        assert len(flood) == 100 - PER_TICK
+        assert scheduler.admit("good") is None
+        flood.pop(0).cancel()
+        for beat in range(1, 100 // PER_TICK):
+            await leap(2 * module.TICK_S)
+            assert [waiter for waiter in flood if waiter.done()] == flood[: beat * PER_TICK]
+
+    play(story())
+
+
+def test_F276_who_is_alone_waits_for_nothing_whatever_strangers_do() -> None:
+    async def story() -> None:
+        scheduler = Scheduler(1, lambda: True)
+        scheduler.admit("gone")
+        await leap(module.ALONE_AFTER_S + 1)
+        scheduler.admit(ANONYMOUS)
+        assert not held_up(scheduler, "only")
+        for _ in range(3):
+            await work(scheduler, "only", "file", takes=10, within=0)
+
+    play(story())
+
+
+def test_F276_heavy_work_rests_and_holds_up_only_its_own_application() -> None:
+    async def story() -> None:
+        scheduler = Scheduler(1, lambda: True)
+        scheduler.admit("good")
+        scheduler.admit("bad")
+        for _ in range(2):
+            await work(scheduler, "bad", "file", takes=module.BURST_S)
+        hasty, patient, *others = [
+            asyncio.create_task(one)
+            for one in (
+                work(scheduler, "bad", "file", within=1),
+                work(scheduler, "bad", "file"),
+                work(scheduler, "good", "file"),
+            )
+        ]
+        await asyncio.gather(*others)
+        await leap(2)
+        with pytest.raises(ApiError, match="too many files"):
+            await hasty
+        assert not patient.done()
+        await leap(module.BURST_S / module.HEAVY)
+        await patient
+
+    play(story())
+
+
+def test_F281_large_requests_that_come_together_take_one_turn_of_the_loop_each() -> None:
+    order: list[str] = []
+
+    async def story() -> None:
+        scheduler = Scheduler(1, lambda: False)
+
+        async def step(app: str, size: int) -> None:
+            await scheduler.yield_if_large(app, bytes(size))
+            order.append(app)
+            time.sleep(2 * module.STEPS_S * (size > module.SMALL))  # noqa: ASYNC251
+
+        flood = [asyncio.create_task(step("bad", module.SMALL + 1)) for _ in range(10)]
+        await asyncio.gather(step("bad", 1), step("good", module.SMALL + 1))
+        assert order[:3] == ["bad", "bad", "good"]
+        flood.pop(5).cancel()
+        await asyncio.gather(*flood)
+
+    asyncio.run(story())
+    assert order.count("bad") == 10
+
+
+def test_F277_places_are_kept_for_applications_that_have_none() -> None:
+    places = Slots(2)
+    assert [places.take(app) for app in "aaabbcd"] == [True, True, False, True, False, True, False]
+    places.release("b")
+    assert places.take("b")
+
+
+async def test_F277_requests_that_never_end_leave_room_for_another_application() -> None:
+    async with gateway(client_connections=16) as world, world.client("two") as other:
+        host, port = world.host.url.removeprefix("http://").split(":")
+        head = f"Authorization: Bearer {world.keys['one']}\r\nContent-Length: 9"
+        streams = [await trio.open_tcp_stream(host, int(port)) for _ in range(12)]
+        for stream in streams:
+            await stream.send_all(f"POST /v1/database/query HTTP/1.1\r\n{head}\r\n\r\n".encode())
+        assert (await other.get("/v1/database/list")).status_code == 200
+        async with world.client("one") as same:
+            while (refused := await same.get("/v1/database/list")).status_code == 200:
+                pass
+            assert (kind_of(refused), refused.headers["Retry-After"]) == ("busy", "1")
+            assert (await other.get("/v1/database/list")).status_code == 200
+            for stream in streams:
+                await stream.aclose()
+            while (await same.get("/v1/database/list")).status_code != 200:
+                pass
+
+
+def test_F276_heavy_work_does_not_rest_on_a_machine_with_time_to_spare() -> None:
+    async def story() -> None:
+        scheduler = Scheduler(1, lambda: False)
+        for _ in range(5):
+            scheduler.admit("other")
+            await work(scheduler, "heavy", "file", takes=1, within=0)
+
+    play(story())
+
+
+def test_F276_a_machine_is_short_while_nothing_idles_and_a_moment_longer() -> None:
+    spare = CpuSaturation(itertools.count().__next__, iter([0, 1, 1, 2, 3]).__next__)
+    assert [spare.saturated() for _ in range(5)] == [False, False, True, True, False]
+
+
+async def test_F277_nobody_waits_for_a_hop_behind_another_application(tmp_path: Path) -> None:
+    certificates = [certificate(tmp_path, name) for name in "abc"]
+    with rqliteds(tmp_path, "two") as running, socket.create_server(("127.0.0.1", 0)) as deaf:
+        await running["two"].ready()
+        url = f"http://127.0.0.1:{deaf.getsockname()[1]}"
+        async with (
+            pair(certificates, url, connections=SHARED + 1) as both,
+            both.outside.client() as bad,
+            both.outside.client("two") as good,
+            trio.open_nursery() as nursery,
+        ):
+            member = both.member.engine
+            member.urls["two", "users"] = running["two"].url
+            both.outside.engine.hops["two", "users"] = [(both.member.hop,)]
+            for _ in range(3 * SHARED):
+                nursery.start_soon(partial(post, bad, "query", sql="SELECT 1"))
+            await member.until(lambda: any(one.in_flight > SHARED for one in member.of(Used)))
+            assert (await post(good, "query", sql="SELECT 1")).status_code == 200
+            assert len(nursery.child_tasks) == 3 * SHARED
+            nursery.cancel_scope.cancel()
+
+
+async def test_F289_writes_that_nobody_waits_for_leave_room_for_another_application(
+    tmp_path: Path,
+) -> None:
+    with rqliteds(tmp_path, "two") as running, socket.create_server(("127.0.0.1", 0)) as deaf:
+        await running["two"].ready()
+        urls = {
+            ("one", "users"): f"http://127.0.0.1:{deaf.getsockname()[1]}",
+            ("two", "users"): running["two"].url,
+        }
+        async with (
+            gateway(urls, in_flight=4, query_timeout_s=1.0) as world,
+            world.client() as bad,
+            world.client("two") as good,
+        ):
+            while kind_of(await post(bad, "exec", sql="CREATE TABLE t (a)")) != "busy":
+                pass
+            while (answer := await post(good, "query", sql="SELECT 1")).status_code == 504:
+                pass
+            assert answer.status_code == 200
+
+
+async def test_F281_no_request_has_a_huge_number_of_names() -> None:
+    async with gateway() as world, world.client() as client:
+        step = {"do": "rows", "id": 16 * "0", "table": "t", "values": "(1)"}
+        answer = await post(client, "import-step", **step, columns=1_000_000 * ["ab"])
+        assert kind_of(answer) == "body-too-large"
+        assert "query parameters" in (await client.get("/healthz?" + 1000 * "a&")).text
+
+
+def test_the_large_bodies_of_one_application_are_bounded_together() -> None:
+    async def receive() -> dict[str, object]:
+        return {"type": "http.request", "body": bytes(1 << 20), "more_body": True}
+
+    async def read(scheduler: Scheduler, app: str) -> tuple[str, int]:
+        """How a body without an end is rejected, and how much of it counts."""
+        scope: dict[str, Any] = {SCHEDULER: scheduler, CALLER: Caller(app)}
+        scheduler.enter(app)
+        with pytest.raises(ApiError) as ended:
+            await body_of_request(receive, 4 << 20, scope=scope)
+        return ended.value.type, scope[HELD]
+
+    async def story() -> None:
+        scheduler = Scheduler(10, lambda: False)
+        scheduler.hold("one", BODIES - (6 << 20))
+        kind, held = await read(scheduler, "one")
+        assert kind == "body-too-large"
+        assert (await read(scheduler, "one"))[0] == "busy"
+        assert (await read(scheduler, "two"))[0] == "body-too-large"
+        scheduler.leave("one", held)
+        assert (await read(scheduler, "one"))[0] == "body-too-large"
+
+    asyncio.run(story())

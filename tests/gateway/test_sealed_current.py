@@ -1,0 +1,128 @@
+"""A worker reads the newest rows of a sleeping database from its copy only if its node has found out,
+since the client asked, that the database sleeps on (P35)."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any
+
+import pytest
+from attrs import define, evolve, field
+
+from runtime.gateway.calls import Call, Caller
+from runtime.gateway.frames import ReadSealed, SealedReplica
+from runtime.gateway.routing import sealed
+from runtime.gateway.routing.gates import Gates
+from runtime.gateway.routing.hops import Routes
+from runtime.gateway.routing.sandboxes import Source
+from runtime.gateway.sql.messages import Outcome, Reply
+from runtime.gateway.worker_config import WorkerConfig
+from runtime.machine import clock as since_boot
+
+COPY = SealedReplica("one", "users", "one-users", 1, True, "the copy", proven=True)
+
+
+@define
+class Node:
+    """What the worker has told it. ``read`` has the paths of the copies that were read."""
+
+    frames: list[Any] = field(factory=list[Any])
+    read: list[str] = field(factory=list[str])
+
+    def checks(self) -> int:
+        return sum(isinstance(frame, ReadSealed) for frame in self.frames)
+
+
+@pytest.fixture(autouse=True)
+def every_file_is_sealed(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(sealed, "is_sealed", lambda _path, _stamp: True)
+
+
+def reader(node: Node) -> sealed.SealedReader:
+    clock = asyncio.get_running_loop().time
+    gates = Gates(1, 1e6, node.frames.append, clock)
+    config = WorkerConfig(worker=1, keys={})
+    return sealed.SealedReader(config, gates, Routes(clock), node.frames.append)
+
+
+async def read(here: sealed.SealedReader, node: Node, max_stale_s: float | None = None) -> object:
+    async def run(source: Source) -> Reply:
+        node.read += source.paths
+        return Reply("done", [Outcome()])
+
+    call = Call(Caller("one"), "", "query", b"", 1e6, asyncio.get_running_loop().time() + 1e6)
+    return await here.read(call, "users", max_stale_s, run)
+
+
+async def turns() -> None:
+    for _ in range(10):
+        await asyncio.sleep(0)
+
+
+def test_F172_a_late_answer_does_not_count_for_a_client_that_came_later(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    async def story() -> None:
+        node = Node()
+        here = reader(node)
+        monkeypatch.setattr(sealed, "NEWEST_S", 0)
+        assert await read(here, node) is None, "the node is too slow"
+        monkeypatch.setattr(sealed, "NEWEST_S", 1e6)
+        later = asyncio.create_task(read(here, node))
+        await turns()
+        here.learn(COPY)
+        await turns()
+        assert node.read == []
+        assert node.checks() == 2
+        here.learn(evolve(COPY, path="the same copy, later"))
+        assert await later is not None
+        assert node.read == ["the same copy, later"]
+
+    asyncio.run(story())
+
+
+def test_F51_many_who_ask_at_once_are_one_question(monkeypatch: pytest.MonkeyPatch) -> None:
+    """They accept old rows, so one answer of the node serves all of them."""
+    monkeypatch.setattr(sealed, "NODE_TIMEOUT_S", 1e6)
+
+    async def story() -> None:
+        node = Node()
+        here = reader(node)
+        reading = [asyncio.create_task(read(here, node, max_stale_s=3600)) for _ in range(20)]
+        await turns()
+        here.learn(evolve(COPY, current_at=since_boot.microseconds()))
+        assert None not in await asyncio.gather(*reading)
+        assert (node.checks(), len(node.read)) == (1, 20)
+
+    asyncio.run(story())
+
+
+def test_F392_a_read_that_a_start_cuts_off_asks_again_but_not_for_ever(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(sealed, "RETRY_S", (0, 0))
+    not_yet = SealedReplica("one", "users", retry=True)
+
+    async def story() -> None:
+        node = Node()
+        here = reader(node)
+        cut_off = asyncio.create_task(read(here, node))
+        await turns()
+        here.learn(COPY)
+        while not node.read:  # noqa: ASYNC110 (stop between the read and its answer)
+            await asyncio.sleep(0)
+        here.learn(evolve(not_yet, incarnation=COPY.incarnation, generation=2))
+        for answer in (not_yet, evolve(COPY, path="the retained copy", generation=3)):
+            await turns()
+            here.learn(answer)
+        assert await cut_off is not None
+        assert node.read == ["the copy", "the retained copy"]
+
+        without_result = asyncio.create_task(read(here, node))
+        for _ in range(3):
+            await turns()
+            assert not without_result.done()
+            here.learn(not_yet)
+        assert await without_result is None
+
+    asyncio.run(story())
