@@ -6,6 +6,7 @@ from attrs import frozen
 
 from protocol import limits
 from protocol.ids import Peer
+from protocol.wire.records import Record
 
 
 @frozen
@@ -48,6 +49,11 @@ class Config:
     fingerprint: bytes = b""
     zone: str = ""
     """The failure domain of this node, or empty (``protocol.cluster.placement``)."""
+
+    def sleeps_after(self, record: Record) -> int:
+        """The idle time of this database before it hibernates (µs); 0 means never."""
+        wanted = record.preference.sleep_after
+        return self.hibernation_timeout if wanted < 0 else wanted
 
     def __attrs_post_init__(self) -> None:
         if not 1 <= self.replication_factor <= limits.MEMBERS:

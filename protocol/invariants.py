@@ -12,7 +12,8 @@ from collections.abc import Iterator
 
 from protocol import deadlines
 from protocol.replica import admission
-from protocol.state.node import NodeState, Replica
+from protocol.state.node import NodeState
+from protocol.state.replica import Replica
 
 
 def violations(state: NodeState) -> Iterator[str]:
@@ -60,64 +61,64 @@ def of_database(state: NodeState, incarnation: str) -> Iterator[str]:
 def _reads_retained_copy(replica: Replica) -> bool:
     """Whether its readers were admitted after the start began, so that they do not read the file
     that rqlited has open. They are closed once it is ready (F392)."""
-    if replica.readers.closing:
-        return replica.process != "starting"
-    return replica.process in ("starting", "stopping")
+    if replica.gate.readers.closing:
+        return replica.process.state != "starting"
+    return replica.process.state in ("starting", "stopping")
 
 
 def _of_replica(state: NodeState, replica: Replica) -> Iterator[str]:
-    if replica.open and (
-        replica.state not in ("active", "idle", "replacing") or replica.process != "ready"
-    ):
-        yield f"its door is open although its process is {replica.process} (F12)"
-    if replica.vote and (replica.open or replica.vote != replica.promise.epoch):
+    if replica.gate.open and (not replica.serving or replica.process.state != "ready"):
+        yield f"its door is open although its process is {replica.process.state} (F12)"
+    if replica.vote and (replica.gate.open or replica.vote != replica.epochs.promise.epoch):
         yield (
-            f"voted for {replica.vote} with the door open or {replica.promise.epoch} "
+            f"voted for {replica.vote} with the door open or {replica.epochs.promise.epoch} "
             "promised (P30, P32)"
         )
-    if replica.process in ("snapshotting", "stopping") and replica.open:
+    if replica.process.state in ("snapshotting", "stopping") and replica.gate.open:
         yield "stopping with an open door (P30)"
     version = replica.record.version
     # A listening node may be about to find that its store was rolled back (P62).
     if (
-        version.epoch > replica.promise.epoch
+        version.epoch > replica.epochs.promise.epoch
         and version.writer == state.store
         and not state.syncing
     ):
-        yield f"wrote epoch {version.epoch} with only {replica.promise.epoch} promised (P5)"
+        yield f"wrote epoch {version.epoch} with only {replica.epochs.promise.epoch} promised (P5)"
     # If an active member stops its process to start it again, clients wait for that start.
-    serves = replica.state in ("active", "idle") and replica.process != "stopping"
+    serves = replica.serving and replica.process.state != "stopping"
     if replica.waiters and (serves or replica.state in ("failed", "dropped")):
         yield f"{len(replica.waiters)} clients wait for nothing (R38)"
     if (
         replica.state == "hibernating"
-        and replica.process == "none"
+        and replica.process.state == "none"
         and replica.waiters
-        and not replica.wanted
+        and not replica.sleep.wake_pending
     ):
         yield f"{len(replica.waiters)} clients wait, and no wake is under way (F51)"
-    if replica.deciding is not None and replica.record.phase != "creating":
+    if replica.creation.deciding is not None and replica.record.phase != "creating":
         yield "the fate of a birth is being decided that is over (P12)"
-    if replica.withdrawn and (replica.open or replica.process not in ("none", "stopping")):
-        yield f"an operator drops it, and its process is {replica.process} (R8)"
-    if replica.state == "idle" and replica.closing and replica.open:
+    if replica.drop.epoch and (
+        replica.gate.open or replica.process.state not in ("none", "stopping")
+    ):
+        yield f"an operator drops it, and its process is {replica.process.state} (R8)"
+    if replica.state == "idle" and replica.closing and replica.gate.open:
         yield "a sleep is being prepared behind an open door (P30)"
     incarnation = replica.record.creation.incarnation
     if (
-        replica.readers.workers
-        and replica.held is None
-        and replica.process not in ("none", "reserving")
+        replica.gate.readers.workers
+        and replica.process.queued is None
+        and replica.process.state not in ("none", "reserving")
         and not _reads_retained_copy(replica)
     ):
         yield (
-            f"{len(replica.readers.workers)} workers may read its copy although its process is "
-            f"{replica.process} (P34)"
+            f"{len(replica.gate.readers.workers)} workers may read it although its process is "
+            f"{replica.process.state} (P34)"
         )
-    if (replica.held is not None) != (incarnation in state.held):
+    if (replica.process.queued is not None) != (incarnation in state.held):
         yield "its start is held back, and nobody will begin it, or the other way round (F129)"
     full = len(state.starting) >= state.config.starts
     full = full or admission.running(state) >= state.config.max_databases
-    if replica.held is not None and not replica.readers.workers and not full:
+    if replica.process.queued is not None and not replica.gate.readers.workers and not full:
         if not admission.has_its_share(state, replica.record.creation.app):
             yield "a start is held back that nothing stands against (P34, F129)"
     if replica.awake != (incarnation in state.awake):
@@ -125,7 +126,7 @@ def _of_replica(state: NodeState, replica: Replica) -> Iterator[str]:
             f"counted as {'asleep' if replica.awake else 'awake'} against max_databases, "
             "wrongly (F49)"
         )
-    if (replica.lost != "") != (incarnation in state.lacking):
+    if (replica.membership.lost != "") != (incarnation in state.lacking):
         yield "it is counted wrongly whether its copy can be used (F159)"
     if replica.troubled and not replica.awake and incarnation not in state.troubled:
         yield "something is wrong with it, and the status would not look at it (F159)"

@@ -11,11 +11,12 @@ from __future__ import annotations
 from collections import deque
 from typing import Any
 
+from protocol.charts.compiler import Chart, Transition
 from protocol.effects import NOTHING, Action, Answer, Decision, Effects, Problem, Send, Write
 from protocol.ids import Dot
 from protocol.limits import DETAIL
-from protocol.state.node import NodeState, Replica
-from protocol.state.notes import Decided
+from protocol.state.node import NodeState
+from protocol.state.replica import Decided, Replica
 from protocol.wire import codec
 from protocol.wire.messages import Message, RecordUpdate
 from protocol.wire.records import Record
@@ -30,7 +31,6 @@ class Turn:
     __slots__ = (
         "actions",
         "broadcasts",
-        "chart",
         "decisions",
         "inbox",
         "me",
@@ -39,13 +39,14 @@ class Turn:
         "seen",
         "sends",
         "state",
+        "transitions",
         "writes",
     )
 
-    def __init__(self, state: NodeState, chart: Any, now: int) -> None:
+    def __init__(self, state: NodeState, now: int) -> None:
         self.state = state
         self.me = state.config.peer
-        self.chart = chart
+        self.transitions: list[Transition] = []
         self.now = now
         self.writes: list[Write] = []
         self.actions: list[Action] = []
@@ -139,6 +140,22 @@ class Turn:
         self.decisions.append(decision)
         if replica is not None:
             replica.decisions.append(Decided(self.now, decision))
+
+    # State machines.
+
+    def fire(self, chart: Chart, state: str, event: str, subject: object = None) -> str | None:
+        """Send an event to a chart. Returns the new state, or None if no transition was taken."""
+        transition = chart.fire(state, event, subject)
+        if transition is None:
+            return None
+        self.transitions.append(transition)
+        return transition.target
+
+    def advance(self, chart: Chart, state: str, event: str) -> str:
+        """The same for a chart without guards, where an unexpected event is a bug."""
+        target = self.fire(chart, state, event)
+        assert target is not None, f"{chart.declaration.__name__}: no {event!r} in {state!r}"
+        return target
 
     # Timers.
 

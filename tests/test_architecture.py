@@ -21,6 +21,7 @@ from pathlib import Path
 import grimp
 import pytest
 
+from protocol.charts import CHARTS
 from protocol.limits import SECOND
 from tests.protocol.solo import Solo
 from tests.tripwires import Touched, tripwires
@@ -100,6 +101,50 @@ def test_no_two_files_of_the_engine_import_each_other() -> None:
     graph = grimp.build_graph("protocol", cache_dir=None)
     needs = {name: graph.find_modules_directly_imported_by(name) for name in graph.modules}
     TopologicalSorter(needs).prepare()
+
+
+OWNERS = {
+    "state": "replica",
+    "process": "replica",
+    "epochs": "cluster",
+    "gate": "serve",
+    "sleep": "hibernate",
+    "membership": "membership",
+    "creation": "create",
+    "drop": "drop",
+}
+"""A part of :class:`protocol.state.replica.Replica` → the folder that writes it."""
+MUTATORS = {"add", "discard", "remove", "clear", "pop", "update", "append", "setdefault"}
+MUTATORS |= {"keep", "admit", "close", "acknowledge"}  # of its readers
+
+
+def written(tree: ast.AST) -> Iterator[tuple[str, ast.expr]]:
+    """The parts that this code assigns to or mutates, also through a local alias."""
+    path = re.compile(rf"\b(?:replica|here|one)\.({'|'.join(OWNERS)})\b")
+    aliases = {
+        node.targets[0].id: ast.unparse(node.value)
+        for node in ast.walk(tree)
+        if isinstance(node, ast.Assign) and isinstance(node.targets[0], ast.Name)
+        if isinstance(node.value, ast.Attribute)
+    }
+    for node in ast.walk(tree):
+        if isinstance(node, ast.Attribute | ast.Subscript):
+            if not isinstance(node.ctx, ast.Load) or getattr(node, "attr", "") in MUTATORS:
+                first, dot, rest = ast.unparse(node).partition(".")
+                if found := path.match(aliases.get(first, first) + dot + rest):
+                    yield found[1], node
+
+
+def test_each_part_of_a_replica_is_written_in_one_folder() -> None:
+    writes = [
+        (part, path, node)
+        for path in modules("protocol")
+        for part, node in written(ast.parse(path.read_text(encoding="utf-8")))
+    ]
+    assert {part for part, _, _ in writes} == OWNERS.keys()
+    assert [f"{p}:{n.lineno}" for part, p, n in writes if p.parent.name != OWNERS[part]] == []
+    states = [n for _, _, n in writes if getattr(n, "attr", "") in ("state", "stage")]
+    assert len(states) == len(CHARTS), "only the function that fires a chart assigns its state"
 
 
 def a_life() -> list[str]:

@@ -16,6 +16,6 @@ faults:
   - {crash: machine, node: n3, at: 40s, back: never}
   - {retire: node, node: n2, source: n3, at: 50s}
 expect:
-  - {state: withdrawn, database: shop/orders, node: n1, at: 42s}
+  - {state: dropping, database: shop/orders, node: n1, at: 42s}
   - {state: active, database: shop/orders, node: n1, at: 76s}
   - {never: database dropped}

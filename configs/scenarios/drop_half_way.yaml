@@ -12,7 +12,7 @@ faults:
   - {drop: database, database: shop/orders, node: n1, at: 10s}
   - {partition: both, node: n1, side: [n1], at: {event: Terminate}, for: 7500ms}
 expect:
-  - {state: withdrawn, database: shop/orders, node: n1, at: 17s}
+  - {state: dropping, database: shop/orders, node: n1, at: 17s}
   - {state: active, database: shop/orders, node: n2, at: 17s}
   - {seen: not dropped after all, after: 17s, at: 25s}
   - {never: database dropped}

@@ -1,1 +1,19 @@
-"""The engine's state machines, declared with python-statemachine."""
+"""The engine's four state machines, declared with python-statemachine.
+
+Each replica has one of each, and only a transition changes their states:
+
+- ``lifecycle``: what the database is doing on this node. Users see this state.
+- ``process``: its rqlited process.
+- ``hibernation``: this member's part in one attempt to hibernate.
+- ``membership``: the change of members that this node runs as the Raft leader.
+
+``compiler`` turns a declaration into the table that the engine uses.
+"""
+
+from typing import Final
+
+from protocol.charts.hibernation import HIBERNATION
+from protocol.charts.lifecycle import LIFECYCLE
+from protocol.charts.process import PROCESS
+
+CHARTS: Final = (LIFECYCLE, PROCESS, HIBERNATION)

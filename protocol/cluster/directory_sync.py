@@ -49,8 +49,7 @@ from protocol.cluster.liveness import heartbeat, is_live
 from protocol.cluster.liveness import on_heartbeat as hear
 from protocol.ids import Peer
 from protocol.inputs import Retire
-from protocol.state.node import NodeState
-from protocol.state.peers import Exchange
+from protocol.state.node import Exchange, NodeState
 from protocol.turn import Turn
 from protocol.wire.messages import (
     Dropped,

@@ -13,8 +13,9 @@ from typing import Final
 
 from protocol import limits
 from protocol.cluster import liveness, promises, replica_status
+from protocol.drop import quorum
 from protocol.ids import Peer
-from protocol.state.node import Replica
+from protocol.state.replica import Replica
 from protocol.state.rounds import PromiseRound
 from protocol.turn import Turn
 from protocol.wire.messages import PromiseRequest, PromiseResponse, Purpose
@@ -41,7 +42,9 @@ def candidates(turn: Turn, peers: Iterable[Peer]) -> tuple[Peer, ...]:
 def present(replica: Replica) -> tuple[Peer, ...]:
     """The members, without those that have nothing of the database: they have not joined yet, or
     have reported it. If one of them were waited for, nobody would coordinate (F156)."""
-    return tuple(one.peer for one in replica.record.joined if one.peer not in replica.absent)
+    return tuple(
+        one.peer for one in replica.record.joined if one.peer not in replica.membership.absent
+    )
 
 
 def coordinator(turn: Turn, replica: Replica) -> Peer:
@@ -64,7 +67,7 @@ def patience(replica: Replica, usual: int = limits.PROMISE_WINDOW) -> int:
     they have to promise an epoch. Where messages take longer than that, each answer comes for an
     epoch that was given up. Then the questions would go on for ever, and make all messages later
     still. So the time doubles each time that members who are heard answer too late (F179)."""
-    return usual << min(replica.late_answers, limits.PROMISE_DOUBLES)
+    return usual << min(replica.epochs.late_answers, limits.PROMISE_DOUBLES)
 
 
 def seek_epoch(
@@ -77,12 +80,14 @@ def seek_epoch(
 ) -> None:
     """Ask every member for the next epoch, for one purpose. If a round is under way, it goes on and
     nothing is asked. ``left`` and ``again``: as in :class:`protocol.state.rounds.PromiseRound`."""
-    if replica.round is not None:
+    if replica.epochs.round is not None:
         return
-    epoch = max(replica.promise.epoch, replica.reported_epoch) + 1
-    replica.round = PromiseRound(epoch, purpose, left, again)
+    epoch = max(replica.epochs.promise.epoch, replica.epochs.reported) + 1
+    replica.epochs.round = PromiseRound(epoch, purpose, left, again)
     turn.after("promise", replica.incarnation, patience(replica))
-    ask = PromiseRequest(replica.incarnation, replica.round.epoch, purpose, replica.record.stamp)
+    ask = PromiseRequest(
+        replica.incarnation, replica.epochs.round.epoch, purpose, replica.record.stamp
+    )
     for peer in replica.record.peers:
         turn.send(peer, ask)
 
@@ -129,7 +134,7 @@ def on_promise_response(
     replica = turn.state.replicas.get(message.incarnation)
     if replica is None or not replica.record.counts(sender):
         return
-    asked = replica.round
+    asked = replica.epochs.round
     if asked is None or asked.epoch != message.epoch:
         return
     if message.abstains:
@@ -137,12 +142,12 @@ def on_promise_response(
     else:
         (asked.granted if message.granted else asked.refused).add(sender)
         asked.statuses[sender] = message.status
-    known = _others_serve(replica, asked) and _drop_known(turn, replica, asked)
+    known = _others_serve(replica, asked) and quorum.outcome_known(turn, replica, asked)
     if enough(asked.granted, replica.record) and known:
-        end(turn, replica)
-        replica.late_answers = 0
+        promises.end_round(turn, replica)
+        replica.epochs.late_answers = 0
         if promises.next_version(turn, replica, asked.epoch) is not None:
-            if _withdrawn(replica, asked) and asked.purpose != "drop":
+            if quorum.prepared(replica, asked) and asked.purpose != "drop":
                 _give_up(turn, replica, asked, lost)
                 won["drop"](turn, replica, asked)
             else:
@@ -150,10 +155,10 @@ def on_promise_response(
         else:
             _lose(turn, replica, asked, lost)
     elif _lost(turn, replica, asked):
-        end(turn, replica)
+        promises.end_round(turn, replica)
         members = len(replica.record.joined)
         because = (
-            f"{len(asked.granted)} of {members} promised it, one knows of {replica.reported_epoch}"
+            f"{len(asked.granted)} of {members} promised it, one knows of {replica.epochs.reported}"
         )
         turn.decide("epoch lost", replica, because, "P1", epoch=asked.epoch)
         if asked.purpose in REPAIR and not asked.again:
@@ -180,7 +185,7 @@ def _others_serve(replica: Replica, asked: PromiseRound) -> bool:
     that returns to the address where the group knows it changes nothing."""
     if asked.purpose not in ("address", "rebuild", "replace"):
         return True
-    if len(replica.record.joined) == 1 or replica.raft == replica.moved_from:
+    if len(replica.record.joined) == 1 or replica.process.raft == replica.process.moved_from:
         return True
     # The member in question is not ready: it has no process, or no copy.
     ready = {peer for peer in asked.granted if asked.statuses[peer].ready}
@@ -191,76 +196,8 @@ def _others_serve(replica: Replica, asked: PromiseRound) -> bool:
 
 def voteless(replica: Replica) -> list[Peer]:
     """The members that have a place in the list, and no vote in the Raft group."""
-    voters, incarnation = replica.voters, replica.incarnation
+    voters, incarnation = replica.process.voters, replica.incarnation
     return [one.peer for one in replica.record.joined if one.node_id(incarnation) not in voters]
-
-
-def _withdrawn(replica: Replica, asked: PromiseRound) -> set[Peer]:
-    """The members that have withdrawn the database, because an operator drops it (R8). A record of
-    a later epoch has ended that drop."""
-    epoch = _recorded(replica, asked)
-    return {
-        peer
-        for peer, one in asked.statuses.items()
-        if one.state == replica_status.WITHDRAWN and one.slept > epoch
-    }
-
-
-def _recorded(replica: Replica, asked: PromiseRound) -> int:
-    """The epoch of the newest record. One that came with an answer is not stored yet (F336)."""
-    records = [
-        replica.record,
-        *(one.record for one in (asked.statuses | asked.abstaining).values()),
-    ]
-    return max(record.version.epoch for record in records if record is not None)
-
-
-def _bound(asked: PromiseRound) -> set[Peer]:
-    """The members that will do nothing under an earlier epoch any more. So is one that has refused
-    because it has promised this epoch to another node, or a later one (F343)."""
-    return {peer for peer, one in asked.statuses.items() if one.promised >= asked.epoch}
-
-
-def spared(replica: Replica, asked: PromiseRound) -> bool:
-    """Whether no majority has withdrawn the database, nor ever will under an earlier epoch."""
-    others, record = _bound(asked) - _withdrawn(replica, asked), replica.record
-    if _just_changed(record):
-        return enough(others, record)
-    return sum(record.counts(peer) for peer in others) > len(record.joined) - record.quorum
-
-
-def _just_changed(record: Record) -> bool:
-    """Whether the list of members may never have counted (P6). Then a majority of the former list
-    may have withdrawn the database, and only a majority of this one surely meets it (F345)."""
-    return record.stamp.epoch == record.version.epoch
-
-
-def _drop_known(turn: Turn, replica: Replica, asked: PromiseRound) -> bool:
-    """Whether the answers show how a drop has ended that was interrupted. If members are silent
-    that could know it, nothing is decided before they are heard again. But an operator may drop the
-    database once more. No drop begins or goes on while the silent ones could serve (F340)."""
-    withdrawn, ordered = _withdrawn(replica, asked), asked.purpose == "drop"
-    if not ordered and (not withdrawn or spared(replica, asked)):
-        return True
-    gone = mute(turn, asked)
-    unknown = {one.peer for one in replica.record.joined} - _bound(asked) - withdrawn
-    goes_on = ordered or enough(withdrawn, replica.record) or unknown <= gone
-    return goes_on and none_could_serve(replica.record, asked.granted | gone)
-
-
-def mute(turn: Turn, asked: PromiseRound) -> set[Peer]:
-    """The nodes that run no rqlited, and will never say whether they have withdrawn the database.
-    One that once had no copy is none of them: it may have served ever since (F336)."""
-    return turn.state.retired | asked.abstaining.keys()
-
-
-def none_could_serve(record: Record, without: set[Peer]) -> bool:
-    """Whether Raft has no quorum without these members. A member that waits for a copy may have no
-    vote, but at least half of the members have one (P51). So the rest must be no majority of that
-    half. With up to four members, any majority of them is enough for this (F340)."""
-    rest = sum(one.peer not in without for one in record.joined)
-    fewest_voters = (len(record.joined) + 1) // 2
-    return rest <= fewest_voters // 2
 
 
 def _lose(
@@ -286,17 +223,16 @@ def _give_up(
         lost[asked.purpose](turn, replica)
 
 
-def end(turn: Turn, replica: Replica) -> None:
-    replica.round = None
-    turn.cancel("promise", replica.incarnation)
-
-
 def on_promise_deadline(
     turn: Turn, replica: Replica, lost: dict[Purpose, Callable[[Turn, Replica], None]]
 ) -> None:
-    asked, replica.round = replica.round, None
+    asked, replica.epochs.round = replica.epochs.round, None
     assert asked is not None
-    replica.late_answers += enough(live(turn, replica.record.peers), replica.record)
+    replica.epochs.late_answers += enough(live(turn, replica.record.peers), replica.record)
     because = "no majority answered in time"
     turn.decide("epoch not granted", replica, because, "P2", epoch=asked.epoch)
     _lose(turn, replica, asked, lost)
+
+
+def note_reported(replica: Replica, promised: int) -> None:
+    replica.epochs.reported = max(replica.epochs.reported, promised)

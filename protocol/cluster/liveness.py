@@ -14,7 +14,7 @@ from protocol.cluster import digest, known_nodes, rollback
 from protocol.cluster.known_nodes import majority
 from protocol.effects import Believe
 from protocol.ids import Peer
-from protocol.state.peers import PeerView
+from protocol.state.node import PeerView
 from protocol.turn import Turn
 from protocol.wire.messages import Awaited, Heartbeat
 

@@ -7,9 +7,9 @@ by promising it to nobody (P3). So each epoch has at most one writer, and a spen
 
 from __future__ import annotations
 
+from protocol.hibernate import machine as hibernation
 from protocol.ids import Peer
-from protocol.state.leaving import Leaving
-from protocol.state.node import Replica
+from protocol.state.replica import Replica
 from protocol.turn import Turn
 from protocol.wire.records import Phase, Record, Seal, Version
 from protocol.wire.rows import EpochPromise
@@ -19,17 +19,17 @@ NOBODY = ""
 
 def _raise(turn: Turn, replica: Replica, epoch: int, holder: Peer) -> None:
     if replica.vote:  # a vote holds only while its epoch is the highest promise (P32)
-        replica.leaving = Leaving("closing", replica.vote)
-    replica.promise = EpochPromise(replica.incarnation, epoch, holder)
-    turn.write(f"promise/{replica.incarnation}", replica.promise)
+        hibernation.fire(turn, replica, "void")
+    replica.epochs.promise = EpochPromise(replica.incarnation, epoch, holder)
+    turn.write(f"promise/{replica.incarnation}", replica.epochs.promise)
 
 
 def promise(turn: Turn, replica: Replica, epoch: int, to: Peer) -> bool:
     """Promise ``epoch`` to ``to``, unless this epoch or a higher one is promised already. The same
     question gets the same answer again (P1)."""
-    if epoch == replica.promise.epoch:
-        return replica.promise.holder == to
-    if epoch < replica.promise.epoch:
+    if epoch == replica.epochs.promise.epoch:
+        return replica.epochs.promise.holder == to
+    if epoch < replica.epochs.promise.epoch:
         return False
     _raise(turn, replica, epoch, to)
     return True
@@ -38,8 +38,8 @@ def promise(turn: Turn, replica: Replica, epoch: int, to: Peer) -> bool:
 def fence(turn: Turn, replica: Replica, epoch: int) -> None:
     """Raise this member's promise to ``epoch`` in nobody's favour. If the epoch was promised to a
     coordinator, that coordinator can no longer write in it (P3)."""
-    if epoch > replica.promise.epoch or (
-        epoch == replica.promise.epoch and replica.promise.holder != NOBODY
+    if epoch > replica.epochs.promise.epoch or (
+        epoch == replica.epochs.promise.epoch and replica.epochs.promise.holder != NOBODY
     ):
         _raise(turn, replica, epoch, NOBODY)
 
@@ -54,7 +54,7 @@ def next_version(turn: Turn, replica: Replica, epoch: int) -> Version | None:
     An only member whose store was rolled back may have promised itself epochs that it no longer
     knows. So it writes in a new generation for each life of its store. That is above all that it
     may have written before (P62)."""
-    if replica.promise != EpochPromise(replica.incarnation, epoch, turn.me):
+    if replica.epochs.promise != EpochPromise(replica.incarnation, epoch, turn.me):
         return None
     current = replica.record.version
     alone = len(replica.record.joined) == 1
@@ -72,3 +72,13 @@ def next_record(
     """The record in another phase, written in ``epoch``; None when the epoch is lost (P5)."""
     version = next_version(turn, replica, epoch)
     return None if version is None else replica.record.at(version, phase, seal)
+
+
+def holds(replica: Replica, epoch: int, holder: str) -> bool:
+    """Whether this member's highest promise is ``epoch``, given to ``holder``."""
+    return replica.epochs.promise == EpochPromise(replica.incarnation, epoch, holder)
+
+
+def end_round(turn: Turn, replica: Replica) -> None:
+    replica.epochs.round = None
+    turn.cancel("promise", replica.incarnation)

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from protocol.cluster import directory
 from protocol.ids import Peer
-from protocol.state.node import Replica
+from protocol.state.replica import Replica
 from protocol.turn import Turn
 from protocol.wire.messages import Dropped, ReplicaStatus
 
@@ -24,19 +24,19 @@ RUNNING = ("active", "idle", "waking", "replacing")
 def of(replica: Replica) -> ReplicaStatus:
     """This member's own view, as it reports it to others."""
     state, slept = replica.state, replica.sleep_epoch if replica.state == "hibernating" else 0
-    if replica.withdrawn:
-        state, slept = WITHDRAWN, replica.withdrawn
-    elif replica.lost:
+    if replica.drop.epoch:
+        state, slept = WITHDRAWN, replica.drop.epoch
+    elif replica.membership.lost:
         state = ABSENT
     return ReplicaStatus(
         replica.incarnation,
-        replica.promise.epoch,
+        replica.epochs.promise.epoch,
         state,
         slept,
-        replica.process == "ready",
-        replica.complete,
+        replica.process.state == "ready",
+        replica.creation.complete,
         replica.record,
-        replica.outcome,
+        replica.creation.outcome,
     )
 
 

@@ -27,7 +27,8 @@ from protocol import limits
 from protocol.cluster import known_nodes, promises
 from protocol.ids import Peer, derived
 from protocol.replica import endings
-from protocol.state.node import NodeState, Replica
+from protocol.state.node import NodeState
+from protocol.state.replica import Replica
 from protocol.turn import Turn
 from protocol.wire.messages import Echo, Heartbeat, HighestPromise, Recall, Recalled, SyncRequest
 from protocol.wire.records import Member, Record
@@ -86,12 +87,12 @@ def on_record(turn: Turn, record: Record) -> bool:
     if (
         replica is None
         or version.writer != turn.state.store
-        or version.epoch <= replica.promise.epoch
+        or version.epoch <= replica.epochs.promise.epoch
     ):
         return False
     because = (
         f"it has written {replica.internal} in epoch {version.epoch}, and knows of "
-        f"{replica.promise.epoch} promised"
+        f"{replica.epochs.promise.epoch} promised"
     )
     _went_back(turn, turn.state.life, because)
     return True
@@ -116,7 +117,7 @@ def _went_back(turn: Turn, life: int, because: str) -> None:
         # that this node coordinates. By this old copy some coordinator, perhaps this node itself,
         # holds the highest promise, but it may have lost it since. So that epoch is spent.
         endings.end_all(turn, replica)
-        promises.fence(turn, replica, replica.promise.epoch)
+        promises.fence(turn, replica, replica.epochs.promise.epoch)
         forget(turn, replica)
     recall(turn)
 
@@ -125,7 +126,7 @@ def forget(turn: Turn, replica: Replica) -> None:
     """The store was rolled back or lost, so this node no longer knows what it promised for this
     database."""
     turn.state.forgotten[replica.incarnation] = {}
-    replica.readers.pristine = None  # it may have run since, and forgotten that too
+    replica.gate.readers.pristine = None  # it may have run since, and forgotten that too
     turn.write(f"forgotten/{replica.incarnation}", Forgotten(replica.incarnation))
     turn.after("recall", "", 0)
 
@@ -176,7 +177,7 @@ def on_recall(turn: Turn, sender: Peer, message: Recall) -> None:
         ):
             highest.append(
                 HighestPromise(
-                    incarnation, max(replica.promise.epoch, replica.record.version.epoch)
+                    incarnation, max(replica.epochs.promise.epoch, replica.record.version.epoch)
                 )
             )
     if highest:
@@ -206,14 +207,14 @@ def _complete(turn: Turn, replica: Replica) -> bool:
     if not _half(replica.record, own, epochs):
         if {one.peer for one in replica.record.joined} - {turn.me} - epochs.keys():
             return False
-        if replica.needs_copy and (not own.raft or own.join != replica.joining):
+        if replica.needs_copy and (not own.raft or own.join != replica.membership.joining):
             return False  # a newcomer has no say before it is ordered to join (P6)
     epoch = (
         max(replica.record.version.epoch, *epochs.values())
         if epochs
         else replica.record.version.epoch
     )
-    if epoch > replica.promise.epoch:
+    if epoch > replica.epochs.promise.epoch:
         promises.fence(turn, replica, epoch)
     turn.decide(
         "promises again",

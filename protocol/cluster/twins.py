@@ -21,7 +21,7 @@ from __future__ import annotations
 from protocol.cluster.liveness import heartbeat
 from protocol.effects import Halt
 from protocol.ids import Peer
-from protocol.state.peers import PeerView
+from protocol.state.node import PeerView
 from protocol.turn import Turn
 from protocol.wire.messages import Heartbeat, Twin
 

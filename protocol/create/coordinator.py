@@ -21,7 +21,7 @@ from protocol.create import orphaned
 from protocol.effects import Problem
 from protocol.ids import DatabaseName, Dot, Peer, derived, incarnation_id
 from protocol.replica import endings
-from protocol.replica.transitions import complain
+from protocol.replica.transitions import set_error
 from protocol.state.rounds import CreationRound
 from protocol.turn import Turn
 from protocol.wire.messages import (
@@ -454,8 +454,8 @@ def on_creation_deadline(turn: Turn, internal: str) -> None:
         detail += f": {work.failure.cause}: {work.failure.detail}"
     _fail(turn, work, "create-timeout", detail)
     replica = turn.state.replicas.get(work.creation.incarnation) if work.creation else None
-    if replica is not None and not replica.complete:
-        complain(turn, replica, "create-timeout", detail)
+    if replica is not None and not replica.creation.complete:
+        set_error(turn, replica, "create-timeout", detail)
         epochs.seek_epoch(turn, replica, "create")
 
 

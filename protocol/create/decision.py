@@ -13,9 +13,9 @@ birth can only be finished, never dropped."""
 from __future__ import annotations
 
 from protocol.cluster import promises, replica_status
+from protocol.cluster.promises import holds
 from protocol.ids import Peer
-from protocol.replica.transitions import holds
-from protocol.state.node import Replica
+from protocol.state.replica import Replica
 from protocol.state.rounds import OutcomeRound, PromiseRound
 from protocol.turn import Turn
 from protocol.wire.messages import Dropped, OutcomeStored, RecordUpdate, StoreOutcome
@@ -35,9 +35,11 @@ def decide(
 ) -> None:
     """Ask every member to store the outcome. If no majority does, the next member that looks after
     the birth asks again under an epoch of its own."""
-    replica.deciding = OutcomeRound(Outcome(replica.incarnation, asked.epoch, finished), because)
+    replica.creation.deciding = OutcomeRound(
+        Outcome(replica.incarnation, asked.epoch, finished), because
+    )
     for peer in replica.record.peers:
-        turn.send(peer, StoreOutcome(replica.deciding.outcome))
+        turn.send(peer, StoreOutcome(replica.creation.deciding.outcome))
 
 
 def on_store(turn: Turn, sender: Peer, message: StoreOutcome) -> None:
@@ -52,7 +54,7 @@ def on_store(turn: Turn, sender: Peer, message: StoreOutcome) -> None:
     ):
         replica_status.send(turn, sender, outcome.incarnation)
     elif promises.promise(turn, replica, outcome.epoch, sender):
-        replica.outcome = outcome
+        replica.creation.outcome = outcome
         turn.write(f"outcome/{replica.incarnation}", outcome)
         turn.send(sender, OutcomeStored(replica.incarnation, outcome.epoch))
     else:
@@ -65,17 +67,17 @@ def on_stored(turn: Turn, sender: Peer, message: OutcomeStored) -> None:
     replica = turn.state.replicas.get(message.incarnation)
     if (
         replica is None
-        or replica.deciding is None
-        or replica.deciding.outcome.epoch != message.epoch
+        or replica.creation.deciding is None
+        or replica.creation.deciding.outcome.epoch != message.epoch
     ):
         return
-    deciding = replica.deciding
+    deciding = replica.creation.deciding
     if replica.record.member(sender) is None or not holds(replica, message.epoch, turn.me):
         return
     deciding.stored.add(sender)
     if not enough(deciding.stored, replica.record):
         return
-    replica.deciding = None
+    replica.creation.deciding = None
     if not deciding.outcome.finished:
         turn.decide("birth abandoned", replica, deciding.because, "P12")
         turn.broadcast(Dropped(replica.incarnation))
@@ -88,7 +90,11 @@ def on_stored(turn: Turn, sender: Peer, message: OutcomeStored) -> None:
 
 def forget(turn: Turn, replica: Replica) -> None:
     """The record contains the outcome by now, or the birth was dropped."""
-    replica.deciding = None
-    if replica.outcome is not None:
-        replica.outcome = None
+    end_round(replica)
+    if replica.creation.outcome is not None:
+        replica.creation.outcome = None
         turn.erase(f"outcome/{replica.incarnation}")
+
+
+def end_round(replica: Replica) -> None:
+    replica.creation.deciding = None

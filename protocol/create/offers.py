@@ -11,12 +11,13 @@ from attrs import evolve
 
 from protocol import limits
 from protocol.cluster import directory, epochs, known_nodes
+from protocol.cluster.promises import holds
 from protocol.create import coordinator, orphaned, requester
 from protocol.effects import ReleasePorts, ReservePorts
 from protocol.ids import DatabaseName, Peer
 from protocol.replica import admission, process
-from protocol.replica.transitions import complain, fire, holds
-from protocol.state.node import Replica
+from protocol.replica.transitions import Subject, fire, set_error
+from protocol.state.replica import EpochState, Replica
 from protocol.state.rounds import Lease
 from protocol.turn import Turn
 from protocol.wire.messages import (
@@ -165,8 +166,8 @@ def on_confirm(turn: Turn, _sender: Peer, message: CreateConfirm) -> None:
     creation = message.record.creation
     here = turn.state.replicas.get(creation.incarnation)
     if here is not None:
-        here.attempt = max(here.attempt, message.attempt)
-        if here.complete:
+        here.creation.attempt = max(here.creation.attempt, message.attempt)
+        if here.creation.complete:
             # The confirm was repeated, so the report was lost (F7).
             report_ready(turn, here, message.attempt)
             return
@@ -184,9 +185,10 @@ def on_confirm(turn: Turn, _sender: Peer, message: CreateConfirm) -> None:
             _end_lease(turn, lease, "others were chosen")
         return
     promise = EpochPromise(creation.incarnation, 1, creation.attempt.coordinator)
-    replica = Replica(record, "creating", promise, lease.ticket if lease else next_ticket(turn))
-    replica.requested = True
-    replica.attempt = message.attempt
+    ticket = lease.ticket if lease else next_ticket(turn)
+    replica = Replica(record, "creating", ticket, EpochState(promise))
+    process.note_request(replica)
+    replica.creation.attempt = message.attempt
     # After a restart this row shows whether this member may have reported to another coordinator.
     _store(turn, creation, message.attempt)
     turn.state.add_replica(replica)
@@ -196,10 +198,12 @@ def on_confirm(turn: Turn, _sender: Peer, message: CreateConfirm) -> None:
     if lease is not None:
         del turn.state.leases[lease.ticket]
         turn.cancel("lease", str(lease.ticket))
-        replica.http, replica.raft = lease.http, lease.raft
+        process.set_ports(replica, lease.http, lease.raft)
     turn.write(
         f"instance/{creation.incarnation}",
-        ReplicaPorts(creation.incarnation, creation.internal, replica.http, replica.raft),
+        ReplicaPorts(
+            creation.incarnation, creation.internal, replica.process.http, replica.process.raft
+        ),
     )
     turn.after("takeover", creation.incarnation, limits.TAKEOVER)
     if lapsed:
@@ -219,7 +223,8 @@ def report_ready(turn: Turn, replica: Replica, to: Attempt) -> None:
     no more once a higher epoch is promised, since that ends the work of every coordinator."""
     if holds(replica, 1, replica.record.creation.attempt.coordinator):
         turn.send(
-            to.coordinator, Report(replica.incarnation, 1, "ready", replica.voters, replica.leader)
+            to.coordinator,
+            Report(replica.incarnation, 1, "ready", replica.process.voters, replica.process.leader),
         )
 
 
@@ -233,15 +238,17 @@ def report_failed(turn: Turn, replica: Replica, cause: str, detail: str) -> None
     birth's end. The coordinator does not drop the birth itself, since others may have finished it.
     That is only excluded if this member was never a voter, or if no majority has ever seen all
     voters."""
-    complain(turn, replica, "instance-failed", f"{cause}: {detail}")
+    set_error(turn, replica, "instance-failed", f"{cause}: {detail}")
     if cause == "data_missing":
-        replica.complete = replica.joined = False  # without data it was never ready
-    replica.joined = replica.joined or cause not in UNSTARTED
+        replica.creation.complete = replica.creation.joined = (
+            False  # without data it was never ready
+        )
+    replica.creation.joined = replica.creation.joined or cause not in UNSTARTED
     turn.send(
-        replica.attempt.coordinator,
+        replica.creation.attempt.coordinator,
         Report(replica.incarnation, 1, "failed", cause=cause, detail=detail[: limits.DETAIL]),
     )
-    if replica.complete:
+    if replica.creation.complete:
         process.again_later(turn, replica)
     elif epochs.rank(turn, replica) == 0:
         epochs.seek_epoch(turn, replica, "create")
@@ -287,3 +294,33 @@ def on_dropped(turn: Turn, sender: Peer, message: Dropped) -> None:
         else:
             turn.decide("copy given up", replica, "the database was dropped", "R8")
         fire(turn, replica, "drop")
+
+
+def check_voters(turn: Turn, replica: Replica) -> None:
+    """Look again until the Raft configuration equals the chosen voters, then report it (P13). The
+    configuration only grows while a database is born. So as long as it differs from the chosen
+    voters, it has never been complete."""
+    replica.creation.joined = True
+    replica.creation.complete = Subject(turn, replica).voters_match
+    if replica.creation.complete:
+        report_ready(turn, replica, replica.creation.attempt)
+    else:
+        replica.creation.polls += 1
+        pause = limits.REPROBE << min(2, replica.creation.polls // limits.REPROBES)
+        turn.after("reprobe", replica.incarnation, pause)
+
+
+def on_ready(turn: Turn, replica: Replica) -> None:
+    replica.creation.polls = 0
+    check_voters(turn, replica)
+
+
+def resume(turn: Turn, replica: Replica) -> None:
+    """Continue a creation after a restart. The earlier process may have seen all voters."""
+    held = turn.state.names.get(replica.internal)
+    replica.creation.attempt = max(
+        replica.creation.attempt, (held and held.stored) or replica.creation.attempt
+    )
+    replica.creation.complete = replica.creation.joined = True
+    process.begin(turn, replica)
+    turn.after("takeover", replica.incarnation, limits.TAKEOVER)

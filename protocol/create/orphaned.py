@@ -38,10 +38,12 @@ def aborted(state: NodeState, record: Record) -> bool:
     if record.phase != "creating" or not is_orphaned(state, record.creation):
         return False
     replica = state.replicas.get(record.incarnation)
-    if replica is None or not (replica.joined or replica.complete):
+    if replica is None or not (replica.creation.joined or replica.creation.complete):
         return True
     members = record.creation.members
-    finished = replica.complete or (replica.outcome is not None and replica.outcome.finished)
+    finished = replica.creation.complete or (
+        replica.creation.outcome is not None and replica.creation.outcome.finished
+    )
     return not finished and sum(member.peer in state.retired for member in members) < majority(
         len(members)
     )

@@ -16,7 +16,7 @@ from protocol.create import orphaned
 from protocol.effects import Problem
 from protocol.ids import DatabaseName, Peer
 from protocol.replica import admission
-from protocol.state.waits import Pending
+from protocol.state.node import Pending
 from protocol.turn import Turn
 from protocol.wire.messages import CreateRequest, CreateSuperseded
 from protocol.wire.records import Attempt, Record

@@ -11,7 +11,7 @@ from protocol.cluster import epochs
 from protocol.create import decision
 from protocol.replica import process
 from protocol.replica.transitions import Subject
-from protocol.state.node import Replica
+from protocol.state.replica import Replica
 from protocol.state.rounds import PromiseRound
 from protocol.turn import Turn
 
@@ -22,7 +22,7 @@ def on_takeover(turn: Turn, replica: Replica) -> None:
     rank = epochs.rank(turn, replica)
     pause = limits.COORDINATOR_TIMEOUT + rank * limits.RANK_DELAY
     turn.after("takeover", replica.incarnation, epochs.patience(replica, pause))
-    failed = replica.process == "none" and not replica.complete
+    failed = replica.process.state == "none" and not replica.creation.complete
     if failed or (rank == 0 and replica.internal not in turn.state.creations):
         epochs.seek_epoch(turn, replica, "create")
 
@@ -43,7 +43,7 @@ def take_over(turn: Turn, replica: Replica, asked: PromiseRound) -> None:
     if before is not None:
         because = f"it was decided so in epoch {before.epoch}, and may have been told"
         decision.decide(turn, replica, asked, finished=before.finished, because=because)
-    elif Subject(turn, replica).voters_match and replica.process == "ready":
+    elif Subject(turn, replica).voters_match and replica.process.state == "ready":
         because = "its coordinator is silent, all its members are voters"
         decision.decide(turn, replica, asked, finished=True, because=because)
     elif _lost_here(turn, replica) and any(one.complete and one.ready for one in statuses):
@@ -51,12 +51,14 @@ def take_over(turn: Turn, replica: Replica, asked: PromiseRound) -> None:
             "its coordinator is silent, the others serve it, and this member is made anew from them"
         )
         decision.decide(turn, replica, asked, finished=True, because=because)
-    elif not (replica.joined or _lost_here(turn, replica)) or not any(
+    elif not (replica.creation.joined or _lost_here(turn, replica)) or not any(
         one.complete for one in statuses
     ):
         because = replica.error or "its coordinator is silent, and no majority was ever complete"
         decision.decide(turn, replica, asked, finished=False, because=because)
-    elif replica.process == "none" and not turn.state.timers.is_set("backoff", replica.incarnation):
+    elif replica.process.state == "none" and not turn.state.timers.is_set(
+        "backoff", replica.incarnation
+    ):
         # Only if none is set: setting it anew each time would put it off for ever.
         process.again_later(turn, replica)
 

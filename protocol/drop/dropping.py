@@ -30,14 +30,14 @@ from __future__ import annotations
 
 from protocol import limits
 from protocol.cluster import directory_sync, epochs, known_nodes, promises, replica_status
+from protocol.drop import quorum
+from protocol.hibernate import machine as hibernation
 from protocol.hibernate import wake
 from protocol.ids import Peer
 from protocol.inputs import DropDatabase
-from protocol.membership import intake
 from protocol.replica import endings, orphans, process
-from protocol.replica.transitions import Subject, complain, fire
-from protocol.state.leaving import STAYING, Leaving
-from protocol.state.node import Replica
+from protocol.replica.transitions import fire, reject_waiters, set_error
+from protocol.state.replica import Replica
 from protocol.state.rounds import Dropping, DropRound, PromiseRound
 from protocol.turn import Turn
 from protocol.wire.messages import (
@@ -143,9 +143,9 @@ def on_ask(turn: Turn, sender: Peer, message: DropRequest) -> None:
         turn.send(sender, DropCheck(message.incarnation, turn.now + limits.DROP_FRESH))
     elif replica is None:
         _drop_alone(turn, record)
-    elif replica.drop is not None:
-        _ask_others(turn, replica, replica.drop)
-    elif replica.round is None:
+    elif replica.drop.round is not None:
+        _ask_others(turn, replica, replica.drop.round)
+    elif replica.epochs.round is None:
         epochs.seek_epoch(turn, replica, "drop")
         if message.until < turn.now + epochs.patience(replica):
             turn.after("promise", replica.incarnation, message.until - turn.now)
@@ -178,12 +178,12 @@ def drop(turn: Turn, replica: Replica, asked: PromiseRound) -> None:
     """Most members have promised the epoch, so nobody can record anything older any more. It was
     asked for to drop the database, or for something else, and then members answered that they have
     withdrawn it."""
-    if asked.purpose != "drop" and epochs.spared(replica, asked):
+    if asked.purpose != "drop" and quorum.spared(replica, asked):
         _spare(turn, replica, asked)
         return
     _withdraw(turn, replica, asked.epoch)
-    replica.drop = DropRound(asked.epoch, epochs.mute(turn, asked))
-    _ask_others(turn, replica, replica.drop)
+    replica.drop.round = DropRound(asked.epoch, quorum.mute(turn, asked))
+    _ask_others(turn, replica, replica.drop.round)
     _report(turn, replica)
 
 
@@ -209,7 +209,11 @@ def _ask_others(turn: Turn, replica: Replica, asked: DropRound) -> None:
 
 def on_prepare_check(turn: Turn, sender: Peer, message: PrepareDropCheck) -> None:
     replica = turn.state.replicas.get(message.incarnation)
-    if replica is not None and replica.drop is not None and replica.drop.epoch == message.epoch:
+    if (
+        replica is not None
+        and replica.drop.round is not None
+        and replica.drop.round.epoch == message.epoch
+    ):
         turn.send(sender, PrepareDrop(message.incarnation, message.epoch, message.until))
 
 
@@ -217,7 +221,7 @@ def on_prepared(turn: Turn, sender: Peer, message: DropPrepared) -> None:
     """If not all members have withdrawn the database, one of them may still lead its Raft group for
     a moment, and answer reads."""
     replica = turn.state.replicas.get(message.incarnation)
-    asked = replica.drop if replica is not None else None
+    asked = replica.drop.round if replica is not None else None
     if replica is None or asked is None or asked.epoch != message.epoch:
         return
     before = _stopped(replica, asked)
@@ -236,12 +240,12 @@ def _lease_wait(turn: Turn) -> int:
 def _stopped(replica: Replica, asked: DropRound) -> bool:
     """Whether the drop is decided, and nobody can write to the database any more."""
     decided = enough(asked.withdrawn, replica.record)
-    return decided and epochs.none_could_serve(replica.record, asked.withdrawn | asked.mute)
+    return decided and quorum.none_could_serve(replica.record, asked.withdrawn | asked.mute)
 
 
 def _announce(turn: Turn, replica: Replica) -> None:
     because = "an operator wants it, and most of its members have withdrawn it"
-    turn.decide("database dropped", replica, because, "R8", epoch=replica.withdrawn)
+    turn.decide("database dropped", replica, because, "R8", epoch=replica.drop.epoch)
     turn.broadcast(Dropped(replica.incarnation))
 
 
@@ -258,14 +262,14 @@ def on_promised(turn: Turn, sender: Peer, message: PromiseRequest) -> None:
 def watch(turn: Turn, replica: Replica) -> None:
     """Whoever has got an epoch from this member may withdraw the database, and be cut off. Look at
     that when the operator has stopped waiting."""
-    replica.unsettled = replica.promise.epoch
+    replica.drop.unresolved = replica.epochs.promise.epoch
     resolve_later(turn, replica)
 
 
 def _unsettled(replica: Replica) -> bool:
     """A database that sleeps gets a new record anyway when it wakes."""
     record = replica.record
-    return record.phase == "active" and record.version.epoch < replica.unsettled
+    return record.phase == "active" and record.version.epoch < replica.drop.unresolved
 
 
 def resolve_later(turn: Turn, replica: Replica) -> None:
@@ -280,7 +284,7 @@ def on_unsettled(turn: Turn, replica: Replica) -> None:
     this member has lost its store. Then it would go on, however much was written since (F344)."""
     if _unsettled(replica):
         resolve_later(turn, replica)
-        if intake.steady(replica):
+        if replica.steady:
             epochs.seek_epoch(turn, replica, "wake")
 
 
@@ -300,7 +304,7 @@ def on_prepare(turn: Turn, sender: Peer, message: PrepareDrop) -> None:
         or not promises.promise(turn, replica, message.epoch, sender)
     ):
         replica_status.send(turn, sender, message.incarnation)
-    elif replica.withdrawn <= replica.record.version.epoch and _stale(turn, message):
+    elif replica.drop.epoch <= replica.record.version.epoch and _stale(turn, message):
         until = turn.now + limits.DROP_FRESH
         turn.send(sender, PrepareDropCheck(message.incarnation, message.epoch, until))
     else:
@@ -311,12 +315,13 @@ def on_prepare(turn: Turn, sender: Peer, message: PrepareDrop) -> None:
 def _withdraw(turn: Turn, replica: Replica, epoch: int) -> None:
     """End the process soon, whatever it does: nothing that was acknowledged is lost by that. A
     quarantined database has none."""
-    incarnation, before, replica.withdrawn = replica.incarnation, replica.withdrawn, epoch
-    if fire(turn, replica, "withdraw"):
+    incarnation, before, replica.drop.epoch = replica.incarnation, replica.drop.epoch, epoch
+    if fire(turn, replica, "prepare_drop"):
         for kind in process.TIMERS:
             turn.cancel(kind, incarnation)
         endings.end_all(turn, replica)
-        replica.leaving, replica.failures = STAYING, 0
+        hibernation.reset(turn, replica)
+        replica.drop.timeouts = 0
         process.hurry(turn, replica)
     if before != epoch:
         _store(turn, replica)
@@ -325,7 +330,7 @@ def _withdraw(turn: Turn, replica: Replica, epoch: int) -> None:
 
 def _store(turn: Turn, replica: Replica) -> None:
     if replica.drop_stored:
-        row = PreparedDrop(replica.incarnation, replica.withdrawn)
+        row = PreparedDrop(replica.incarnation, replica.drop.epoch)
         turn.write(f"withdrawn/{replica.incarnation}", row)
 
 
@@ -337,9 +342,9 @@ def _await(turn: Turn, replica: Replica) -> None:
 
 
 def _report(turn: Turn, replica: Replica) -> None:
-    promise = replica.promise
-    if replica.process == "none" and promise.holder and promise.epoch == replica.withdrawn:
-        turn.send(promise.holder, DropPrepared(replica.incarnation, replica.withdrawn))
+    promise = replica.epochs.promise
+    if replica.process.state == "none" and promise.holder and promise.epoch == replica.drop.epoch:
+        turn.send(promise.holder, DropPrepared(replica.incarnation, replica.drop.epoch))
 
 
 def on_exit(turn: Turn, replica: Replica) -> None:
@@ -354,38 +359,44 @@ def on_prepared_timeout(turn: Turn, replica: Replica) -> None:
     """As the member that sees to the drop: a majority has withdrawn the database, and so long ago
     that no other member leads its Raft group any more. As another one: nobody has said how the drop
     ended, so look after it. The answers to the question for an epoch show it."""
-    if replica.drop is not None and _stopped(replica, replica.drop):
+    if replica.drop.round is not None and _stopped(replica, replica.drop.round):
         _announce(turn, replica)
         return
-    replica.drop = None
+    replica.drop.round = None
     _await(turn, replica)
     if replica.discard or turn.state.syncing:
         return
-    replica.failures += 1
-    if replica.failures > 1:
+    replica.drop.timeouts += 1
+    if replica.drop.timeouts > 1:
         detail = "an operator drops it, and whether enough members have withdrawn it is not known"
         then = "start or retire the silent ones"
         heard = {*epochs.live(turn, replica.record.peers), *turn.state.retired}
-        if epochs.none_could_serve(replica.record, heard):
+        if quorum.none_could_serve(replica.record, heard):
             then += ", or drop it again"
-        complain(turn, replica, "members-unheard", f"{detail}: {then}")
-        Subject(turn, replica).refuse_waiters()
+        set_error(turn, replica, "members-unheard", f"{detail}: {then}")
+        reject_waiters(turn, replica)
     epochs.seek_epoch(turn, replica, "wake")
 
 
 def follow(turn: Turn, replica: Replica) -> None:
     """A record of a later epoch says that the drop came to nothing: take the database up again, as
     soon as the process has ended."""
-    record, epoch = replica.record, replica.withdrawn
-    if not epoch or record.version.epoch <= epoch or replica.process != "none" or replica.discard:
+    record, epoch = replica.record, replica.drop.epoch
+    if (
+        not epoch
+        or record.version.epoch <= epoch
+        or replica.process.state != "none"
+        or replica.discard
+    ):
         return
-    replica.withdrawn, replica.drop, replica.error, replica.failures = 0, None, "", 0
+    replica.drop.epoch, replica.drop.round, replica.error = 0, None, ""
+    process.reset_backoff(replica)
     turn.erase(f"withdrawn/{replica.incarnation}")
     turn.cancel("withdrawn", replica.incarnation)
-    if not fire(turn, replica, "spare"):
+    if not fire(turn, replica, "abort_drop"):
         return
     if record.phase == "active":
-        replica.leaving = Leaving("stopping", epoch)
+        hibernation.begin(turn, replica, "assume", epoch)
         wake.follow(turn, replica, "it was not dropped after all")
     elif replica.waiters:
         wake.want(turn, replica)

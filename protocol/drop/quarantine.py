@@ -11,11 +11,11 @@ it. Clients asked for the name, so those of the quarantined database are sent to
 from __future__ import annotations
 
 from protocol.cluster import directory
+from protocol.hibernate import machine as hibernation
 from protocol.replica import endings, process
-from protocol.replica.transitions import complain, fire
+from protocol.replica.transitions import fire, set_error
 from protocol.serve import gates, sealed
-from protocol.state.leaving import STAYING
-from protocol.state.node import Replica
+from protocol.state.replica import Replica
 from protocol.turn import Turn
 
 
@@ -28,13 +28,14 @@ def obey(turn: Turn, replica: Replica) -> list[int]:
     for kind in process.TIMERS:
         turn.cancel(kind, replica.incarnation)
     endings.end_all(turn, replica)
-    replica.leaving = STAYING
+    hibernation.reset(turn, replica)
+
     explain(turn, replica)
     gates.forget(turn, replica)
     sealed.revoke(turn, replica)
     chosen = directory.chosen(turn.state, replica.internal)
     here = turn.state.replicas.get(chosen.incarnation) if chosen is not None else None
-    if here is not None and here.open:
+    if here is not None and here.gate.open:
         gates.swing(turn, here, True)  # of a name's doors a worker uses the last that opened
     turn.decide("quarantined", replica, replica.error, "P15", incarnation=replica.incarnation)
     return waiters
@@ -50,4 +51,4 @@ def explain(turn: Turn, replica: Replica) -> None:
     )
     where = f"{replica.internal}/{replica.incarnation}"
     detail = f"quarantined by facts of birth: {of}; data kept in {where}"
-    complain(turn, replica, "instance-failed", detail)
+    set_error(turn, replica, "instance-failed", detail)

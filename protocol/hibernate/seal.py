@@ -21,18 +21,16 @@ from __future__ import annotations
 
 from collections import Counter
 
-from attrs import evolve
-
 from protocol import limits
 from protocol.cluster import replica_status
+from protocol.cluster.promises import holds
 from protocol.effects import Contents
 from protocol.hibernate import voting
 from protocol.ids import Peer
 from protocol.inputs import ContentsRead, Probed
 from protocol.membership import observe
 from protocol.replica import process
-from protocol.replica.transitions import holds
-from protocol.state.node import Replica
+from protocol.state.replica import Replica
 from protocol.state.rounds import SleepRound
 from protocol.turn import Turn
 from protocol.wire.messages import SealRequest, SealResponse
@@ -40,7 +38,7 @@ from protocol.wire.messages import SealRequest, SealResponse
 
 def _reading_time(replica: Replica) -> int:
     """How much longer a comparison may take because of the size of the database (µs, F393)."""
-    return replica.size // limits.SLOWEST_COPY
+    return replica.process.size // limits.SLOWEST_COPY
 
 
 # --- as a member ----------------------------------------------------------------------------------
@@ -53,8 +51,8 @@ def on_ask(turn: Turn, sender: Peer, message: SealRequest) -> None:
         and replica.vote == message.epoch
         and holds(replica, message.epoch, sender)
     ):
-        replica.leaving = evolve(replica.leaving, index=message.index)
-        replica.thorough = message.thorough
+        replica.sleep.index = message.index
+        replica.sleep.thorough = message.thorough
         # The coordinator is at work. Twice its allowance, since its copy may be larger.
         turn.after("drain", replica.incarnation, limits.VOTE_WINDOW + 2 * _reading_time(replica))
         process.probe(turn, replica, "seal" if message.index < 0 else "reach")
@@ -68,7 +66,9 @@ def on_strong_read(turn: Turn, replica: Replica, read: Probed) -> None:
         _insist_on_votes(turn, replica)
     if replica.vote:
         index = read.applied if read.ok and read.leader else -1
-        turn.send(replica.promise.holder, SealResponse(replica.incarnation, replica.vote, index))
+        turn.send(
+            replica.epochs.promise.holder, SealResponse(replica.incarnation, replica.vote, index)
+        )
 
 
 def _insist_on_votes(turn: Turn, replica: Replica) -> None:
@@ -80,7 +80,7 @@ def _insist_on_votes(turn: Turn, replica: Replica) -> None:
 
 def _compares(replica: Replica) -> bool:
     """Whether this member was asked what its copy holds, since its last vote (F334)."""
-    return replica.leaving.index >= 0
+    return replica.sleep.index >= 0
 
 
 def on_reach_sample(turn: Turn, replica: Replica, sample: Probed) -> None:
@@ -88,8 +88,12 @@ def on_reach_sample(turn: Turn, replica: Replica, sample: Probed) -> None:
     has."""
     if not _compares(replica):
         return
-    if sample.ok and sample.applied >= replica.leaving.index:
-        turn.act(Contents(replica.internal, replica.incarnation, replica.run, replica.thorough))
+    if sample.ok and sample.applied >= replica.sleep.index:
+        turn.act(
+            Contents(
+                replica.internal, replica.incarnation, replica.process.run, replica.sleep.thorough
+            )
+        )
     else:
         turn.after("reach", replica.incarnation, limits.REPROBE)
 
@@ -100,10 +104,10 @@ def on_reach_timer(turn: Turn, replica: Replica) -> None:
 
 
 def on_contents(turn: Turn, replica: Replica, read: ContentsRead) -> None:
-    if _compares(replica) and read.thorough == replica.thorough:
+    if _compares(replica) and read.thorough == replica.sleep.thorough:
         index = read.applied if read.digest else -1
         turn.send(
-            replica.promise.holder,
+            replica.epochs.promise.holder,
             SealResponse(replica.incarnation, replica.vote, index, read.digest, read.thorough),
         )
 
@@ -117,12 +121,12 @@ def on_answer(turn: Turn, sender: Peer, message: SealResponse) -> None:
     replica = turn.state.replicas.get(message.incarnation)
     if (
         replica is None
-        or replica.sleep is None
-        or replica.sleep.epoch != message.epoch
-        or replica.sleep.committed
+        or replica.sleep.round is None
+        or replica.sleep.round.epoch != message.epoch
+        or replica.sleep.round.committed
     ):
         return
-    attempt = replica.sleep
+    attempt = replica.sleep.round
     if not _asked(attempt, sender):
         return
     everyone = len(attempt.votes) == len(replica.record.members)
@@ -182,7 +186,7 @@ def _compare(turn: Turn, replica: Replica, attempt: SleepRound) -> None:
         "P38",
         epoch=attempt.epoch,
     )
-    if not known and replica.replayed:
+    if not known and replica.sleep.replayed:
         voting.commit(turn, replica, -1, conflict=True)
         return
     voting.abort(turn, replica, f"the copies differ: {difference}", odd)

@@ -12,14 +12,14 @@ from __future__ import annotations
 
 from protocol import limits
 from protocol.cluster import epochs, promises, replica_status
-from protocol.hibernate import wake
+from protocol.hibernate import machine, wake
 from protocol.ids import Peer
 from protocol.inputs import ProcessExited, Snapshotted
-from protocol.replica import endings, process
+from protocol.membership import observe
+from protocol.replica import process
 from protocol.replica.transitions import fire
 from protocol.serve import gates, sealed
-from protocol.state.leaving import Leaving
-from protocol.state.node import Replica
+from protocol.state.replica import Replica
 from protocol.state.rounds import PromiseRound
 from protocol.turn import Turn
 from protocol.wire.messages import (
@@ -33,38 +33,41 @@ from protocol.wire.records import Seal, enough
 
 
 def commit(turn: Turn, replica: Replica, index: int, conflict: bool = False) -> None:
-    assert replica.sleep is not None
-    replica.sleep.committed = True
-    replica.sleep.index = index
+    assert replica.sleep.round is not None
+    replica.sleep.round.committed = True
+    replica.sleep.round.index = index
     turn.cancel("votes", replica.incarnation)
     turn.after("stops", replica.incarnation, _stops_window(turn, replica))
     for peer in replica.record.peers:
-        turn.send(peer, SleepCommit(replica.incarnation, replica.sleep.epoch, index, conflict))
+        turn.send(
+            peer, SleepCommit(replica.incarnation, replica.sleep.round.epoch, index, conflict)
+        )
 
 
 def _note_comparison(turn: Turn, replica: Replica, message: SleepCommit) -> None:
     """A difference is forgotten only when the copies are found alike (F268)."""
     if message.index >= 0:
-        replica.replayed, replica.copies_set_aside, replica.conflict = False, 0, ""
+        replica.sleep.replayed, replica.sleep.conflict = False, ""
+        observe.note_equal(replica)
     elif message.conflict:
-        replica.conflict = "found"
-    elif replica.thorough and not replica.conflict:
-        replica.conflict = "suspected"
+        replica.sleep.conflict = "found"
+    elif replica.sleep.thorough and not replica.sleep.conflict:
+        replica.sleep.conflict = "suspected"
         because = "their bytes differ, and their rows could not be compared"
         turn.decide("copies may differ", replica, because, "F268")
-    replica.thorough = False
+    replica.sleep.thorough = False
 
 
 def on_commit(turn: Turn, sender: Peer, message: SleepCommit) -> None:
     """Stop only for the epoch that this very process voted for, and only while that is still its
     highest promise (P32)."""
     replica = turn.state.replicas.get(message.incarnation)
-    if replica is None or replica.lost:
+    if replica is None or replica.membership.lost:
         replica_status.send(turn, sender, message.incarnation)
         return
-    replica.compared = message.index >= 0
-    if replica.process == "ready" and fire(turn, replica, "commit", message.epoch):
-        replica.leaving = Leaving("stopping", message.epoch)
+    replica.sleep.compared = message.index >= 0
+    if replica.process.state == "ready" and fire(turn, replica, "commit", message.epoch):
+        machine.fire(turn, replica, "stop")
         _note_comparison(turn, replica, message)
         because = (
             "every member voted for it"
@@ -88,21 +91,21 @@ def _serve_on(turn: Turn, replica: Replica, epoch: int) -> None:
     """A client came after this member's vote and before the commit, so this member does not stop.
     The others obey the commit, and without them nobody can serve that client: call them back
     (F113)."""
-    if replica.state in ("active", "idle") and replica.process == "ready":
+    if replica.serving and replica.process.state == "ready":
         wake.call(turn, replica, epoch)
 
 
 def _stops_window(turn: Turn, replica: Replica) -> int:
     """How long a member may take from the commit to its exit."""
-    snapshot = limits.SNAPSHOT_WINDOW + replica.size // limits.SLOWEST_COPY
+    snapshot = limits.SNAPSHOT_WINDOW + replica.process.size // limits.SLOWEST_COPY
     return snapshot + turn.state.config.stop_timeout + limits.STOP_MARGIN
 
 
 def on_snapshot(turn: Turn, replica: Replica, taken: Snapshotted) -> None:
     """The snapshot has folded the WAL into the database file, or has failed. Send SIGTERM in both
     cases, unless the stop was cancelled meanwhile (P32)."""
-    if replica.process == "snapshotting" and replica.state == "hibernating":
-        replica.folded = taken.applied if taken.ok else -1
+    if replica.process.state == "snapshotting" and replica.state == "hibernating":
+        replica.sleep.snapshot_index = taken.applied if taken.ok else -1
         process.stop(turn, replica)
 
 
@@ -110,44 +113,45 @@ def on_exit(turn: Turn, replica: Replica, exited: ProcessExited) -> None:
     """The process is gone. Free its ports, report the stop to the coordinator, and start again if a
     wake came meanwhile."""
     process.free_port(turn, replica)
-    replica.slept_at = turn.now
+    replica.sleep.slept_at = turn.now
     gates.forget(turn, replica)
-    if replica.stopping and not replica.wanted:
-        clean = exited.cause == "stopped" and exited.wal_empty and replica.folded >= 0
+    if replica.stopping and not replica.sleep.wake_pending:
+        clean = exited.cause == "stopped" and exited.wal_empty and replica.sleep.snapshot_index >= 0
         sealed.keep(turn, replica, clean)
-        coordinator = replica.promise.holder or epochs.coordinator(turn, replica)
+        coordinator = replica.epochs.promise.holder or epochs.coordinator(turn, replica)
         turn.send(
-            coordinator, SleepReport(replica.incarnation, replica.stopping, clean, replica.folded)
+            coordinator,
+            SleepReport(replica.incarnation, replica.stopping, clean, replica.sleep.snapshot_index),
         )
-    if replica.wanted:
-        replica.wanted = False
+    if replica.sleep.wake_pending:
+        replica.sleep.wake_pending = False
         turn.decide(
             "started again", replica, "a wake came after SIGTERM, the exit is observed now", "P32"
         )
-        fire(turn, replica, "wanted")
+        fire(turn, replica, "wake")
 
 
 def on_sleep_report(turn: Turn, sender: Peer, message: SleepReport) -> None:
     replica = turn.state.replicas.get(message.incarnation)
-    if replica is None or replica.sleep is None or replica.sleep.epoch != message.epoch:
-        if replica is None or replica.promise.epoch > message.epoch:
+    if replica is None or replica.sleep.round is None or replica.sleep.round.epoch != message.epoch:
+        if replica is None or replica.epochs.promise.epoch > message.epoch:
             replica_status.send(turn, sender, message.incarnation)
         return
     if replica.record.member(sender) is None:
         return
-    replica.sleep.reports[sender] = message
-    if replica.sleep.reports.keys() >= replica.sleep.votes.keys():
+    replica.sleep.round.reports[sender] = message
+    if replica.sleep.round.reports.keys() >= replica.sleep.round.votes.keys():
         _conclude(turn, replica)  # a member that did not vote has nothing to stop, or is not heard
 
 
 def on_stops_deadline(turn: Turn, replica: Replica) -> None:
     """If fewer than a majority have stopped, those that did start again (P33)."""
-    assert replica.sleep is not None
-    if enough(replica.sleep.reports, replica.record):
+    assert replica.sleep.round is not None
+    if enough(replica.sleep.round.reports, replica.record):
         _conclude(turn, replica)
     else:
         turn.decide("sleep incomplete", replica, "fewer than a majority reported their stop", "P33")
-        epoch, replica.sleep = replica.sleep.epoch, None
+        epoch, replica.sleep.round = replica.sleep.round.epoch, None
         turn.broadcast(WakeIntent(replica.incarnation, epoch))
 
 
@@ -158,8 +162,8 @@ def on_doubt(turn: Turn, replica: Replica) -> None:
     if not unrecorded(replica):
         return
     alone = len(replica.record.joined) == 1
-    certain = replica.sleep is None and (alone or replica.doubt == "shared")
-    if certain and not replica.resting:
+    certain = replica.sleep.round is None and (alone or replica.sleep.doubt == "shared")
+    if certain and not replica.sleep.resting:
         wake.follow(turn, replica, "the sleep was recorded by nobody")
         return
     rank = epochs.rank(turn, replica)
@@ -167,7 +171,7 @@ def on_doubt(turn: Turn, replica: Replica) -> None:
     if certain:
         epochs.seek_epoch(turn, replica, "rest")
         return
-    replica.doubt = replica.doubt or "asked"
+    replica.sleep.doubt = replica.sleep.doubt or "asked"
     for peer in replica.record.peers:
         if peer != turn.me:
             turn.send(peer, ReplicaStatusRequest(replica.incarnation))
@@ -177,7 +181,7 @@ def on_synced(turn: Turn) -> None:
     """This node hears the others now: which of the databases that were awake here are still
     awake?"""
     for replica in tuple(turn.state.replicas.values()):
-        if replica.resting:
+        if replica.sleep.resting:
             on_doubt(turn, replica)
 
 
@@ -193,6 +197,11 @@ def record_rest(turn: Turn, replica: Replica, asked: PromiseRound) -> None:
     turn.broadcast(RecordUpdate(record))
 
 
+def share_doubt(replica: Replica) -> None:
+    """Another member knows no record of this sleep either."""
+    replica.sleep.doubt = "shared" if replica.sleep.doubt else ""
+
+
 def unrecorded(replica: Replica) -> bool:
     """This member stopped on a commit, but no record says that the database sleeps since then."""
     asleep = replica.state == "hibernating" and replica.stopping != 0
@@ -202,9 +211,9 @@ def unrecorded(replica: Replica) -> bool:
 
 
 def _conclude(turn: Turn, replica: Replica) -> None:
-    assert replica.sleep is not None
-    ended = replica.sleep
-    endings.end_sleep(turn, replica)
+    assert replica.sleep.round is not None
+    ended = replica.sleep.round
+    machine.end_round(turn, replica)
     reports = ended.reports.values()
     sealed = (
         len(reports) == len(replica.record.members)
@@ -228,7 +237,9 @@ def _conclude(turn: Turn, replica: Replica) -> None:
         if sealed
         else "not all stopped cleanly: not sealed"
     )
-    turn.decide("hibernated", replica, because, "P34", epoch=ended.epoch, raft_port=replica.raft)
+    turn.decide(
+        "hibernated", replica, because, "P34", epoch=ended.epoch, raft_port=replica.process.raft
+    )
     if sealed:
         turn.decide("sleep sealed", replica, because, "P34", epoch=ended.epoch, index=ended.index)
     turn.broadcast(RecordUpdate(record))

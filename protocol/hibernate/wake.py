@@ -13,23 +13,16 @@ from __future__ import annotations
 
 from protocol import limits
 from protocol.cluster import directory, epochs, promises, replica_status
+from protocol.hibernate import machine
 from protocol.ids import Peer
-from protocol.inputs import ProcessExited
-from protocol.membership import indispensable
-from protocol.replica import admission, endings, process
-from protocol.replica.transitions import Subject, complain, fire
+from protocol.replica import admission, process
+from protocol.replica.transitions import fire, reject_waiters, set_error
 from protocol.serve import sealed
-from protocol.state.node import Replica
+from protocol.state.replica import Replica
 from protocol.state.rounds import PromiseRound
 from protocol.turn import Turn
 from protocol.wire.messages import Dropped, RecordUpdate, ReplicaStatusRequest, WakeIntent
 from protocol.wire.records import enough
-
-PERMANENT = ("binary_missing", "data_missing", "data_foreign")
-"""Causes of failure that another try within the wake's deadline will not mend."""
-
-LATE = "not awake after"
-"""How the error of a start that took too long begins."""
 
 
 def want(turn: Turn, replica: Replica) -> None:
@@ -43,13 +36,15 @@ def want(turn: Turn, replica: Replica) -> None:
 def _refused(turn: Turn, replica: Replica) -> bool:
     """Whether this node cannot start the database now. Then its clients are told so."""
     refusal = (
-        admission.refusal(turn, replica.record.creation.app) if replica.process == "none" else None
+        admission.refusal(turn, replica.record.creation.app)
+        if replica.process.state == "none"
+        else None
     )
     if refusal is None:
         return False
-    complain(turn, replica, *refusal)
+    set_error(turn, replica, *refusal)
     turn.decide("wake refused", replica, replica.error, "F49")
-    Subject(turn, replica).refuse_waiters()
+    reject_waiters(turn, replica)
     return True
 
 
@@ -71,19 +66,21 @@ def on_intent(turn: Turn, sender: Peer, message: WakeIntent) -> None:
         return
     # A member has looked for room before it asks. If each of the others decided anew, they would
     # start different databases, and few of these would get a quorum (F158).
-    if replica.wanted or (replica.record.member(sender) is None and _refused(turn, replica)):
+    if replica.sleep.wake_pending or (
+        replica.record.member(sender) is None and _refused(turn, replica)
+    ):
         return
     turn.decide(
         "wakeup request received", replica, f"a client of {sender} asks", "P41", requester=sender
     )
-    replica.failures, replica.requested = 0, True
+    process.note_request(replica)
     _end_sleep(turn, replica)
 
 
 def follow(turn: Turn, replica: Replica, because: str) -> None:
     """The sleep that this member is in is over, or was never recorded: start as if an intent for it
     had come (P33)."""
-    if not replica.wanted:
+    if not replica.sleep.wake_pending:
         turn.decide("started after the others", replica, because, "P33")
         _end_sleep(turn, replica)
 
@@ -92,12 +89,12 @@ def _end_sleep(turn: Turn, replica: Replica) -> None:
     sealed.recover(turn, replica)  # while its promise still shows that nothing has run since
     # Before its node was restarted, this member may have stopped for a sleep that its record does
     # not name.
-    before = replica.promise.epoch if replica.resting else 0
+    before = replica.epochs.promise.epoch if replica.sleep.resting else 0
     promises.fence(turn, replica, max(replica.sleep_epoch, before) + 1)
     # Its epoch is spent, so a report of it can no longer be recorded.
-    endings.end_sleep(turn, replica)
-    if not fire(turn, replica, "wanted"):
-        replica.wanted = True  # after SIGTERM: the start follows the observed exit
+    machine.end_round(turn, replica)
+    if not fire(turn, replica, "wake"):
+        replica.sleep.wake_pending = True  # after SIGTERM: the start follows the observed exit
         process.hurry(turn, replica)
 
 
@@ -105,7 +102,7 @@ def insist(turn: Turn, replica: Replica) -> None:
     """This member runs, and has promised an epoch above the sleep in the record, so it does not
     follow that sleep. It calls the others to wake and has the record corrected (P33)."""
     call(turn, replica, replica.record.version.epoch)
-    if replica.state in ("active", "idle"):
+    if replica.serving:
         _activate_soon(turn, replica)
 
 
@@ -120,7 +117,7 @@ def call(turn: Turn, replica: Replica, epoch: int) -> None:
 
 def call_sleeper(turn: Turn, replica: Replica, peer: Peer, slept: int) -> None:
     """If ``peer`` sleeps while this member runs and waits for a quorum, wake it (P33)."""
-    runs = replica.state == "waking" and replica.process in ("starting", "ready")
+    runs = replica.state == "waking" and replica.process.state in ("starting", "ready")
     if slept and runs and not _in_vain(turn, replica, slept):
         turn.decide("others called", replica, f"{peer} has slept since epoch {slept}", "P33")
         turn.send(peer, WakeIntent(replica.incarnation, slept))
@@ -131,7 +128,7 @@ def _in_vain(turn: Turn, replica: Replica, slept: int) -> bool:
     client waits for the end of this sleep. Two members that give up by turns would call each other
     for ever (F350)."""
     recorded = replica.record.phase == "hibernating" and replica.record.version.epoch == slept
-    return recorded and replica.hung > 0 and not replica.waiters and _too_few(turn, replica)
+    return recorded and replica.process.hung > 0 and not replica.waiters and _too_few(turn, replica)
 
 
 def _too_few(turn: Turn, replica: Replica) -> bool:
@@ -145,97 +142,29 @@ def on_quorum_poll(turn: Turn, replica: Replica) -> None:
     they stand, and act on the answers (P33)."""
     turn.after("quorum", replica.incarnation, limits.QUORUM_POLL)
     # A member without a copy calls nobody, and one that waits for its turn has not started yet.
-    runs = replica.process in ("starting", "ready") and replica.held is None
+    runs = replica.process.state in ("starting", "ready") and replica.process.queued is None
     if runs and not replica.needs_copy:
         for peer in replica.record.peers:
             if peer != turn.me:
                 turn.send(peer, ReplicaStatusRequest(replica.incarnation))
 
 
-def on_deadline(turn: Turn, replica: Replica) -> None:
-    """A start takes too long. A wake ends in ``active`` or in an error that names the cause (F46).
-    A database that crashed is started again and again, but clients that wait get their error now.
-    In a birth the coordinator may be gone, so a start that hangs is ended here. Its exit leads to
-    the next try."""
-    if replica.state == "creating":
-        if replica.held is not None:
-            turn.after("wake", replica.incarnation, turn.state.config.wake_deadline)
-        elif replica.process == "starting":
-            process.stop(turn, replica)
-        return
-    if replica.requests_copy:
-        _ask_on(turn, replica)
-        return
-    if replica.held is not None and sealed.revoked(replica):
-        complain(turn, replica, "busy", f"{len(turn.state.held)} {admission.CROWDED}")
-    elif _still_due(turn, replica):
-        return
-    seconds = turn.state.config.wake_deadline / limits.SECOND
-    reason = replica.error or "rqlited did not answer a strong read"
-    detail = reason if reason.startswith(LATE) else f"{LATE} {seconds:g} s: {reason}"
-    complain(turn, replica, replica.problem if replica.error else "wake-timeout", detail)
-    give_up(turn, replica)
-
-
-def _ask_on(turn: Turn, replica: Replica) -> None:
-    """A member without a copy asks for one as long as the others are awake. If they have not woken,
-    it goes back to sleep, so that its repair is begun again later (F349)."""
-    if _nobody_woke(turn, replica) and fire(turn, replica, "given_up"):
-        turn.decide("asleep after the others", replica, "they have not woken in time", "F349")
-    else:
-        turn.after("wake", replica.incarnation, turn.state.config.wake_deadline)
-
-
-def _nobody_woke(turn: Turn, replica: Replica) -> bool:
-    """Whether the database still sleeps, and this member can do nothing about that."""
-    return replica.record.phase == "hibernating" and not indispensable.may_start(turn, replica)
-
-
-def _still_due(turn: Turn, replica: Replica) -> bool:
-    """Whether a start that has passed its deadline gets more time. Perhaps it does not hang:
-    rqlited applies its log before it answers, and a log of slow statements takes as long at the
-    next start. So after a start that was ended, the next one gets twice the time. Otherwise none
-    would ever finish (F114). Clients that wait get an error at each deadline."""
-    replica.overdue += 1
-    if replica.process != "starting":
-        return False
-    if replica.overdue >= 1 << replica.hung:
-        replica.hung, replica.overdue = min(replica.hung + 1, limits.HUNG), 0
-        return False
-    complain(
-        turn,
-        replica,
-        "wake-timeout",
-        "too few members run, or it has a long log to apply, or hangs: each start gets more time",
-    )
-    Subject(turn, replica).refuse_waiters()
-    turn.after("wake", replica.incarnation, turn.state.config.wake_deadline)
-    return True
-
-
-def give_up(turn: Turn, replica: Replica) -> None:
-    turn.decide("wake failed", replica, replica.error, "F46")
-    if not fire(turn, replica, "given_up"):
-        Subject(turn, replica).refuse_waiters()
-        turn.after("wake", replica.incarnation, turn.state.config.wake_deadline)
-        # This also ends a start that hangs; its exit leads to the next try.
-        process.stop(turn, replica)
-        if replica.process == "none" and not turn.state.timers.is_set(
-            "backoff", replica.incarnation
-        ):
-            # It was still waiting for ports, so no exit will come.
-            process.again_later(turn, replica)
-
-
 def on_ready(turn: Turn, replica: Replica) -> None:
     """A strong read passed: serve. Then the coordinator writes the record under the next promised
     epoch (P41)."""
-    began = replica.woken_at or turn.now  # a member that had lost its store has seen no wake
+    began = (
+        replica.process.woken_at or turn.now
+    )  # a member that had lost its store has seen no wake
     took = (turn.now - began) // limits.MILLISECOND
     if not fire(turn, replica, "served"):
         return
     turn.decide(
-        "woken", replica, "a strong read passed", "P41", wakeup_ms=took, http_port=replica.http
+        "woken",
+        replica,
+        "a strong read passed",
+        "P41",
+        wakeup_ms=took,
+        http_port=replica.process.http,
     )
     if replica.record.phase != "active":
         _activate_soon(turn, replica)
@@ -268,36 +197,5 @@ def _again(turn: Turn, replica: Replica) -> int:
 
 def write_active(turn: Turn, replica: Replica, asked: PromiseRound) -> None:
     record = promises.next_record(turn, replica, asked.epoch, "active")
-    if record is not None and replica.state in ("active", "idle"):
+    if record is not None and replica.serving:
         turn.broadcast(RecordUpdate(record))
-
-
-def on_exit(turn: Turn, replica: Replica, exited: ProcessExited, asked: bool) -> None:
-    """A start failed, or the process ended soon after it. Try again until the deadline, with longer
-    and longer pauses, or report at once why another try is useless.
-
-    ``asked``: this node ended the start itself, because it hung. That does not count as a failure,
-    so the next start has no such pause. Otherwise two members that need each other's votes could
-    take turns for ever: one would pause whenever the other one runs."""
-    if asked and replica.copied:
-        process.begin(turn, replica)
-        return
-    if asked:
-        replica.failures, replica.error = 0, ""
-        turn.decide(
-            "started again", replica, "it got no quorum in time, and its exit is observed", "F46"
-        )
-        process.again_later(turn, replica)
-        return
-    complain(
-        turn,
-        replica,
-        "instance-failed",
-        f"{exited.cause}: {exited.detail}" if exited.detail else exited.cause,
-    )
-    replica.failures += 1
-    turn.decide("instance failed", replica, replica.error, "F46", attempt=replica.failures)
-    if exited.cause in PERMANENT and replica.record.phase == "hibernating":
-        give_up(turn, replica)
-    else:
-        process.again_later(turn, replica)

@@ -14,9 +14,9 @@ from protocol.effects import RemoveVoters
 from protocol.hibernate import voting
 from protocol.ids import Peer
 from protocol.inputs import Probed, VotersRemoved
-from protocol.membership import observe
-from protocol.replica import endings, process
-from protocol.state.node import Replica
+from protocol.membership import machine, observe
+from protocol.replica import process
+from protocol.state.replica import Replica
 from protocol.state.rounds import PromiseRound, RebuildRound
 from protocol.turn import Turn
 from protocol.wire.messages import JoinOrder, JoinRequest, MembersStored, RecordUpdate, StoreMembers
@@ -36,7 +36,7 @@ def on_ask(turn: Turn, sender: Peer, message: JoinRequest) -> None:
         or message.offer.peer != sender
     ):
         return
-    work = replica.rebuilding
+    work = replica.membership.rebuilding
     if work is not None and work.order is not None and work.asking == message.asking:
         turn.send(sender, work.order)
         return
@@ -45,9 +45,9 @@ def on_ask(turn: Turn, sender: Peer, message: JoinRequest) -> None:
     if _outdated(replica, message):
         replica_status.send(turn, sender, message.incarnation)
         return
-    replica.repair.asked_at[sender] = turn.now
+    replica.membership.requested_at[sender] = turn.now
     turn.state.troubled.add(replica.incarnation)
-    if sender in observe.lost(turn, replica) and turn.now >= replica.repair.offers.until:
+    if sender in observe.lost(turn, replica) and turn.now >= replica.membership.offers.until:
         return
     begin(turn, replica, message.offer, message.asking)
 
@@ -61,31 +61,25 @@ def _outdated(replica: Replica, message: JoinRequest) -> bool:
 
 def begin(turn: Turn, replica: Replica, offer: Member, asking: str) -> None:
     """Take this member in, if nothing else is under way and this node leads."""
-    busy = replica.round is not None or replica.replacement is not None
-    if not steady(replica) or busy or replica.record.phase != "active":
+    busy = replica.epochs.round is not None or replica.membership.replacement is not None
+    if not replica.steady or busy or replica.record.phase != "active":
         return
     if not observe.too_early(turn, replica, offer):
-        replica.rebuilding = RebuildRound(offer, asking)
+        replica.membership.rebuilding = RebuildRound(offer, asking)
         turn.after("rebuild", replica.incarnation, limits.REBUILD_WINDOW)
         process.probe(turn, replica, "rebuild")
-
-
-def steady(replica: Replica) -> bool:
-    """Whether this member serves the database, and no sleep is being prepared."""
-    busy = replica.closing or replica.following or replica.sleep is not None
-    return replica.state in ("active", "idle") and replica.process == "ready" and not busy
 
 
 def on_sample(turn: Turn, replica: Replica, sample: Probed) -> None:
     """Seek an epoch if this node leads. This sample was taken in place of one for idleness, so it
     serves for that too."""
-    if replica.rebuilding is not None and replica.rebuilding.record is None:
-        if sample.ok and sample.leader and steady(replica) and replica.round is None:
-            bearing = observe.bearing(turn, replica, replica.rebuilding.offer)
+    if replica.membership.rebuilding is not None and replica.membership.rebuilding.record is None:
+        if sample.ok and sample.leader and replica.steady and replica.epochs.round is None:
+            bearing = observe.bearing(turn, replica, replica.membership.rebuilding.offer)
             epochs.seek_epoch(turn, replica, "rebuild", bearing)
         else:
-            endings.end_rebuild(turn, replica)
-    if replica.state in ("active", "idle") and not replica.closing:
+            machine.end_rebuild(turn, replica)
+    if replica.serving and not replica.closing:
         voting.on_idle_sample(turn, replica, sample)
 
 
@@ -97,11 +91,11 @@ def take_in(turn: Turn, replica: Replica, asked: PromiseRound) -> None:
     First, remove the voters that the new list does not name: the former node id of the member, the
     one whose place it takes, and what earlier tries left behind (P51, P52). The order to remove
     them names each one. So if it arrives late, it cannot remove a voter that has joined since."""
-    work = replica.rebuilding
+    work = replica.membership.rebuilding
     record = promises.next_record(turn, replica, asked.epoch, "active")
     own = replica.record.member(work.offer.peer) if work is not None else None
-    if work is None or own is None or record is None or not steady(replica):
-        endings.end_rebuild(turn, replica)
+    if work is None or own is None or record is None or not replica.steady:
+        machine.end_rebuild(turn, replica)
         return
     # A newcomer may have another address by now: the group has no voter at its old one (F341).
     begun = work.offer.join == own.join != 0 and (work.offer == own or not own.raft)
@@ -110,18 +104,18 @@ def take_in(turn: Turn, replica: Replica, asked: PromiseRound) -> None:
     if joining not in work.members:
         turn.decide("newcomer not needed", replica, "nobody is gone any more", "R44", peer=own.peer)
         turn.broadcast(RecordUpdate(record.of(work.members)))
-        endings.end_rebuild(turn, replica)
+        machine.end_rebuild(turn, replica)
         return
     if not begun and _copies_first(record):
         work.members = record.members
-        replica.repair.asked_at[own.peer] = turn.now + limits.COPY_WINDOW
+        replica.membership.requested_at[own.peer] = turn.now + limits.COPY_WINDOW
         _remove(turn, replica, work, {own.node_id(replica.incarnation)})
         return
     others = [peer for peer in epochs.live(turn, record.peers) if peer != own.peer]
     changed = record.of(work.members)
     # The only other member is no majority of two. But nothing is promised without it.
     if not enough(others, changed) and len(changed.joined) != 2:
-        endings.end_rebuild(turn, replica)  # no majority could store this list now
+        machine.end_rebuild(turn, replica)  # no majority could store this list now
         return
     leaving = [one for one in record.members if one not in work.members]
     work.leaver = next((one.peer for one in leaving if one.peer != own.peer), "")
@@ -137,14 +131,16 @@ def _copies_first(record: Record) -> bool:
 
 
 def _remove(turn: Turn, replica: Replica, work: RebuildRound, voters: set[str]) -> None:
-    turn.act(RemoveVoters(replica.incarnation, replica.run, work.epoch, tuple(sorted(voters))))
+    turn.act(
+        RemoveVoters(replica.incarnation, replica.process.run, work.epoch, tuple(sorted(voters)))
+    )
 
 
 def on_removed(turn: Turn, replica: Replica, removed: VotersRemoved) -> None:
     """The group has everything without the voters that were removed. Only now does a list leave
     them out, and only now may the member join: if both were voters, one more failure could end the
     group for good (P51, P53)."""
-    work = replica.rebuilding
+    work = replica.membership.rebuilding
     if work is None or work.epoch != removed.epoch or work.record is not None:
         return
     work.applied = removed.applied
@@ -156,7 +152,7 @@ def on_removed(turn: Turn, replica: Replica, removed: VotersRemoved) -> None:
     if not removed.ok or record is None:
         because = removed.detail or "a newer epoch is promised"
         turn.decide("member not taken in", replica, because, "P51", epoch=removed.epoch)
-        endings.end_rebuild(turn, replica)
+        machine.end_rebuild(turn, replica)
         return
     work.record = record.of(work.members)
     for peer in work.record.peers:
@@ -168,7 +164,7 @@ def on_members_stored(turn: Turn, sender: Peer, message: MembersStored) -> None:
     has no say in this, unless the number of members is even (see ``rollback``). Of two members,
     the other one is enough: no epoch is promised without it."""
     replica = turn.state.replicas.get(message.incarnation)
-    work = replica.rebuilding if replica is not None else None
+    work = replica.membership.rebuilding if replica is not None else None
     if replica is None or work is None or work.record is None or work.order is not None:
         return
     if (
@@ -190,7 +186,7 @@ def on_members_stored(turn: Turn, sender: Peer, message: MembersStored) -> None:
 
 def _order(turn: Turn, replica: Replica, work: RebuildRound) -> None:
     assert work.record is not None
-    work.order = JoinOrder(work.record, work.asking, work.applied, replica.repair.size)
+    work.order = JoinOrder(work.record, work.asking, work.applied, replica.membership.copy_size)
     turn.after("rebuild", replica.incarnation, limits.JOIN_LEASE)
     turn.send(work.offer.peer, work.order)
 
@@ -199,14 +195,14 @@ def on_joined(turn: Turn, replica: Replica, sender: Peer, promised: int) -> None
     """This member has its copy. If it is the one that was ordered to join, the next change of the
     members need not wait for the end of that order's lease (P52)."""
     if replica.record.counts(sender):
-        replica.repair.asked_at.pop(sender, None)
-    work = replica.rebuilding
+        replica.membership.requested_at.pop(sender, None)
+    work = replica.membership.rebuilding
     if work is not None and work.order is not None and work.offer.peer == sender:
         if promised >= work.epoch:
-            endings.end_rebuild(turn, replica)
+            machine.end_rebuild(turn, replica)
 
 
 def strays_of(replica: Replica, members: tuple[Member, ...]) -> tuple[str, ...]:
     """The voters of the Raft configuration that are none of these members."""
     named = {member.node_id(replica.incarnation) for member in members}
-    return tuple(voter for voter in replica.voters if voter not in named)
+    return tuple(voter for voter in replica.process.voters if voter not in named)

@@ -26,26 +26,31 @@ This is the member's side. The leader's side is in :mod:`protocol.membership.int
 from __future__ import annotations
 
 from protocol import limits
-from protocol.cluster import promises, replica_status, rollback
+from protocol.cluster import epochs, promises, replica_status, rollback
 from protocol.create import offers
 from protocol.effects import Trash
+from protocol.hibernate import machine as hibernation
 from protocol.hibernate import wake
 from protocol.ids import Peer
 from protocol.inputs import Probed, ProcessExited
-from protocol.membership import indispensable, observe
-from protocol.replica import admission, endings, process
+from protocol.membership import machine, observe
+from protocol.replica import admission, process
 from protocol.serve import gates
-from protocol.state.leaving import STAYING
-from protocol.state.node import Replica
+from protocol.state.replica import EpochState, Lost, Replica
 from protocol.state.rounds import Backoff
 from protocol.turn import Turn
 from protocol.wire.messages import JoinOrder, JoinRequest
-from protocol.wire.records import Member, Record
+from protocol.wire.records import Member, Record, enough
 from protocol.wire.rows import EpochPromise, Joining
 
 FOREIGN = "data_foreign"
 """Cause of an exit: this member can serve nothing until an operator has acted, so the others go on
 without it (F110)."""
+
+
+def set_lost(turn: Turn, replica: Replica, lost: Lost) -> None:
+    replica.membership.lost = lost
+    turn.state.reindex(replica)
 
 
 def adopt(turn: Turn, record: Record) -> None:
@@ -63,8 +68,9 @@ def adopt(turn: Turn, record: Record) -> None:
     if record.phase != "active" or len(record.members) < 2:
         return
     promise = EpochPromise(incarnation, record.version.epoch, promises.NOBODY)
-    replica = Replica(record, "waking", promise, offers.next_ticket(turn), raft=own.raft)
-    replica.lost = "" if own.raft else "missing"  # a new member never had a copy
+    replica = Replica(record, "waking", offers.next_ticket(turn), EpochState(promise))
+    process.set_ports(replica, 0, own.raft)
+    replica.membership.lost = "" if own.raft else "missing"  # a new member never had a copy
     turn.state.add_replica(replica)
     turn.state.by_ticket[replica.ticket] = incarnation
     turn.write(f"promise/{incarnation}", promise)
@@ -90,13 +96,14 @@ def on_synced(turn: Turn) -> None:
 
 def on_ports(turn: Turn, replica: Replica, http: int, raft: int) -> None:
     """This member has its ports. It can only start when the others take it in, so ask them."""
-    replica.http, replica.raft, replica.asks = http, raft, 0
-    replica.repair.size = 0  # the database may have shrunk since the last order
+    process.set_ports(replica, http, raft)
+    replica.membership.requests = 0
+    replica.membership.copy_size = 0  # the database may have shrunk since the last order
     _ask(turn, replica)
 
 
 def _asking(turn: Turn, replica: Replica) -> str:
-    return f"{turn.state.process}.{replica.reserving}"
+    return f"{turn.state.process}.{replica.process.reservation}"
 
 
 def _ask(turn: Turn, replica: Replica) -> None:
@@ -104,15 +111,17 @@ def _ask(turn: Turn, replica: Replica) -> None:
     node makes as many copies as it may. Do not ask for a while, either, after several copies in a
     row had to be set aside: whatever made them differ is probably still there. Nor while
     the disk has no room for what the last order named."""
-    pause = min(limits.REBUILD_REPEAT << min(replica.asks, 16), limits.REBUILD_REPEAT_MAX)
+    pause = min(
+        limits.REBUILD_REPEAT << min(replica.membership.requests, 16), limits.REBUILD_REPEAT_MAX
+    )
     turn.after("rebuild", replica.incarnation, pause)
-    resume = replica.set_aside_at + limits.SET_ASIDE_PAUSE
-    pauses = replica.copies_set_aside > 1 and turn.now < resume
+    resume = replica.membership.set_aside_at + limits.SET_ASIDE_PAUSE
+    pauses = replica.membership.copies_set_aside > 1 and turn.now < resume
     if too_large(turn, replica):
         # Whoever leads next has to know it, so that another node gets the place (F342).
         _tell_all(turn, replica)
     elif not pauses and _copies(turn) + _asked(turn, replica) < limits.REBUILDS:
-        replica.asks += 1
+        replica.membership.requests += 1
         _send_ask(turn, replica)
 
 
@@ -123,14 +132,20 @@ def _tell_all(turn: Turn, replica: Replica) -> None:
 
 def too_large(turn: Turn, replica: Replica) -> bool:
     """Whether this member waits for room on its disk. A copy that was begun goes on (F329)."""
-    return not replica.joining and not admission.fits(turn.state, replica.repair.size)
+    return not replica.membership.joining and not admission.fits(
+        turn.state, replica.membership.copy_size
+    )
 
 
 def _send_ask(turn: Turn, replica: Replica) -> None:
-    replica.repair.asked_at[turn.me] = turn.now
+    replica.membership.requested_at[turn.me] = turn.now
     own = replica.record.member(turn.me)
-    begun = replica.joining if replica.copied or (own is not None and own.raft) else 0
-    offer = Member(turn.me, turn.state.config.host, replica.raft, begun)
+    begun = (
+        replica.membership.joining
+        if replica.membership.copied or (own is not None and own.raft)
+        else 0
+    )
+    offer = Member(turn.me, turn.state.config.host, replica.process.raft, begun)
     ask = JoinRequest(replica.incarnation, _asking(turn, replica), offer, own.join if own else 0)
     for peer in replica.record.peers:
         if peer != turn.me:
@@ -140,7 +155,7 @@ def _send_ask(turn: Turn, replica: Replica) -> None:
 def _copies(turn: Turn) -> int:
     """How many copies are being made on this node."""
     state = turn.state
-    return sum(state.replicas[one].process in ("starting", "ready") for one in state.lacking)
+    return sum(state.replicas[one].process.state in ("starting", "ready") for one in state.lacking)
 
 
 def _asked(turn: Turn, replica: Replica) -> int:
@@ -148,7 +163,9 @@ def _asked(turn: Turn, replica: Replica) -> int:
     member may lose its vote for it. So it asks only for as many as it can copy at once (P51)."""
     since = turn.now - limits.PROMISE_WINDOW
     return sum(
-        one is not replica and one.requests_copy and one.repair.asked_at.get(turn.me, 0) > since
+        one is not replica
+        and one.requests_copy
+        and one.membership.requested_at.get(turn.me, 0) > since
         for one in [turn.state.replicas[incarnation] for incarnation in turn.state.lacking]
     )
 
@@ -157,7 +174,7 @@ def on_order(turn: Turn, _sender: Peer, message: JoinOrder) -> None:
     """Join, if the order answers this member's latest request and agrees with the newest record
     that it knows (P53)."""
     replica = turn.state.replicas.get(message.record.incarnation)
-    if replica is not None and indispensable.waits(turn, replica):
+    if replica is not None and started_alone(turn, replica):
         process.start_over(turn, replica)
     if replica is None or not replica.requests_copy or turn.state.syncing:
         return
@@ -168,23 +185,24 @@ def on_order(turn: Turn, _sender: Peer, message: JoinOrder) -> None:
         or own != message.record.member(turn.me)
     ):
         return
-    replica.repair.size = message.size
+    replica.membership.copy_size = message.size
     if _copies(turn) >= limits.REBUILDS or too_large(turn, replica):
         return  # the order will be repeated
-    incarnation, anew = replica.incarnation, own.join != replica.joining
+    incarnation, anew = replica.incarnation, own.join != replica.membership.joining
     turn.cancel("rebuild", incarnation)
     if anew:
-        replica.joining = own.join
+        replica.membership.joining = own.join
         turn.write(f"joining/{incarnation}", Joining(incarnation, own.join))
     if anew and own.raft:
         promises.fence(turn, replica, replica.record.version.epoch)
         rollback.rejoined(turn, replica)
     elif own.raft:
         turn.after("recall", "", 0)  # it may have a say only now (P62)
-    replica.copied = False
+    replica.membership.copied = False
     process.settled(turn, replica)
     process.write_ports(turn, replica)
-    replica.awaited, replica.woken_at = message.index, turn.now
+    replica.membership.awaited = message.index
+    process.note_start(turn, replica)
     turn.after("wake", incarnation, limits.COPY_WINDOW)
     because = "its former node id has left the Raft group"
     if not anew:
@@ -200,20 +218,24 @@ def complete(turn: Turn, replica: Replica, applied: int) -> bool:
     """Whether this member may serve, after a strong read. If its copy is new, it may not before it
     has applied everything that the leader had. Until then, look again after a moment (P54)."""
     process.end_asking(turn, replica)
-    if replica.joining and applied < replica.awaited:
+    if replica.membership.joining and applied < replica.membership.awaited:
         turn.after("reprobe", replica.incarnation, limits.REPROBE)
         return False
     own = replica.record.member(turn.me)
-    if replica.joining and own is not None and not own.raft:
-        replica.copied = True
+    if replica.membership.joining and own is not None and not own.raft:
+        replica.membership.copied = True
         because = f"it has applied entry {applied}, and asks for a vote"
-        turn.decide("copy ready", replica, because, "P51", join=replica.joining)
+        turn.decide("copy ready", replica, because, "P51", join=replica.membership.joining)
         process.stop(turn, replica)
         return False
-    turn.state.lose(replica, "")
-    if replica.joining:
+    set_lost(turn, replica, "")
+    if replica.membership.joining:
         turn.decide(
-            "copy complete", replica, f"it has applied entry {applied}", "P54", join=replica.joining
+            "copy complete",
+            replica,
+            f"it has applied entry {applied}",
+            "P54",
+            join=replica.membership.joining,
         )
         _forget_copy(turn, replica)
         _tell_all(turn, replica)  # until now they count it as one without a copy
@@ -221,47 +243,47 @@ def complete(turn: Turn, replica: Replica, applied: int) -> bool:
 
 
 def _forget_copy(turn: Turn, replica: Replica) -> None:
-    if replica.joining:
-        replica.joining = 0
+    if replica.membership.joining:
+        replica.membership.joining = 0
         turn.erase(f"joining/{replica.incarnation}")
 
 
 def on_exit(turn: Turn, replica: Replica, exited: ProcessExited, *, starting: bool) -> None:
     """Note what this node still has of the database after an exit. An incomplete copy is of no use
     yet, but is kept. ``starting``: the process was never ready."""
-    endings.end_rebuild(turn, replica)
+    machine.end_rebuild(turn, replica)
     process.end_asking(turn, replica)
     several = len(replica.record.members) > 1 and replica.record.phase != "creating"
     if exited.cause == "data_missing":
         _forget_copy(turn, replica)
-        turn.state.lose(replica, "missing")
+        set_lost(turn, replica, "missing")
     elif exited.cause == FOREIGN:
-        turn.state.lose(replica, "foreign")
+        set_lost(turn, replica, "foreign")
     elif (
         starting
         and exited.cause == "crashed"
-        and replica.failures + 1 >= limits.DAMAGED
+        and replica.process.failures + 1 >= limits.DAMAGED
         and len(replica.record.joined) > 2
     ):
         turn.decide(
             "copy of no use", replica, f"its rqlited dies at each start: {exited.detail}", "F119"
         )
         _forget_copy(turn, replica)
-        replica.failures = 0
-        turn.state.lose(replica, "damaged")
+        process.reset_backoff(replica)
+        set_lost(turn, replica, "damaged")
     elif observe.unreached(turn, replica):
         because = "its start got no quorum, and its group knows another address of this machine"
         turn.decide("copy of no use", replica, because, "F333")
-        turn.state.lose(replica, "damaged")
-    elif not replica.joining:
+        set_lost(turn, replica, "damaged")
+    elif not replica.membership.joining:
         # A member without room on its disk cannot start either, and tries again. Until then the
         # others serve its clients.
-        turn.state.lose(replica, "no room" if exited.cause == "disk" and several else "")
+        set_lost(turn, replica, "no room" if exited.cause == "disk" and several else "")
 
 
 def set_aside(turn: Turn, replica: Replica) -> None:
     """The process is gone. From now on this member counts as one whose disk was lost (P38, P54)."""
-    replica.spoiled = False
+    hibernation.forget_divergence(replica)
     turn.decide(
         "copy set aside",
         replica,
@@ -270,9 +292,9 @@ def set_aside(turn: Turn, replica: Replica) -> None:
     )
     turn.act(Trash(replica.internal, replica.incarnation))
     _forget_copy(turn, replica)
-    turn.state.lose(replica, "missing")
-    replica.copies_set_aside += 1
-    replica.set_aside_at, replica.replayed = turn.now, False
+    set_lost(turn, replica, "missing")
+    replica.membership.copies_set_aside += 1
+    replica.membership.set_aside_at = turn.now
 
 
 def follow(turn: Turn, replica: Replica) -> None:
@@ -280,17 +302,20 @@ def follow(turn: Turn, replica: Replica) -> None:
     in at the same time, and the other one's record won. The group will not accept this process any
     more. So end it; the next start sets its data aside (P53)."""
     own = replica.record.member(turn.me)
-    if own is None or own.join == replica.runs_as or replica.process not in ("starting", "ready"):
+    if (
+        own is None
+        or own.join == replica.process.runs_as
+        or replica.process.state not in ("starting", "ready")
+    ):
         return
     turn.decide(
         "joined in vain",
         replica,
-        f"its join stamp is {own.join} by now, not {replica.runs_as}",
+        f"its join stamp is {own.join} by now, not {replica.process.runs_as}",
         "P53",
     )
-    replica.leaving = STAYING
-    turn.cancel("drain", replica.incarnation)
-    if replica.open:
+    hibernation.reset(turn, replica)
+    if replica.gate.open:
         gates.swing(turn, replica, False)
     process.start_over(turn, replica)
 
@@ -299,25 +324,76 @@ def on_sample(turn: Turn, replica: Replica, sample: Probed) -> None:
     """This member has joined: check whether its copy is complete."""
     if replica.state == "waking" and complete(turn, replica, sample.applied if sample.ok else -1):
         process.settled(turn, replica)
-        replica.counter = sample.counter
+        hibernation.note_counter(replica, sample.counter)
         wake.on_ready(turn, replica)
 
 
 def on_timer(turn: Turn, replica: Replica) -> None:
     """As the member: nobody has answered, so ask again. As the Raft leader's node: the round took
     too long, or the lease of its order is over (P52)."""
-    endings.end_rebuild(turn, replica)
-    if replica.joining and replica.process == "starting":
+    machine.end_rebuild(turn, replica)
+    if replica.membership.joining and replica.process.state == "starting":
         turn.after("rebuild", replica.incarnation, limits.REBUILD_REPEAT_MAX)
         _send_ask(turn, replica)
     if not replica.requests_copy:
         return
-    if replica.lost == "damaged" and replica.asks >= limits.REBUILD_TRIES:
+    if replica.membership.lost == "damaged" and replica.membership.requests >= limits.REBUILD_TRIES:
         # Nobody can take it in. The others may need its copy, and the reason why its rqlited died
         # may be over: try to start it again.
-        turn.state.lose(replica, "")
-        process.on_ports(turn, replica, replica.http, replica.raft)
-    elif indispensable.holds(turn, replica):
-        indispensable.go_on(turn, replica)
+        set_lost(turn, replica, "")
+        process.on_ports(turn, replica, replica.process.http, replica.process.raft)
+    elif is_needed(turn, replica):
+        start_alone(turn, replica)
     else:
         _ask(turn, replica)
+
+
+# --- when the others are no quorum without this member
+
+
+def _votes(turn: Turn, replica: Replica) -> bool:
+    """Whether this member may have a vote, under the node id of its incomplete copy."""
+    own = replica.record.member(turn.me)
+    return own is not None and own.raft != 0 and 0 < replica.membership.joining == own.join
+
+
+def may_start(turn: Turn, replica: Replica) -> bool:
+    """Whether this member starts by itself if nobody takes it in: on a copy that is incomplete, or
+    on one that seemed to be damaged (F119)."""
+    own = replica.record.member(turn.me)
+    at_home = own is not None and own.raft == replica.process.raft
+    return replica.membership.lost == "damaged" or (at_home and _votes(turn, replica))
+
+
+def is_needed(turn: Turn, replica: Replica) -> bool:
+    """Whether this member may have a vote, and the others seem to be no quorum: too few are heard
+    that have their copies, or nobody has taken it in for long."""
+    if not _votes(turn, replica) or turn.state.syncing:
+        return False
+    heard = {*epochs.live(turn, replica.record.peers)}
+    few = not enough(heard - replica.membership.absent - {turn.me}, replica.record)
+    return few or replica.membership.requests >= limits.REBUILD_UNANSWERED
+
+
+def start_alone(turn: Turn, replica: Replica) -> None:
+    own = replica.record.member(turn.me)
+    if own is None or own.raft != replica.process.raft:
+        process.reserve(
+            turn, replica
+        )  # its group knows only the old port, which may be free by now
+        return
+    because = "the others are no quorum without this member"
+    turn.decide("copy goes on", replica, because, "F305", join=replica.membership.joining)
+    replica.membership.awaited = max(
+        replica.membership.awaited, 1
+    )  # the first that it applies is the leader's snapshot
+    turn.after("wake", replica.incarnation, turn.state.config.wake_deadline)
+    turn.after("rebuild", replica.incarnation, limits.REBUILD_REPEAT_MAX)
+    process.launch(turn, replica, "restart")
+
+
+def started_alone(turn: Turn, replica: Replica) -> bool:
+    """Whether it has started by itself, and has no leader yet. Only then does a member that runs
+    have a next question."""
+    asks = turn.state.timers.is_set("rebuild", replica.incarnation)
+    return replica.membership.joining != 0 and replica.process.state == "starting" and asks

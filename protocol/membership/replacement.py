@@ -39,10 +39,9 @@ from protocol.effects import RemoveVoters
 from protocol.hibernate import voting
 from protocol.ids import Peer, derived
 from protocol.inputs import Probed
-from protocol.membership import intake, observe, surplus
-from protocol.replica import admission, endings
-from protocol.replica.transitions import fire
-from protocol.state.node import Replica
+from protocol.membership import intake, machine, observe, surplus
+from protocol.replica import admission
+from protocol.state.replica import Replica
 from protocol.state.rounds import Backoff, PromiseRound, ReplacementRound
 from protocol.turn import Turn
 from protocol.wire.messages import (
@@ -57,8 +56,10 @@ from protocol.wire.records import Member
 
 def at_rest(replica: Replica) -> bool:
     """Whether this node serves the database, and changes nothing about its members."""
-    under_way = replica.replacement or replica.rebuilding or replica.round
-    return under_way is None and intake.steady(replica)
+    under_way = (
+        replica.membership.replacement or replica.membership.rebuilding or replica.epochs.round
+    )
+    return under_way is None and replica.steady
 
 
 def able(turn: Turn) -> tuple[Peer, ...]:
@@ -77,10 +78,10 @@ def needs(turn: Turn, replica: Replica) -> bool:
     """Whether this node should do something now for a database that is awake. This is up to the
     Raft leader's node."""
     record = replica.record
-    if replica.needs_copy or replica.replacement is not None:
+    if replica.needs_copy or replica.membership.replacement is not None:
         return False
-    free = intake.steady(replica) and replica.rebuilding is None
-    if not replica.leader or not free:
+    free = replica.steady and replica.membership.rebuilding is None
+    if not replica.process.leader or not free:
         return False
     candidates, missing = _candidates(turn, replica)
     changes = missing > 0 or observe.members_with(record, candidates) != record.members
@@ -90,7 +91,7 @@ def needs(turn: Turn, replica: Replica) -> bool:
 def _roomless(turn: Turn, replica: Replica) -> bool:
     """Whether no other node had room a short time ago, and still only the same nodes could join. A
     member that has left since has room, and so has a node that stays after all (F171)."""
-    backoff = replica.repair.offers
+    backoff = replica.membership.offers
     same = turn.now < backoff.until and backoff.heard == _others(turn, replica)
     return same and not _newly_back(turn, replica)
 
@@ -98,14 +99,14 @@ def _roomless(turn: Turn, replica: Replica) -> bool:
 def _newly_back(turn: Turn, replica: Replica) -> bool:
     """Whether a member could be taken back that could not when no node had room. Its clients fail
     until then, so it does not wait for the next search (F354)."""
-    return any(one.peer not in replica.repair.returned for one in _returned(turn, replica))
+    return any(one.peer not in replica.membership.returned for one in _returned(turn, replica))
 
 
 def _surplus(turn: Turn, replica: Replica) -> Peer:
     """Who should leave because there are more members than there should be, or nobody. If this node
     has given up the lead and leads again all the same, its next try comes later each time."""
     leaving = surplus.of(turn, replica)
-    return "" if leaving == turn.me and rests(turn, replica.repair.lead) else leaving
+    return "" if leaving == turn.me and rests(turn, replica.membership.lead) else leaving
 
 
 def _candidates(turn: Turn, replica: Replica) -> tuple[list[Member], int]:
@@ -123,7 +124,7 @@ def _candidates(turn: Turn, replica: Replica) -> tuple[list[Member], int]:
 def _asks(turn: Turn, replica: Replica, candidate: Peer) -> bool:
     """Whether this newcomer will still ask to be taken in. It cannot if its node has no free Raft
     port, and does not while many other copies are made there."""
-    asked = replica.repair.asked_at
+    asked = replica.membership.requested_at
     if candidate not in asked or not liveness.is_live(turn, candidate):
         asked[candidate] = turn.now
     return (
@@ -134,7 +135,7 @@ def _asks(turn: Turn, replica: Replica, candidate: Peer) -> bool:
 
 def _await_ask(turn: Turn, replica: Replica, candidate: Peer) -> None:
     """A newcomer has its whole time to ask, even if it was one before and did not ask then."""
-    replica.repair.asked_at[candidate] = turn.now
+    replica.membership.requested_at[candidate] = turn.now
 
 
 def later(turn: Turn, before: Backoff, least: int) -> Backoff:
@@ -157,16 +158,16 @@ def on_sample(turn: Turn, replica: Replica, sample: Probed) -> None:
         leaving = "" if missing else _surplus(turn, replica)
         if leaving:
             if leaving == turn.me:
-                replica.repair.lead = later(turn, replica.repair.lead, limits.REPAIR_REPEAT)
+                replica.membership.lead = later(turn, replica.membership.lead, limits.REPAIR_REPEAT)
             surplus.begin(turn, replica, leaving)
         else:
             _seek_offers(turn, replica, missing)
-    if replica.state in ("active", "idle") and not replica.closing:
+    if replica.serving and not replica.closing:
         voting.on_idle_sample(turn, replica, sample)
 
 
 def _seek_offers(turn: Turn, replica: Replica, missing: int) -> None:
-    replica.replacement = ReplacementRound()
+    replica.membership.replacement = ReplacementRound()
     if not missing:
         # Only a newcomer has to go. During a wait for offers, the database could fall asleep.
         on_timer(turn, replica)
@@ -177,7 +178,7 @@ def _seek_offers(turn: Turn, replica: Replica, missing: int) -> None:
     if leaving := [one for one in record.peers if observe.leaves(turn, one)]:
         because = f"{', '.join(leaving)} is gone, or out of service"
     turn.decide("replacement needed", replica, because, "R44")
-    turn.broadcast(ReplacementNeeded(replica.incarnation, replica.repair.size))
+    turn.broadcast(ReplacementNeeded(replica.incarnation, replica.membership.copy_size))
 
 
 def tidy(turn: Turn, replica: Replica) -> None:
@@ -185,17 +186,17 @@ def tidy(turn: Turn, replica: Replica) -> None:
     one has taken its place already. It would then count in every majority, but never answer. The
     Raft leader's node first gets an epoch for this, because the members promise one only to a node
     that knows their newest list (P52)."""
-    if not (replica.leader and at_rest(replica)):
+    if not (replica.process.leader and at_rest(replica)):
         return
     if intake.strays_of(replica, replica.record.members):
-        replica.replacement = ReplacementRound(deciding=True)
+        replica.membership.replacement = ReplacementRound(deciding=True)
         turn.after("replace", replica.incarnation, limits.REBUILD_WINDOW)
         epochs.seek_epoch(turn, replica, "replace")
 
 
 def on_offer(turn: Turn, sender: Peer, message: ReplacementOffer) -> None:
     replica = turn.state.replicas.get(message.incarnation)
-    work = replica.replacement if replica is not None else None
+    work = replica.membership.replacement if replica is not None else None
     if replica is not None and work is not None and replica.record.member(sender) is None:
         work.offers[sender] = message
         if not work.deciding and work.offers.keys() >= {*_others(turn, replica)}:
@@ -214,7 +215,7 @@ def _others(turn: Turn, replica: Replica) -> tuple[Peer, ...]:
 
 def on_timer(turn: Turn, replica: Replica) -> None:
     """The offers are in, or the members did not agree on the change in time."""
-    work = replica.replacement
+    work = replica.membership.replacement
     assert work is not None
     if not work.deciding:
         if _changed(turn, replica, work) != replica.record.members:
@@ -226,19 +227,19 @@ def on_timer(turn: Turn, replica: Replica) -> None:
         if missing:
             others = _others(turn, replica)
             pause = limits.ROOMLESS if work.offers.keys() >= {*others} else limits.REPAIR_REPEAT
-            replica.repair.offers = Backoff(turn.now + pause, others)
+            replica.membership.offers = Backoff(turn.now + pause, others)
             because = f"{len(work.offers)} other nodes answered, and none has room"
             turn.decide("no replacement", replica, because, "R44")
-            endings.end_replacement(turn, replica)
+            machine.end_replacement(turn, replica)
             _take_back(turn, replica)
             return
-    endings.end_replacement(turn, replica)
+    machine.end_replacement(turn, replica)
 
 
 def _returned(turn: Turn, replica: Replica) -> list[Member]:
     """The lost members that came back after their voter had left the group, and before a list left
     them out. Their rqlited never gets a quorum."""
-    back = {*epochs.live(turn, observe.lost(turn, replica))} - replica.absent
+    back = {*epochs.live(turn, observe.lost(turn, replica))} - replica.membership.absent
     back &= {*epochs.voteless(replica)}
     return [one for one in replica.record.joined if one.peer in back]
 
@@ -246,7 +247,7 @@ def _returned(turn: Turn, replica: Replica) -> list[Member]:
 def _take_back(turn: Turn, replica: Replica) -> None:
     """No other node has room, so a member that has returned gets a new copy itself (P53)."""
     returned = _returned(turn, replica)
-    replica.repair.returned = tuple(one.peer for one in returned)
+    replica.membership.returned = tuple(one.peer for one in returned)
     if returned:
         intake.begin(turn, replica, evolve(returned[0], join=0), "")
 
@@ -255,19 +256,19 @@ def replace(turn: Turn, replica: Replica, asked: PromiseRound) -> None:
     """The epoch is promised. If a member leaves, remove its voter. If there are voters that no
     record names, remove those. Otherwise write the newcomer into the list of members.
     No majority has to store this list first, since a newcomer has no vote yet."""
-    work = replica.replacement
+    work = replica.membership.replacement
     if work is None:
         return
     if work.leaver:
         surplus.remove(turn, replica, work, asked)
         return
     if strays := intake.strays_of(replica, replica.record.members):
-        turn.act(RemoveVoters(replica.incarnation, replica.run, asked.epoch, strays))
+        turn.act(RemoveVoters(replica.incarnation, replica.process.run, asked.epoch, strays))
         return
-    endings.end_replacement(turn, replica)
+    machine.end_replacement(turn, replica)
     record = promises.next_record(turn, replica, asked.epoch, "active")
     members = _changed(turn, replica, work, asked.epoch)
-    if record is None or not intake.steady(replica) or members == record.members:
+    if record is None or not replica.steady or members == record.members:
         return
     for one in members:
         if one not in record.members:
@@ -317,17 +318,3 @@ def on_needed(turn: Turn, sender: Peer, message: ReplacementNeeded) -> None:
     small = admission.disk_short(turn) or not admission.fits(state, message.size)
     room = 0 if small or admission.placement_error(turn) else free
     turn.send(sender, ReplacementOffer(message.incarnation, state.config.host, room))
-
-
-def leave(turn: Turn, replica: Replica) -> list[int]:
-    """The record names another member in place of this node. Before that, this node had lost its
-    vote in the Raft group, so nobody needs the copy here (P53). Returns the requests that waited
-    for it."""
-    waiters, replica.waiters = replica.waiters, []
-    if replica.discard:
-        return waiters  # its process is ending already
-    because = f"since epoch {replica.record.stamp.epoch}, others are its members"
-    turn.decide("replaced here", replica, because, "P53")
-    endings.end_all(turn, replica)
-    fire(turn, replica, "drop")
-    return waiters

@@ -11,10 +11,10 @@ from itertools import islice
 
 from protocol import limits
 from protocol.cluster import epochs, liveness, maintenance
-from protocol.membership import intake, observe, replacement, surplus
+from protocol.membership import observe, replacement, surplus
 from protocol.replica import admission, process
 from protocol.state.catalog import SortedSet
-from protocol.state.node import Replica
+from protocol.state.replica import Replica
 from protocol.turn import Turn
 from protocol.wire.messages import ReplicaStatusRequest, SleepRequest, WakeIntent
 from protocol.wire.records import Membership, Record, enough
@@ -87,7 +87,7 @@ def _coordinated(turn: Turn, alike: SortedSet) -> Iterable[str]:
     """Those of these databases that this node may coordinate, in order. They all have the same
     coordinator, unless a member has reported that it has nothing of one."""
     state = turn.state
-    usual = next((one for key in alike if not (one := state.replicas[key]).absent), None)
+    usual = next((one for key in alike if not (one := state.replicas[key]).membership.absent), None)
     if usual is None or epochs.coordinator(turn, usual) == turn.me:
         return alike
     return sorted(key for key in state.troubled | state.awake if key in alike)
@@ -95,8 +95,10 @@ def _coordinated(turn: Turn, alike: SortedSet) -> Iterable[str]:
 
 def _due(turn: Turn, replica: Replica) -> bool:
     """Whether the database sleeps, and was not woken in vain a short time ago."""
-    sleeps = replica.state == replica.record.phase == "hibernating" and replica.process == "none"
-    return sleeps and not replacement.rests(turn, replica.repair.wake)
+    sleeps = (
+        replica.state == replica.record.phase == "hibernating" and replica.process.state == "none"
+    )
+    return sleeps and not replacement.rests(turn, replica.membership.wake)
 
 
 def on_awake(turn: Turn, replica: Replica) -> None:
@@ -112,7 +114,9 @@ def on_awake(turn: Turn, replica: Replica) -> None:
 def _free(turn: Turn) -> int:
     """How many more databases this node may repair now."""
     state = turn.state
-    under_way = {one for one in state.awake if state.replicas[one].replacement is not None}
+    under_way = {
+        one for one in state.awake if state.replicas[one].membership.replacement is not None
+    }
     under_way.update([one for one in state.repairs if not _repaired(turn, one)])
     return max(0, state.config.starts - len(under_way))
 
@@ -128,10 +132,10 @@ def _find_leaders(turn: Turn) -> None:
     where databases do not sleep. So ask when the members have to change. One that is gone may have
     been the leader, and a new one may have got its vote since."""
     for replica in _awake(turn):
-        known = replica.leader and _all_vote(replica)
-        if known or replica.rebuilding is not None or not intake.steady(replica):
+        known = replica.process.leader and _all_vote(replica)
+        if known or replica.membership.rebuilding is not None or not replica.steady:
             continue
-        lacking = not replica.absent.isdisjoint(replica.record.peers)
+        lacking = not replica.membership.absent.isdisjoint(replica.record.peers)
         if lacking or not observe.settled(turn, replica.record):
             process.probe(turn, replica, "idle")
 
@@ -141,8 +145,8 @@ def _ask_absent(turn: Turn) -> None:
     is complete, and that message may be lost. So the Raft leader's node asks (F318)."""
     for replica in _awake(turn):
         record = replica.record
-        if replica.leader and intake.steady(replica) and len(record.joined) > record.wanted:
-            for peer in epochs.live(turn, sorted(replica.absent)):
+        if replica.process.leader and replica.steady and len(record.joined) > record.wanted:
+            for peer in epochs.live(turn, sorted(replica.membership.absent)):
                 turn.send(peer, ReplicaStatusRequest(replica.incarnation))
 
 
@@ -154,9 +158,9 @@ def _uncopied(turn: Turn, replica: Replica) -> bool:
     must not keep the database awake. So between two of them it waits as long as the others wait for
     a silent machine."""
     return (
-        replica.copies_set_aside < 2
+        replica.membership.copies_set_aside < 2
         and not turn.state.decommissioning
-        and turn.now - replica.woken_at >= observe.pause(turn)
+        and turn.now - replica.process.woken_at >= observe.pause(turn)
         and _others_can(turn, replica.record)
     )
 
@@ -223,7 +227,7 @@ def _wake(turn: Turn, replica: Replica) -> None:
     if not admission.leisure(turn) and _free(turn) < turn.state.config.starts:
         return
     turn.state.repairs.add(replica.incarnation)
-    replica.repair.wake = replacement.later(turn, replica.repair.wake, limits.REPAIR_REPEAT)
+    replica.membership.wake = replacement.later(turn, replica.membership.wake, limits.REPAIR_REPEAT)
     turn.decide("woken for a repair", replica, "its copies are not as they should be", "R44")
     turn.broadcast(WakeIntent(replica.incarnation, replica.sleep_epoch))
 
@@ -234,14 +238,14 @@ def _let_sleep(turn: Turn) -> None:
     not agree on the sleep at once, so they are asked until it sleeps."""
     for incarnation in sorted(turn.state.repairs):
         replica = turn.state.replicas.get(incarnation)
-        if replica is None or (replica.state == "hibernating" and replica.process == "none"):
+        if replica is None or (replica.state == "hibernating" and replica.process.state == "none"):
             turn.state.repairs.discard(incarnation)
-        elif replica.state not in ("active", "idle"):
+        elif not replica.serving:
             continue
         elif _whole(turn, replica):
             for peer in replica.record.peers:
                 turn.send(peer, SleepRequest(incarnation, limits.LEAST_AWAKE))
-            if turn.now >= replica.woken_at + limits.COPY_HOLD:
+            if turn.now >= replica.process.woken_at + limits.COPY_HOLD:
                 turn.state.repairs.discard(incarnation)
         elif observe.settled(turn, replica.record) and replacement.at_rest(replica):
             process.probe(turn, replica, "idle")  # the new member may have its vote by now
@@ -254,4 +258,4 @@ def _whole(turn: Turn, replica: Replica) -> bool:
 
 def _all_vote(replica: Replica) -> bool:
     named = {member.node_id(replica.incarnation) for member in replica.record.members}
-    return named == {*replica.voters}
+    return named == {*replica.process.voters}

@@ -17,10 +17,10 @@ from protocol.cluster import epochs, maintenance, placement, promises
 from protocol.effects import RemoveVoters
 from protocol.ids import Peer
 from protocol.inputs import VotersRemoved
-from protocol.membership import intake, observe
-from protocol.replica import endings, process
+from protocol.membership import machine, observe
+from protocol.replica import process
 from protocol.serve import gates
-from protocol.state.node import Replica
+from protocol.state.replica import Replica
 from protocol.state.rounds import PromiseRound, ReplacementRound
 from protocol.turn import Turn
 from protocol.wire.messages import MembersStored, RecordUpdate, StoreMembers
@@ -74,13 +74,13 @@ def of(turn: Turn, replica: Replica) -> Peer:
 def _copying(replica: Replica, leaving: tuple[Peer, ...]) -> bool:
     """Whether another member has no vote yet, or has not reported that its copy is complete."""
     staying = {one.peer for one in replica.record.joined}.difference(leaving)
-    return not staying.isdisjoint([*epochs.voteless(replica), *replica.absent])
+    return not staying.isdisjoint([*epochs.voteless(replica), *replica.membership.absent])
 
 
 def begin(turn: Turn, replica: Replica, leaving: Peer) -> None:
     """Ask the others for an epoch, and whether they can go on without this member: if one of them
     cannot serve, clients would wait (F153)."""
-    replica.replacement = ReplacementRound(deciding=True, leaver=leaving)
+    replica.membership.replacement = ReplacementRound(deciding=True, leaver=leaving)
     turn.after("replace", replica.incarnation, limits.REBUILD_WINDOW)
     left = replica.record.of(_without(replica.record, leaving))
     epochs.seek_epoch(turn, replica, "replace", left)
@@ -89,21 +89,21 @@ def begin(turn: Turn, replica: Replica, leaving: Peer) -> None:
 def remove(turn: Turn, replica: Replica, work: ReplacementRound, asked: PromiseRound) -> None:
     """The epoch is promised, and the others can go on without this member."""
     if work.leaver == turn.me:
-        endings.end_replacement(turn, replica)
+        machine.end_replacement(turn, replica)
         _give_up_lead(turn, replica)
         return
     member = replica.record.member(work.leaver)
     if member is None:
-        endings.end_replacement(turn, replica)
+        machine.end_replacement(turn, replica)
         return
     voters = (member.node_id(replica.incarnation),)
-    turn.act(RemoveVoters(replica.incarnation, replica.run, asked.epoch, voters))
+    turn.act(RemoveVoters(replica.incarnation, replica.process.run, asked.epoch, voters))
 
 
 def _give_up_lead(turn: Turn, replica: Replica) -> None:
     """An rqlited cannot be told to step down: it is started again, and then leaves the lead to
     others."""
-    if intake.steady(replica):
+    if replica.steady:
         turn.decide("lead given up", replica, "this node will not be a member for long", "R68")
         gates.swing(turn, replica, False)
         process.stop(turn, replica)
@@ -112,10 +112,10 @@ def _give_up_lead(turn: Turn, replica: Replica) -> None:
 def on_removed(turn: Turn, replica: Replica, removed: VotersRemoved) -> None:
     """The group has every acknowledged write without this member. Only now does a list leave it out
     (P53). If the removal failed, the next look tries it again."""
-    work = replica.replacement
+    work = replica.membership.replacement
     record = promises.next_record(turn, replica, removed.epoch, "active")
     if work is None or record is None or not removed.ok or record.member(work.leaver) is None:
-        endings.end_replacement(turn, replica)
+        machine.end_replacement(turn, replica)
         return
     work.record = record.of(_without(record, work.leaver))
     for peer in work.record.peers:
@@ -125,7 +125,7 @@ def on_removed(turn: Turn, replica: Replica, removed: VotersRemoved) -> None:
 def on_members_stored(turn: Turn, sender: Peer, message: MembersStored) -> None:
     """Once a majority of those that stay has stored the new list, it counts (P6)."""
     replica = turn.state.replicas.get(message.incarnation)
-    work = replica.replacement if replica is not None else None
+    work = replica.membership.replacement if replica is not None else None
     if replica is None or work is None or work.record is None or not message.stored:
         return
     if work.record.version.epoch != message.epoch:
@@ -135,4 +135,4 @@ def on_members_stored(turn: Turn, sender: Peer, message: MembersStored) -> None:
         turn.broadcast(RecordUpdate(work.record))
         because = f"{len(work.record.joined)} others have their copies"
         turn.decide("member left", replica, because, "P53", peer=work.leaver, epoch=message.epoch)
-        endings.end_replacement(turn, replica)
+        machine.end_replacement(turn, replica)

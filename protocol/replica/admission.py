@@ -27,7 +27,8 @@ from protocol.ids import Peer
 from protocol.inputs import DiskChanged, PutToSleep, SetPreference
 from protocol.replica import process
 from protocol.serve import gates, sealed
-from protocol.state.node import NodeState, Replica
+from protocol.state.node import NodeState
+from protocol.state.replica import Replica
 from protocol.turn import Turn
 from protocol.wire.messages import RecordUpdate, Shortage, SleepRequest
 from protocol.wire.records import Preference
@@ -81,7 +82,7 @@ def patience(turn: Turn, replica: Replica) -> int:
     late = turn.state.late_at and turn.now < turn.state.late_at + limits.LATE_FOR
     timeout = replica.sleeps_after(turn.state.config)
     if replica.record.preference.sleep_after < 0:
-        timeout *= min(1 + replica.size // limits.IDLE_STEP, limits.IDLE_STEPS)
+        timeout *= min(1 + replica.process.size // limits.IDLE_STEP, limits.IDLE_STEPS)
     return gates.glance(timeout) if late else timeout
 
 
@@ -91,7 +92,9 @@ def refusal(turn: Turn, app: str = "") -> tuple[Shortage, str] | None:
     if overloaded(state, app):
         return "busy", f"the processor is too slow for more than {running(state)} awake databases"
     limit = state.config.max_databases
-    waiting = [one.record.creation.app for one in _awake(turn) if one.requested and _waits(one)]
+    waiting = [
+        one.record.creation.app for one in _awake(turn) if one.process.requested and _waits(one)
+    ]
     free = state.config.starts - len(state.starting)
     if full(waiting, app, free + state.config.starts * limits.STARTS_WAITING):
         return "busy", f"{len(waiting)} {CROWDED}"
@@ -130,7 +133,9 @@ def _of(app: str, databases: list[Replica]) -> list[Replica]:
 def _waits(replica: Replica) -> bool:
     """Whether its start has been asked for, and has not begun. It may still have no ports. One that
     has no copy waits for the other members instead."""
-    return (replica.process == "reserving" and not replica.needs_copy) or replica.held is not None
+    return (
+        replica.process.state == "reserving" and not replica.needs_copy
+    ) or replica.process.queued is not None
 
 
 def placement_error(turn: Turn, app: str = "") -> tuple[Shortage, str] | None:
@@ -154,8 +159,8 @@ def disk_short(turn: Turn) -> bool:
 def fits(state: NodeState, size: int) -> bool:
     """Whether the disk has room for a copy that needs so many bytes, beside those that are being
     made. A copy that filled the disk would stop all other databases of this node (F329)."""
-    begun = [state.replicas[one] for one in state.lacking if state.replicas[one].joining]
-    return not size or size + sum(one.repair.size for one in begun) <= state.disk_spare
+    begun = [state.replicas[one] for one in state.lacking if state.replicas[one].membership.joining]
+    return not size or size + sum(one.membership.copy_size for one in begun) <= state.disk_spare
 
 
 def admit(turn: Turn) -> None:
@@ -177,24 +182,25 @@ def _begin(turn: Turn, look: bool) -> None:
     of_app = Counter(one.record.creation.app for one in waiting)
     ready = sorted(
         [one for one in waiting if sealed.revoked(one)],
-        key=lambda one: (not one.requested, of_app[one.record.creation.app], one.run),
+        key=lambda one: (
+            not one.process.requested,
+            of_app[one.record.creation.app],
+            one.process.run,
+        ),
     )
     for place, replica in enumerate(ready):
         if len(state.starting) >= state.config.starts:
             return
         if running(state) >= state.config.max_databases:
             if look:
-                _make_room(turn, sum(one.requested for one in ready[place:]))
+                _make_room(turn, sum(one.process.requested for one in ready[place:]))
             return
         app = replica.record.creation.app
         if has_its_share(state, app):
             if look:
-                _make_room(turn, sum(one.requested for one in _of(app, ready[place:])), app)
+                _make_room(turn, sum(one.process.requested for one in _of(app, ready[place:])), app)
             continue
-        assert replica.held is not None
-        turn.act(replica.held)
-        state.start(replica)
-        turn.after("start", replica.incarnation, limits.START_SHARE)
+        process.spawn(turn, replica)
 
 
 def running(state: NodeState) -> int:
@@ -225,23 +231,30 @@ def _leaving(turn: Turn) -> list[Replica]:
     return [
         one
         for one in _awake(turn)
-        if turn.now < one.wished or (one.state == "hibernating" and not one.wanted)
+        if turn.now < one.sleep.requested_until
+        or (one.state == "hibernating" and not one.sleep.wake_pending)
     ]
 
 
 def _idle(turn: Turn) -> list[Replica]:
     """The databases that could sleep now, the one that was idle for longest first."""
-    idle = [one for one in _awake(turn) if _may_sleep(turn, one) and turn.now >= one.wished]
-    return sorted(idle, key=lambda one: (one.wished, one.last_used, one.incarnation))
+    idle = [
+        one
+        for one in _awake(turn)
+        if _may_sleep(turn, one) and turn.now >= one.sleep.requested_until
+    ]
+    return sorted(
+        idle, key=lambda one: (one.sleep.requested_until, one.sleep.last_used, one.incarnation)
+    )
 
 
 def _may_sleep(turn: Turn, replica: Replica) -> bool:
     return (
-        replica.state in ("active", "idle")
-        and replica.process == "ready"
+        replica.serving
+        and replica.process.state == "ready"
         and replica.sleeps_after(turn.state.config) > 0
         and not gates.busy(replica)
-        and turn.now >= replica.last_used + limits.LEAST_AWAKE
+        and turn.now >= replica.sleep.last_used + limits.LEAST_AWAKE
     )
 
 
@@ -249,7 +262,7 @@ def _make_room(turn: Turn, needed: int, app: str = "") -> None:
     """Ask for the sleep of as many databases as are needed, beside those that leave already."""
     for replica in _of(app, _idle(turn))[: max(0, needed - len(_of(app, _leaving(turn))))]:
         turn.decide("room wanted", replica, "it was idle for longest here", "F49")
-        replica.wished = turn.now + limits.WISH
+        replica.sleep.requested_until = turn.now + limits.WISH
         for peer in replica.record.peers:
             turn.send(peer, SleepRequest(replica.incarnation, limits.LEAST_AWAKE))
 
@@ -299,6 +312,6 @@ def on_sleep_request(turn: Turn, _sender: Peer, message: SleepRequest) -> None:
     replica = turn.state.replicas.get(message.incarnation)
     if replica is None or (message.idle and not replica.sleeps_after(turn.state.config)):
         return
-    replica.wished, replica.idle_after = turn.now + limits.WISH, message.idle
-    if replica.state in ("active", "idle") and replica.process == "ready" and not replica.closing:
+    replica.sleep.requested_until, replica.sleep.idle_after = turn.now + limits.WISH, message.idle
+    if replica.serving and replica.process.state == "ready" and not replica.closing:
         process.probe(turn, replica, "idle")

@@ -13,12 +13,19 @@ from protocol.cluster import digest, directory_sync, keys, known_nodes, liveness
 from protocol.create import offers
 from protocol.drop import dropping, quarantine
 from protocol.effects import HoldPort, Trash
+from protocol.hibernate import machine as hibernation
 from protocol.ids import derived
 from protocol.inputs import Boot
-from protocol.replica import process
 from protocol.replica.transitions import fire
-from protocol.state.leaving import Leaving
-from protocol.state.node import Replica
+from protocol.state.replica import (
+    CreationState,
+    DropState,
+    EpochState,
+    MembershipState,
+    ProcessState,
+    Replica,
+    SleepState,
+)
 from protocol.turn import Turn
 from protocol.wire import codec
 from protocol.wire.messages import Dropped
@@ -125,25 +132,32 @@ def _resume(
         counts[record.phase] += 1
         instance = instances.pop(record.incarnation, None)
         ticket = offers.next_ticket(turn)
-        replica = Replica(record, record.phase, promise, ticket, raft=member.raft)
-        replica.withdrawn = withdrawn.get(record.incarnation, 0)
-        if replica.withdrawn:
-            replica.state = "quarantined" if record.phase == "quarantined" else "withdrawn"
-        elif record.phase == "active" and replica.sleeps_after(turn.state.config):
-            replica.state = "hibernating"
-            replica.leaving = Leaving("stopping", record.version.epoch)
-            replica.resting = True
-        if instance is not None:
-            replica.http, replica.raft = instance.http, instance.raft or member.raft
-        replica.moved_from = moved.get(record.incarnation, 0)
-        replica.joining = joining.get(record.incarnation, 0)
-        # A new member has no Raft port before it is taken in, and no copy either (R44).
-        replica.lost = "missing" if replica.joining or not member.raft else ""
-        replica.outcome = outcomes.get(record.incarnation)
+        key = record.incarnation
+        ports = (instance.http, instance.raft or member.raft) if instance else (0, member.raft)
+        state, resting = record.phase, False
+        if key in withdrawn and state != "quarantined":
+            state = "dropping"
+        elif state == "active" and turn.state.config.sleeps_after(record):
+            state, resting = "hibernating", True
+        # A new member has no Raft port before it is admitted, and no data either (R44).
+        lost = "missing" if key in joining or not member.raft else ""
+        replica = Replica(
+            record,
+            state,
+            ticket,
+            EpochState(promise),
+            ProcessState("none", *ports, moved_from=moved.get(key, 0)),
+            sleep=SleepState(resting=resting),
+            membership=MembershipState(lost, joining.get(key, 0)),
+            creation=CreationState(record.creation.attempt, outcome=outcomes.get(key)),
+            drop=DropState(withdrawn.get(key, 0)),
+        )
+        if resting:
+            hibernation.begin(turn, replica, "assume", record.version.epoch)
         turn.state.add_replica(replica)
         turn.state.by_ticket[ticket] = record.incarnation
-        if replica.raft:
-            turn.act(HoldPort(ticket, replica.raft))
+        if replica.process.raft:
+            turn.act(HoldPort(ticket, replica.process.raft))
         found.append(replica)
     # Only once every port is held: a start must not take the port of another database (F84).
     for replica in found:
@@ -169,9 +183,9 @@ def _resume(
 
 def _take_up(turn: Turn, replica: Replica) -> None:
     record = replica.record
-    if replica.withdrawn:
+    if replica.drop.epoch:
         turn.after("withdrawn", record.incarnation, limits.PROMISE_WINDOW)
-    elif replica.resting:
+    elif replica.sleep.resting:
         turn.after("doubt", record.incarnation, 0 if len(record.joined) == 1 else limits.DOUBT)
     elif record.phase == "active":
         fire(turn, replica, "exited")
@@ -180,11 +194,7 @@ def _take_up(turn: Turn, replica: Replica) -> None:
     elif record.phase == "creating" and _unreported(turn, record):
         turn.broadcast(Dropped(record.incarnation))
     elif record.phase == "creating":
-        held = turn.state.names.get(record.creation.internal)
-        replica.attempt = max(replica.attempt, (held and held.stored) or replica.attempt)
-        replica.complete = replica.joined = True  # an earlier process may have seen all voters
-        process.begin(turn, replica)
-        turn.after("takeover", record.incarnation, limits.TAKEOVER)
+        offers.resume(turn, replica)
 
 
 def _unreported(turn: Turn, record: Record) -> bool:

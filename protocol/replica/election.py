@@ -24,7 +24,7 @@ from protocol.effects import Campaign, CheckLeader
 from protocol.ids import Peer
 from protocol.inputs import LeaderChanged, LeaderChecked, LeaderSuspected
 from protocol.replica import admission
-from protocol.state.node import Replica
+from protocol.state.replica import Replica
 from protocol.state.rounds import Election
 from protocol.turn import Turn
 from protocol.wire.messages import PreVoteRequest, PreVoteResponse
@@ -33,11 +33,15 @@ from protocol.wire.records import enough
 
 def on_leader(turn: Turn, changed: LeaderChanged) -> None:
     replica = turn.state.replicas.get(changed.incarnation)
-    if replica is None or replica.run != changed.run or (election := replica.election) is None:
+    if (
+        replica is None
+        or replica.process.run != changed.run
+        or (election := replica.process.election) is None
+    ):
         return
     started, leader = not election.listens, changed.leader.partition(".")[0]
     if leader:
-        replica.election = Election(listens=True, leader=leader)
+        replica.process.election = Election(listens=True, leader=leader)
         turn.cancel("election", replica.incarnation)
     elif election.mode != "join":  # one that joins has a leader, and has only not heard it yet
         election.listens, election.leader = True, ""
@@ -63,7 +67,7 @@ def on_suspected(turn: Turn, suspected: LeaderSuspected) -> None:
 
 
 def on_timeout(turn: Turn, replica: Replica) -> None:
-    election = replica.election
+    election = replica.process.election
     assert election is not None
     election.candidate = ""
     if election.leader:  # a campaign would have ended that, so none has begun
@@ -74,8 +78,10 @@ def on_timeout(turn: Turn, replica: Replica) -> None:
 
 def _running(replica: Replica) -> Election | None:
     """The state of the election, if this member could vote now."""
-    election = replica.election
-    runs = replica.process in ("starting", "ready") and election is not None and election.listens
+    election = replica.process.election
+    runs = (
+        replica.process.state in ("starting", "ready") and election is not None and election.listens
+    )
     return election if runs else None
 
 
@@ -127,7 +133,9 @@ def on_request(turn: Turn, sender: Peer, request: PreVoteRequest) -> None:
     if election.leader == request.leader and (leader := replica.record.member(request.leader)):
         turn.state.probes += 1
         election.check = turn.state.probes
-        turn.act(CheckLeader(replica.incarnation, replica.run, election.check, leader.address))
+        turn.act(
+            CheckLeader(replica.incarnation, replica.process.run, election.check, leader.address)
+        )
         window += turn.state.config.leader_lease
     turn.after("election", replica.incarnation, window)
 
@@ -136,7 +144,7 @@ def _on_early_request(turn: Turn, replica: Replica, sender: Peer, request: PreVo
     """This member's rqlited is not up. If it is starting, it responds as soon as it is."""
     if request.leader == turn.me:  # it has ended, so the others need not wait for their checks
         turn.send(sender, PreVoteResponse(request.incarnation, request.token, votes=False))
-    election = replica.election
+    election = replica.process.election
     if election is not None and not election.listens and sender <= (election.candidate or sender):
         election.candidate, election.token = sender, request.token
         turn.after("election", replica.incarnation, limits.PRE_VOTE_WINDOW)
@@ -190,4 +198,4 @@ def _campaign(turn: Turn, replica: Replica, election: Election, because: str) ->
     supporters, and it is free to respond when one of them asks."""
     election.campaigned, election.mode = True, "restart"
     turn.decide("election started", replica, because, "F361")
-    turn.act(Campaign(replica.incarnation, replica.run, turn.now + limits.PRE_VOTE_WINDOW))
+    turn.act(Campaign(replica.incarnation, replica.process.run, turn.now + limits.PRE_VOTE_WINDOW))

@@ -23,8 +23,7 @@ from protocol.cluster import directory, epochs
 from protocol.effects import Trash
 from protocol.ids import dot_of
 from protocol.inputs import DataFound
-from protocol.state.node import NodeState
-from protocol.state.notes import Leftover
+from protocol.state.node import Leftover, NodeState
 from protocol.turn import Turn
 from protocol.wire.messages import SyncWant
 from protocol.wire.records import enough

@@ -9,6 +9,7 @@ from protocol import limits
 from protocol.create import offers
 from protocol.drop import dropping
 from protocol.effects import ReleasePorts
+from protocol.hibernate import machine as hibernation
 from protocol.hibernate import seal, stopping, voting, wake
 from protocol.inputs import (
     ContentsRead,
@@ -17,15 +18,14 @@ from protocol.inputs import (
     Probed,
     ProcessExited,
     ProcessReady,
-    SealedAck,
     Snapshotted,
     VotersRemoved,
 )
 from protocol.membership import intake, join, observe, replacement, schedule, surplus
-from protocol.replica import process
-from protocol.replica.transitions import Subject, complain, fire
-from protocol.serve import requests, sealed
-from protocol.state.node import Replica
+from protocol.replica import process, startup
+from protocol.replica.transitions import fire, set_error
+from protocol.serve import gates, requests, sealed
+from protocol.state.replica import Replica
 from protocol.turn import Turn
 
 
@@ -38,9 +38,9 @@ def on_ports_reserved(turn: Turn, reserved: PortsReserved) -> None:
     if replica is None:
         # Its lease ended while the ports were being reserved (F2).
         turn.act(ReleasePorts(reserved.ticket))
-    elif reserved.asked == replica.reserving and replica.requests_copy:
+    elif reserved.asked == replica.process.reservation and replica.requests_copy:
         join.on_ports(turn, replica, reserved.http, reserved.raft)
-    elif reserved.asked == replica.reserving:
+    elif reserved.asked == replica.process.reservation:
         process.on_ports(turn, replica, reserved.http, reserved.raft)
 
 
@@ -52,15 +52,15 @@ def on_ports_refused(turn: Turn, refused: PortsRefused) -> None:
     replica = turn.state.replicas.get(turn.state.by_ticket.get(refused.ticket, ""))
     if (
         replica is not None
-        and replica.process == "reserving"
-        and refused.asked == replica.reserving
+        and replica.process.state == "reserving"
+        and refused.asked == replica.process.reservation
     ):
-        turn.state.turn_to(replica, process="none")
-        complain(turn, replica, "no-ports", refused.detail)
+        process.fire(turn, replica, "cancel")
+        set_error(turn, replica, "no-ports", refused.detail)
         if replica.record.phase == "hibernating":
-            wake.give_up(turn, replica)
+            startup.give_up(turn, replica)
         else:
-            replica.failures += 1
+            replica.process.failures += 1
             process.again_later(turn, replica)
 
 
@@ -71,23 +71,30 @@ def _current(
     replica = turn.state.replicas.get(outcome.incarnation)
     return (
         replica
-        if replica is not None and replica.run == outcome.run and replica.process != "none"
+        if replica is not None
+        and replica.process.run == outcome.run
+        and replica.process.state != "none"
         else None
     )
 
 
 def on_ready(turn: Turn, ready: ProcessReady) -> None:
     replica = _current(turn, ready)
-    if replica is None or replica.process != "starting":
+    if replica is None or replica.process.state != "starting":
         return
     sealed.revoke(turn, replica)
-    turn.state.turn_to(replica, process="ready")
-    replica.ready_at, replica.looks = turn.now, 0
-    replica.voters, replica.leader, replica.counter = ready.voters, ready.leader, ready.counter
-    replica.hung = replica.overdue = 0
+    process.fire(turn, replica, "started")
+    replica.process.ready_at = turn.now
+    replica.process.voters, replica.process.leader = ready.voters, ready.leader
+    hibernation.note_counter(replica, ready.counter)
+    replica.process.hung = replica.process.overdue = 0
     because = "a strong read passed for the first time"
     turn.decide(
-        "instance started", replica, because, http_port=replica.http, raft_port=replica.raft
+        "instance started",
+        replica,
+        because,
+        http_port=replica.process.http,
+        raft_port=replica.process.raft,
     )
     if not join.complete(turn, replica, ready.applied):
         return
@@ -96,42 +103,36 @@ def on_ready(turn: Turn, ready: ProcessReady) -> None:
         wake.on_ready(turn, replica)
         schedule.on_awake(turn, replica)
     elif replica.state == "creating":
-        _check_voters(turn, replica)
-
-
-def _check_voters(turn: Turn, replica: Replica) -> None:
-    """Look again until the Raft configuration equals the chosen voters, then report it (P13). The
-    configuration only grows while a database is born. So as long as it differs from the chosen
-    voters, it has never been complete."""
-    replica.joined = True
-    replica.complete = Subject(turn, replica).voters_match
-    if replica.complete:
-        offers.report_ready(turn, replica, replica.attempt)
-    else:
-        replica.looks += 1
-        pause = limits.REPROBE << min(2, replica.looks // limits.REPROBES)
-        turn.after("reprobe", replica.incarnation, pause)
+        offers.on_ready(turn, replica)
 
 
 def on_reprobe(turn: Turn, replica: Replica) -> None:
-    purpose = "voters" if replica.state == "creating" else "rebuild" if replica.joining else "serve"
+    purpose = (
+        "voters"
+        if replica.state == "creating"
+        else "rebuild"
+        if replica.membership.joining
+        else "serve"
+    )
     process.probe(turn, replica, purpose)
 
 
 def on_probed(turn: Turn, probed: Probed) -> None:
     replica = _current(turn, probed)
-    if replica is None or replica.process != "ready" or replica.probe[0] != probed.token:
+    if (
+        replica is None
+        or replica.process.state != "ready"
+        or replica.process.probe[0] != probed.token
+    ):
         return
-    elected = probed.ok and probed.leader and not replica.leader
+    elected = probed.ok and probed.leader and not replica.process.leader
     if probed.ok:
-        replica.voters, replica.leader = probed.voters, probed.leader
-        replica.size = probed.file_bytes
-        if probed.leader:
-            replica.repair.size = probed.size
-        observe.note_votes(replica)
-    match replica.probe[1]:
+        replica.process.voters, replica.process.leader = probed.voters, probed.leader
+        replica.process.size = probed.file_bytes
+        observe.note_probe(replica, probed)
+    match replica.process.probe[1]:
         case "idle":
-            if replica.state in ("active", "idle") and not replica.closing:
+            if replica.serving and not replica.closing:
                 voting.on_idle_sample(turn, replica, probed)
         case "vote":
             if replica.closing:
@@ -141,16 +142,16 @@ def on_probed(turn: Turn, probed: Probed) -> None:
         case "reach":
             seal.on_reach_sample(turn, replica, probed)
         case "rebuild":
-            (join if replica.joining else intake).on_sample(turn, replica, probed)
+            (join if replica.membership.joining else intake).on_sample(turn, replica, probed)
         case "replace":
             replacement.on_sample(turn, replica, probed)
         case "voters" | "serve":
             if not probed.ok:
                 turn.after("reprobe", replica.incarnation, limits.REPROBE)
             elif replica.state == "creating":
-                _check_voters(turn, replica)
+                offers.check_voters(turn, replica)
             else:
-                replica.counter = probed.counter
+                hibernation.note_counter(replica, probed.counter)
                 wake.on_ready(turn, replica)
     replacement.tidy(turn, replica)
     if elected:
@@ -182,29 +183,29 @@ def on_exited(turn: Turn, exited: ProcessExited) -> None:
     replica = _current(turn, exited)
     if replica is None:
         return
-    lived = turn.now - replica.ready_at if replica.process != "starting" else 0
-    asked, starting = replica.process == "stopping", replica.process == "starting"
+    lived = turn.now - replica.process.ready_at if replica.process.state != "starting" else 0
+    asked, starting = replica.process.state == "stopping", replica.process.state == "starting"
     sealed.revoke(turn, replica)  # it may have taken part in a write, even if it was never ready
-    turn.state.turn_to(replica, process="none")
-    replica.voters, replica.leader = (), False
+    process.fire(turn, replica, "exited")
+    replica.process.voters, replica.process.leader = (), False
     join.on_exit(turn, replica, exited, starting=starting)
-    replica.overdue = 0
+    replica.process.overdue = 0
     turn.cancel("reprobe", replica.incarnation)
-    replica.in_flight.clear()
+    gates.on_exit(replica)
     requests.reroute_waiters(turn, replica)
     if replica.discard:
         process.bury(turn, replica)
         return
-    if replica.spoiled:
+    if replica.sleep.diverged:
         join.set_aside(turn, replica)
     match replica.state:
         case "creating":
             offers.report_failed(turn, replica, exited.cause, exited.detail)
         case "waking":
-            wake.on_exit(turn, replica, exited, asked)
+            startup.on_exit(turn, replica, exited, asked)
         case "hibernating":
             stopping.on_exit(turn, replica, exited)
-        case "withdrawn" | "quarantined" if replica.withdrawn:
+        case "dropping" | "quarantined" if replica.drop.epoch:
             dropping.on_exit(turn, replica)
         case "active" | "idle" | "replacing":
             _crashed(turn, replica, exited, lived)
@@ -212,19 +213,15 @@ def on_exited(turn: Turn, exited: ProcessExited) -> None:
             process.free_port(turn, replica)
 
 
-def on_sealed_ack(turn: Turn, ack: SealedAck) -> None:
-    """A worker has no reader of the sealed copy any more. A start may have waited only for that
-    (P34)."""
-    replica = turn.state.replicas.get(ack.incarnation)
-    if replica is not None:
-        replica.readers.acknowledge(ack.worker, ack.generation, ack.in_flight)
-
-
 def _crashed(turn: Turn, replica: Replica, exited: ProcessExited, lived: int) -> None:
     """Restart at once. If the process ends soon after its start again, wait longer each time, as
     after a start that failed."""
     turn.decide(
-        "instance died", replica, f"{exited.cause}: {exited.detail}", "F60", http_port=replica.http
+        "instance died",
+        replica,
+        f"{exited.cause}: {exited.detail}",
+        "F60",
+        http_port=replica.process.http,
     )
-    replica.failures = replica.failures + 1 if lived < limits.YOUNG else 1
+    replica.process.failures = replica.process.failures + 1 if lived < limits.YOUNG else 1
     fire(turn, replica, "exited")

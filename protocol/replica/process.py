@@ -14,12 +14,13 @@ from typing import Final
 from attrs import evolve
 
 from protocol import limits
+from protocol.charts.process import PROCESS
 from protocol.cluster import epochs, promises
 from protocol.effects import Mode, Probe, ReleasePorts, ReservePorts, Start, Terminate, Trash
 from protocol.ids import Peer
+from protocol.replica import endings
 from protocol.serve import sealed
-from protocol.state.leaving import STAYING
-from protocol.state.node import ProbeFor, Replica
+from protocol.state.replica import ProbeFor, Replica
 from protocol.state.rounds import Election, MembersRound, PromiseRound
 from protocol.turn import Turn
 from protocol.wire.messages import MembersStored, RecordUpdate, StoreMembers
@@ -47,6 +48,50 @@ TIMERS = (
 """All deadlines that a database can have on this node."""
 
 
+def fire(turn: Turn, replica: Replica, event: str) -> None:
+    """Send an event to :mod:`protocol.charts.process`, and end what belonged to the old state."""
+    state, incarnation = turn.state, replica.incarnation
+    replica.process.state = turn.advance(PROCESS, replica.process.state, event)
+    if replica.process.state != "none":
+        state.vanished.discard(incarnation)
+    else:
+        replica.process.election = None
+        turn.cancel("election", incarnation)
+    if replica.process.state != "starting":
+        replica.process.queued = None
+        state.held.discard(incarnation)
+        state.starting.discard(incarnation)
+        turn.cancel("start", incarnation)
+    state.reindex(replica)
+
+
+def set_ports(replica: Replica, http: int, raft: int) -> None:
+    replica.process.http, replica.process.raft = http, raft
+
+
+def reset_backoff(replica: Replica) -> None:
+    replica.process.failures = 0
+
+
+def note_request(replica: Replica) -> None:
+    """A client waits for the next start, which therefore has priority and no backoff."""
+    replica.process.failures, replica.process.requested = 0, True
+
+
+def note_start(turn: Turn, replica: Replica) -> None:
+    replica.process.woken_at = turn.now
+
+
+def spawn(turn: Turn, replica: Replica) -> None:
+    """The queued start is admitted."""
+    assert replica.process.queued is not None
+    turn.act(replica.process.queued)
+    replica.process.queued = None
+    turn.state.held.discard(replica.incarnation)
+    turn.state.starting.add(replica.incarnation)
+    turn.after("start", replica.incarnation, limits.START_SHARE)
+
+
 def _own(turn: Turn, replica: Replica) -> Member:
     """This node as a member: it hosts only databases of which it is one."""
     member = replica.record.member(turn.me)
@@ -62,10 +107,9 @@ def others(turn: Turn, replica: Replica) -> tuple[str, ...]:
 def begin(turn: Turn, replica: Replica) -> None:
     """Start again on the data that is there. First reserve the ports, the old ones if they are free
     (R43, R47)."""
-    assert replica.process == "none", replica.process
     sealed.suspend(turn, replica)  # now, so that readers end while the ports are reserved
     turn.cancel("backoff", replica.incarnation)  # this start replaces the one that it was for
-    turn.state.turn_to(replica, process="reserving")
+    fire(turn, replica, "reserve")
     if replica.state == "creating":  # no coordinator may be left that would end a start that hangs
         turn.after("wake", replica.incarnation, turn.state.config.wake_deadline)
     reserve(turn, replica)
@@ -74,16 +118,18 @@ def begin(turn: Turn, replica: Replica) -> None:
 def reserve(turn: Turn, replica: Replica) -> None:
     """Reserve ports for a start: first try those of its record and of its last start."""
     turn.state.reserves += 1
-    replica.reserving = turn.state.reserves
-    raft = replica.moved_from if replica.back else _own(turn, replica).raft
-    turn.act(ReservePorts(replica.ticket, replica.http, raft, replica.reserving))
+    replica.process.reservation = turn.state.reserves
+    raft = replica.process.moved_from if replica.process.back else _own(turn, replica).raft
+    turn.act(ReservePorts(replica.ticket, replica.process.http, raft, replica.process.reservation))
 
 
 def fence_and_begin(turn: Turn, replica: Replica) -> None:
     """Spend an epoch, then start (P3, P41). A wake spends the one after the sleep that it ends,
     once; any other start spends the next one."""
     asleep = replica.stopping or replica.record.phase == "hibernating"
-    promises.fence(turn, replica, (replica.sleep_epoch if asleep else replica.promise.epoch) + 1)
+    promises.fence(
+        turn, replica, (replica.sleep_epoch if asleep else replica.epochs.promise.epoch) + 1
+    )
     begin(turn, replica)
 
 
@@ -91,17 +137,22 @@ def on_ports(turn: Turn, replica: Replica, http: int, raft: int) -> None:
     """The ports for a restart are reserved. With an unchanged Raft address Raft makes the start
     safe; with a changed one the start waits for a promised epoch (P42)."""
     # The start was cancelled while its ports were being reserved.
-    if replica.process != "reserving":
+    if replica.process.state != "reserving":
         free_port(turn, replica)
         return
     member = _own(turn, replica)
-    changed = (http, raft) != (replica.http, replica.raft)
-    replica.http, replica.raft = http, raft
-    if member.raft == raft and not replica.moved_from:
+    changed = (http, raft) != (replica.process.http, replica.process.raft)
+    replica.process.http, replica.process.raft = http, raft
+    if member.raft == raft and not replica.process.moved_from:
         if changed:
             write_ports(turn, replica)
         # While its copy is new, its group may not know it yet.
-        launch(turn, replica, "restart", join=others(turn, replica) if replica.joining else ())
+        launch(
+            turn,
+            replica,
+            "restart",
+            join=others(turn, replica) if replica.membership.joining else (),
+        )
     elif len(replica.record.joined) == 2:
         try_again(
             turn,
@@ -116,9 +167,9 @@ def on_ports(turn: Turn, replica: Replica, http: int, raft: int) -> None:
         )
     else:
         because = f"its Raft port {member.raft} is taken by another process"
-        if replica.moved_from:
+        if replica.process.moved_from:
             because = "its group may not know yet where it is"
-        if replica.moved_from == raft:
+        if replica.process.moved_from == raft:
             because = (
                 "back to where its group knew it: the others are no quorum that could be "
                 "told of another"
@@ -136,13 +187,13 @@ def remember_move(turn: Turn, replica: Replica, before: Record) -> None:
         was is None
         or own is None
         or was.raft == own.raft
-        or replica.moved_from
+        or replica.process.moved_from
         or len(replica.record.joined) == 1
     ):
         return
     if was.join != own.join or not was.raft:
         return  # it did not move, it joins
-    replica.moved_from = was.raft
+    replica.process.moved_from = was.raft
     turn.write(f"moved/{replica.incarnation}", Moved(replica.incarnation, was.raft))
 
 
@@ -152,7 +203,9 @@ def _unborn(replica: Replica) -> bool:
 
 def write_ports(turn: Turn, replica: Replica) -> None:
     """Keep the database's ports over a restart of the node."""
-    ports = ReplicaPorts(replica.incarnation, replica.internal, replica.http, replica.raft)
+    ports = ReplicaPorts(
+        replica.incarnation, replica.internal, replica.process.http, replica.process.raft
+    )
     turn.write(f"instance/{replica.incarnation}", ports)
 
 
@@ -166,23 +219,25 @@ def start_elsewhere(turn: Turn, replica: Replica, asked: PromiseRound) -> None:
 
     If the others are no quorum, the member goes back to its old address: they know that one
     already, and without this member they might never be a quorum again."""
-    if replica.process != "reserving":
+    if replica.process.state != "reserving":
         return
     count = len(replica.record.joined)
-    back, replica.back = replica.raft == replica.moved_from, False
-    if count > 1 and (back or not replica.moved_from):
-        replica.moved_from = _own(turn, replica).raft
-        turn.write(f"moved/{replica.incarnation}", Moved(replica.incarnation, replica.moved_from))
+    back, replica.process.back = replica.process.raft == replica.process.moved_from, False
+    if count > 1 and (back or not replica.process.moved_from):
+        replica.process.moved_from = _own(turn, replica).raft
+        turn.write(
+            f"moved/{replica.incarnation}", Moved(replica.incarnation, replica.process.moved_from)
+        )
     phase: Phase = "active" if count > 1 else replica.record.phase
     seal: Seal | None = None if count > 1 else replica.record.seal
     record = promises.next_record(turn, replica, asked.epoch, phase, seal)
     assert record is not None
-    moved = evolve(_own(turn, replica), raft=replica.raft)
+    moved = evolve(_own(turn, replica), raft=replica.process.raft)
     members = tuple(moved if one.peer == turn.me else one for one in replica.record.members)
-    replica.moving = MembersRound(record.of(members), back)
+    replica.process.moving = MembersRound(record.of(members), back)
     turn.after("members", replica.incarnation, limits.PROMISE_WINDOW)
     for peer in replica.record.peers:
-        turn.send(peer, StoreMembers(replica.moving.record))
+        turn.send(peer, StoreMembers(replica.process.moving.record))
 
 
 def on_members_stored(turn: Turn, sender: Peer, message: MembersStored) -> None:
@@ -190,18 +245,18 @@ def on_members_stored(turn: Turn, sender: Peer, message: MembersStored) -> None:
     replica = turn.state.replicas.get(message.incarnation)
     if (
         replica is None
-        or replica.moving is None
-        or replica.moving.record.version.epoch != message.epoch
+        or replica.process.moving is None
+        or replica.process.moving.record.version.epoch != message.epoch
     ):
         return
-    moving = replica.moving
+    moving = replica.process.moving
     if replica.record.member(sender) is None:
         return
     if message.stored:
         moving.stored.add(sender)
-    if not enough(moving.stored, moving.record) or replica.process != "reserving":
+    if not enough(moving.stored, moving.record) or replica.process.state != "reserving":
         return
-    _end_moving(turn, replica)
+    endings.end_move(turn, replica)
     turn.broadcast(RecordUpdate(moving.record))
     write_ports(turn, replica)
     if len(moving.record.joined) == 1:
@@ -219,9 +274,9 @@ def on_members_deadline(turn: Turn, replica: Replica) -> None:
 
 
 def on_address_lost(turn: Turn, replica: Replica) -> None:
-    if replica.process != "reserving":
+    if replica.process.state != "reserving":
         return
-    if replica.moved_from:
+    if replica.process.moved_from:
         _turn_back(replica)
         because = "the others are no quorum that could be told where it is"
     else:
@@ -236,30 +291,25 @@ def on_address_lost(turn: Turn, replica: Replica) -> None:
 def _turn_back(replica: Replica) -> None:
     """This member cannot know whether its group has learnt its new address, so it tries the old and
     the new one by turns. To the others this looks like a late start."""
-    replica.back = not replica.back
-
-
-def _end_moving(turn: Turn, replica: Replica) -> None:
-    replica.moving = None
-    turn.cancel("members", replica.incarnation)
+    replica.process.back = not replica.process.back
 
 
 def try_again(turn: Turn, replica: Replica, because: str) -> None:
     """It cannot start on these ports: try again later, beginning with the old ones."""
-    _end_moving(turn, replica)
-    turn.state.turn_to(replica, process="none")
-    replica.failures += 1
+    endings.end_move(turn, replica)
+    fire(turn, replica, "cancel")
+    replica.process.failures += 1
     replica.problem, replica.error = "instance-failed", because[: limits.DETAIL]
     turn.state.troubled.add(replica.incarnation)
-    turn.decide("start put off", replica, because, "P42", attempt=replica.failures)
+    turn.decide("start put off", replica, because, "P42", attempt=replica.process.failures)
     again_later(turn, replica)
 
 
 def settled(turn: Turn, replica: Replica) -> None:
     """A strong read has passed, so its group knows its address."""
-    replica.back = False
-    if replica.moved_from:
-        replica.moved_from = 0
+    replica.process.back = False
+    if replica.process.moved_from:
+        replica.process.moved_from = 0
         turn.erase(f"moved/{replica.incarnation}")
 
 
@@ -271,10 +321,10 @@ def launch(
     peers: tuple[tuple[str, str], ...] | None = None,
 ) -> None:
     turn.state.runs += 1
-    replica.run = turn.state.runs
-    turn.state.turn_to(replica, process="starting")
+    replica.process.run = turn.state.runs
+    fire(turn, replica, "launch")
     own = _own(turn, replica)
-    node_id, replica.runs_as = own.node_id(replica.incarnation), own.join
+    node_id, replica.process.runs_as = own.node_id(replica.incarnation), own.join
     creation = replica.record.creation
     sources = tuple(
         sorted(
@@ -282,22 +332,23 @@ def launch(
             key=lambda peer: peer != creation.founder,
         )
     )
-    ports = replica.http, replica.raft
-    who = creation.internal, creation.incarnation, replica.run
+    ports = replica.process.http, replica.process.raft
+    who = creation.internal, creation.incarnation, replica.process.run
     yields = (
         turn.state.decommissioning
     )  # another member will have to lead before this one can leave
-    votes, incomplete = own.raft != 0, replica.joining != 0
+    votes, incomplete = own.raft != 0, replica.membership.joining != 0
     start = Start(*who, mode, node_id, *ports, join, peers, sources, yields, votes, incomplete)
-    replica.election = Election("join" if join or incomplete else mode) if votes else None
-    turn.state.hold(replica, start)
+    replica.process.election = Election("join" if join or incomplete else mode) if votes else None
+    replica.process.queued = start
+    turn.state.held.add(replica.incarnation)
     if not sealed.revoked(replica):
         turn.decide(
             "start waits",
             replica,
             "the sealed copy may still be read",
             "P34",
-            readers=len(replica.readers.workers),
+            readers=len(replica.gate.readers.workers),
         )
 
 
@@ -309,36 +360,42 @@ def probe(turn: Turn, replica: Replica, purpose: ProbeFor) -> None:
     """Ask the running rqlited. Whatever must be current needs a strong read; counters and indexes
     need no read at all."""
     turn.state.probes += 1
-    replica.probe = (turn.state.probes, purpose)
+    replica.process.probe = (turn.state.probes, purpose)
     reads = "status" if purpose in ("seal", "reach") else "all"
-    turn.act(Probe(replica.incarnation, replica.run, turn.state.probes, purpose not in WEAK, reads))
+    turn.act(
+        Probe(
+            replica.incarnation, replica.process.run, turn.state.probes, purpose not in WEAK, reads
+        )
+    )
 
 
 def stop(turn: Turn, replica: Replica) -> None:
     """Send SIGTERM, and SIGKILL after the stop timeout, whatever the process is doing."""
     end_asking(turn, replica)
-    if replica.held is not None:
-        turn.state.turn_to(replica, process="none")
-    elif replica.process in ("starting", "ready", "snapshotting"):
-        turn.state.turn_to(replica, process="stopping")
+    if replica.process.queued is not None:
+        fire(turn, replica, "cancel")
+    elif replica.process.state in ("starting", "ready", "snapshotting"):
+        fire(turn, replica, "terminate")
         turn.cancel("reprobe", replica.incarnation)
-        turn.act(Terminate(replica.incarnation, replica.run, turn.state.config.stop_timeout))
-    elif replica.process == "reserving":
-        turn.state.turn_to(replica, process="none")
-        epochs.end(turn, replica)
-        _end_moving(turn, replica)
+        turn.act(
+            Terminate(replica.incarnation, replica.process.run, turn.state.config.stop_timeout)
+        )
+    elif replica.process.state == "reserving":
+        fire(turn, replica, "cancel")
+        promises.end_round(turn, replica)
+        endings.end_move(turn, replica)
         turn.cancel("rebuild", replica.incarnation)
 
 
 def end_asking(turn: Turn, replica: Replica) -> None:
     """A member that has started by itself asks to be taken in only during that start (F305)."""
-    if replica.joining:
+    if replica.membership.joining:
         turn.cancel("rebuild", replica.incarnation)
 
 
 def start_over(turn: Turn, replica: Replica) -> None:
     """End the process, or the start that still waits, so that another start follows."""
-    waited = replica.held is not None
+    waited = replica.process.queued is not None
     stop(turn, replica)
     if waited:  # no exit will come
         again_later(turn, replica)
@@ -348,38 +405,22 @@ def hurry(turn: Turn, replica: Replica) -> None:
     """A client waits for the exit of this process. A clean stop takes some milliseconds, but
     rqlited may hang on to a member whose machine is silent. Killing it then loses nothing: all that
     it has acknowledged is on the disk (F132)."""
-    if replica.process == "stopping":
-        turn.act(Terminate(replica.incarnation, replica.run, limits.HURRY))
-
-
-def apply_again(turn: Turn, replica: Replica, because: str, *, outvoted: bool) -> None:
-    """This copy differs from those of the others (P38). Its log still has all that was acknowledged
-    since the last snapshot. So the process ends without a new snapshot, and the next start applies
-    the log again; the door stays closed until then.
-
-    If the copy has done that before, the fault is older than its log, and its data is set aside,
-    since the others have the right data. That needs ``outvoted``: the others are a majority, and
-    alike. Without such a majority any copy may be the right one, and none is set aside."""
-    replica.spoiled = replica.replayed and outvoted
-    if not replica.spoiled:
-        turn.decide("log applied again", replica, because, "P38")
-    epoch, replica.leaving = replica.closing, STAYING
-    turn.cancel("drain", replica.incarnation)
-    promises.fence(turn, replica, epoch)
-    replica.replayed = True
-    stop(turn, replica)
+    if replica.process.state == "stopping":
+        turn.act(Terminate(replica.incarnation, replica.process.run, limits.HURRY))
 
 
 def free_port(turn: Turn, replica: Replica) -> None:
     """Release the ports when nothing runs or is about to start, so that other databases can use
     them (R42)."""
-    if replica.process == "none":
+    if replica.process.state == "none":
         turn.act(ReleasePorts(replica.ticket, raft=False))
 
 
 def again_later(turn: Turn, replica: Replica) -> None:
     """Restart after a backoff that doubles with each failure (F60)."""
-    delay = min(limits.RESTART_BACKOFF << min(replica.failures, 16), limits.RESTART_BACKOFF_MAX)
+    delay = min(
+        limits.RESTART_BACKOFF << min(replica.process.failures, 16), limits.RESTART_BACKOFF_MAX
+    )
     turn.after("backoff", replica.incarnation, delay)
 
 
@@ -399,13 +440,13 @@ def bury(turn: Turn, replica: Replica) -> None:
         turn.cancel(kind, incarnation)
     turn.erase(f"promise/{incarnation}")
     turn.erase(f"instance/{incarnation}")
-    if replica.moved_from:
+    if replica.process.moved_from:
         turn.erase(f"moved/{incarnation}")
-    if replica.joining:
+    if replica.membership.joining:
         turn.erase(f"joining/{incarnation}")
-    if replica.outcome is not None:
+    if replica.creation.outcome is not None:
         turn.erase(f"outcome/{incarnation}")
-    if replica.withdrawn:
+    if replica.drop.epoch:
         turn.erase(f"withdrawn/{incarnation}")
     turn.act(ReleasePorts(replica.ticket))
     del turn.state.by_ticket[replica.ticket]

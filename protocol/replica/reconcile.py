@@ -9,18 +9,17 @@
 
 from __future__ import annotations
 
-from protocol.charts.lifecycle import nothing_newer_promised
-from protocol.cluster import directory, directory_sync, replica_status, rollback
+from protocol.cluster import directory, directory_sync, epochs, replica_status, rollback
 from protocol.create import decision, offers
 from protocol.drop import dropping, quarantine
+from protocol.hibernate import machine as hibernation
 from protocol.hibernate import stopping, voting, wake
 from protocol.ids import Peer
-from protocol.membership import indispensable, intake, join, replacement, schedule
-from protocol.replica import process
-from protocol.replica.transitions import Subject, complain, fire
+from protocol.membership import intake, join, observe, schedule
+from protocol.replica import endings, process
+from protocol.replica.transitions import Subject, fire, reject_waiters, set_error
 from protocol.serve import gates, requests
-from protocol.state.leaving import STAYING, Leaving
-from protocol.state.node import Replica
+from protocol.state.replica import Replica
 from protocol.turn import Turn
 from protocol.wire.messages import (
     CreateConfirm,
@@ -47,7 +46,7 @@ def on_record(turn: Turn, sender: Peer, message: RecordUpdate) -> None:
     requests.on_record(turn, record)
     replica = turn.state.replicas.get(record.incarnation)
     if replica is not None and record.member(turn.me) is None:
-        requests.ask_again(turn, record, replacement.leave(turn, replica))
+        requests.ask_again(turn, record, leave(turn, replica))
     elif replica is not None:
         process.remember_move(turn, replica, before or record)
         if record.phase != "creating":
@@ -59,7 +58,7 @@ def on_record(turn: Turn, sender: Peer, message: RecordUpdate) -> None:
         dropping.follow(turn, replica)
         _follow(turn, replica, before or record)
         join.follow(turn, replica)
-        if replica.open and before is not None and before.preference != record.preference:
+        if replica.gate.open and before is not None and before.preference != record.preference:
             gates.watch(turn, replica)
         if before is None or (before.phase, before.wanted) != (record.phase, record.wanted):
             schedule.on_awake(turn, replica)
@@ -88,28 +87,27 @@ def _follow(turn: Turn, replica: Replica, before: Record) -> None:
     if record.phase == "active" and replica.state == "hibernating":
         slept = replica.stopping or before.version.epoch
         if record.version.epoch > slept:
-            replica.leaving = Leaving("stopping", slept)
+            hibernation.begin(turn, replica, "assume", slept)
             wake.follow(turn, replica, f"it runs in epoch {record.version.epoch}")
     elif record.phase == replica.state == "hibernating":
-        if replica.resting and record.version.epoch > replica.stopping:
-            replica.leaving, replica.resting = STAYING, False
-            turn.cancel("doubt", replica.incarnation)
+        if replica.sleep.resting and record.version.epoch > replica.stopping:
+            hibernation.end_rest(turn, replica)
     elif record.phase == "hibernating" and replica.state == "waking":
         # The sleep that this wake ends is no news. It may not end without this member (F347).
-        needed = before.version == record.version and indispensable.may_start(turn, replica)
+        needed = before.version == record.version and join.may_start(turn, replica)
         useless = replica.needs_copy and not needed
-        behind = useless or nothing_newer_promised(Subject(turn, replica))
+        behind = useless or Subject(turn, replica).nothing_newer_promised
         # An only member that moves has written this record itself, in order to wake (F270).
         own = record.only(turn.me)
-        if not replica.waiters and behind and not own and fire(turn, replica, "given_up"):
+        if not replica.waiters and behind and not own and fire(turn, replica, "wake_failed"):
             turn.decide(
                 "asleep after the others",
                 replica,
                 f"they have slept since epoch {record.version.epoch}",
                 "P33",
             )
-    elif record.phase == "hibernating" and replica.state in ("active", "idle"):
-        if nothing_newer_promised(Subject(turn, replica)):
+    elif record.phase == "hibernating" and replica.serving:
+        if Subject(turn, replica).nothing_newer_promised:
             voting.follow(turn, replica)
         elif before.version != record.version:
             wake.insist(turn, replica)
@@ -124,15 +122,15 @@ def _born(turn: Turn, replica: Replica) -> None:
     if replica.record.phase == "active" and fire(turn, replica, "acknowledged"):
         return
     if (
-        replica.process != "none"
-        or replica.run
-        or replica.joined
+        replica.process.state != "none"
+        or replica.process.run
+        or replica.creation.joined
         or len(replica.record.members) > 2
     ):
-        fire(turn, replica, "born")
+        fire(turn, replica, "created_elsewhere")
         return
-    complain(turn, replica, "not-a-member", "this node lost its replica")
-    Subject(turn, replica).refuse_waiters()
+    set_error(turn, replica, "not-a-member", "this node lost its replica")
+    reject_waiters(turn, replica)
     turn.decide(
         "replica lost", replica, "the database was born with it, and nothing of it is here", "P54"
     )
@@ -148,7 +146,7 @@ def on_store_members(turn: Turn, sender: Peer, message: StoreMembers) -> None:
     if replica is None or turn.state.syncing:
         replica_status.send(turn, sender, incarnation)
         return
-    promise = replica.promise
+    promise = replica.epochs.promise
     stored = promise.epoch < epoch or (promise.epoch == epoch and promise.holder == sender)
     if stored:
         on_record(turn, sender, RecordUpdate(message.record))
@@ -164,7 +162,7 @@ def on_status_request(turn: Turn, sender: Peer, message: ReplicaStatusRequest) -
     that is over (F112)."""
     replica = turn.state.replicas.get(message.incarnation)
     if replica is not None:
-        replica.absent.discard(sender)
+        observe.note_present(replica, sender)
     replica_status.send(turn, sender, message.incarnation)
 
 
@@ -177,20 +175,39 @@ def on_status(turn: Turn, sender: Peer, message: ReplicaStatus) -> None:
     replica = turn.state.replicas.get(message.incarnation)
     if replica is None or sender == turn.me or replica.record.member(sender) is None:
         return
-    replica.reported_epoch = max(replica.reported_epoch, message.promised)
+    epochs.note_reported(replica, message.promised)
     if message.state == replica_status.ABSENT:
         voting.on_absent(turn, replica, sender)
         wake.call_sleeper(turn, replica, sender, message.slept)  # it may still have a vote (F348)
         return
-    replica.absent.discard(sender)
+    observe.note_present(replica, sender)
     intake.on_joined(turn, replica, sender, message.promised)
     if replica.state == "hibernating" and message.state in replica_status.RUNNING:
-        doubted = replica.doubt != "" and replica.sleep is None and stopping.unrecorded(replica)
+        doubted = (
+            replica.sleep.doubt != ""
+            and replica.sleep.round is None
+            and stopping.unrecorded(replica)
+        )
         if doubted or message.promised > replica.sleep_epoch:
             wake.follow(
                 turn, replica, f"{sender} runs it, and has promised epoch {message.promised}"
             )
     elif stopping.unrecorded(replica):
-        replica.doubt = "shared" if replica.doubt else ""
+        stopping.share_doubt(replica)
     elif message.state != replica_status.WITHDRAWN:
         wake.call_sleeper(turn, replica, sender, message.slept)
+
+
+def leave(turn: Turn, replica: Replica) -> list[int]:
+    """The record names another member in place of this node. Before that, this node had lost its
+    vote in the Raft group, so nobody needs the copy here (P53). Returns the requests that waited
+    for it."""
+    waiters, replica.waiters = replica.waiters, []
+    if replica.discard:
+        return waiters  # its process is ending already
+    because = f"since epoch {replica.record.stamp.epoch}, others are its members"
+    turn.decide("replaced here", replica, because, "P53")
+    endings.end_all(turn, replica)
+
+    fire(turn, replica, "drop")
+    return waiters

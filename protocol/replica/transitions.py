@@ -1,86 +1,99 @@
-"""The link between the chart and the engine.
+"""Drives :mod:`protocol.charts.lifecycle`: its guards, its actions, and :func:`fire`.
 
-It gives the facts that the chart's guards read, and carries out the chart's orders. An order never
-fires the chart again, so one event is one transition."""
+An action never fires the lifecycle again, so one event is one transition.
+"""
 
 from __future__ import annotations
 
+from typing import Final
+
+from attrs import define
+
 from protocol import limits
+from protocol.charts.lifecycle import LIFECYCLE
 from protocol.effects import Problem, Snapshot
-from protocol.replica import endings, process
+from protocol.hibernate import machine as hibernation
+from protocol.replica import process
 from protocol.serve import gates
-from protocol.state.leaving import STAYING
-from protocol.state.node import Replica
+from protocol.state.replica import SERVING, Replica
 from protocol.turn import Turn
 from protocol.wire.records import voters
-from protocol.wire.rows import EpochPromise
+
+TIMER_STATES: Final[dict[str, tuple[str, ...]]] = {
+    "wake": ("creating", "waking"),
+    "quorum": ("waking",),
+    "takeover": ("creating",),
+    "reprobe": ("creating", "waking"),
+    "activate": SERVING,
+    "reach": ("idle",),
+    "behind": ("hibernating",),
+}
+"""Leaving these states cancels these timers."""
 
 
+@define
 class Subject:
-    """One database in one turn: implements ``Facts`` of ``protocol.charts.lifecycle``. ``epoch`` is
-    that of the event, if it has one."""
+    """One replica in one step. ``epoch`` is that of the event, if it has one."""
 
-    __slots__ = ("epoch", "replica", "turn")
+    turn: Turn
+    replica: Replica
+    epoch: int = 0
 
-    def __init__(self, turn: Turn, replica: Replica, epoch: int = 0) -> None:
-        self.turn = turn
-        self.replica = replica
-        self.epoch = epoch
-
-    # Facts.
+    # Guards.
 
     @property
     def voters_match(self) -> bool:
+        """Raft's configuration equals the chosen voters (P13)."""
         record = self.replica.record
-        return self.replica.voters == voters(record.incarnation, record.members)
+        return self.replica.process.voters == voters(record.incarnation, record.members)
 
     @property
-    def strong_read_passed(self) -> bool:
-        return self.replica.process == "ready"
+    def ready(self) -> bool:
+        """A quorum has answered a linearizable read on this very run of rqlited (F12)."""
+        return self.replica.process.state == "ready"
 
     @property
     def nothing_in_flight(self) -> bool:
+        """No query that has passed this member's gate is still running (P30)."""
         return not gates.busy(self.replica)
 
     @property
     def vote_is_highest_promise(self) -> bool:
-        return 0 < self.replica.vote == self.epoch == self.replica.promise.epoch
+        """This very process has voted for the epoch, and has promised no higher one (P32)."""
+        return 0 < self.replica.vote == self.epoch == self.replica.epochs.promise.epoch
 
     @property
     def nothing_newer_promised(self) -> bool:
-        return self.replica.promise.epoch <= self.replica.record.version.epoch
+        """It has promised no epoch above the record's, so it follows the record (P33)."""
+        return self.replica.epochs.promise.epoch <= self.replica.record.version.epoch
 
     @property
-    def asleep_by_record(self) -> bool:
+    def record_hibernates(self) -> bool:
+        """The record says that the database hibernates. Otherwise a failed start is repeated."""
         return self.replica.record.phase == "hibernating"
 
     @property
     def exit_observed(self) -> bool:
-        return self.replica.process == "none"
+        """The previous process has exited, so the directory never has two (P41, F45)."""
+        return self.replica.process.state == "none"
 
     @property
     def still_running(self) -> bool:
-        return self.replica.process in ("ready", "snapshotting")
+        """Rqlited has not received SIGTERM, so its stop can be cancelled (P32)."""
+        return self.replica.process.state in ("ready", "snapshotting")
 
-    # Orders.
+    # Actions.
 
     def open_gate(self) -> None:
-        """If no client asked for the start, it does not count as a use: a member that has got its
-        copy would otherwise keep a database awake that nobody uses (F176)."""
-        replica = self.replica
-        asked = replica.requested or replica.waiters
-        unused = 0 if asked else replica.sleeps_after(self.turn.state.config)
-        replica.last_used = max(replica.last_used, self.turn.now - unused)
-        replica.used_since_sample = True
-        replica.error, replica.requested, replica.wished = "", False, 0
-        gates.swing(self.turn, replica, True)
-        gates.watch(self.turn, replica)
+        hibernation.on_serving(self.turn, self.replica)
+        self.replica.error, self.replica.process.requested = "", False
+        gates.swing(self.turn, self.replica, True)
+        gates.watch(self.turn, self.replica)
 
     def close_gate(self) -> None:
         self.turn.cancel("idle", self.replica.incarnation)
         self.turn.cancel("drain", self.replica.incarnation)
-        self.replica.leaving = STAYING
-        endings.end_sleep(self.turn, self.replica)
+        hibernation.end_round(self.turn, self.replica)
         gates.swing(self.turn, self.replica, False)
 
     def answer_waiters(self) -> None:
@@ -88,83 +101,88 @@ class Subject:
             self.turn.answer(request)
         self.replica.waiters.clear()
 
-    def refuse_waiters(self) -> None:
-        for request in self.replica.waiters:
-            self.turn.answer(request, self.replica.problem, self.replica.error)
-        self.replica.waiters.clear()
+    def reject_waiters(self) -> None:
+        reject_waiters(self.turn, self.replica)
 
-    def snapshot_then_stop(self) -> None:
-        """A snapshot makes the result of each statement on this copy final. So none is taken of a
-        copy that was not compared with the others: its log may have to repair it after the next
-        wake (P38)."""
-        self.replica.folded = -1
-        self.replica.doubt = ""
-        self.replica.wished = 0  # if it is woken at once, it needs a place like any other
+    def snapshot_and_stop(self) -> None:
+        """A snapshot makes the replica's contents final. So one that was not compared with the
+        others takes none: its log may have to repair it after the next wake (P38)."""
+        hibernation.on_stopping(self.replica)
         self.turn.cancel("drain", self.replica.incarnation)
         self.turn.cancel("idle", self.replica.incarnation)
-        if self.replica.compared:
-            self.turn.state.turn_to(self.replica, process="snapshotting")
-            self.turn.act(Snapshot(self.replica.incarnation, self.replica.run))
+        if self.replica.sleep.compared:
+            process.fire(self.turn, self.replica, "snapshot")
+            self.turn.act(Snapshot(self.replica.incarnation, self.replica.process.run))
         else:
             process.stop(self.turn, self.replica)
 
-    def start_again(self) -> None:
-        if self.replica.failures > 1:
+    def restart(self) -> None:
+        if self.replica.state in SERVING:  # it has crashed, so it obeys no commit
+            hibernation.reset(self.turn, self.replica)
+        if self.replica.process.failures > 1:
             process.again_later(self.turn, self.replica)
         else:
             process.fence_and_begin(self.turn, self.replica)
         self.set_deadlines()
 
-    def read_again(self) -> None:
-        """The stop was cancelled before SIGTERM. The process continues, and serves once a strong
-        read has passed again. After a sleep that read waits for a moment: the processes of the
-        other members may be ending, and would still answer it, but not the write after it."""
+    def resume(self) -> None:
+        """Serve again after one more strong read. After a sleep that read is delayed: other members
+        may be exiting, and would still answer it, but not the write after it."""
         self.set_deadlines()
-        self.turn.state.turn_to(self.replica, process="ready")
+        if self.replica.process.state == "snapshotting":
+            process.fire(self.turn, self.replica, "resume")
         if self.replica.state == "hibernating" and len(self.replica.record.members) > 1:
             self.turn.after("reprobe", self.replica.incarnation, limits.REPROBE)
         else:
             process.probe(self.turn, self.replica, "serve")
 
-    def stop_now(self) -> None:
-        self.replica.wanted = False
+    def set_deadlines(self) -> None:
+        hibernation.end_rest(self.turn, self.replica)
+        self.replica.process.woken_at = self.turn.now
+        self.turn.after("wake", self.replica.incarnation, self.turn.state.config.wake_deadline)
+        self.turn.after("quorum", self.replica.incarnation, limits.QUORUM_POLL)
+
+    def stop(self) -> None:
+        hibernation.cancel_wake(self.replica)
+        if self.replica.state in SERVING:
+            hibernation.reset(self.turn, self.replica)
         self.turn.cancel("wake", self.replica.incarnation)
         self.turn.cancel("backoff", self.replica.incarnation)
         process.stop(self.turn, self.replica)
         process.free_port(self.turn, self.replica)
 
     def discard(self) -> None:
+        self.reject_waiters()
         gates.forget(self.turn, self.replica)
-        self.replica.discard = True
-
-    def set_deadlines(self) -> None:
-        """A start begins, or goes on. Limit how long it may take."""
-        self.replica.leaving, self.replica.resting = STAYING, False
-        self.replica.woken_at = self.turn.now
-        self.turn.cancel("doubt", self.replica.incarnation)
-        self.turn.after("wake", self.replica.incarnation, self.turn.state.config.wake_deadline)
-        self.turn.after("quorum", self.replica.incarnation, limits.QUORUM_POLL)
 
 
 def fire(turn: Turn, replica: Replica, event: str, epoch: int = 0) -> bool:
-    """Send one event to the database's chart. Returns whether a transition was taken."""
-    target = turn.chart.fire(replica.state, event, Subject(turn, replica, epoch))
+    """Send an event to the replica's lifecycle. Returns whether a transition was taken."""
+    target = turn.fire(LIFECYCLE, replica.state, event, Subject(turn, replica, epoch))
     if target is None:
         return False
-    endings.leave(turn, replica, target)
-    turn.state.turn_to(replica, state=target)
-    if replica.discard and replica.process == "none":
+    cancel_timers(turn, replica, target)
+    replica.state = target
+    turn.state.reindex(replica)
+    if replica.discard and replica.process.state == "none":
         process.bury(turn, replica)
     return True
 
 
-def holds(replica: Replica, epoch: int, holder: str) -> bool:
-    """Whether this member's highest promise is ``epoch``, given to ``holder``."""
-    return replica.promise == EpochPromise(replica.incarnation, epoch, holder)
+def cancel_timers(turn: Turn, replica: Replica, target: str) -> None:
+    for kind, states in TIMER_STATES.items():
+        if target not in states and replica.state in states:
+            turn.cancel(kind, replica.incarnation)
 
 
-def complain(turn: Turn, replica: Replica, problem: Problem, detail: str) -> None:
-    """Keep the reason of a failure, for the clients that wait and for ``status``."""
-    replica.problem = problem
-    replica.error = detail[: limits.DETAIL]
+def reject_waiters(turn: Turn, replica: Replica) -> None:
+    """Answer the waiting requests with the replica's last error."""
+    for request in replica.waiters:
+        turn.answer(request, replica.problem, replica.error)
+    replica.waiters.clear()
+
+
+def set_error(turn: Turn, replica: Replica, problem: Problem, detail: str) -> None:
+    """Keep the cause of a failure, for waiting requests and for the status."""
+    replica.problem, replica.error = problem, detail[: limits.DETAIL]
     turn.state.troubled.add(replica.incarnation)

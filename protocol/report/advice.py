@@ -11,7 +11,8 @@ from protocol.ids import DatabaseName, InvalidName, Peer
 from protocol.membership import join, observe, replacement
 from protocol.replica import orphans
 from protocol.state.catalog import size_of
-from protocol.state.node import NodeState, Replica
+from protocol.state.node import NodeState
+from protocol.state.replica import Replica
 from protocol.turn import Turn
 from protocol.wire.records import Record, enough
 
@@ -147,7 +148,7 @@ def lacking(state: NodeState) -> set[str]:
 
 def troubles(state: NodeState, now: int) -> list[str]:
     """What is wrong with the copies on this node. No other node knows it."""
-    turn = Turn(state, None, now)
+    turn = Turn(state, now)
     said = [*_incomplete(turn), *_alone(state), *_outnumbered(state, now), *_roomless(turn)]
     said += [*_too_large(turn), *_damaged(state), *_displaced(turn)]
     said += [
@@ -157,9 +158,9 @@ def troubles(state: NodeState, now: int) -> list[str]:
     ]
     said += [*_leftover(state), *_voiceless(turn)]
     return said + [
-        _differing(one.record) if one.conflict == "found" else _uncompared(one.record)
+        _differing(one.record) if one.sleep.conflict == "found" else _uncompared(one.record)
         for one in _troubled(state)
-        if one.conflict
+        if one.sleep.conflict
     ]
 
 
@@ -213,8 +214,8 @@ def _outnumbered(state: NodeState, now: int) -> list[str]:
     """A database with a copy here, of which most members have said that they have none (F298)."""
     since = now - 2 * limits.REBUILD_REPEAT_MAX
     for one in _troubled(state):
-        asking = {peer for peer, at in one.repair.asked_at.items() if at > since}
-        without = tuple((one.absent | asking) - {state.config.peer})
+        asking = {peer for peer, at in one.membership.requested_at.items() if at > since}
+        without = tuple((one.membership.absent | asking) - {state.config.peer})
         born = one.record.phase != "creating" and not one.needs_copy
         if without and born and known_nodes.beyond_agreement(state, one.record, without):
             name = f"{one.record.creation.app}/{one.record.creation.name}"
@@ -257,8 +258,8 @@ def _roomless(turn: Turn) -> list[str]:
     waiting = [
         one
         for one in _troubled(turn.state)
-        if turn.now < one.repair.offers.until
-        and one.repair.offers.heard
+        if turn.now < one.membership.offers.until
+        and one.membership.offers.heard
         and not observe.settled(turn, one.record)
     ]
     if not waiting:
@@ -279,8 +280,8 @@ def _too_large(turn: Turn) -> list[str]:
 
 
 def _needs(waiting: list[Replica]) -> str:
-    largest = max(waiting, key=lambda one: (one.repair.size, one.internal))
-    creation, size = largest.record.creation, max(1, largest.repair.size >> 20)
+    largest = max(waiting, key=lambda one: (one.membership.copy_size, one.internal))
+    creation, size = largest.record.creation, max(1, largest.membership.copy_size >> 20)
     return f"a copy of {creation.app}/{creation.name} needs {size} MiB beyond node.disk_reserve"
 
 
@@ -309,8 +310,8 @@ def _displaced(turn: Turn) -> list[str]:
 def _damaged(state: NodeState) -> list[str]:
     """With one or two members, no copy is given up by itself, since no majority is left (F330)."""
     for one in _troubled(state):
-        dies = "crashed: " in one.error and one.failures > 1 and len(one.record.joined) <= 2
-        lost = one.lost == "missing" or one.incarnation in state.vanished
+        dies = "crashed: " in one.error and one.process.failures > 1 and len(one.record.joined) <= 2
+        lost = one.membership.lost == "missing" or one.incarnation in state.vanished
         if dies or (lost and len(one.record.members) == 1):
             name = f"{one.record.creation.app}/{one.record.creation.name}"
             then = (

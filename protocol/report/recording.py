@@ -22,7 +22,6 @@ import cbor2
 from attrs import frozen
 
 from protocol import limits
-from protocol.charts.lifecycle import TABLE, Chart
 from protocol.effects import NOTHING, Effects
 from protocol.inputs import Input
 from protocol.node import Node
@@ -66,7 +65,7 @@ class Header:
 
 @frozen
 class Checkpoint:
-    """The complete state of an engine between two steps, without its chart."""
+    """The complete state of an engine between two steps."""
 
     now: int
     state: NodeState
@@ -110,11 +109,11 @@ def checkpoint(node: Node) -> bytes:
     return cbor2.dumps(_encode_checkpoint(Checkpoint(node.now, node.state)))
 
 
-def restored(data: bytes, chart: Chart = TABLE) -> Node:
+def restored(data: bytes) -> Node:
     """An engine that continues exactly as the one would have from which :func:`checkpoint` was
     taken. Raises :class:`RecordingError`."""
     found: Checkpoint = _decoded(Checkpoint, data, "the checkpoint")
-    return Node.resumed(found.state, found.now, chart)
+    return Node.resumed(found.state, found.now)
 
 
 def effects_as_bytes(wanted: Effects) -> bytes:

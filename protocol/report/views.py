@@ -15,8 +15,8 @@ from protocol.cluster import digest, epochs, maintenance, placement
 from protocol.cluster.liveness import eligible, is_live
 from protocol.ids import DatabaseName, Peer
 from protocol.report import advice
-from protocol.state.node import NodeState, Replica
-from protocol.state.notes import Decided
+from protocol.state.node import NodeState
+from protocol.state.replica import Decided, Replica
 from protocol.turn import Turn
 from protocol.wire.records import ApiKey, Member, Record, Scope, Seal, enough
 
@@ -120,7 +120,7 @@ def _key(one: ApiKey) -> KeyView:
 
 
 def node(state: NodeState, now: int) -> NodeView:
-    turn = Turn(state, None, now)
+    turn = Turn(state, now)
     members = state.catalog.per_node
     peers = tuple(_peer(turn, peer, members[peer]) for peer in state.known)
     return NodeView(
@@ -160,7 +160,7 @@ def _peer(turn: Turn, peer: Peer, databases: int) -> PeerStatus:
 def scarce(state: NodeState, now: int) -> frozenset[str]:
     """The databases of which no majority of the members is heard. An old copy in the trash may be
     all that is left of them, so it is not deleted yet (F80)."""
-    turn = Turn(state, None, now)
+    turn = Turn(state, now)
     without = (
         group.records
         for group in state.catalog.groups()
@@ -211,16 +211,16 @@ def _database(record: Record, here: Replica | None) -> DatabaseView:
         state=here.state if here else "",
         phase=record.phase,
         epoch=record.version.epoch,
-        promised=here.promise.epoch if here else 0,
+        promised=here.epochs.promise.epoch if here else 0,
         replication_factor=record.wanted,
         members=record.members,
         seal=record.seal,
-        process=here.process if here else "none",
-        run=here.run if here else 0,
-        http=here.http if here else 0,
-        raft=here.raft if here else 0,
-        leader=here.leader if here else False,
-        open=here.open if here else False,
+        process=here.process.state if here else "none",
+        run=here.process.run if here else 0,
+        http=here.process.http if here else 0,
+        raft=here.process.raft if here else 0,
+        leader=here.process.leader if here else False,
+        open=here.gate.open if here else False,
         waiting=len(here.waiters) if here else 0,
         sleep_after=record.preference.sleep_after,
         error=here.error

@@ -26,9 +26,9 @@ from protocol.effects import CheckRestore
 from protocol.hibernate import wake
 from protocol.ids import Peer
 from protocol.inputs import ReadSealed, RestoreChecked, Visited
-from protocol.replica import admission, endings
+from protocol.replica import admission
 from protocol.serve import sealed
-from protocol.state.node import Replica
+from protocol.state.replica import Replica
 from protocol.state.rounds import CurrentRound
 from protocol.turn import Turn
 from protocol.wire.messages import CurrentRequest, CurrentResponse
@@ -40,15 +40,15 @@ def on_read(turn: Turn, asked: ReadSealed) -> None:
     replica = sealed.find(turn, asked)
     if replica is None or not asked.current or not sealed.readable(replica):
         sealed.on_read(turn, asked)
-    elif replica.current is not None:
-        replica.current.later.add(asked.worker)
+    elif replica.gate.current is not None:
+        replica.gate.current.later.add(asked.worker)
     else:
         _begin(turn, replica, {asked.worker})
 
 
 def _begin(turn: Turn, replica: Replica, workers: set[int]) -> None:
     turn.state.proofs += 1
-    work = replica.current = CurrentRound(turn.state.proofs, turn.now, workers)
+    work = replica.gate.current = CurrentRound(turn.state.proofs, turn.now, workers)
     turn.after("current", replica.incarnation, limits.CURRENT_TIMEOUT)
     question = CurrentRequest(
         replica.incarnation, work.number, sealed.held(replica).epoch, replica.record.stamp
@@ -83,7 +83,7 @@ def _witness(turn: Turn, message: CurrentRequest) -> Replica | None:
     counts = (
         replica is not None
         and not turn.state.syncing
-        and not replica.lost
+        and not replica.membership.lost
         and rollback.may_promise(turn, message.incarnation)
         and replica.record.stamp <= message.stamp
     )
@@ -95,8 +95,8 @@ def _sleeps_on(replica: Replica | None, epoch: int) -> bool:
     return (
         replica is not None
         and replica.state == "hibernating"
-        and replica.process == "none"
-        and replica.promise.epoch <= epoch
+        and replica.process.state == "none"
+        and replica.epochs.promise.epoch <= epoch
     )
 
 
@@ -106,24 +106,24 @@ def _wakes_from(replica: Replica, epoch: int) -> bool:
 
 def on_answer(turn: Turn, sender: Peer, message: CurrentResponse) -> None:
     replica = turn.state.replicas.get(message.incarnation)
-    work = replica.current if replica is not None else None
+    work = replica.gate.current if replica is not None else None
     if replica is None or work is None or work.number != message.number:
         return
     (work.asleep if message.asleep else work.awake).add(sender)
     if enough(work.asleep, replica.record):
         _prove(turn, replica, work)
     elif enough(work.awake, replica.record):
-        endings.end_current(turn, replica)
+        sealed.end_current(turn, replica)
 
 
 def on_timer(turn: Turn, replica: Replica) -> None:
     """Too few members have answered. The clients go the ordinary way, which wakes the database."""
-    endings.end_current(turn, replica)
+    sealed.end_current(turn, replica)
 
 
 def _prove(turn: Turn, replica: Replica, work: CurrentRound) -> None:
-    replica.readers.current_at = max(replica.readers.current_at, work.begun)
-    replica.current = None
+    replica.gate.readers.current_at = max(replica.gate.readers.current_at, work.begun)
+    replica.gate.current = None
     turn.cancel("current", replica.incarnation)
     for worker in sorted(work.workers):
         sealed.permit(turn, replica, worker, proven=True)

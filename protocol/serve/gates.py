@@ -8,7 +8,7 @@ from __future__ import annotations
 from protocol import limits
 from protocol.cluster import keys, known_nodes
 from protocol.effects import Believe, Forget, Gate
-from protocol.state.node import Replica
+from protocol.state.replica import Replica
 from protocol.turn import Turn
 
 
@@ -20,9 +20,9 @@ def _tell(turn: Turn, replica: Replica, worker: int | None = None) -> None:
             creation.app,
             creation.name,
             creation.incarnation,
-            replica.generation,
-            replica.open,
-            replica.http,
+            replica.gate.generation,
+            replica.gate.open,
+            replica.process.http,
         )
     )
 
@@ -30,17 +30,17 @@ def _tell(turn: Turn, replica: Replica, worker: int | None = None) -> None:
 def swing(turn: Turn, replica: Replica, opened: bool) -> None:
     """Open or close the door under a new generation, so that acknowledgements of older generations
     no longer count."""
-    replica.generation += 1
-    replica.open = opened
-    replica.acks.clear()
+    replica.gate.generation += 1
+    replica.gate.open = opened
+    replica.gate.acks.clear()
     _tell(turn, replica)
 
 
 def forget(turn: Turn, replica: Replica) -> None:
     """The database is asleep or dropped, so no worker needs to know it."""
-    replica.open = False
-    replica.acks.clear()
-    replica.in_flight.clear()
+    replica.gate.open = False
+    replica.gate.acks.clear()
+    replica.gate.in_flight.clear()
     turn.act(Forget(replica.incarnation))
 
 
@@ -54,10 +54,10 @@ def watch(turn: Turn, replica: Replica) -> None:
     """Read rqlite's own counters four times within the hibernation timeout, and once when it has
     passed. So queries that go directly to rqlite, past every door, are noticed too (F40)."""
     timeout = replica.sleeps_after(turn.state.config)
-    if turn.now < replica.wished:
+    if turn.now < replica.sleep.requested_until:
         turn.after("idle", replica.incarnation, limits.PROBE_RETRY)
     elif timeout:
-        due, soon = replica.last_used + timeout, turn.now + glance(timeout)
+        due, soon = replica.sleep.last_used + timeout, turn.now + glance(timeout)
         # If the time has passed already, the chart does not let it fall asleep yet. Look again in
         # a while: looking at once would never end.
         turn.state.timers.set(
@@ -68,13 +68,13 @@ def watch(turn: Turn, replica: Replica) -> None:
 def drained(turn: Turn, replica: Replica) -> bool:
     """Each worker has acknowledged this generation, with no query in flight. Without workers nobody
     can query."""
-    return not replica.open and all(
-        replica.acks.get(worker, 1) == 0 for worker in turn.state.workers
+    return not replica.gate.open and all(
+        replica.gate.acks.get(worker, 1) == 0 for worker in turn.state.workers
     )
 
 
 def busy(replica: Replica) -> bool:
-    return any(replica.in_flight.values())
+    return any(replica.gate.in_flight.values())
 
 
 def on_worker_joined(turn: Turn, worker: int) -> None:
@@ -83,7 +83,7 @@ def on_worker_joined(turn: Turn, worker: int) -> None:
     if fingerprints := known_nodes.believed(turn):
         turn.act(Believe(worker, fingerprints))
     for replica in turn.state.replicas.values():
-        if replica.open or replica.closing or replica.following:
+        if replica.gate.open or replica.closing or replica.following:
             _tell(turn, replica, worker)
 
 
@@ -91,6 +91,10 @@ def on_worker_left(turn: Turn, worker: int) -> None:
     """Its queries are over: a worker that has left cannot answer anybody."""
     turn.state.workers.discard(worker)
     for replica in turn.state.replicas.values():
-        replica.acks.pop(worker, None)
-        replica.in_flight.pop(worker, None)
-        replica.readers.workers.discard(worker)
+        replica.gate.acks.pop(worker, None)
+        replica.gate.in_flight.pop(worker, None)
+        replica.gate.readers.workers.discard(worker)
+
+
+def on_exit(replica: Replica) -> None:
+    replica.gate.in_flight.clear()

@@ -13,7 +13,7 @@ from protocol.cluster.known_nodes import majority
 from protocol.create import orphaned
 from protocol.ids import Peer
 from protocol.inputs import DatabaseRequest
-from protocol.state.waits import Inquiry
+from protocol.state.node import Inquiry
 from protocol.turn import Turn
 from protocol.wire.messages import LookupMiss, LookupRequest, RecordUpdate
 

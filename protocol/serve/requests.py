@@ -14,7 +14,7 @@ from protocol.inputs import DatabaseRequest, GateAck, Used
 from protocol.membership import join
 from protocol.replica import orphans
 from protocol.serve import lookup, routing
-from protocol.state.node import Replica
+from protocol.state.replica import Replica
 from protocol.turn import Turn
 from protocol.wire.records import Record
 
@@ -53,10 +53,10 @@ def on_ask(turn: Turn, ask: DatabaseRequest) -> None:
         requester.wait(turn, record, ask.request)
     elif replica is None or _lost(replica) or (ask.elsewhere and routing.serves(turn, record)):
         routing.ask(turn, record, ask.request)
-    elif replica.state in ("active", "idle") and replica.process == "ready":
+    elif replica.serving and replica.process.state == "ready":
         voting.used(turn, replica, "a query arrived")
         turn.answer(ask.request)
-    elif replica.state in ("active", "idle", "waking", "replacing", "hibernating", "withdrawn"):
+    elif replica.serving or replica.state in ("waking", "hibernating", "dropping"):
         _wait(turn, replica, ask.request)
     else:
         turn.answer(
@@ -109,7 +109,7 @@ def _lost(replica: Replica) -> bool:
     """This node has lost its data, but other members have theirs (P54). Or it was replaced, and its
     copy is about to go (P53). So its clients are sent to the members, as from a node that is
     none."""
-    return replica.discard or (replica.lost != "" and len(replica.record.members) > 1)
+    return replica.discard or (replica.membership.lost != "" and len(replica.record.members) > 1)
 
 
 def reroute_waiters(turn: Turn, replica: Replica) -> None:
@@ -136,7 +136,7 @@ def _wait(turn: Turn, replica: Replica, request: int) -> None:
         )
         return
     replica.waiters.append(request)
-    if replica.state == "hibernating" and not replica.wanted:
+    if replica.state == "hibernating" and not replica.sleep.wake_pending:
         wake.want(turn, replica)
 
 
@@ -144,10 +144,9 @@ def on_used(turn: Turn, report: Used) -> None:
     replica = turn.state.replicas.get(report.incarnation)
     if replica is None or report.worker not in turn.state.workers:
         return
-    replica.in_flight[report.worker] = report.in_flight
+    replica.gate.in_flight[report.worker] = report.in_flight
     if report.count or report.in_flight:
-        replica.used_since_sample = True
-        voting.used(turn, replica, "a query passed the door")
+        voting.on_query(turn, replica)
 
 
 def on_gate_ack(turn: Turn, ack: GateAck) -> None:
@@ -155,9 +154,9 @@ def on_gate_ack(turn: Turn, ack: GateAck) -> None:
     replica = turn.state.replicas.get(ack.incarnation)
     if (
         replica is None
-        or ack.generation != replica.generation
+        or ack.generation != replica.gate.generation
         or ack.worker not in turn.state.workers
     ):
         return
-    replica.acks[ack.worker] = replica.in_flight[ack.worker] = ack.in_flight
+    replica.gate.acks[ack.worker] = replica.gate.in_flight[ack.worker] = ack.in_flight
     voting.consider_vote(turn, replica)

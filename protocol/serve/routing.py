@@ -11,8 +11,7 @@ from protocol import limits
 from protocol.cluster.liveness import is_live
 from protocol.effects import Hop, Problem, Route
 from protocol.ids import Peer, derived
-from protocol.replica.endings import AWAKE
-from protocol.state.waits import Seeking
+from protocol.state.node import Seeking
 from protocol.turn import Turn
 from protocol.wire.messages import WakeIntent
 from protocol.wire.records import Record
@@ -25,7 +24,7 @@ def ask(turn: Turn, record: Record, request: int) -> None:
         others = ", ".join(peer for peer in record.peers if peer != turn.me)
         replica = turn.state.replicas.get(record.incarnation)
         gone = f"this node has nothing of {internal} any more" if turn.me in record.peers else ""
-        if replica is not None and not replica.discard and not replica.lost:
+        if replica is not None and not replica.discard and not replica.membership.lost:
             gone = f"the rqlited of {internal} stands still on this node"
         served = f"{internal} is served by {others}, not by this node" if others else ""
         turn.answer(request, "not-a-member", "; ".join(filter(None, (gone, served))))
@@ -45,7 +44,7 @@ def serves(turn: Turn, record: Record) -> bool:
     """Whether the database is awake, and this node hears other members that can answer. A member
     that serves knows that it is awake before the record says so."""
     replica = turn.state.replicas.get(record.incarnation)
-    awake = record.phase == "active" or (replica is not None and replica.state in AWAKE)
+    awake = record.phase == "active" or (replica is not None and replica.serving)
     return awake and bool(gateways(turn, record))
 
 
@@ -148,7 +147,9 @@ def on_record(turn: Turn, record: Record) -> list[int]:
         return []
     replica = turn.state.replicas.get(record.incarnation)
     # To ask again would send another intent, whose answers would bring this record again (F273).
-    if record.phase == "hibernating" and (replica is None or replica.lost or replica.discard):
+    if record.phase == "hibernating" and (
+        replica is None or replica.membership.lost or replica.discard
+    ):
         if record.version.epoch > seeking.epoch:
             # It woke and sleeps again: the intent must name the new sleep (P40).
             _seek_on(turn, record, seeking)

@@ -33,10 +33,9 @@ from __future__ import annotations
 from protocol.cluster import directory, rollback
 from protocol.effects import Hop, KeepCopy, SealedCopy
 from protocol.ids import DatabaseName, InvalidName
-from protocol.inputs import ReadSealed
-from protocol.replica import endings
+from protocol.inputs import ReadSealed, SealedAck
 from protocol.serve import routing
-from protocol.state.node import Replica
+from protocol.state.replica import Replica
 from protocol.turn import Turn
 from protocol.wire.records import Record, Seal
 
@@ -45,8 +44,10 @@ def keep(turn: Turn, replica: Replica, clean: bool) -> None:
     """The process that this node voted with has stopped. Keep what identifies its copy: the record
     will say whether it is the seal's."""
     if clean:
-        replica.readers.keep(replica.stopping, replica.folded, replica.voted_at)
-        seal = Seal(replica.stopping, replica.folded)
+        replica.gate.readers.keep(
+            replica.stopping, replica.sleep.snapshot_index, replica.sleep.voted_at
+        )
+        seal = Seal(replica.stopping, replica.sleep.snapshot_index)
         turn.act(KeepCopy(replica.internal, replica.incarnation, seal))
 
 
@@ -65,13 +66,13 @@ def recover(turn: Turn, replica: Replica) -> None:
     seal = replica.record.seal
     if (
         seal is not None
-        and not replica.readers.epoch
-        and (replica.state, replica.process) == ("hibernating", "none")
-        and not replica.lost
-        and replica.promise.epoch <= seal.epoch
+        and not replica.gate.readers.epoch
+        and (replica.state, replica.process.state) == ("hibernating", "none")
+        and not replica.membership.lost
+        and replica.epochs.promise.epoch <= seal.epoch
         and rollback.may_promise(turn, replica.incarnation)
     ):
-        replica.readers.keep(seal.epoch, seal.applied, 0)
+        replica.gate.readers.keep(seal.epoch, seal.applied, 0)
 
 
 def on_read(turn: Turn, asked: ReadSealed) -> None:
@@ -79,7 +80,7 @@ def on_read(turn: Turn, asked: ReadSealed) -> None:
     if asked.worker not in turn.state.workers:
         return
     replica = find(turn, asked)
-    if replica is None or not readable(replica) or not replica.readers.current_at:
+    if replica is None or not readable(replica) or not replica.gate.readers.current_at:
         record = _named(turn, asked)
         hops = _elsewhere(turn, record, replica)
         retry = replica is not None and asked.current and _about_to_start(replica)
@@ -92,7 +93,7 @@ def permit(turn: Turn, replica: Replica, worker: int, *, proven: bool = False) -
     """Let this worker read the copy. ``proven``: it was current when the worker asked (P35)."""
     if worker not in turn.state.workers:
         return
-    readers, creation = replica.readers, replica.record.creation
+    readers, creation = replica.gate.readers, replica.record.creation
     readers.admit(worker)
     copy = (replica.incarnation, replica.internal, readers.generation, True, readers.current_at)
     seal = held(replica)
@@ -111,14 +112,16 @@ def _elsewhere(turn: Turn, record: Record | None, replica: Replica | None) -> tu
     """The members that may have a copy, when this node has none. Such a member knows whether it has
     one and how old it is, and may wake the database if that is too old for the client. A member
     that has data, but no copy of the seal, wakes the database as for any client."""
-    if record is None or record.seal is None or not (replica is None or replica.lost):
+    if record is None or record.seal is None or not (replica is None or replica.membership.lost):
         return ()
     return routing.gateways(turn, record)
 
 
 def held(replica: Replica) -> Seal:
     """What the copy here contains."""
-    return replica.readers.pristine or Seal(replica.readers.epoch, replica.readers.index)
+    return replica.gate.readers.pristine or Seal(
+        replica.gate.readers.epoch, replica.gate.readers.index
+    )
 
 
 def readable(replica: Replica) -> bool:
@@ -126,24 +129,24 @@ def readable(replica: Replica) -> bool:
     start since then has begun."""
     if replica.state == "waking":
         return first_start(replica) and started(replica)
-    return replica.record.seal == Seal(replica.readers.epoch, replica.readers.index)
+    return replica.record.seal == Seal(replica.gate.readers.epoch, replica.gate.readers.index)
 
 
 def first_start(replica: Replica) -> bool:
     """Whether this member wakes from the sealed sleep of its record, and no run has been ready or
     has ended since."""
     seal = replica.record.seal
-    return replica.state == "waking" and seal is not None and seal == replica.readers.pristine
+    return replica.state == "waking" and seal is not None and seal == replica.gate.readers.pristine
 
 
 def started(replica: Replica) -> bool:
     """Whether the runtime has got the order to start, and no order to stop."""
-    return replica.process == "starting" and replica.held is None
+    return replica.process.state == "starting" and replica.process.queued is None
 
 
 def unstarted(replica: Replica) -> bool:
     """Whether a start waits for its ports, for readers or for its turn."""
-    return replica.process == "reserving" or replica.held is not None
+    return replica.process.state == "reserving" or replica.process.queued is not None
 
 
 def _about_to_start(replica: Replica) -> bool:
@@ -152,17 +155,17 @@ def _about_to_start(replica: Replica) -> bool:
 
 def revoke(turn: Turn, replica: Replica) -> None:
     """From now on nobody reads the copy, and it no longer matches a seal."""
-    replica.readers.pristine = None
+    replica.gate.readers.pristine = None
     suspend(turn, replica)
 
 
 def suspend(turn: Turn, replica: Replica) -> None:
     """A start is about to delete the database file: end all readers. They may come back once it has
     begun, if it is the first one since the seal."""
-    retry = replica.record.seal is not None and replica.record.seal == replica.readers.pristine
-    endings.end_current(turn, replica, retry=retry)
+    retry = replica.record.seal is not None and replica.record.seal == replica.gate.readers.pristine
+    end_current(turn, replica, retry=retry)
     creation = replica.record.creation
-    for worker in replica.readers.close():
+    for worker in replica.gate.readers.close():
         turn.act(
             SealedCopy(
                 worker,
@@ -170,7 +173,7 @@ def suspend(turn: Turn, replica: Replica) -> None:
                 creation.name,
                 replica.incarnation,
                 replica.internal,
-                replica.readers.generation,
+                replica.gate.readers.generation,
                 retry=retry,
             )
         )
@@ -178,4 +181,23 @@ def suspend(turn: Turn, replica: Replica) -> None:
 
 def revoked(replica: Replica) -> bool:
     """Whether no worker can have a reader."""
-    return not replica.readers.workers
+    return not replica.gate.readers.workers
+
+
+def end_current(turn: Turn, replica: Replica, *, retry: bool = False) -> None:
+    """Nobody can prove that the copy is current. So the clients that wait for it go the ordinary
+    way, which wakes the database. With ``retry`` they may ask again."""
+    work, replica.gate.current = replica.gate.current, None
+    if work is not None:
+        turn.cancel("current", replica.incarnation)
+        creation = replica.record.creation
+        for worker in sorted(work.workers | work.later):
+            turn.act(SealedCopy(worker, creation.app, creation.name, retry=retry))
+
+
+def on_ack(turn: Turn, ack: SealedAck) -> None:
+    """A worker has no reader of the sealed copy any more. A start may have waited only for that
+    (P34)."""
+    replica = turn.state.replicas.get(ack.incarnation)
+    if replica is not None:
+        replica.gate.readers.acknowledge(ack.worker, ack.generation, ack.in_flight)

@@ -10,7 +10,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
-from protocol.state.node import NodeState, Replica
+from protocol.state.node import NodeState
+from protocol.state.replica import Replica
 from protocol.wire.rows import Forgotten, Joining, Moved, PreparedDrop, ReplicaPorts, Retired
 
 
@@ -48,16 +49,16 @@ def _rows(state: NodeState) -> Iterator[tuple[str, Any]]:
 
 def _of_replica(replica: Replica) -> Iterator[tuple[str, Any]]:
     incarnation = replica.incarnation
-    yield f"promise/{incarnation}", replica.promise
+    yield f"promise/{incarnation}", replica.epochs.promise
     yield (
         f"instance/{incarnation}",
-        ReplicaPorts(incarnation, replica.internal, replica.http, replica.raft),
+        ReplicaPorts(incarnation, replica.internal, replica.process.http, replica.process.raft),
     )
-    if replica.moved_from:
-        yield f"moved/{incarnation}", Moved(incarnation, replica.moved_from)
-    if replica.joining:
-        yield f"joining/{incarnation}", Joining(incarnation, replica.joining)
-    if replica.outcome is not None:
-        yield f"outcome/{incarnation}", replica.outcome
+    if replica.process.moved_from:
+        yield f"moved/{incarnation}", Moved(incarnation, replica.process.moved_from)
+    if replica.membership.joining:
+        yield f"joining/{incarnation}", Joining(incarnation, replica.membership.joining)
+    if replica.creation.outcome is not None:
+        yield f"outcome/{incarnation}", replica.creation.outcome
     if replica.drop_stored:
-        yield f"withdrawn/{incarnation}", PreparedDrop(incarnation, replica.withdrawn)
+        yield f"withdrawn/{incarnation}", PreparedDrop(incarnation, replica.drop.epoch)

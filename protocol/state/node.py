@@ -6,294 +6,127 @@ not outlive its process (P32). Each class says which of its values are durable."
 
 from __future__ import annotations
 
-from collections import Counter, deque
-from typing import Literal
+from collections import Counter
 
-from attrs import Factory, define, field
+from attrs import Factory, define, field, frozen
 
 from protocol import limits
 from protocol.config import Config
-from protocol.effects import Problem, Start
 from protocol.ids import Dot, Peer
 from protocol.state.catalog import Catalog, SortedSet
 from protocol.state.clocks import Context
-from protocol.state.leaving import STAYING, Leaving
-from protocol.state.notes import Decided, Leftover
-from protocol.state.peers import Exchange, PeerView
-from protocol.state.readers import Readers
+from protocol.state.replica import Replica
 from protocol.state.rounds import (
     Backoff,
     CreationRound,
-    CurrentRound,
     Dropping,
-    DropRound,
-    Election,
     Lease,
-    MembersRound,
-    OutcomeRound,
-    PromiseRound,
-    RebuildRound,
-    Repair,
-    ReplacementRound,
-    SleepRound,
 )
-from protocol.state.waits import Inquiry, Pending, Seeking
 from protocol.timers import Timers
+from protocol.wire.node_messages import SYNC_START, SyncCursor
 from protocol.wire.records import ApiKey, Attempt, Membership, Record
-from protocol.wire.rows import EpochPromise, Identity, Known, NamePromise, Outcome, Stay
+from protocol.wire.rows import Identity, Known, NamePromise, Stay
 
-Process = Literal["none", "reserving", "starting", "ready", "snapshotting", "stopping"]
-"""The state of this node's rqlited for one database. ``none``: its exit was observed, or it was
-never started."""
 
-Lost = Literal["", "missing", "damaged", "foreign", "no room"]
+@frozen
+class Leftover:
+    """Data in this node's data directory that belongs to none of its replicas. ``since``: when it
+    was noticed (µs on the node's clock)."""
 
-ProbeFor = Literal["idle", "vote", "seal", "reach", "voters", "serve", "rebuild", "replace"]
+    internal: str
+    since: int
 
 
 @define
-class Replica:
-    """One database of which this node is a member, as this node sees it. These fields are durable:
-    ``record``, ``promise``, ``http``, ``raft``, ``moved_from``, ``joining``, ``outcome`` and
-    ``withdrawn``."""
+class Pending:
+    """A name for which clients of this node wait, and the attempt to create it."""
 
-    record: Record
-    state: str
-    promise: EpochPromise
-    ticket: int
-    """The number under which its ports are reserved."""
-    http: int = 0
-    raft: int = 0
-    """0: it has not joined its Raft group yet."""
-
-    # The process.
-    process: Process = "none"
-    run: int = 0
-    """The number of its process: each start gets a new one."""
-    reserving: int = 0
-    """The number of the last request for ports. An answer to an earlier request is ignored."""
-    ready_at: int = 0
-    voters: tuple[str, ...] = ()
-    """The node ids in the Raft configuration, as rqlited last reported them."""
-    leader: bool = False  # of the Raft group, when its rqlited was last asked
-    election: Election | None = None
-    """None: it has no process, or one without a vote."""
-    moved_from: int = 0
-    """The Raft port at which the group may still know this member, while the member starts on
-    another one. 0: it has not moved (P42). Durable, as a row of its own."""
-    back: bool = False
-    """The next start goes back to the former port: the other members are no quorum, so their group
-    cannot learn a new address."""
-    lost: Lost = ""
-    """Why nothing is served from here, or empty. ``missing``: its data was not there at the last
-    start, or its copy is not complete yet (P54). ``damaged``: no rqlited survives on the data
-    (P54). ``foreign``: another major version of rqlite wrote it (F110). ``no room``: the disk has
-    no room for a start."""
-    joining: int = 0
-    """The join stamp of a copy that was begun from nothing and is not complete yet, or 0. Durable,
-    as a row of its own."""
-    copied: bool = False
-    """Its copy is complete, and waits for its vote (F185)."""
-    runs_as: int = 0
-    """The join stamp under which its process was last started."""
-    asks: int = 0
-    """How often it has asked the others to take it in again. The pauses grow with it."""
-    failures: int = 0
-    """Failed starts and short runs since the last good one. The backoff grows with them."""
-    error: str = ""
-    problem: Problem = "instance-failed"
-    overdue: int = 0
-    """How many deadlines this start has outlived."""
-    hung: int = 0
-    """How many starts were ended because they outlived all their deadlines. After each of them the
-    next start gets twice as many deadlines."""
-    woken_at: int = 0
-    """When its last start began."""
-    held: Start | None = None
-    """A start that is ready to go, but must wait: until no worker reads the sealed copy any more
-    (P34), and until its turn comes (F129)."""
-    requested: bool = False
-    """A client asked for the start, so it goes before others."""
-
-    # The door.
-    generation: int = 0
-    open: bool = False
-    acks: dict[int, int] = Factory(dict[int, int])
-    """Worker → its queries in flight, as it acknowledged them for the current generation of the
-    door (P30)."""
-    in_flight: dict[int, int] = Factory(dict[int, int])
-    last_used: int = 0
-    used_since_sample: bool = False
-    counter: int = 0
-    size: int = 0
-    """Bytes of the database file and its WAL, at the last probe."""
-    wished: int = 0
-    """Somebody wants the database to sleep early: another one needs its room, or an operator has
-    asked. Until this time it may sleep as soon as it was idle for ``idle_after`` µs."""
-    idle_after: int = 0
-
-    # Sleep, as a member.
-    leaving: Leaving = STAYING
-    voted_at: int = 0
-    wanted: bool = False
-    """A wake came after SIGTERM. The member starts again once the exit is observed (P32, P41)."""
-    folded: int = -1
-    """The applied index at the snapshot before the stop, or -1 when that snapshot failed (P34)."""
-    slept_at: int = 0
-    """When the exit for its last sleep was observed. 0: it fell asleep before this process of the
-    node began."""
-    awaited: int = -1
-    """The index that a new copy must have applied: the leader had applied it before (P54)."""
-    thorough: bool = False
-    """Whether the last reading of its copy had to be thorough (see
-    :class:`protocol.effects.Contents`)."""
-    compared: bool = False
-    """The sleep that it obeys can be sealed, because its copy is like the others'."""
-    replayed: bool = False
-    """Its copy differed from the others', so it had to apply its log again. The copies have not
-    been found alike since then (P38)."""
-    looks: int = 0
-    """How often this node has checked, since the start, whether all chosen voters have joined."""
-    copies_set_aside: int = 0
-    """How many copies were set aside here since this copy was last found like the others."""
-    set_aside_at: int = 0
-    spoiled: bool = False
-    """Its copy still differs after that. The data is set aside once the process has ended (P38)."""
-    conflict: Literal["", "suspected", "found"] = ""
-    """When the copies were compared last, no majority was alike, or that stayed open (P38)."""
-    resting: bool = False
-    """It was awake when the node's last process ended. It is not started before a client asks for
-    it, or another member runs it (F130)."""
-    doubt: Literal["", "asked", "shared"] = ""
-    """It stopped for a sleep, but knows no record of that sleep. ``asked``: it has asked the other
-    members. ``shared``: another member knows no record of it either (P33)."""
-    readers: Readers = Factory(Readers)
-
-    # As a coordinator.
-    reported_epoch: int = 0
-    """The highest promise that other members reported. A coordinator asks for one more (P2)."""
-    late_answers: int = 0
-    """For how many epochs in a row the members have answered too late, or not at all."""
-    round: PromiseRound | None = None
-    moving: MembersRound | None = None
-    deciding: OutcomeRound | None = None
-    rebuilding: RebuildRound | None = None
-    replacement: ReplacementRound | None = None
-    repair: Repair = Factory(Repair)
-    current: CurrentRound | None = None
-    sleep: SleepRound | None = None
-    idle: set[Peer] = Factory(set[Peer])
-    """Members that have reported that nobody uses the database there."""
-    absent: set[Peer] = Factory(set[Peer])
-    """Members that reported that nothing of the database is or can be there. The coordinator does
-    not wait for them, but each proposal of a sleep asks them again."""
-
-    complete: bool = False
-    """Its instance has seen all chosen voters once, or may have done so under an earlier process of
-    this node. Other nodes may have learned since that the creation succeeded (P13)."""
-    attempt: Attempt = Factory(lambda replica: replica.record.creation.attempt, takes_self=True)
-    """The highest attempt whose coordinator confirmed the birth here. This member sends its reports
-    to that coordinator (P11)."""
-    outcome: Outcome | None = None
-    """What this member has stored about the outcome of its birth, as long as its record does not
-    contain it (P12)."""
-    joined: bool = False
-    """Its instance may be a voter: it has run long enough, or an earlier process may have made it
-    one."""
-
-    withdrawn: int = 0
-    """The epoch in which this member has withdrawn the database, because an operator drops it. It
-    starts nothing until it knows whether the drop is final. 0: it has not. Durable, as a row of its
-    own."""
-    drop: DropRound | None = None
-    unsettled: int = 0
-    """The last epoch that this member may have promised to another one for a drop (F344)."""
-
+    app: str
+    name: str
+    attempt: Attempt
+    begun: int = -1
+    """When this node asked for the creation. -1: it waits for its turn (F129)."""
     waiters: list[int] = Factory(list[int])
-    discard: bool = False
-    """Its data goes to the trash as soon as its process has ended."""
-    probe: tuple[int, ProbeFor] = (0, "idle")
-    """The newest probe sent, and its purpose. The outcome of an older probe is ignored."""
-    decisions: deque[Decided] = Factory(lambda: deque(maxlen=limits.DECISIONS_KEPT))
+    came: int = 0
+    """When it began to wait for its turn. 0: its node still listens."""
 
     @property
-    def incarnation(self) -> str:
-        return self.record.creation.incarnation
+    def waits(self) -> bool:
+        return self.begun < 0
 
-    @property
-    def internal(self) -> str:
-        return self.record.creation.internal
 
-    def sleeps_after(self, config: Config) -> int:
-        """It falls asleep after so many µs without a query; 0: never."""
-        wanted = self.record.preference.sleep_after
-        return config.hibernation_timeout if wanted < 0 else wanted
+@define
+class Seeking:
+    """A database of other nodes for which clients of this node wait, because it sleeps or because
+    no member of it is heard. Volatile."""
 
-    @property
-    def closing(self) -> int:
-        """The epoch of the proposal that closed the door, or 0."""
-        return self.leaving.epoch if self.leaving.stage in ("closing", "voted") else 0
+    deadline: int
+    epoch: int = 0
+    """The epoch of the sleep that the wake intent named (P40)."""
+    waiters: list[int] = Factory(list[int])
 
-    @property
-    def vote(self) -> int:
-        """The epoch for which this very process voted, while that vote counts; otherwise 0."""
-        return self.leaving.epoch if self.leaving.stage == "voted" else 0
 
-    @property
-    def following(self) -> int:
-        """The epoch of the recorded sleep for which the door closes, or 0 (P33)."""
-        return self.leaving.epoch if self.leaving.stage == "following" else 0
+@define
+class Inquiry:
+    """A name that this node does not know, and about which it asks the others for one client."""
 
-    @property
-    def stopping(self) -> int:
-        """The epoch of the sleep that this process obeys or has obeyed, or 0."""
-        return self.leaving.epoch if self.leaving.stage == "stopping" else 0
+    request: int
+    app: str
+    name: str
+    internal: str
+    deadline: int
+    answers: dict[str, bool] = Factory(dict[str, bool])
+    """The nodes that do not know it either, and whether each is sure."""
 
-    @property
-    def awake(self) -> bool:
-        """It has a process, or is about to have one."""
-        asleep = self.state in ("hibernating", "quarantined", "withdrawn")
-        return self.process != "none" or not asleep
 
-    @property
-    def drop_stored(self) -> bool:
-        """Only once its rqlited has ended: that would serve on if the node died before (F339)."""
-        return self.withdrawn > 0 and self.process == "none"
+@define
+class Exchange:
+    """An exchange of directories (anti-entropy) that this node has asked of one peer. It lasts
+    until everything that the peer listed is compared. A large one has several rounds; all fields
+    but ``cursor`` and ``advanced`` are about the current round."""
 
-    @property
-    def needs_copy(self) -> bool:
-        """This member has no usable copy of a born database, and others may have one. So it starts
-        nothing by itself: the others must take it in again (P54). If there is only one other, that
-        one cannot lead once this member has a vote: then this member goes on with the copy that it
-        has begun."""
-        begun = self.joining and not self.copied
-        alone = len(self.record.members) == 1 or (begun and len(self.record.joined) == 2)
-        return self.lost in ("missing", "damaged") and self.state != "creating" and not alone
+    number: int
+    asked: int
+    pages: set[int] = Factory(set[int])
+    total: int | None = None
+    batches: set[int] = Factory(set[int])
+    """Numbers of the batches that this node asked for and has not received yet."""
+    sent: int = 0
+    whole: bool = False
+    """The peer says that its store is whole."""
+    cursor: SyncCursor = SYNC_START
+    """Everything before it is merged, from a whole store."""
+    rest: SyncCursor | None = None
+    advanced: int = 0
+    """When it last moved on to a further round. 0: it has not, or it is queued."""
+    queued: bool = False
+    """Its next round waits for another exchange to end."""
 
-    @property
-    def requests_copy(self) -> bool:
-        """It asks the other members to take it in again, and names the ports that it will have."""
-        return self.needs_copy and self.process == "reserving"
 
-    @property
-    def sleep_epoch(self) -> int:
-        """The epoch of the sleep that this member is in: that of the commit it obeys, or else that
-        of the record (P40)."""
-        return self.stopping or self.record.version.epoch
+@define
+class PeerView:
+    """What another node last reported, and when it was heard."""
 
-    @property
-    def troubled(self) -> bool:
-        """It has something that the status may report, or that sets it apart from other
-        hibernating databases with the same members."""
-        repair = self.repair
-        return bool(
-            self.error
-            or self.conflict
-            or self.lost
-            or self.absent
-            or repair.asked_at
-            or repair.offers.heard
-        )
+    last_seen: int
+    heard: frozenset[Peer]
+    gateway: str = ""
+    fingerprint: bytes = b""
+    syncing: bool = False
+    """It does not promise anything yet (P61)."""
+    known: frozenset[Peer] = frozenset()
+    process: str = ""
+    """The process that was heard last under this peer id (P63)."""
+    twin: str = ""
+    """The process that this one named as another under the same peer id (P63)."""
+    former: str = ""
+    """The process that was heard under this peer id before this one (P63)."""
+    whole: bool = True
+    """Its store has all that the cluster knew: it is not new, and was not lost (P61)."""
+    decommissioning: bool = False
+    """An operator takes it out of service for good (R68)."""
+    zone: str = ""
+    stored: int = 0
+    """Bytes of all its replicas."""
 
 
 @define
@@ -453,7 +286,7 @@ class NodeState:
         self.of_app[replica.record.creation.app] += 1
         self.replicas[replica.incarnation] = replica
         self.alike.setdefault(replica.record.membership, SortedSet()).add(replica.incarnation)
-        self._account(replica)
+        self.reindex(replica)
 
     def remove_replica(self, incarnation: str) -> None:
         self.of_app[self.replicas[incarnation].record.creation.app] -= 1
@@ -464,14 +297,6 @@ class NodeState:
         self.vanished.discard(incarnation)
         self.held.discard(incarnation)
         self.starting.discard(incarnation)
-
-    def turn_to(self, replica: Replica, *, state: str = "", process: Process | None = None) -> None:
-        """Change the state or the process of a hosted database. Nothing else may change either of
-        them: this method keeps the set of awake databases up to date, so that nobody has to count
-        them."""
-        replica.state = state or replica.state
-        replica.process = process or replica.process
-        self._account(replica)
 
     def renew(self, replica: Replica, record: Record) -> None:
         """There is a newer record of a hosted database."""
@@ -485,38 +310,13 @@ class NodeState:
         if not alike:
             del self.alike[replica.record.membership]
 
-    def lose(self, replica: Replica, lost: Lost) -> None:
-        """Note why a hosted database cannot be served from here; empty: it can."""
-        replica.lost = lost
-        self._account(replica)
-
-    def hold(self, replica: Replica, start: Start) -> None:
-        """The start of a database is ready to go, and waits for its turn."""
-        replica.held = start
-        self.held.add(replica.incarnation)
-
-    def start(self, replica: Replica) -> None:
-        """The start goes on."""
-        replica.held = None
-        self.held.discard(replica.incarnation)
-        self.starting.add(replica.incarnation)
-
-    def _account(self, replica: Replica) -> None:
-        """Bring the sets of hosted databases up to date with this one."""
+    def reindex(self, replica: Replica) -> None:
+        """Update the sets of replicas after a change to this one, so that no task has to walk all
+        replicas."""
         incarnation = replica.incarnation
         (self.awake.add if replica.awake else self.awake.discard)(incarnation)
-        (self.lacking.add if replica.lost else self.lacking.discard)(incarnation)
+        (self.lacking.add if replica.membership.lost else self.lacking.discard)(incarnation)
         (self.troubled.add if replica.troubled else self.troubled.discard)(incarnation)
-        if replica.process != "none":
-            self.vanished.discard(incarnation)
-        else:
-            replica.election = None
-            self.timers.clear("election", incarnation)
-        if replica.process != "starting":
-            replica.held = None
-            self.held.discard(incarnation)
-            self.starting.discard(incarnation)
-            self.timers.clear("start", incarnation)
 
     def living(self, internal: str) -> list[Record]:
         return [self.records[incarnation] for incarnation in self.by_name.get(internal, ())]

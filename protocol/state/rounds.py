@@ -179,27 +179,6 @@ class Backoff:
 
 
 @define
-class Repair:
-    """What this node has tried for a database that has fewer copies than it should have (R44).
-    Volatile."""
-
-    offers: Backoff = Factory(Backoff)
-    """No node had room for another copy."""
-    returned: tuple[Peer, ...] = ()
-    """The members that were back without a vote at that time."""
-    wake: Backoff = Factory(Backoff)
-    """It was woken for a repair."""
-    lead: Backoff = Factory(Backoff)
-    """This node has given up the lead (R68)."""
-    asked_at: dict[Peer, int] = Factory(dict[Peer, int])
-    """Newcomer → when it last asked to be taken in, or when it was noticed."""
-    partial_since: int = 0
-    """As the Raft leader's node: since when a member that has joined has no vote. 0: all do."""
-    size: int = 0
-    """Bytes of the disk that a new copy needs, by the last look or the last order to join."""
-
-
-@define
 class Dropping:
     """A database that operators of this node want to drop (R8). Volatile."""
 

@@ -146,7 +146,7 @@ def inspect(admin: Admin, database: str, html: Path | None, recordings: tuple[Pa
 @click.option("--all", "every", is_flag=True, help="All databases that this node knows.")
 @json_too
 @pass_admin
-def sleep_(admin: Admin, database: str | None, *, every: bool) -> None:
+def sleep(admin: Admin, database: str | None, *, every: bool) -> None:
     """Let a database fall asleep now, on all its nodes. The next query wakes it."""
     if every == (database is not None):
         raise click.UsageError("give either APP/NAME or --all")
@@ -217,7 +217,7 @@ def set_(admin: Admin, database: str, sleep_after: int | None, replicas: int | N
 )
 @json_too
 @pass_admin
-def drop_(admin: Admin, database: str, incarnation: str) -> None:
+def drop(admin: Admin, database: str, incarnation: str) -> None:
     """Drop a database on all its nodes. Its name is free at once."""
     answer = admin.request("drop", incarnation=incarnation, **name_of(database))
     admin.show(answer, f"{database}: {answer['detail']}")

@@ -328,9 +328,11 @@ class Monitor:
         names = self.names.shown()
         return Copy(
             hosted.state,
-            hosted.needs_copy or bool(hosted.joining) or incarnation in self._state.vanished,
+            hosted.needs_copy
+            or bool(hosted.membership.joining)
+            or incarnation in self._state.vanished,
             incarnation in self._state.forgotten and not hosted.needs_copy,
-            hosted.leader and hosted.process == "ready",
+            hosted.process.leader and hosted.process.state == "ready",
             with_names(hosted.error, names),
             self.sizes.get(incarnation, 0),
             tuple(hourly.get(hour - ago, 0) for ago in reversed(range(HOURS))),

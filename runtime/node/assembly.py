@@ -21,7 +21,6 @@ import structlog
 import trio
 from attrs import asdict, evolve, frozen
 
-from protocol.charts.lifecycle import TABLE
 from protocol.inputs import Boot, DiskChanged, Input, LeaderChanged
 from protocol.node import Config, Node
 from protocol.replica import admission
@@ -189,7 +188,7 @@ async def assemble(means: Prerequisites, instances: trio.Nursery) -> Parts:
     config = evolve(
         config, gateway=reached_at(internal, config.host), fingerprint=certificate.fingerprint
     )
-    engine = Node(config, TABLE)
+    engine = Node(config)
 
     # The driver gives effects to parts whose outcomes come back to the driver. These functions
     # close the ring.

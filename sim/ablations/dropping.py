@@ -11,7 +11,7 @@ from protocol import limits
 from protocol.cluster import epochs
 from protocol.drop import dropping
 from protocol.replica import orphans
-from protocol.state.node import Replica
+from protocol.state.replica import Replica
 from protocol.state.rounds import PromiseRound
 from protocol.turn import Turn
 from protocol.wire.messages import DropRequest, PrepareDrop
@@ -36,11 +36,13 @@ def however_late(turn: Turn, sender: str, message: PrepareDrop) -> None:
 
 
 def ever_absent(turn: Turn, _asked: PromiseRound) -> set[str]:
-    return turn.state.retired.union(*(one.absent for one in turn.state.replicas.values()))
+    return turn.state.retired.union(
+        *(one.membership.absent for one in turn.state.replicas.values())
+    )
 
 
 def has_withdrawn(replica: Replica) -> bool:
-    return replica.withdrawn > 0
+    return replica.drop.epoch > 0
 
 
 def only_granted(asked: PromiseRound) -> set[str]:

@@ -10,7 +10,7 @@ from attrs import evolve
 
 from protocol.inputs import LeaderChecked, LeaderSuspected
 from protocol.replica import election
-from protocol.state.node import Replica
+from protocol.state.replica import Replica
 from protocol.state.rounds import Election
 from protocol.turn import Turn
 from protocol.wire.messages import PreVoteResponse

@@ -13,9 +13,9 @@ from protocol.cluster import epochs, liveness, maintenance, rollback
 from protocol.hibernate import seal, voting, wake
 from protocol.ids import Peer
 from protocol.inputs import VotersRemoved
-from protocol.membership import indispensable, intake, join, observe, replacement, schedule, surplus
-from protocol.replica import admission, orphans
-from protocol.state.node import Replica
+from protocol.membership import intake, join, observe, replacement, schedule, surplus
+from protocol.replica import admission, orphans, startup
+from protocol.state.replica import Replica
 from protocol.state.rounds import PromiseRound, RebuildRound
 from protocol.turn import Turn
 from protocol.wire.messages import JoinRequest
@@ -33,7 +33,7 @@ from sim.ablations.switches import (
 
 
 def remove_nobody(turn: Turn, replica: Replica, work: RebuildRound, _voters: set[str]) -> None:
-    removed = VotersRemoved(turn.now, replica.incarnation, replica.run, work.epoch, ok=True)
+    removed = VotersRemoved(turn.now, replica.incarnation, replica.process.run, work.epoch, ok=True)
     intake.on_removed(turn, replica, removed)
 
 
@@ -41,7 +41,7 @@ def complete_at_once() -> Switch:
     complete = join.complete
 
     def hasty(turn: Turn, replica: Replica, _applied: int) -> bool:
-        return complete(turn, replica, replica.awaited)
+        return complete(turn, replica, replica.membership.awaited)
 
     return patch.object(join, "complete", hasty)
 
@@ -50,7 +50,7 @@ def absent_not_called() -> Switch:
     call = wake.call_sleeper
 
     def choosy(turn: Turn, replica: Replica, peer: Peer, slept: int) -> None:
-        if peer not in replica.absent:
+        if peer not in replica.membership.absent:
             call(turn, replica, peer, slept)
 
     return patch.object(wake, "call_sleeper", choosy)
@@ -243,19 +243,19 @@ REPLACEMENT: Final[tuple[Ablation, ...]] = (
     Ablation(
         "F305",
         "a voter without a complete copy waits for a leader that needs its vote",
-        replaced(indispensable, "holds", never),
+        replaced(join, "is_needed", never),
         ("needed_before_it_has_caught_up",),
     ),
     Ablation(
         "F305",
         "who has started by itself in vain waits for the end of that start",
-        replaced(indispensable, "waits", never),
+        replaced(join, "started_alone", never),
         ("started_alone_without_a_vote",),
     ),
     Ablation(
         "F347",
         "a member that the others need goes back to the sleep from which it was woken",
-        replaced(indispensable, "may_start", never),
+        replaced(join, "may_start", never),
         ("damaged_replica_needed_for_a_wake", "incomplete_replica_needed_for_a_wake"),
     ),
     Ablation(
@@ -267,7 +267,7 @@ REPLACEMENT: Final[tuple[Ablation, ...]] = (
     Ablation(
         "F349",
         "a member without a copy waits for ever for others that sleep",
-        replaced(wake, "_nobody_woke", never),
+        replaced(startup, "_nobody_woke", never),
         ("wake_for_a_repair_is_lost",),
     ),
     Ablation(

@@ -7,7 +7,7 @@ from unittest.mock import patch
 
 from protocol.hibernate import seal, voting
 from protocol.inputs import Probed, StartProgressed
-from protocol.state.node import Replica
+from protocol.state.replica import Replica
 from protocol.state.rounds import SleepRound
 from protocol.turn import Turn
 from protocol.wire.messages import SealResponse
@@ -21,9 +21,11 @@ def seal_whatever_it_holds(turn: Turn, replica: Replica, attempt: SleepRound) ->
 
 
 def seal_at_once(turn: Turn, replica: Replica, _sample: Probed) -> None:
-    index = replica.leaving.index
-    answer = SealResponse(replica.incarnation, replica.vote, index, b"alike", replica.thorough)
-    turn.send(replica.promise.holder, answer)
+    index = replica.sleep.index
+    answer = SealResponse(
+        replica.incarnation, replica.vote, index, b"alike", replica.sleep.thorough
+    )
+    turn.send(replica.epochs.promise.holder, answer)
 
 
 def has_voted(replica: Replica) -> bool:

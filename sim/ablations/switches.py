@@ -18,6 +18,7 @@ from protocol.cluster import epochs, promises
 from protocol.cluster.liveness import majority
 from protocol.create import coordinator, offers
 from protocol.effects import Forget
+from protocol.hibernate import machine as hibernation
 from protocol.hibernate import stopping, voting, wake
 from protocol.inputs import (
     Probed,
@@ -28,12 +29,11 @@ from protocol.inputs import (
     Snapshotted,
     Tick,
 )
-from protocol.replica import boot, outcomes, process
+from protocol.replica import boot, process, startup
 from protocol.replica.transitions import fire
 from protocol.serve import routing, sealed
-from protocol.state.leaving import Leaving
-from protocol.state.node import NodeState, Replica
-from protocol.state.waits import Seeking
+from protocol.state.node import NodeState, Seeking
+from protocol.state.replica import Replica
 from protocol.timers import Name, Timers
 from protocol.turn import Turn
 from protocol.wire.messages import (
@@ -59,7 +59,7 @@ TIMERS: Final[dict[str, Any]] = node._TIMERS  # pyright: ignore[reportPrivateUsa
 
 
 def all_members(replica: Replica) -> tuple[str, ...]:
-    return tuple(peer for peer in replica.record.peers if peer not in replica.absent)
+    return tuple(peer for peer in replica.record.peers if peer not in replica.membership.absent)
 
 
 def replaced(owner: Any, name: str, value: Any) -> Callable[[], Switch]:
@@ -150,7 +150,7 @@ def any_counter() -> Switch:
     sample = voting.on_vote_sample
 
     def trusting(turn: Turn, replica: Replica, probed: Probed) -> None:
-        replica.counter = probed.counter
+        replica.sleep.counter = probed.counter
         sample(turn, replica, probed)
 
     return patch.object(voting, "on_vote_sample", trusting)
@@ -163,8 +163,12 @@ def overhear_vetoes(turn: Turn, sender: str, message: SleepVote) -> None:
 
 def commit_by_majority(turn: Turn, incarnation: str) -> None:
     replica = turn.state.replicas.get(incarnation)
-    if replica is not None and replica.sleep is not None and not replica.sleep.committed:
-        if len(replica.sleep.votes) >= majority(len(replica.record.members)):
+    if (
+        replica is not None
+        and replica.sleep.round is not None
+        and not replica.sleep.round.committed
+    ):
+        if len(replica.sleep.round.votes) >= majority(len(replica.record.members)):
             stopping.commit(turn, replica, -1)
         else:
             voting.abort(turn, replica, "not enough votes in time")
@@ -181,9 +185,9 @@ def veto_forbids_nothing() -> Generator[None]:
 
 def seal_any_stop(turn: Turn, sender: str, message: SleepReport) -> None:
     replica = turn.state.replicas.get(message.incarnation)
-    if replica is not None and replica.sleep is not None:
-        replica.sleep.index = max(replica.sleep.index, 0)
-        message = evolve(message, clean=True, applied=replica.sleep.index)
+    if replica is not None and replica.sleep.round is not None:
+        replica.sleep.round.index = max(replica.sleep.round.index, 0)
+        message = evolve(message, clean=True, applied=replica.sleep.round.index)
     stopping.on_sleep_report(turn, sender, message)
 
 
@@ -196,7 +200,7 @@ def read_any_copy() -> Generator[None]:
         keep(turn, replica, True)
 
     def kept(replica: Replica) -> bool:
-        return replica.readers.epoch > 0
+        return replica.gate.readers.epoch > 0
 
     with patch.object(sealed, "keep", keep_any), patch.object(sealed, "readable", kept):
         yield
@@ -209,8 +213,8 @@ def unknown_is_new() -> Switch:
     def hopeful(turn: Turn, asked: ReadSealed) -> None:
         for replica in turn.state.replicas.values():
             seal = replica.record.seal
-            if seal is not None and not replica.run and not replica.readers.epoch:
-                replica.readers.keep(seal.epoch, seal.applied, turn.now)
+            if seal is not None and not replica.process.run and not replica.gate.readers.epoch:
+                replica.gate.readers.keep(seal.epoch, seal.applied, turn.now)
         sealed.on_read(turn, asked)
 
     return patch.dict(INPUTS, {ReadSealed: hopeful})
@@ -219,8 +223,9 @@ def unknown_is_new() -> Switch:
 def of_any_closing() -> Switch:
     def credulous(turn: Turn, ack: SealedAck) -> None:
         replica = turn.state.replicas.get(ack.incarnation)
-        outcomes.on_sealed_ack(
-            turn, ack if replica is None else evolve(ack, generation=replica.readers.generation)
+        sealed.on_ack(
+            turn,
+            ack if replica is None else evolve(ack, generation=replica.gate.readers.generation),
         )
 
     return patch.dict(INPUTS, {SealedAck: credulous})
@@ -237,7 +242,7 @@ def blind_to_direct_clients() -> Switch:
     sample = voting.on_idle_sample
 
     def blind(turn: Turn, replica: Replica, probed: Probed) -> None:
-        replica.used_since_sample = True
+        replica.sleep.used_since_sample = True
         sample(turn, replica, probed)
 
     return patch.object(voting, "on_idle_sample", blind)
@@ -286,7 +291,7 @@ def promise_lower() -> Switch:
     promise = promises.promise
 
     def forgetful(turn: Turn, replica: Replica, epoch: int, to: str) -> bool:
-        return epoch < replica.promise.epoch or promise(turn, replica, epoch, to)
+        return epoch < replica.epochs.promise.epoch or promise(turn, replica, epoch, to)
 
     return patch.object(promises, "promise", forgetful)
 
@@ -296,7 +301,10 @@ def promise_to_anybody() -> Switch:
     promise = promises.promise
 
     def generous(turn: Turn, replica: Replica, epoch: int, to: str) -> bool:
-        given = epoch == replica.promise.epoch and replica.promise.holder != promises.NOBODY
+        given = (
+            epoch == replica.epochs.promise.epoch
+            and replica.epochs.promise.holder != promises.NOBODY
+        )
         return given or promise(turn, replica, epoch, to)
 
     return patch.object(promises, "promise", generous)
@@ -310,15 +318,15 @@ def commit_with_any_promise(
 
 def follow_at_once(turn: Turn, replica: Replica) -> None:
     epoch = replica.record.version.epoch
-    if fire(turn, replica, "slept"):
-        replica.leaving = Leaving("stopping", epoch)
+    if fire(turn, replica, "followed"):
+        hibernation.begin(turn, replica, "assume", epoch)
 
 
 def version_below() -> Switch:
     following = promises.next_version
 
     def old(turn: Turn, replica: Replica, epoch: int) -> Version | None:
-        if replica.promise == EpochPromise(replica.incarnation, epoch, turn.me):
+        if replica.epochs.promise == EpochPromise(replica.incarnation, epoch, turn.me):
             return replica.record.version._replace(epoch=epoch)
         return following(turn, replica, epoch)
 
@@ -330,16 +338,16 @@ def version_in(_turn: Turn, replica: Replica, epoch: int) -> Version:
 
 
 def drained(_turn: Turn, replica: Replica) -> bool:
-    return not replica.open
+    return not replica.gate.open
 
 
 def hung_is_failed() -> Switch:
-    exit_of = wake.on_exit
+    exit_of = startup.on_exit
 
     def unforgiving(turn: Turn, replica: Replica, exited: ProcessExited, _asked: bool) -> None:
         exit_of(turn, replica, exited, False)
 
-    return patch.object(wake, "on_exit", unforgiving)
+    return patch.object(startup, "on_exit", unforgiving)
 
 
 def of_any_run(
@@ -409,8 +417,8 @@ def wait_for_nobody() -> Switch:
     consider = voting._consider_commit  # pyright: ignore[reportPrivateUsage]
 
     def hasty(turn: Turn, replica: Replica) -> None:
-        assert replica.sleep is not None
-        replica.sleep.absent.update(replica.record.peers)
+        assert replica.sleep.round is not None
+        replica.sleep.round.absent.update(replica.record.peers)
         consider(turn, replica)
 
     return patch.object(voting, "_consider_commit", hasty)

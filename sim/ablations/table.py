@@ -27,13 +27,15 @@ from protocol.cluster import (
     replica_status,
 )
 from protocol.create import coordinator, decision
+from protocol.hibernate import machine as hibernation
 from protocol.hibernate import stopping, voting
 from protocol.membership import join
-from protocol.replica import endings, outcomes, process, reconcile
+from protocol.replica import outcomes, process, reconcile
 from protocol.replica.transitions import Subject
 from protocol.serve import current, gates, routing, sealed
 from protocol.state.clocks import Context
-from protocol.state.node import NodeState, Replica
+from protocol.state.node import NodeState
+from protocol.state.replica import Replica
 from protocol.turn import Turn
 from protocol.wire.messages import (
     CreateRequest,
@@ -67,7 +69,7 @@ def without(*safeguards: Ablation) -> Generator[None]:
 
 def forget_sleep(_turn: Turn, replica: Replica) -> None:
     """End the round, but not its deadlines."""
-    replica.sleep = None
+    replica.sleep.round = None
 
 
 def of(invariant: str) -> tuple[Ablation, ...]:
@@ -463,7 +465,7 @@ ABLATIONS: Final[tuple[Ablation, ...]] = (
     Ablation(
         "F111",
         "a deadline outlives its sleep",
-        off.replaced(endings, "end_sleep", forget_sleep),
+        off.replaced(hibernation, "end_round", forget_sleep),
         ("sleep_and_wake",),
     ),
 )

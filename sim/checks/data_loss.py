@@ -83,4 +83,4 @@ def _has(world: World, machine: Machine, incarnation: str, original: bool) -> bo
     replica = (
         machine.node.engine.state.replicas.get(incarnation) if machine.node is not None else None
     )
-    return replica is not None and not replica.lost
+    return replica is not None and not replica.membership.lost

@@ -286,7 +286,7 @@ class Checks:
         """A hibernating database has no process and no HTTP port (R42)."""
         for incarnation in state.by_name.get(internal, ()):
             replica = state.replicas.get(incarnation)
-            if replica is None or replica.state != ASLEEP or replica.process != "none":
+            if replica is None or replica.state != ASLEEP or replica.process.state != "none":
                 continue
             self._holds_nothing(machine, ports, incarnation, replica.ticket, internal)
 
@@ -327,7 +327,7 @@ class Checks:
                 )
             directories.add(key)
         for replica in node.engine.state.replicas.values():
-            if replica.process == "none" and replica.incarnation in node.executor.runs:
+            if replica.process.state == "none" and replica.incarnation in node.executor.runs:
                 raise Violation(
                     "F61", f"{replica.internal}: a process runs that the engine does not know of"
                 )
@@ -396,7 +396,7 @@ class Checks:
                     f"{machine.name}: worker {worker.number} knows other API keys than its node",
                 )
         for replica in node.engine.state.replicas.values():
-            if replica.state == ASLEEP and replica.process == "none":
+            if replica.state == ASLEEP and replica.process.state == "none":
                 self._holds_nothing(
                     machine,
                     node.executor.ports,

@@ -49,7 +49,10 @@ def waiting_for_sleepers(world: World) -> set[tuple[str, str]]:
     states = _states(list(world.machines.values()))
     for state in states:
         for incarnation, replica in state.replicas.items():
-            if (replica.state, replica.process) != ("waking", "starting") or replica.needs_copy:
+            if (replica.state, replica.process.state) != (
+                "waking",
+                "starting",
+            ) or replica.needs_copy:
                 continue
             sleepers = [one.config.peer for one in states if _sleeps_intact(one, incarnation)]
             if sleepers and enough([state.config.peer, *sleepers], replica.record):
@@ -61,7 +64,7 @@ def _sleeps_intact(state: NodeState, incarnation: str) -> bool:
     replica = state.replicas.get(incarnation)
     if replica is None or replica.needs_copy or state.syncing:
         return False
-    return (replica.state, replica.process) == ("hibernating", "none")
+    return (replica.state, replica.process.state) == ("hibernating", "none")
 
 
 def quiet(world: World) -> bool:
@@ -84,7 +87,12 @@ def quiet(world: World) -> bool:
             return False
     replica = [one for state in _states(list(machines)) for one in state.replicas.values()]
     left = any(
-        one.closing or one.following or one.moved_from or one.lost or one.joining for one in replica
+        one.closing
+        or one.following
+        or one.process.moved_from
+        or one.membership.lost
+        or one.membership.joining
+        for one in replica
     )
     return settled(world) and not left and not _moving(_states(list(machines)))
 
@@ -157,9 +165,9 @@ def _idle(state: NodeState) -> bool:
         return False
     return all(
         replica.state in STABLE
-        and replica.process == ("none" if replica.state == "hibernating" else "ready")
-        and replica.round is None
-        and replica.sleep is None
+        and replica.process.state == ("none" if replica.state == "hibernating" else "ready")
+        and replica.epochs.round is None
+        and replica.sleep.round is None
         for replica in state.replicas.values()
     )
 

@@ -16,7 +16,8 @@ from typing import Any, Final
 
 from protocol.cluster import known_nodes, liveness, replica_status
 from protocol.effects import Effects, Start
-from protocol.state.node import NodeState, Replica
+from protocol.state.node import NodeState
+from protocol.state.replica import Replica
 from protocol.turn import Turn
 from protocol.wire.messages import (
     CreateConfirm,
@@ -224,7 +225,7 @@ class Quorums:
         elif vote.absent:
             self._absent[key].add(me)
             replica = state.replicas.get(vote.incarnation)
-            if replica is not None and not replica.lost:
+            if replica is not None and not replica.membership.lost:
                 raise Violation(
                     "P54",
                     f"{me} says that it has nothing of {replica.internal}, which is "
@@ -242,7 +243,7 @@ class Quorums:
         key = (proposal.incarnation, proposal.epoch)
         if key not in self._live_at_proposal:
             self._require_epoch(state, *key, "proposes a sleep")
-            turn = Turn(state, None, machine.clock())
+            turn = Turn(state, machine.clock())
             peers = self._record(state, proposal.incarnation).peers
             self._live_at_proposal[key] = {peer for peer in peers if liveness.is_live(turn, peer)}
 
@@ -262,7 +263,7 @@ class Quorums:
         voted = set(self._votes[key])
         if commit.epoch in (replica.vote, replica.stopping):
             voted.add(me)
-        peers, turn = replica.record.peers, Turn(state, None, machine.clock())
+        peers, turn = replica.record.peers, Turn(state, machine.clock())
         missing = [
             peer for peer in self._live_at_proposal.get(key, ()) if liveness.is_live(turn, peer)
         ]
@@ -412,7 +413,7 @@ class Quorums:
         configuration is the chosen one (P13)."""
         replica = state.replicas.get(record.incarnation)
         ready = set(self._complete[record.incarnation])
-        if replica is not None and replica.complete:
+        if replica is not None and replica.creation.complete:
             ready.add(state.config.peer)
         if record.phase == "active" and not _decide(ready, record):
             what = f"{record.creation.internal}, of which only {sorted(ready)} saw all voters"
@@ -426,11 +427,12 @@ class Quorums:
         me, epoch, version = state.config.peer, replica.stopping, replica.record.version
         self._stopped_for[me, state.store, replica.incarnation] = epoch
         recorded = replica.record.phase == "hibernating" and version.epoch == epoch
-        voted = replica.promise.holder == me or me in self._votes[replica.incarnation, epoch]
-        if replica.promise.epoch > epoch or not (recorded or voted):
+        voted = replica.epochs.promise.holder == me or me in self._votes[replica.incarnation, epoch]
+        if replica.epochs.promise.epoch > epoch or not (recorded or voted):
             what = f"{replica.internal} for a sleep of epoch {epoch}"
             raise Violation(
-                "P32", f"{me} stops {what}, has promised {replica.promise.epoch}; voted: {voted}"
+                "P32",
+                f"{me} stops {what}, has promised {replica.epochs.promise.epoch}; voted: {voted}",
             )
 
     def starts(self, peer: str, store: str, start: Start, promised: int) -> None:

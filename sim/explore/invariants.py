@@ -19,7 +19,8 @@ from protocol import inputs as ip
 from protocol.cluster import liveness
 from protocol.ids import Dot, dot_of
 from protocol.invariants import violations
-from protocol.state.node import NodeState, Replica
+from protocol.state.node import NodeState
+from protocol.state.replica import Replica
 from protocol.turn import Turn
 from protocol.wire.messages import (
     CreateConfirm,
@@ -71,10 +72,10 @@ def capture(state: NodeState) -> NodeBefore:
         one.incarnation: ReplicaBefore(
             one.state,
             one.vote,
-            one.promise.epoch,
+            one.epochs.promise.epoch,
             one.closing,
-            one.sleep.epoch if one.sleep else 0,
-            bool(one.sleep and one.sleep.committed),
+            one.sleep.round.epoch if one.sleep.round else 0,
+            bool(one.sleep.round and one.sleep.round.committed),
         )
         for one in state.replicas.values()
     }
@@ -143,7 +144,7 @@ def _check_no_resurrection(before: NodeBefore, state: NodeState) -> None:
 
 
 def _sleep(was: ReplicaBefore, given: ip.Input, replica: Replica, state: NodeState) -> list[Event]:
-    me, epoch = state.config.peer, replica.sleep.epoch if replica.sleep else was.epoch
+    me, epoch = state.config.peer, replica.sleep.round.epoch if replica.sleep.round else was.epoch
     events: list[Event] = []
     message: Any = given.message if isinstance(given, ip.Received) else None
     if (
@@ -153,15 +154,17 @@ def _sleep(was: ReplicaBefore, given: ip.Input, replica: Replica, state: NodeSta
     ):
         if message.epoch == was.epoch and not was.committed:
             events.append(Event("veto", replica.incarnation, message.epoch))
-    commits = replica.sleep is not None and replica.sleep.committed and not was.committed
+    commits = (
+        replica.sleep.round is not None and replica.sleep.round.committed and not was.committed
+    )
     if was.closing and not replica.closing and replica.state != "hibernating" and not commits:
         # If a commit happened in the same step, it came first: a coordinator's own veto ends its
         # round at once.
         events.append(Event("veto", replica.incarnation, was.closing))
-    if replica.sleep is not None and commits:
-        votes, members = replica.sleep.votes, replica.record.peers
-        turn = Turn(state, None, given.now)
-        responded = replica.sleep.absent | votes.keys()
+    if replica.sleep.round is not None and commits:
+        votes, members = replica.sleep.round.votes, replica.record.peers
+        turn = Turn(state, given.now)
+        responded = replica.sleep.round.absent | votes.keys()
         missing = [
             peer for peer in members if peer not in responded and liveness.is_live(turn, peer)
         ]
@@ -184,10 +187,10 @@ def _sleep(was: ReplicaBefore, given: ip.Input, replica: Replica, state: NodeSta
             raise Violation(
                 "P32", f"{me} stops on the commit of epoch {replica.stopping}: {because}"
             )
-        if replica.promise.epoch != replica.stopping:
+        if replica.epochs.promise.epoch != replica.stopping:
             raise Violation(
                 "P32",
-                f"{me} stops in epoch {replica.stopping} and has promised {replica.promise.epoch}",
+                f"{me} stops in {replica.stopping}, promised {replica.epochs.promise.epoch}",
             )
     return events
 

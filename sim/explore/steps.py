@@ -230,7 +230,9 @@ class StepCache:
         soon = deadline if deadline is not None and deadline < now + NEVER // 2 else 0
         gates = tuple(
             sorted(
-                replica.incarnation for replica in engine.state.replicas.values() if replica.open
+                replica.incarnation
+                for replica in engine.state.replicas.values()
+                if replica.gate.open
             )
         )
         return self._number(key, NodeSnapshot(blob, now, boots, rows, soon, gates))

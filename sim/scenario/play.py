@@ -10,11 +10,10 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable
 from random import Random
-from typing import Final, Literal
+from typing import Final
 
 from attrs import define, evolve, field
 
-from protocol.charts.lifecycle import CHARTS
 from protocol.cluster import liveness
 from protocol.limits import (
     DRAIN_WINDOW,
@@ -40,13 +39,10 @@ from sim.violation import Violation, place
 from sim.world.client import Client
 from sim.world.environment import OnStep, StoryLine
 from sim.world.machine import Machine
-from sim.world.paths import Counted
 from sim.world.query import Query
 from sim.world.site import Settings
 from sim.world.trace import Trace
 from sim.world.world import World
-
-Engine = Literal["table", "library"]
 
 RECOVERY: Final = RESTART_BACKOFF_MAX + 10 * SECOND
 """The time to recover after the last fault: a node's start, the rest of a backoff, a wake."""
@@ -158,7 +154,6 @@ def _raft_ports(machines: Machines, name: str) -> tuple[int, int]:
 
 def play(
     scenario: Scenario,
-    engine: Engine = "table",
     trace: Trace | None = None,
     until: int | None = None,
     paths: Counter[str] | None = None,
@@ -174,7 +169,6 @@ def play(
         scenario.seed,
         machines | {f"{name}{TWIN}": twin(machines[name]) for name in doubled},
         checks,
-        CHARTS[engine] if paths is None else Counted(CHARTS[engine], paths),
         trace,
         paths=paths,
     )
@@ -348,7 +342,7 @@ def _check_eligible(world: World) -> None:
         ineligible = [
             peer
             for peer in state.known
-            if not liveness.eligible(Turn(state, None, machine.clock()), peer)
+            if not liveness.eligible(Turn(state, machine.clock()), peer)
         ]
         if ineligible:
             raise Violation(

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Final
 
 import protocol
-from protocol.charts.lifecycle import TABLE
+from protocol.charts import CHARTS
 from protocol.inputs import Input
 from protocol.wire.messages import Message
 from sim.scenario.scenario import VERBS
@@ -27,7 +27,7 @@ def possible() -> frozenset[str]:
     """Every possible path, as far as the code shows it. A decision whose name is computed is known
     only once it was made."""
     return frozenset(
-        {transition(row.source, row.event, row.target) for row in TABLE.rows}
+        {transition(one) for chart in CHARTS for one in chart.transitions}
         | {f"input {kind.__name__}" for kind in Input.__args__}
         | {f"message {kind.__name__}" for kind in Message.__args__}
         | {fault(verb, target) for verb, targets in VERBS.items() for target in targets}

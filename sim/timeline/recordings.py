@@ -54,7 +54,10 @@ def _take(story: Story, segment: Segment, name: str, newest: dict[str, str]) -> 
         if state.store:
             story.add(Row(header.wall, node, "boot", "its recording begins"))
         for replica in state.replicas.values():
-            if replica.process not in ("none", "reserving") and replica.held is None:
+            if (
+                replica.process.state not in ("none", "reserving")
+                and replica.process.queued is None
+            ):
                 story.add(Row(header.wall, node, "start", "rqlited runs", replica.internal))
     newest[node] = name
     for step in segment.steps():

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from protocol.charts.lifecycle import Chart
 from protocol.inputs import DiskChanged
 from sim import timings
 from sim.rqlite.disk import Backup
@@ -31,7 +30,6 @@ class Machine(Site):
         checks: Observer,
         name: str,
         settings: Settings,
-        chart: Chart,
     ) -> None:
         super().__init__(world, sites, checks, name, settings)
         self.workers: dict[int, Worker] = {}
@@ -42,7 +40,7 @@ class Machine(Site):
         self.halted = False
         """Its engine ended the node for good; nothing starts it again."""
         self._network = network
-        self._chart = chart
+
         self._workers = 0
 
     # The node's process.
@@ -52,7 +50,7 @@ class Machine(Site):
         behind, then boots its engine (F61)."""
         if self.halted or (self.node is not None and self.node.alive):
             return
-        self.node = NodeProcess(self, self._network, self.workers, self._chart)
+        self.node = NodeProcess(self, self._network, self.workers)
         if self.remembered is not None:
             self.remembered.clear()  # these inputs name runs of the earlier process
         took = between(self.streams["node"], timings.NODE_UP)

@@ -16,7 +16,6 @@ from typing import Any, Final
 from attrs import evolve
 
 from protocol import inputs
-from protocol.charts.lifecycle import Chart
 from protocol.effects import NOTHING, Effects
 from protocol.node import Node
 from sim import timings
@@ -48,11 +47,9 @@ class NodeProcess:
     """One process of a machine's node. ``workers``: all worker processes that live on the
     machine."""
 
-    def __init__(
-        self, machine: Site, network: Network, workers: dict[int, Worker], chart: Chart
-    ) -> None:
+    def __init__(self, machine: Site, network: Network, workers: dict[int, Worker]) -> None:
         self.machine = machine
-        self.engine = Node(machine.settings.config, chart)
+        self.engine = Node(machine.settings.config)
         self.alive = True
         self.booted = False
         self.paused = False
@@ -164,9 +161,10 @@ class NodeProcess:
         if machine.remembered is not None:
             machine.remembered[kind] = (type(given), fields)
         self.stepped = True
-        if machine.world.paths is not None:
-            paths.taken(machine.world.paths, given)
+
         output = self.engine.step(given)
+        if machine.world.paths is not None:
+            paths.taken(machine.world.paths, given, self.engine.transitions)
         machine.trace.step(machine.name, given, output)
         if machine.world.on_step is not None:
             machine.world.on_step(self._schedule.now, machine.peer, given, output)

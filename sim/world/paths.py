@@ -11,27 +11,12 @@ from __future__ import annotations
 
 from collections import Counter
 
-from protocol.charts.lifecycle import Chart, Facts
+from protocol.charts.compiler import Transition
 from protocol.inputs import Input, Received
 
 
-class Counted:
-    """A chart that counts the transitions that were taken."""
-
-    def __init__(self, chart: Chart, paths: Counter[str]) -> None:
-        self.name = chart.name
-        self._chart = chart
-        self._paths = paths
-
-    def fire(self, state: str, event: str, facts: Facts) -> str | None:
-        target = self._chart.fire(state, event, facts)
-        if target is not None:
-            self._paths[transition(state, event, target)] += 1
-        return target
-
-
-def transition(source: str, event: str, target: str) -> str:
-    return f"transition {source} --{event}--> {target}"
+def transition(taken: Transition) -> str:
+    return f"transition {taken}"
 
 
 def decision(event: str, invariant: str) -> str:
@@ -42,8 +27,9 @@ def fault(verb: str, target: str) -> str:
     return f"fault {verb} {target}"
 
 
-def taken(paths: Counter[str], given: Input) -> None:
+def taken(paths: Counter[str], given: Input, transitions: list[Transition]) -> None:
     """Count an input that an engine takes, and its message if it carries one."""
+    paths.update(map(transition, transitions))
     paths[f"input {type(given).__name__}"] += 1
     if type(given) is Received:
         paths[f"message {type(given.message).__name__}"] += 1

@@ -8,7 +8,6 @@ from __future__ import annotations
 from collections import Counter
 from typing import Final, Protocol
 
-from protocol.charts.lifecycle import TABLE, Chart
 from protocol.limits import MILLISECOND
 from sim.world.answers import Answers
 from sim.world.client import Client
@@ -39,7 +38,6 @@ class World(Environment):
         seed: int,
         machines: dict[str, Settings],
         checks: WorldObserver,
-        chart: Chart = TABLE,
         trace: Trace | None = None,
         keep_story: bool = True,
         paths: Counter[str] | None = None,
@@ -61,7 +59,7 @@ class World(Environment):
         """No full scan comes before this time."""
         self.network = Network(self, self.machines, self.twins)
         for name, settings in machines.items():
-            machine = Machine(self, self.machines, self.network, checks, name, settings, chart)
+            machine = Machine(self, self.machines, self.network, checks, name, settings)
             self.machines[name] = machine
             if machine.name != machine.peer:
                 self.twins[machine.peer] = machine

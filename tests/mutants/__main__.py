@@ -37,7 +37,7 @@ DESCRIPTIVE: Final = frozenset(
 )
 """What shows, checks or records the engine, and decides nothing; and the chart, whose declaration
 has no such places."""
-LEFT_OUT: Final = ("test_ablations.py", "test_chart.py")
+LEFT_OUT: Final = ("test_ablations.py", "test_charts.py")
 """Proofs that other tests notice something, each of which plays a test that is here anyway; and the
 chart's, in which no mistake is planted."""
 

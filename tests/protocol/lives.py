@@ -9,7 +9,7 @@ from typing import Any
 from protocol import inputs as ip
 from protocol.limits import SECOND
 from protocol.report import views
-from protocol.state.node import Replica
+from protocol.state.replica import Replica
 from protocol.wire.messages import (
     Report,
 )
@@ -102,11 +102,11 @@ def dies_unseen(world: Several, peer: str, incarnation: str) -> None:
     """Its rqlited ends before its node has looked at the voters for the last time: a voter once,
     for all that it knows."""
     replica = here(world, peer, incarnation)
-    replica.complete = False
+    replica.creation.complete = False
     group = world.groups[incarnation]
     group.running = {one: where for one, where in group.running.items() if where[0] != peer}
     end = {"code": -9, "cause": "crashed", "wal_empty": False}
-    world.step(peer, ip.ProcessExited, incarnation=incarnation, run=replica.run, **end)
+    world.step(peer, ip.ProcessExited, incarnation=incarnation, run=replica.process.run, **end)
 
 
 def slept_and_woken(world: Several) -> None:
@@ -138,7 +138,9 @@ def die(world: Several, peer: str) -> None:
     for node_id in [one for one, (owner, _run) in group.running.items() if owner == peer]:
         del group.running[node_id]
     gone = {"code": -9, "cause": "killed", "wal_empty": False}
-    world.step(peer, ip.ProcessExited, incarnation=replica.incarnation, run=replica.run, **gone)
+    world.step(
+        peer, ip.ProcessExited, incarnation=replica.incarnation, run=replica.process.run, **gone
+    )
 
 
 def order(world: Several, peer: str) -> int:

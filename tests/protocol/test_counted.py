@@ -10,9 +10,8 @@ from typing import Any
 from attrs import evolve
 
 from protocol import inputs as ip
-from protocol.charts.lifecycle import TABLE
+from protocol.hibernate import machine as hibernation
 from protocol.limits import DOUBT, MILLISECOND, SECOND
-from protocol.replica import endings
 from protocol.turn import Turn
 from protocol.wire.messages import (
     CreateConfirm,
@@ -171,7 +170,7 @@ def test_P62_P12_who_may_have_promised_above_stores_no_outcome() -> None:
     assert incarnation in world.state("p3").forgotten
     assert here(world, "p3", incarnation).record.phase == "creating"
     world.step("p3", ip.Received, sender="p1", message=StoreOutcome(Outcome(incarnation, 5, False)))
-    assert here(world, "p3", incarnation).outcome is None
+    assert here(world, "p3", incarnation).creation.outcome is None
     assert not said
 
 
@@ -195,10 +194,10 @@ def test_P62_every_other_member_has_to_tell_and_the_highest_that_is_told_is_spen
     assert set(world.state("p3").forgotten) == {incarnation}, "p4 is no member, and p2 has not told"
     tell("p2", 30)
     assert world.state("p3").forgotten == {}
-    promise = here(world, "p3", incarnation).promise
+    promise = here(world, "p3", incarnation).epochs.promise
     assert (promise.epoch, promise.holder) == (40, "")
     tell("p2", 99)
-    assert here(world, "p3", incarnation).promise == promise, "it was not asked"
+    assert here(world, "p3", incarnation).epochs.promise == promise, "it was not asked"
 
 
 # --- votes and stops ------------------------------------------------------------------------------
@@ -209,9 +208,9 @@ def test_P31_a_vote_for_an_earlier_epoch_counts_for_nothing_in_the_next() -> Non
     world.lose = lambda sender, _to, message: sender == "p3" and isinstance(message, SleepVote)
     (incarnation,) = world.incarnations()
     replica = here(world, "p1", incarnation)
-    when(world, lambda: replica.sleep is not None and len(replica.sleep.votes) == 2)
-    assert replica.sleep is not None
-    late = SleepVote(incarnation, replica.sleep.epoch - 1, granted=True, leader=True)
+    when(world, lambda: replica.sleep.round is not None and len(replica.sleep.round.votes) == 2)
+    assert replica.sleep.round is not None
+    late = SleepVote(incarnation, replica.sleep.round.epoch - 1, granted=True, leader=True)
     world.step("p1", ip.Received, sender="p3", message=late)
     world.run(500 * MILLISECOND)
     assert not world.events("falling asleep"), world.story()
@@ -235,7 +234,7 @@ def test_F22_P33_news_of_an_earlier_epoch_wakes_nobody_who_has_stopped_since() -
         news = RecordUpdate(record.at(Version(0, epoch, 9, "ff"), "active"))
         world.step("p2", ip.Received, sender="p3", message=news)
     assert world.events("started after the others") == ["p2"]
-    assert replica.promise.epoch > asleep_in, "the sleep's epoch is spent (P41)"
+    assert replica.epochs.promise.epoch > asleep_in, "the sleep's epoch is spent (P41)"
 
 
 def test_P33_one_of_two_that_doubts_a_sleep_asks_the_other_before_it_starts() -> None:
@@ -247,7 +246,7 @@ def test_P33_one_of_two_that_doubts_a_sleep_asks_the_other_before_it_starts() ->
     world.cut = {("p1", "p2")}
     replica = here(world, "p2", incarnation)
     assert replica.record.phase == "active"
-    when(world, lambda: replica.doubt != "")
+    when(world, lambda: replica.sleep.doubt != "")
     world.run(2 * DOUBT)  # that nobody answers says nothing
     assert not world.events("started after the others")
     world.cut, world.lose = set(), nothing
@@ -261,7 +260,7 @@ def test_P33_an_only_member_whose_sleep_could_not_be_recorded_starts_by_itself()
     world = created(1, 1)
     (incarnation,) = world.incarnations()
     until(world, "falling asleep")
-    endings.end_sleep(Turn(world.state("p1"), TABLE, world.now), here(world, "p1", incarnation))
+    hibernation.end_round(Turn(world.state("p1"), world.now), here(world, "p1", incarnation))
     world.run(30 * SECOND)
     assert world.events("started after the others") == ["p1"], world.story()
 
@@ -323,7 +322,7 @@ def test_P11_how_a_birth_goes_is_reported_to_the_highest_attempt_that_carries_it
     world = formed(4)
     incarnation = being_born(world)
     replica = here(world, "p2", incarnation)
-    replica.complete = False
+    replica.creation.complete = False
     for attempt in (Attempt(3, "p4"), Attempt(1, "p1")):
         world.step(
             "p2",
@@ -350,8 +349,8 @@ def test_P12_a_member_that_has_not_seen_all_voters_drops_nothing_that_others_hav
     birth."""
     world = formed(4)
     incarnation = being_born(world)
-    assert here(world, "p1", incarnation).complete
-    assert here(world, "p2", incarnation).complete
+    assert here(world, "p1", incarnation).creation.complete
+    assert here(world, "p2", incarnation).creation.complete
     dies_unseen(world, "p3", incarnation)
     world.run(5 * SECOND)
     assert not world.events("birth abandoned"), world.story()
@@ -388,10 +387,13 @@ def test_P33_a_stop_that_was_reported_for_another_sleep_counts_for_nothing() -> 
     until(world, "falling asleep", 3)
     (incarnation,) = world.incarnations()
     replica = here(world, "p1", incarnation)
-    assert replica.sleep is not None
+    assert replica.sleep.round is not None
     for peer in ("p2", "p3"):
         report = SleepReport(
-            incarnation, replica.sleep.epoch - 1, clean=True, applied=replica.sleep.index
+            incarnation,
+            replica.sleep.round.epoch - 1,
+            clean=True,
+            applied=replica.sleep.round.index,
         )
         world.step("p1", ip.Received, sender=peer, message=report)
     world.run(SECOND)
@@ -407,7 +409,7 @@ def test_P33_an_answer_that_comes_after_the_record_of_a_sleep_wakes_nobody() -> 
     until(world, "hibernated")
     world.partition("p1")
     replica = here(world, "p2", incarnation)
-    when(world, lambda: replica.doubt != "")
+    when(world, lambda: replica.sleep.doubt != "")
     recorded = here(world, "p1", incarnation).record
     late = ReplicaStatus(incarnation, replica.stopping, "idle", 0, True, True)
     for message in (RecordUpdate(recorded), late):
@@ -424,4 +426,4 @@ def test_P11_a_member_that_restarts_reports_to_the_last_coordinator_of_its_birth
     world.step("p2", ip.Received, sender="p4", message=confirm)
     world.crash("p2")
     world.boot("p2")
-    assert here(world, "p2", creation.incarnation).attempt == Attempt(3, "p4")
+    assert here(world, "p2", creation.incarnation).creation.attempt == Attempt(3, "p4")

@@ -9,7 +9,6 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from protocol import effects
-from protocol.charts.lifecycle import TABLE
 from protocol.cluster import directory
 from protocol.config import Config
 from protocol.ids import Dot
@@ -87,7 +86,7 @@ def test_P20_a_context_covers_exactly_what_was_seen(dots: list[Dot]) -> None:
 
 
 def turn() -> Turn:
-    return Turn(NodeState(Config("p1")), TABLE, 0)
+    return Turn(NodeState(Config("p1")), 0)
 
 
 def test_F26_F31_what_was_dropped_never_comes_back() -> None:

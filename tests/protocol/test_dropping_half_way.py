@@ -139,7 +139,7 @@ def is_ended_while_p2_serves(world: Several) -> bool:
         world.run(SECOND)
     (withdrawn,), (serving,) = (world.state(peer).replicas.values() for peer in ("p1", "p2"))
     assert serving.record.phase == "active"
-    return serving.record.version.epoch > withdrawn.withdrawn
+    return serving.record.version.epoch > withdrawn.drop.epoch
 
 
 def test_F344_a_failed_drop_is_ended_by_members_that_were_restarted_after_a_vain_try() -> None:

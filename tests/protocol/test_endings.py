@@ -30,12 +30,17 @@ def test_F111_a_vote_that_the_death_of_a_process_ended_leaves_no_deadline() -> N
     """p1's rqlited dies while p1 counts the votes for a sleep."""
     world = created()
     world.lose = lambda _sender, to, message: to == "p1" and isinstance(message, SleepVote)
-    while world.state("p1").replica and not next(iter(world.state("p1").replicas.values())).sleep:
+    while (
+        world.state("p1").replica
+        and not next(iter(world.state("p1").replicas.values())).sleep.round
+    ):
         world.run(SECOND // 100)
     state = world.state("p1")
     (replica,) = state.replicas.values()
     assert state.timers.is_set("votes", replica.incarnation)
     gone = {"code": -9, "cause": "crashed", "wal_empty": False}
-    world.step("p1", ip.ProcessExited, incarnation=replica.incarnation, run=replica.run, **gone)
-    assert replica.sleep is None
+    world.step(
+        "p1", ip.ProcessExited, incarnation=replica.incarnation, run=replica.process.run, **gone
+    )
+    assert replica.sleep.round is None
     assert not state.timers.is_set("votes", replica.incarnation)

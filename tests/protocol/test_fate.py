@@ -6,7 +6,6 @@ from __future__ import annotations
 import pytest
 
 from protocol import inputs as ip
-from protocol.charts.lifecycle import TABLE
 from protocol.cluster import liveness, replica_status
 from protocol.create import decision, takeover
 from protocol.limits import SECOND
@@ -40,7 +39,7 @@ def test_P12_who_finishes_a_birth_and_is_cut_off_is_not_contradicted() -> None:
     world = formed(COUNT)
     incarnation = being_born(world)
     for peer in ("p2", "p3"):
-        here(world, peer, incarnation).complete = False
+        here(world, peer, incarnation).creation.complete = False
     cut: list[str] = []
 
     def lose(sender: str, to: str, message: object) -> bool:
@@ -71,7 +70,7 @@ def test_P12_a_drop_that_nobody_has_heard_of_is_carried_on() -> None:
     world = formed(COUNT)
     incarnation = being_born(world)
     for peer in ("p1", "p2", "p3"):
-        here(world, peer, incarnation).complete = False
+        here(world, peer, incarnation).creation.complete = False
     world.lose = lambda sender, to, message: (
         isinstance(message, Report)
         or "p1" in (sender, to)
@@ -96,7 +95,7 @@ def test_P12_a_drop_that_no_majority_has_stored_is_not_one() -> None:
     world = formed(COUNT)
     incarnation = being_born(world)
     for peer in ("p2", "p3"):
-        here(world, peer, incarnation).complete = False
+        here(world, peer, incarnation).creation.complete = False
     cut: list[str] = []
 
     def lose(sender: str, to: str, message: object) -> bool:
@@ -123,12 +122,12 @@ def test_P12_who_stores_an_outcome_promises_its_epoch_and_no_lower_one_after_it(
     world.partition("p1")
     world.step("p3", ip.Received, sender="p2", message=StoreOutcome(Outcome(incarnation, 5, False)))
     replica = here(world, "p3", incarnation)
-    assert (replica.promise.epoch, replica.promise.holder) == (5, "p2")
+    assert (replica.epochs.promise.epoch, replica.epochs.promise.holder) == (5, "p2")
     sent: list[object] = []
     world.lose = lambda sender, _to, message: sender == "p3" and bool(sent.append(message))
     world.step("p3", ip.Received, sender="p1", message=StoreOutcome(Outcome(incarnation, 4, True)))
     world.step("p3", ip.Received, sender="p1", message=StoreOutcome(Outcome(incarnation, 5, True)))
-    assert replica.outcome == Outcome(incarnation, 5, False)
+    assert replica.creation.outcome == Outcome(incarnation, 5, False)
     world.cut.clear()
     world.step(
         "p3",
@@ -151,11 +150,11 @@ def test_P12_F24_a_stored_outcome_survives_its_process_and_ends_with_the_birth()
     assert codec.decode_row(world.machines["p3"].rows[f"outcome/{incarnation}"]) == outcome
     world.crash("p3")
     world.boot("p3")
-    assert here(world, "p3", incarnation).outcome == outcome
+    assert here(world, "p3", incarnation).creation.outcome == outcome
     world.lose = lambda *_: False
     world.run(30 * SECOND)
     assert world.incarnations() == {incarnation}, "it was finished"
-    assert here(world, "p3", incarnation).outcome is None
+    assert here(world, "p3", incarnation).creation.outcome is None
     assert not [
         key
         for machine in world.machines.values()
@@ -199,7 +198,7 @@ def test_P61_a_node_that_listens_stores_no_outcome() -> None:
     assert world.syncing() == {"p3"}
     asked = StoreOutcome(Outcome(incarnation, 5, finished=False))
     world.step("p3", ip.Received, sender="p1", message=asked)
-    assert here(world, "p3", incarnation).outcome is None
+    assert here(world, "p3", incarnation).creation.outcome is None
 
 
 def test_F26_a_birth_that_was_dropped_is_stored_by_nobody_any_more() -> None:
@@ -221,7 +220,7 @@ def test_P61_a_node_that_listens_stores_no_birth() -> None:
     world.machines["p3"].rows.clear()
     world.partition("p3")
     world.boot("p3")
-    beat = liveness.heartbeat(Turn(world.state("p1"), TABLE, world.now))
+    beat = liveness.heartbeat(Turn(world.state("p1"), world.now))
     world.step("p3", ip.Received, sender="p1", message=beat)
     world.step("p3", ip.Received, sender="p1", message=StoreCreation(creation, Attempt(9, "p1")))
     assert not world.state("p3").names
@@ -249,9 +248,12 @@ def test_P61_a_node_that_listens_promises_no_epoch() -> None:
     world.boot("p3")
     assert world.syncing() == {"p3"}
     replica = here(world, "p3", incarnation)
-    before, asked = replica.promise, PromiseRequest(incarnation, 9, "sleep", replica.record.stamp)
+    before, asked = (
+        replica.epochs.promise,
+        PromiseRequest(incarnation, 9, "sleep", replica.record.stamp),
+    )
     world.step("p3", ip.Received, sender="p1", message=asked)
-    assert replica.promise == before
+    assert replica.epochs.promise == before
 
 
 def test_P61_a_node_that_listens_does_not_say_that_it_has_nothing_of_a_database() -> None:
@@ -262,7 +264,7 @@ def test_P61_a_node_that_listens_does_not_say_that_it_has_nothing_of_a_database(
     world.partition("p4")
     world.boot("p4")
     assert world.syncing() == {"p4"}
-    turn = Turn(world.state("p4"), TABLE, world.now)
+    turn = Turn(world.state("p4"), world.now)
     replica_status.send(turn, "p1", incarnation)
     assert not turn.sends
     turn.state.syncing = False
@@ -276,7 +278,7 @@ def test_P12_nobody_decides_the_fate_of_a_birth_that_is_over(finished: str) -> N
     world = formed(COUNT)
     incarnation = being_born(world)
     replica = here(world, "p2", incarnation)
-    turn, asked = Turn(world.state("p2"), TABLE, world.now), PromiseRound(9, "create")
+    turn, asked = Turn(world.state("p2"), world.now), PromiseRound(9, "create")
     others = here(world, "p3", incarnation)
     if finished == "here":
         replica.state = "waking"
@@ -284,7 +286,7 @@ def test_P12_nobody_decides_the_fate_of_a_birth_that_is_over(finished: str) -> N
         others.record = acknowledged(others.record)
     asked.granted, asked.statuses = {"p3"}, {"p3": replica_status.of(others)}
     takeover.take_over(turn, replica, asked)
-    assert replica.deciding is None
+    assert replica.creation.deciding is None
     assert not turn.sends
 
 
@@ -295,7 +297,7 @@ def test_P12_of_several_outcomes_the_one_of_the_latest_epoch_is_carried_on() -> 
     asked = PromiseRound(9, "create")
     for peer, epoch in (("p1", 5), ("p2", 3)):
         replica = here(world, peer, incarnation)
-        replica.outcome = Outcome(incarnation, epoch, finished=epoch == 5)
+        replica.creation.outcome = Outcome(incarnation, epoch, finished=epoch == 5)
         asked.granted.add(peer)
         asked.statuses[peer] = replica_status.of(replica)
     assert decision.stored_before(asked) == Outcome(incarnation, 5, finished=True)

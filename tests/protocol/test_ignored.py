@@ -208,9 +208,7 @@ def test_P64_who_is_not_admitted_is_told_of_once() -> None:
     """A stranger's heartbeats are not to fill the log."""
     world = formed(3)
     with patch.object(limits, "KNOWN_NODES", 3):
-        beat = evolve(
-            liveness.heartbeat(Turn(world.state("p2"), None, world.now)), store="dd", life=0
-        )
+        beat = evolve(liveness.heartbeat(Turn(world.state("p2"), world.now)), store="dd", life=0)
         for _ in range(3):
             world.step("p1", ip.Received, sender="p9", message=beat)
     assert world.events("node not admitted") == ["p1"]

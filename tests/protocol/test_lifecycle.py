@@ -9,7 +9,6 @@ from attrs import evolve
 from protocol import effects as fx
 from protocol import inputs as ip
 from protocol import limits
-from protocol.charts.lifecycle import TABLE
 from protocol.cluster import liveness
 from protocol.limits import (
     COORDINATOR_TIMEOUT,
@@ -239,7 +238,7 @@ def test_F41_a_query_during_the_drain_vetoes_and_is_served_at_once() -> None:
     assert solo.answers[request].problem is None
     reopened = solo.release(fx.Gate)
     assert (reopened.open, reopened.generation) == (True, closed.generation + 1)
-    promise = solo.node.state.replicas[solo.db.incarnation].promise
+    promise = solo.node.state.replicas[solo.db.incarnation].epochs.promise
     assert (promise.epoch, promise.holder) == (2, ""), (
         "P3: the vetoed epoch is spent, nobody may write in it"
     )
@@ -292,7 +291,7 @@ def test_F41_P32_a_query_before_sigterm_cancels_the_stop() -> None:
     slept = replica.stopping
     request = solo.ask()
     assert solo.answers[request].problem is None, "the same run serves on"
-    assert replica.promise.epoch == slept + 1, "P41: the epoch after that sleep is spent"
+    assert replica.epochs.promise.epoch == slept + 1, "P41: the epoch after that sleep is spent"
     assert solo.db.run == 1
     assert solo.db.state == "active"
     assert not solo.actions(fx.Terminate)
@@ -746,7 +745,7 @@ def test_F51_who_is_wanted_by_many_while_it_stops_is_wanted_once() -> None:
     for _ in range(2):
         intent = WakeIntent(replica.incarnation, replica.sleep_epoch)
         solo.step(ip.Received, sender="p2", message=intent)
-    assert replica.wanted
+    assert replica.sleep.wake_pending
     assert solo.events().count("wakeup request received") == 1
 
 
@@ -781,7 +780,7 @@ def test_R2_settings_that_make_no_sense_are_refused() -> None:
 
 def test_R45_a_full_node_says_that_it_has_no_room() -> None:
     solo = Solo(Config("p1", replication_factor=1, max_databases=1)).awake()
-    assert liveness.heartbeat(Turn(solo.node.state, TABLE, solo.now)).room == 0
+    assert liveness.heartbeat(Turn(solo.node.state, solo.now)).room == 0
 
 
 @pytest.mark.parametrize("waits", ["for its birth", "for its wake"])

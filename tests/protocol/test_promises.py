@@ -7,7 +7,6 @@ from attrs import evolve
 
 from protocol import effects as fx
 from protocol import inputs as ip
-from protocol.charts.lifecycle import TABLE
 from protocol.cluster import promises
 from protocol.limits import COMPARE_WINDOW, MILLISECOND, SECOND
 from protocol.node import Config
@@ -93,7 +92,7 @@ def test_P1_a_promise_survives_its_process() -> None:
     assert solo.db.promised >= 5
     assert (
         not ask(solo, 5).granted
-        or solo.node.state.replicas[solo.db.incarnation].promise.holder == "p2"
+        or solo.node.state.replicas[solo.db.incarnation].epochs.promise.holder == "p2"
     )
 
 
@@ -117,8 +116,8 @@ def test_P2_one_that_refuses_takes_no_epoch_from_a_majority() -> None:
     replica = solo.node.state.replicas[solo.db.incarnation]
     for peer in ("p2", "p3"):
         solo.step(ip.Received, sender=peer, message=IdleUpdate(replica.incarnation, 1, idle=True))
-    assert replica.round is not None
-    epoch = replica.round.epoch
+    assert replica.epochs.round is not None
+    epoch = replica.epochs.round.epoch
     for peer, granted in (("p2", False), ("p3", True)):
         status = ReplicaStatus(replica.incarnation, 1, "idle")
         solo.step(
@@ -126,8 +125,8 @@ def test_P2_one_that_refuses_takes_no_epoch_from_a_majority() -> None:
             sender=peer,
             message=PromiseResponse(replica.incarnation, epoch, granted, status),
         )
-    assert replica.sleep is not None
-    assert replica.sleep.epoch == epoch
+    assert replica.sleep.round is not None
+    assert replica.sleep.round.epoch == epoch
 
 
 def test_P8_a_node_that_is_no_member_is_promised_nothing() -> None:
@@ -204,10 +203,10 @@ def test_P32_P5_a_coordinator_that_has_promised_above_commits_nothing() -> None:
     )
     solo.step(ip.Received, sender="p2", message=granted)
     solo.step(ip.Received, sender="p2", message=SleepVote(solo.db.incarnation, epoch, True))
-    assert solo.node.state.replicas[solo.db.incarnation].sleep.index >= 0
+    assert solo.node.state.replicas[solo.db.incarnation].sleep.round.index >= 0
     assert ask(solo, epoch + 3).granted
     solo.wait(COMPARE_WINDOW)
-    assert solo.node.state.replicas[solo.db.incarnation].sleep is None
+    assert solo.node.state.replicas[solo.db.incarnation].sleep.round is None
     assert "commit ignored" not in solo.events()
 
 
@@ -222,7 +221,7 @@ def test_P32_a_vote_of_a_node_that_is_no_member_counts_for_nothing() -> None:
         solo.db.incarnation, epoch, True, ReplicaStatus(solo.db.incarnation, epoch, "idle")
     )
     solo.step(ip.Received, sender="p2", message=granted)
-    asked = solo.node.state.replicas[solo.db.incarnation].sleep
+    asked = solo.node.state.replicas[solo.db.incarnation].sleep.round
     assert asked is not None
     solo.step(
         ip.Received,
@@ -232,7 +231,7 @@ def test_P32_a_vote_of_a_node_that_is_no_member_counts_for_nothing() -> None:
     solo.step(
         ip.Received, sender="p3", message=SleepVote(solo.db.incarnation, epoch, True, leader=True)
     )
-    assert solo.node.state.replicas[solo.db.incarnation].sleep is asked
+    assert solo.node.state.replicas[solo.db.incarnation].sleep.round is asked
     assert asked.votes.keys() == {"p1"}
 
 
@@ -360,7 +359,7 @@ def test_P40_an_intent_for_another_sleep_is_void() -> None:
 def test_P3_an_epoch_is_spent_once() -> None:
     solo = Solo(TWO).awake()
     (replica,) = solo.node.state.replicas.values()
-    turn = Turn(solo.node.state, TABLE, solo.now)
+    turn = Turn(solo.node.state, solo.now)
     assert promises.promise(turn, replica, 7, "p2")
     for _ in range(2):
         promises.fence(turn, replica, 7)

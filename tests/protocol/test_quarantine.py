@@ -11,7 +11,6 @@ from hypothesis import strategies as st
 
 from protocol import effects as fx
 from protocol import inputs as ip
-from protocol.charts.lifecycle import TABLE
 from protocol.cluster import directory
 from protocol.config import Config
 from protocol.ids import Dot, incarnation_id
@@ -187,12 +186,12 @@ def test_P15_a_node_that_has_both_opens_the_door_of_the_chosen_one_again() -> No
         replica,
         record=older,
         ticket=99,
-        promise=evolve(replica.promise, incarnation=older.incarnation),
+        promise=evolve(replica.epochs.promise, incarnation=older.incarnation),
     )
     state.add_replica(copy)
     state.by_ticket[99] = older.incarnation
     world.machines["p1"].rows |= {
-        f"promise/{older.incarnation}": codec.encode(copy.promise),
+        f"promise/{older.incarnation}": codec.encode(copy.epochs.promise),
         f"instance/{older.incarnation}": codec.encode(
             ReplicaPorts(older.incarnation, older.creation.internal, 0, 0)
         ),
@@ -247,14 +246,14 @@ def test_P15_every_order_of_learning_chooses_the_same_one(
             busier = evolve(
                 record, version=Version(0, 3 + chance.randrange(3), 0, "ff")
             )  # traffic changes nothing
-            directory.merge(Turn(state, TABLE, 1), busier)
+            directory.merge(Turn(state, 1), busier)
         states.append(state)
         free = [one.incarnation for one in state.records.values() if one.phase != "quarantined"]
         assert free == [chosen.incarnation]
         assert directory.chosen(state, "myapp_users") == state.records[chosen.incarnation]
     for state in states:  # and they stay alike when they tell each other
         for record in [one for peer in states for one in list(peer.records.values())]:
-            directory.merge(Turn(state, TABLE, 1), record)
+            directory.merge(Turn(state, 1), record)
     assert (
         len(
             {
@@ -306,8 +305,8 @@ def test_P15_only_a_later_generation_ends_a_quarantine() -> None:
     state = NodeState(Config("p1"), store="aa")
     one = other(EARLY)
     for record in (quarantined(one), evolve(one, version=Version(0, 50, 0, "ff"))):
-        directory.merge(Turn(state, TABLE, 1), record)
+        directory.merge(Turn(state, 1), record)
     assert state.records[one.incarnation].phase == "quarantined"
     assert state.records[one.incarnation].version.epoch == 50
-    directory.merge(Turn(state, TABLE, 1), evolve(one, version=Version(1, 1, 0, "ff")))
+    directory.merge(Turn(state, 1), evolve(one, version=Version(1, 1, 0, "ff")))
     assert state.records[one.incarnation].phase == "active"

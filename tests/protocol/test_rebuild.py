@@ -12,10 +12,8 @@ from attrs import evolve
 from protocol import effects as fx
 from protocol import inputs as ip
 from protocol import limits
-from protocol.charts.lifecycle import TABLE
 from protocol.limits import SECOND
 from protocol.membership import intake, join
-from protocol.state.leaving import Leaving, Stage
 from protocol.turn import Turn
 from protocol.wire.messages import JoinOrder, JoinRequest, RecordUpdate, SealRequest, StoreMembers
 from protocol.wire.records import Stamp
@@ -96,7 +94,7 @@ def test_F70_a_copy_serves_once_it_has_what_the_leader_had() -> None:
         until(world, "copy begun")
     world.run(SECOND)
     assert world.states()["p3"] == "waking"
-    assert not any(replica.open for replica in world.state("p3").replicas.values())
+    assert not any(replica.gate.open for replica in world.state("p3").replicas.values())
     (group,) = world.groups.values()
     group.applied += 100
     world.run(SECOND)
@@ -146,7 +144,7 @@ def test_F70_P31_who_was_rebuilt_and_coordinates_is_not_taken_for_absent() -> No
     that it is idle, and p1 would wait for p3."""
     world = created()
     for replica in world.state("p3").replicas.values():
-        replica.absent.add("p1")
+        replica.membership.absent.add("p1")
     until(world, "sleep sealed")
 
 
@@ -198,9 +196,11 @@ def test_F70_voters_that_left_after_their_round_are_no_reason_to_take_anybody_in
     """The round took too long and was given up; then rqlited answered."""
     world = created()
     (replica,) = world.state("p1").replicas.values()
-    late = {"epoch": replica.promise.epoch, "ok": True, "applied": 9, "detail": ""}
-    world.step("p1", ip.VotersRemoved, incarnation=replica.incarnation, run=replica.run, **late)
-    assert replica.rebuilding is None
+    late = {"epoch": replica.epochs.promise.epoch, "ok": True, "applied": 9, "detail": ""}
+    world.step(
+        "p1", ip.VotersRemoved, incarnation=replica.incarnation, run=replica.process.run, **late
+    )
+    assert replica.membership.rebuilding is None
     assert not world.events("copy begun")
 
 
@@ -229,17 +229,17 @@ def test_F70_a_node_that_lost_many_copies_makes_two_at_a_time() -> None:
 
 
 @pytest.mark.parametrize("stage", ["staying", "closing", "voted", "following"])
-def test_F70_P30_nobody_is_taken_in_while_a_sleep_is_being_prepared(stage: Stage) -> None:
+def test_F70_P30_nobody_is_taken_in_while_a_sleep_is_being_prepared(stage: str) -> None:
     """The member asks again. To look at the voters now would replace the look at the counters
     without which there is no vote."""
     world = created()
     (replica,) = world.state("p1").replicas.values()
-    replica.leaving = Leaving(stage, 7)
+    replica.sleep.stage, replica.sleep.epoch = stage, 7
     own = replica.record.member("p3")
     assert own is not None
-    turn = Turn(world.state("p1"), TABLE, world.now)
+    turn = Turn(world.state("p1"), world.now)
     intake.on_ask(turn, "p3", JoinRequest(replica.incarnation, "once", own))
-    assert (replica.rebuilding is not None) == (stage == "staying")
+    assert (replica.membership.rebuilding is not None) == (stage == "staying")
 
 
 def test_P7_a_member_that_has_joined_in_vain_keeps_no_deadline_of_its_vote() -> None:
@@ -248,7 +248,7 @@ def test_P7_a_member_that_has_joined_in_vain_keeps_no_deadline_of_its_vote() -> 
     (replica,) = world.state("p3").replicas.values()
     while not replica.vote:
         world.run(limits.MILLISECOND)
-    replica.runs_as += 1
-    turn = Turn(world.state("p3"), TABLE, world.now)
+    replica.process.runs_as += 1
+    turn = Turn(world.state("p3"), world.now)
     join.follow(turn, replica)
     assert not turn.state.timers.is_set("drain", replica.incarnation)

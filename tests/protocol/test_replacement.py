@@ -403,15 +403,19 @@ def test_F338_the_time_without_a_vote_begins_anew_for_each_repair(leads: bool) -
     """A follower does not count that time. A leader stops when it sees that all members vote."""
     world = created()
     (replica,) = world.state("p1").replicas.values()
-    voters, replica.leader = replica.voters, leads
-    replica.voters = voters[:2]
-    observe.lost(Turn(world.state("p1"), None, world.now), replica)
+    voters, replica.process.leader = replica.process.voters, leads
+    replica.process.voters = voters[:2]
+    observe.lost(Turn(world.state("p1"), world.now), replica)
     if leads:
-        process.probe(Turn(world.state("p1"), None, world.now), replica, "vote")
-        who = {"incarnation": replica.incarnation, "run": replica.run, "token": replica.probe[0]}
+        process.probe(Turn(world.state("p1"), world.now), replica, "vote")
+        who = {
+            "incarnation": replica.incarnation,
+            "run": replica.process.run,
+            "token": replica.process.probe[0],
+        }
         world.step("p1", ip.Probed, **who, ok=True, leader=True, voters=voters)
-    replica.voters, replica.leader = voters[:2], True
-    later = Turn(world.state("p1"), None, world.now + 2 * limits.JOIN_LEASE)
+    replica.process.voters, replica.process.leader = voters[:2], True
+    later = Turn(world.state("p1"), world.now + 2 * limits.JOIN_LEASE)
     assert observe.lost(later, replica) == ()
 
 

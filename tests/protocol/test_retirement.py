@@ -8,7 +8,6 @@ from attrs import evolve
 
 from protocol import inputs as ip
 from protocol import limits
-from protocol.charts.lifecycle import TABLE
 from protocol.cluster import directory_sync, known_nodes, liveness
 from protocol.config import Config
 from protocol.limits import SECOND
@@ -171,7 +170,7 @@ def test_P64_proof_retirements_that_do_not_spread_are_caught(
 
 
 def beat_of(world: Several, peer: str) -> bytes:
-    return codec.encode(liveness.heartbeat(Turn(world.state(peer), TABLE, world.now)))
+    return codec.encode(liveness.heartbeat(Turn(world.state(peer), world.now)))
 
 
 def record(n: int, store: str = "aa") -> Record:
@@ -194,7 +193,7 @@ def test_P64_a_heartbeat_of_the_largest_cluster_fits_into_a_message() -> None:
         return f"12D3KooW{n:044d}"
 
     state = NodeState(Config(name(0)))
-    turn = Turn(state, TABLE, 0)
+    turn = Turn(state, 0)
     everybody = tuple(name(n) for n in range(limits.KNOWN_NODES + 100))
     gone = tuple(f"12D3KooX{n:044d}" for n in range(limits.RETIRED))
     known_nodes.count(turn)
@@ -209,7 +208,7 @@ def test_P64_a_heartbeat_of_the_largest_cluster_fits_into_a_message() -> None:
     assert len(state.retired) == limits.RETIRED
     assert len(codec.encode(liveness.heartbeat(turn))) < limits.MESSAGE_BYTES
     state.away = dict.fromkeys(state.known, 1 << 50)
-    later = liveness.heartbeat(Turn(state, TABLE, 1 << 40))
+    later = liveness.heartbeat(Turn(state, 1 << 40))
     assert len(later.awaited) == limits.KNOWN_NODES - 1
     assert len(codec.encode(later)) < limits.MESSAGE_BYTES
 
@@ -240,7 +239,7 @@ def test_F75_proof_a_deaf_candidate_is_caught(monkeypatch: pytest.MonkeyPatch) -
 def test_P64_nothing_is_left_of_a_node_that_was_retired() -> None:
     """An exchange with it was under way, and the workers had its certificate."""
     world = formed()
-    directory_sync.ask(Turn(world.state("p1"), TABLE, world.now), "p3")
+    directory_sync.ask(Turn(world.state("p1"), world.now), "p3")
     assert world.machines["p3"].config.fingerprint in world.believed["p1"]
     world.retire("p1", "p3")
     assert "p3" not in world.state("p1").exchanges

@@ -129,14 +129,14 @@ def test_P62_P6_nothing_rests_on_a_promise_that_was_put_back() -> None:
     world = created(count=5)
     copy = dict(world.machines["p3"].rows)
     held = world.state("p3").replicas[next(iter(world.incarnations()))]
-    assert held.promise.holder == "p1"
+    assert held.epochs.promise.holder == "p1"
     slept_and_woken(world)
     world.cut = {("p1", "p3"), ("p3", "p1")}
     restored(world, "p3", copy)
     world.run(3 * SECOND)
     assert world.syncing() == set()
     replica = world.state("p3").replicas[held.incarnation]
-    assert replica.promise.holder == ""
+    assert replica.epochs.promise.holder == ""
     answers: list[MembersStored] = []
 
     def listen(sender: str, _to: str, message: Any) -> bool:

@@ -19,7 +19,7 @@ NOTHING = fx.SealedCopy(1, "myapp", "users")
 
 
 def voted_at(solo: Solo) -> int:
-    return solo.node.state.replicas[solo.db.incarnation].voted_at
+    return solo.node.state.replicas[solo.db.incarnation].sleep.voted_at
 
 
 def starts(solo: Solo) -> int:
@@ -75,8 +75,8 @@ def test_F53_a_stop_that_was_not_clean_leaves_nothing_to_read() -> None:
 def test_F53_a_copy_that_is_not_the_one_of_the_seal_is_not_read() -> None:
     solo = Solo().asleep()
     replica = solo.node.state.replicas[solo.db.incarnation]
-    assert replica.record.seal == Seal(replica.readers.epoch, solo.applied)
-    replica.readers.index += 1
+    assert replica.record.seal == Seal(replica.gate.readers.epoch, solo.applied)
+    replica.gate.readers.index += 1
     assert solo.read() == NOTHING
 
 

@@ -387,7 +387,6 @@ def test_P61_a_wiped_node_listens_until_it_has_merged_a_majority() -> None:
 
 
 def test_R7_heartbeats_do_not_grow_with_databases() -> None:
-    from protocol.charts.lifecycle import TABLE
     from protocol.cluster import liveness
     from protocol.turn import Turn
     from protocol.wire import codec
@@ -397,7 +396,7 @@ def test_R7_heartbeats_do_not_grow_with_databases() -> None:
     assert node is not None
 
     def size() -> int:
-        beat = liveness.heartbeat(Turn(node.state, TABLE, world.now))
+        beat = liveness.heartbeat(Turn(node.state, world.now))
         assert isinstance(beat, Heartbeat)
         return len(codec.encode(beat))
 

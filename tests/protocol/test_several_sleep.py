@@ -9,7 +9,6 @@ from typing import Any
 import pytest
 
 from protocol import inputs as ip
-from protocol.charts.lifecycle import TABLE
 from protocol.cluster import epochs, promises
 from protocol.effects import Gate, Probe
 from protocol.hibernate import wake
@@ -17,7 +16,6 @@ from protocol.limits import MILLISECOND, SECOND
 from protocol.replica import process
 from protocol.replica.transitions import Subject
 from protocol.serve import gates
-from protocol.state.leaving import Leaving, Stage
 from protocol.state.rounds import PromiseRound
 from protocol.turn import Turn
 from protocol.wire.messages import (
@@ -102,7 +100,7 @@ def test_F157_who_was_idle_before_a_wake_does_not_count_as_idle_after_it() -> No
     world.run(SECOND)
     assert set(world.states().values()) == {"active"}
     (replica,) = world.state("p1").replicas.values()
-    assert replica.idle == set()
+    assert replica.sleep.idle == set()
 
 
 def record_phase(world: Several) -> str:
@@ -453,7 +451,7 @@ def test_P33_a_member_that_does_not_follow_spends_the_epoch_after_that_sleep() -
     slept = replica.following
     request = world.ask("p3")
     until(world, "does not follow")
-    assert replica.promise == EpochPromise(replica.incarnation, slept + 1, "")
+    assert replica.epochs.promise == EpochPromise(replica.incarnation, slept + 1, "")
     world.run(SECOND)
     assert world.problem(request) is None
     assert set(world.states().values()) == {"active"}
@@ -464,13 +462,13 @@ def test_P41_who_does_not_serve_any_more_writes_no_awake_record(spent: bool) -> 
     """Its rqlited died, or its epoch was spent, before the members had promised it."""
     world = created()
     (replica,) = world.state("p1").replicas.values()
-    turn = Turn(world.state("p1"), TABLE, world.now)
-    epoch = replica.promise.epoch + 1
+    turn = Turn(world.state("p1"), world.now)
+    epoch = replica.epochs.promise.epoch + 1
     assert promises.promise(turn, replica, epoch, "p1")
     if spent:
         promises.fence(turn, replica, epoch)
     else:
-        turn.state.turn_to(replica, state="waking")
+        replica.state = "waking"
     wake.write_active(turn, replica, PromiseRound(epoch, "wake"))
     assert not turn.broadcasts
 
@@ -478,8 +476,8 @@ def test_P41_who_does_not_serve_any_more_writes_no_awake_record(spent: bool) -> 
 def test_P41_who_serves_writes_that_the_database_is_awake() -> None:
     world = created()
     (replica,) = world.state("p1").replicas.values()
-    turn = Turn(world.state("p1"), TABLE, world.now)
-    epoch = replica.promise.epoch + 1
+    turn = Turn(world.state("p1"), world.now)
+    epoch = replica.epochs.promise.epoch + 1
     assert promises.promise(turn, replica, epoch, "p1")
     wake.write_active(turn, replica, PromiseRound(epoch, "wake"))
     (news,) = turn.broadcasts
@@ -495,9 +493,9 @@ def test_P32_who_cancels_its_stop_gives_the_others_time_to_end(rf: int) -> None:
     until(world, "falling asleep")
     world.cut = {("p1", peer) for peer in world.machines}
     (replica,) = world.state("p1").replicas.values()
-    assert replica.process == "snapshotting"
+    assert replica.process.state == "snapshotting"
     world.ask("p1")
-    assert (replica.state, replica.process) == ("waking", "ready")
+    assert (replica.state, replica.process.state) == ("waking", "ready")
     assert world.state("p1").timers.is_set("reprobe", replica.incarnation) == (rf > 1)
 
 
@@ -509,26 +507,31 @@ def test_P30_a_look_at_the_counters_from_before_the_proposal_ends_no_drain() -> 
     until(world, "database idle", 3)
     state = world.state("p2")
     (replica,) = state.replicas.values()
-    process.probe(Turn(state, TABLE, world.now), replica, "idle")
-    of, epoch = {"incarnation": replica.incarnation}, replica.promise.epoch + 1
+    process.probe(Turn(state, world.now), replica, "idle")
+    of, epoch = {"incarnation": replica.incarnation}, replica.epochs.promise.epoch + 1
     for message in (
         PromiseRequest(replica.incarnation, epoch, "sleep", replica.record.stamp),
         SleepProposal(replica.incarnation, epoch),
     ):
         world.step("p2", ip.Received, sender="p1", message=message)
-    world.step("p2", ip.GateAck, **of, worker=1, generation=replica.generation, in_flight=1)
-    look = {"run": replica.run, "token": replica.probe[0], "ok": True, "counter": replica.counter}
+    world.step("p2", ip.GateAck, **of, worker=1, generation=replica.gate.generation, in_flight=1)
+    look = {
+        "run": replica.process.run,
+        "token": replica.process.probe[0],
+        "ok": True,
+        "counter": replica.sleep.counter,
+    }
     world.step("p2", ip.Probed, **of, **look)
     assert replica.closing == epoch, world.story()
 
 
 @pytest.mark.parametrize("stage", ["closing", "voted", "following"])
-def test_P30_F56_a_worker_that_joins_while_a_door_is_closed_is_asked_as_well(stage: Stage) -> None:
+def test_P30_F56_a_worker_that_joins_while_a_door_is_closed_is_asked_as_well(stage: str) -> None:
     """Otherwise its acknowledgement would never come."""
     world = created()
     (replica,) = world.state("p1").replicas.values()
-    replica.open, replica.leaving = False, Leaving(stage, 7)
-    turn = Turn(world.state("p1"), TABLE, world.now)
+    replica.gate.open, replica.sleep.stage, replica.sleep.epoch = False, stage, 7
+    turn = Turn(world.state("p1"), world.now)
     gates.on_worker_joined(turn, 2)
     (gate,) = [one for one in turn.actions if isinstance(one, Gate)]
     assert (gate.worker, gate.open) == (2, False)
@@ -548,7 +551,7 @@ def test_P41_who_follows_a_wake_spends_the_epoch_after_its_sleep_and_no_other() 
     until(world, "started after the others")
     (replica,) = world.state("p3").replicas.values()
     assert replica.record.phase == "active"
-    assert replica.promise.epoch < replica.record.version.epoch
+    assert replica.epochs.promise.epoch < replica.record.version.epoch
 
 
 def test_P33_who_was_about_to_follow_a_sleep_serves_on_when_the_others_have_woken() -> None:
@@ -562,25 +565,25 @@ def test_P33_who_was_about_to_follow_a_sleep_serves_on_when_the_others_have_woke
     assert replica.following
     woken = slept.at(slept.version._replace(epoch=slept.version.epoch + 2), "active")
     world.step("p3", ip.Received, sender="p1", message=RecordUpdate(woken))
-    assert replica.open, world.story()
+    assert replica.gate.open, world.story()
 
 
 def test_P32_who_is_called_back_reads_again_at_once_if_nobody_else_may_be_ending() -> None:
     world = created()
     (replica,) = world.state("p1").replicas.values()
     for state, at_once in (("creating", True), ("hibernating", False)):
-        turn = Turn(world.state("p1"), TABLE, world.now)
+        turn = Turn(world.state("p1"), world.now)
         replica.state = state
-        Subject(turn, replica).read_again()
+        Subject(turn, replica).resume()
         assert any(isinstance(one, Probe) for one in turn.actions) == at_once
 
 
 def test_P2_a_coordinator_asks_for_one_epoch_at_a_time() -> None:
     world = created()
     (replica,) = world.state("p1").replicas.values()
-    turn = Turn(world.state("p1"), TABLE, world.now)
+    turn = Turn(world.state("p1"), world.now)
     epochs.seek_epoch(turn, replica, "wake")
-    asked = replica.round
+    asked = replica.epochs.round
     epochs.seek_epoch(turn, replica, "sleep")
-    assert replica.round is asked
+    assert replica.epochs.round is asked
     assert [send.to for send in turn.sends] == ["p2", "p3"]

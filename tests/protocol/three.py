@@ -8,7 +8,6 @@ from typing import Any
 
 from attrs import define, field
 
-from protocol.charts.lifecycle import TABLE
 from protocol.cluster import directory_sync
 from protocol.config import Config
 from protocol.node import _MESSAGES
@@ -37,7 +36,7 @@ class Three:
 
     def turn(self, peer: str, act: Callable[[Turn], None]) -> None:
         self.now += 1
-        turn = Turn(self.states[peer], TABLE, self.now)
+        turn = Turn(self.states[peer], self.now)
         act(turn)
         while turn.inbox:
             message = turn.inbox.popleft()

@@ -18,7 +18,7 @@ from protocol.node import Node
 from protocol.report import recording
 from protocol.report.recording import Header, Writer
 from protocol.serve import gates
-from protocol.state.node import Replica
+from protocol.state.replica import Replica
 from sim.__main__ import main
 from sim.scenario import loader
 from sim.scenario.play import play

@@ -1,5 +1,4 @@
-"""Every scenario that is shipped holds, tells its story, and means the same in every process. Some
-are also played on the library's engine."""
+"""Every scenario that is shipped holds, tells its story, and means the same in every process."""
 
 from __future__ import annotations
 
@@ -14,7 +13,6 @@ from sim import bench
 from sim.scenario import loader, report
 from sim.scenario.play import play
 from sim.search import determinism
-from sim.world.trace import Trace, first_divergence
 from tests.sim.command import ROOT, command
 
 STORIES = sorted(loader.SCENARIOS.glob("*.yaml"))
@@ -47,17 +45,6 @@ def test_a_shipped_scenario_has_a_story_and_holds(path: Path) -> None:
     assert scenario.expect
     outcome = play(scenario)
     assert outcome.held, "\n".join(report.lines(outcome))
-
-
-@pytest.mark.parametrize("name", SEVERAL)
-def test_whole_lives_are_the_same_with_the_library(name: str) -> None:
-    """``tests/protocol/test_chart.py`` compares every single transition."""
-    scenario = loader.load(loader.find(name))
-    table, library = (
-        play(scenario, engine, trace=Trace(keep=True)) for engine in ("table", "library")
-    )
-    assert first_divergence(table.trace.lines, library.trace.lines) is None
-    assert table.digest == library.digest
 
 
 def test_the_digest_is_the_same_in_every_process_with_any_hash_seed_from_any_directory(

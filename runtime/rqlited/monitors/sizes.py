@@ -14,7 +14,7 @@ from typing import Final
 
 import trio
 
-from protocol.state.node import Replica
+from protocol.state.replica import Replica
 from runtime.machine.directories import Directories
 from runtime.machine.quota import NOTHING, TRIGGERED, Full, Quota
 from runtime.rqlited.running import Run

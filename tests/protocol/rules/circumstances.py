@@ -8,7 +8,6 @@ from attrs import evolve
 
 from protocol import inputs as ip
 from protocol.limits import SECOND
-from protocol.state.leaving import Leaving
 from protocol.state.rounds import PromiseRound, RebuildRound, ReplacementRound, SleepRound
 from protocol.wire.messages import PrepareDrop
 from protocol.wire.records import Member, Preference
@@ -21,16 +20,16 @@ DRAINS = node(decommissioning=True)
 UNKNOWN = said(incarnation="0000000000000000-1-00000000")
 OTHER_EPOCHS = (said(epoch=plus(-1)), said(epoch=plus(1)))
 OUTBID = database(promise=but(epoch=plus(5), holder="p3"))
-CLOSING = database(leaving=Leaving("closing", 99))
+CLOSING = database(sleep__stage="closing", sleep__epoch=99)
 UNSTEADY = (
     CLOSING,
-    database(leaving=Leaving("following", 99)),
-    database(sleep=SleepRound(99)),
+    database(sleep__stage="following", sleep__epoch=99),
+    database(sleep__round=SleepRound(99)),
     database(state="waking"),
-    database(process="stopping"),
+    database(process__state="stopping"),
 )
 """The member does not serve, or a sleep is being prepared."""
-SEEKS_EPOCH = database(round=PromiseRound(99, "wake"))
+SEEKS_EPOCH = database(epochs__round=PromiseRound(99, "wake"))
 REPLACES = database(replacement=ReplacementRound())
 TAKES_IN = database(rebuilding=RebuildRound(Member("p2", "hp2", 1), "another"))
 FULL = node(config=but(max_databases=0))
@@ -78,7 +77,7 @@ def voteless(name: str, since: int) -> Change:
     """This member has had no vote in the Raft group for so long."""
     return database(
         voters=lambda _, old: tuple(one for one in old if not one.startswith(name)),
-        repair=but(partial_since=ago(since)),
+        membership=but(partial_since=ago(since)),
     )
 
 
@@ -112,7 +111,7 @@ def comes(sender: str, message: Any) -> Change:
 def exits(cause: str = "crashed") -> Change:
     """Its rqlited ends, in place of what was to come."""
     ended = {"code": 1, "cause": cause, "wal_empty": False}
-    return lambda trial: instead(ip.ProcessExited, run=trial.replica.run, **ended)(trial)
+    return lambda trial: instead(ip.ProcessExited, run=trial.replica.process.run, **ended)(trial)
 
 
 def passes(timer: str) -> Change:

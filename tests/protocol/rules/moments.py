@@ -12,13 +12,14 @@ from copy import deepcopy
 from functools import cache
 from typing import Any
 
+import attrs
 from attrs import evolve
 
 from protocol import inputs as ip
 from protocol.effects import NOTHING, Effects
 from protocol.node import Node
 from protocol.report import recording
-from protocol.state.node import Replica
+from protocol.state.replica import Replica
 from tests.protocol.rules.stories import Story, Taped
 
 
@@ -169,8 +170,23 @@ def node(**fields: Any) -> Change:
     return _set(lambda trial: trial.state, fields)
 
 
+def update(trial: Trial, replica: Replica, **fields: Any) -> None:
+    """Set fields of a replica or of its parts. A name that several have is ``part__field``."""
+    parts = {one.name: getattr(replica, one.name) for one in attrs.fields(Replica)}
+    parts = {name: part for name, part in parts.items() if type(part).__name__.endswith("State")}
+    for name, value in fields.items():
+        part, _, field = name.rpartition("__")
+        if part:
+            owner = parts[part]
+        elif field in attrs.fields_dict(Replica):
+            owner = replica
+        else:
+            (owner,) = (one for one in parts.values() if hasattr(one, field))
+        setattr(owner, field, _values(trial, owner, {field: value})[field])
+
+
 def database(**fields: Any) -> Change:
-    return _set(lambda trial: trial.replica, fields)
+    return lambda trial: update(trial, trial.replica, **fields)
 
 
 def peer(name: str, **fields: Any) -> Change:

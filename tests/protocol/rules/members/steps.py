@@ -10,12 +10,12 @@ from attrs import evolve
 
 from protocol import effects as fx
 from protocol import inputs as ip
-from protocol.state.node import Replica
+from protocol.state.replica import Replica
 from protocol.wire import codec
 from protocol.wire import messages as ms
 from protocol.wire.records import Member, Version, voters
 from tests.protocol.rules.circumstances import comes, instead, passes, recorded
-from tests.protocol.rules.moments import Change, Moment, Trial, both, but
+from tests.protocol.rules.moments import Change, Moment, Trial, both, but, update
 
 at = cache(Moment)
 """Many tests begin at the same moment."""
@@ -62,7 +62,7 @@ def promises(sender: str, state: str = "active", granted: bool = True, **status:
     """This member answers the question for an epoch."""
 
     def change(trial: Trial) -> None:
-        about = trial.replica.incarnation, trial.replica.round.epoch
+        about = trial.replica.incarnation, trial.replica.epochs.round.epoch
         answer = ms.PromiseResponse(*about, granted, ms.ReplicaStatus(*about, state, **status))
         comes(sender, answer)(trial)
 
@@ -74,8 +74,10 @@ def sampled(**fields: Any) -> Change:
 
     def change(trial: Trial) -> None:
         replica = trial.replica
-        usual = {"ok": True, "leader": replica.leader, "voters": replica.voters}
-        instead(ip.Probed, run=replica.run, token=replica.probe[0], **usual | fields)(trial)
+        usual = {"ok": True, "leader": replica.process.leader, "voters": replica.process.voters}
+        instead(
+            ip.Probed, run=replica.process.run, token=replica.process.probe[0], **usual | fields
+        )(trial)
 
     return change
 
@@ -96,7 +98,7 @@ def voter(name: str) -> Change:
     def change(trial: Trial) -> None:
         new = Member(name, f"h{name}", 7001)
         recorded(members=lambda _, old: (*old, new))(trial)
-        trial.replica.voters += (new.node_id(trial.replica.incarnation),)
+        trial.replica.process.voters += (new.node_id(trial.replica.incarnation),)
 
     return change
 
@@ -126,11 +128,7 @@ def twin(trial: Trial, *members: str, **fields: Any) -> Replica:
     listed = tuple(Member(one, f"h{one}", 7001) for one in members) or old.members
     record = state.records[creation.incarnation] = evolve(old, creation=creation, members=listed)
     state.catalog.put(record)
-    replica = evolve(
-        deepcopy(trial.replica),
-        record=record,
-        voters=voters(creation.incarnation, listed),
-        **fields,
-    )
+    replica = evolve(deepcopy(trial.replica), record=record)
+    update(trial, replica, voters=voters(creation.incarnation, listed), **fields)
     state.add_replica(replica)
     return replica

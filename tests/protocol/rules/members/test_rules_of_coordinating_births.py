@@ -82,7 +82,7 @@ def test_F3_a_request_joins_the_creation_under_way_unless_its_attempt_is_higher(
 def test_F105_a_coordinator_uses_no_attempt_that_it_may_have_used_before() -> None:
     def asked(*changes: Change) -> list[tuple[Attempt, int]]:
         trial = moment("p1", "CreateRequest").when(*changes, requests("p4", replicas=5))
-        return [(one.attempt, one.replication_factor) for one in trial.effects.broadcasts]
+        return [(one.creation.attempt, one.replication_factor) for one in trial.effects.broadcasts]
 
     assert asked(promised(FIRST)) == [((2, "p1"), 5)]
     assert asked(promised(LATER), STILLBORN) == [((6, "p1"), 5)]

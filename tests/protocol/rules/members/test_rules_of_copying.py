@@ -37,8 +37,8 @@ def others_lack(*processes: str, asked: int = HOUR) -> Change:
 
     def change(trial: Trial) -> None:
         for process in processes:
-            other = twin(trial, process=process, lost="missing")
-            other.repair.asked_at["p3"] = trial.now - asked
+            other = twin(trial, process__state=process, lost="missing")
+            other.membership.requested_at["p3"] = trial.now - asked
 
     return change
 
@@ -94,13 +94,13 @@ def test_P51_a_node_asks_for_and_makes_only_so_many_copies_at_once() -> None:
     assert asks.when(crowded).take(expires("rebuild")).due("rebuild") == limits.REBUILD_REPEAT
     assert copying(others_lack("ready", "ready")).due("rebuild")
     trial = asks.when(others_lack("ready"))
-    assert trial.replica.repair.asked_at == {"p3": trial.now}
+    assert trial.replica.membership.requested_at == {"p3": trial.now}
     assert "JoinRequest" in trial.take(expires("rebuild")).deeds
 
 
 def test_P53_an_order_for_other_ports_or_an_earlier_process_is_void() -> None:
     at(stories.rebuilt, "p3", "copy begun").unless(
-        node(process="next"), database(reserving=plus(1))
+        node(process="next"), database(reservation=plus(1))
     )
 
 
@@ -120,7 +120,7 @@ def test_P54_a_copy_goes_on_only_under_the_stamp_that_it_was_begun_with() -> Non
     anew = copying(database(joining=1), said(index=77))
     stamp = anew.replica.record.member("p3").join
     assert (anew.first(fx.Start).mode, rows(anew)["joining"].join) == ("join", stamp)
-    assert (anew.replica.awaited, anew.replica.woken_at) == (77, anew.now)
+    assert (anew.replica.membership.awaited, anew.replica.process.woken_at) == (77, anew.now)
     assert "instance" in rows(anew)
     start = copying(database(joining=stamp)).first(fx.Start)
     assert (start.mode, start.join) == ("restart", ("hp1:7001", "hp2:7001"))
@@ -129,7 +129,7 @@ def test_P54_a_copy_goes_on_only_under_the_stamp_that_it_was_begun_with() -> Non
 def test_P62_only_a_new_stamp_with_a_vote_makes_lost_promises_harmless() -> None:
     forgot = node(forgotten=lambda trial, _: {trial.replica.incarnation: {}})
     assert rows(copying(forgot))["forgotten"] is None
-    goes_on = copying(forgot, database(joining=copying().replica.joining))
+    goes_on = copying(forgot, database(joining=copying().replica.membership.joining))
     assert goes_on.due("recall") == 0
     for trial in (goes_on, at(stories.grown, "p2", "copy begun").when(forgot)):
         assert trial.state.forgotten
@@ -137,7 +137,11 @@ def test_P62_only_a_new_stamp_with_a_vote_makes_lost_promises_harmless() -> None
 
 def test_P54_a_complete_copy_is_one_like_any_other() -> None:
     trial = at(stories.rebuilt, "p3", "copy complete").when()
-    assert (rows(trial)["joining"], trial.replica.joining, trial.replica.lost) == (None, 0, "")
+    assert (
+        rows(trial)["joining"],
+        trial.replica.membership.joining,
+        trial.replica.membership.lost,
+    ) == (None, 0, "")
     assert trial.first(ms.ReplicaStatus).state != "absent"
     at(stories.woken, "p2", "Gate", ip.ProcessReady).even_if(database(awaited=999))
 
@@ -150,7 +154,7 @@ def test_P54_an_incomplete_copy_is_looked_at_again_while_it_wakes() -> None:
         )
         assert (
             ("copy complete" in trial.deeds)
-            == (not trial.replica.moved_from)
+            == (not trial.replica.process.moved_from)
             == (state == "waking")
         )
 
@@ -162,7 +166,7 @@ def test_P54_an_incomplete_copy_is_looked_at_again_while_it_wakes() -> None:
         (exits("disk"), "missing", True),
         (exits("data_foreign"), "foreign", True),
         (exits("data_missing"), "missing", False),
-        (both(exits(), database(spoiled=True)), "missing", False),
+        (both(exits(), database(diverged=True)), "missing", False),
         (both(exits(), database(failures=limits.DAMAGED)), "damaged", False),
         (both(exits(), database(failures=limits.DAMAGED), member("p2", raft=0)), "missing", True),
     ],
@@ -171,16 +175,20 @@ def test_P54_an_incomplete_copy_is_kept_unless_it_is_of_no_use(
     end: Change, lost: str, kept: bool
 ) -> None:
     trial = copying().take(end)
-    assert (trial.replica.lost, "joining" not in rows(trial)) == (lost, kept)
+    assert (trial.replica.membership.lost, "joining" not in rows(trial)) == (lost, kept)
 
 
 def test_P38_a_spoiled_copy_is_set_aside_once_and_counted() -> None:
-    spoiled = database(spoiled=True, replayed=True, copies_set_aside=1)
+    spoiled = database(diverged=True, replayed=True, copies_set_aside=1)
     trial = at(stories.woken, "p2", on=ip.ProcessReady).when(spoiled, exits())
     replica = trial.replica
     assert "Trash" in trial.deeds
-    assert (replica.lost, replica.spoiled, replica.replayed) == ("missing", False, False)
-    assert (replica.copies_set_aside, replica.set_aside_at) == (2, trial.now)
+    assert (replica.membership.lost, replica.sleep.diverged, replica.sleep.replayed) == (
+        "missing",
+        False,
+        False,
+    )
+    assert (replica.membership.copies_set_aside, replica.membership.set_aside_at) == (2, trial.now)
 
 
 def test_P53_a_process_ends_when_the_record_names_another_node_id() -> None:
@@ -199,6 +207,10 @@ def test_P53_a_replaced_member_sends_its_clients_on_and_ends_its_work_once() -> 
     replaced = news(members=lambda _, old: old[1:])
     trial = at(stories.rebuilt, "p1", "JoinOrder").when(replaced, database(waiters=[7]))
     assert trial.deeds >= {"Route", "Terminate"}
-    assert (answers(trial), trial.replica.waiters, trial.replica.rebuilding) == ({}, [], None)
+    assert (answers(trial), trial.replica.waiters, trial.replica.membership.rebuilding) == (
+        {},
+        [],
+        None,
+    )
     assert trial.take(database(waiters=[8])).deeds == {"Route"}
     assert "Trash" in trial.take(exits("stopped")).deeds

@@ -134,7 +134,7 @@ def test_F2_a_chosen_member_starts_on_the_ports_of_its_offer() -> None:
     starts.unless(said(record=but(phase="active")))
     for lapsed in (node(leases={}), node(leases=each(raft=1)), node(leases=each(attempt=LATER))):
         assert starts.when(lapsed).first(ms.Report).cause == "port_taken"
-    assert starts.when().replica.requested
+    assert starts.when().replica.process.requested
     assert not starts.when().take().deeds
     moment("p4", "ReleasePorts").unless(node(leases=each(attempt=LATER)))
 
@@ -162,8 +162,8 @@ def test_F8_a_member_looks_after_a_birth_if_it_is_the_first_or_has_failed() -> N
     for why, looks in (
         (both(), False),
         (silent("p1"), True),
-        (database(process="none"), True),
-        (database(process="none", complete=True), False),
+        (database(process__state="none"), True),
+        (database(process__state="none", complete=True), False),
     ):
         assert ("PromiseRequest" in starts.when().take(passes("takeover"), why).deeds) == looks
     assert not moment("p1", "Start").when().take(passes("takeover")).deeds
@@ -208,7 +208,7 @@ def test_P8_only_reports_of_members_finish_a_birth() -> None:
 def test_P12_who_never_was_a_voter_drops_a_birth_unless_it_has_lost_a_store(
     life: int, finished: bool
 ) -> None:
-    trial = moment("p2", "Start").when().take(passes("takeover"), database(process="none"))
+    trial = moment("p2", "Start").when().take(passes("takeover"), database(process__state="none"))
     ask = trial.first(ms.PromiseRequest)
     serves = ms.ReplicaStatus(ask.incarnation, ask.epoch, "creating", ready=True, complete=True)
     trial.take(

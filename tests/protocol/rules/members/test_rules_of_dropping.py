@@ -66,7 +66,7 @@ def test_R8_a_member_seeks_an_epoch_and_then_asks_those_that_have_not_answered()
         "p3",
     ]
     again = Moment(stories.drop_unanswered, "p1", "PrepareDrop", ms.DropRequest)
-    assert again.when(database(drop=but(withdrawn={"p2"}))).told(ms.PrepareDrop) == ["p3"]
+    assert again.when(database(drop__round=but(withdrawn={"p2"}))).told(ms.PrepareDrop) == ["p3"]
 
 
 def test_F165_a_member_withdraws_only_for_the_newest_epoch() -> None:
@@ -75,9 +75,13 @@ def test_F165_a_member_withdraws_only_for_the_newest_epoch() -> None:
     stops.unless(*NOT_TO_BE_DROPPED, OUTBID, over, both(given(sender="p4"), said(epoch=99)))
     assert stops.when(OUTBID).told(ms.ReplicaStatus) == ["p1"]
     done = stops.when(SEEKS_EPOCH, REPLACES, database(failures=3))
-    assert (done.replica.round, done.replica.replacement, done.replica.failures) == (None, None, 0)
     assert (
-        fx.Terminate(done.replica.incarnation, done.replica.run, limits.HURRY)
+        done.replica.epochs.round,
+        done.replica.membership.replacement,
+        done.replica.process.failures,
+    ) == (None, None, 0)
+    assert (
+        fx.Terminate(done.replica.incarnation, done.replica.process.run, limits.HURRY)
         in done.effects.actions
     )
     assert done.due("withdrawn") == 2 * limits.PROMISE_WINDOW + limits.RANK_DELAY
@@ -92,14 +96,14 @@ def test_F164_a_member_reports_when_its_process_has_ended() -> None:
 
 def test_F164_a_drop_is_known_when_all_have_stopped_or_most_have_for_long() -> None:
     known = Moment(stories.dropped, "p1", "Dropped", ms.DropPrepared)
-    most, few = (database(drop=but(withdrawn=some)) for some in ({"p1"}, set()))
-    known.unless(*OTHER_EPOCHS, UNKNOWN, database(drop=None), most)
+    most, few = (database(drop__round=but(withdrawn=some)) for some in ({"p1"}, set()))
+    known.unless(*OTHER_EPOCHS, UNKNOWN, database(drop__round=None), most)
     assert known.when(most).due("withdrawn") == limits.LEASE
     assert known.when(most).take(given(now=plus(1))).due("withdrawn") == limits.LEASE - 1
     assert known.when(few, given(now=plus(1))).due("withdrawn") != limits.LEASE
     assert "Dropped" in known.when(most).take(passes("withdrawn")).deeds
     unknown = known.when(few).take(passes("withdrawn"))
-    assert (unknown.deeds, unknown.replica.drop) == ({"PromiseRequest"}, None)
+    assert (unknown.deeds, unknown.replica.drop.round) == ({"PromiseRequest"}, None)
 
 
 def test_F165_clients_are_refused_when_a_second_look_at_a_drop_is_needed() -> None:
@@ -114,12 +118,12 @@ def test_F165_clients_are_refused_when_a_second_look_at_a_drop_is_needed() -> No
 def test_F165_a_record_of_a_later_epoch_ends_a_drop() -> None:
     stopped = Moment(stories.dropped, "p2", "DropPrepared")
     later = recorded(version=lambda _, old: old._replace(epoch=99))
-    same = recorded(version=lambda trial, old: old._replace(epoch=trial.replica.withdrawn))
+    same = recorded(version=lambda trial, old: old._replace(epoch=trial.replica.drop.epoch))
     asleep = both(later, recorded(phase="hibernating"))
     assert stopped.when(same).replica.state == "withdrawn"
     assert stopped.when(later).replica.state == "waking"
     spared = stopped.when(asleep, database(failures=2)).replica
-    assert (spared.state, spared.failures) == ("hibernating", 0)
+    assert (spared.state, spared.process.failures) == ("hibernating", 0)
     assert "WakeIntent" in stopped.when(asleep, database(waiters=[7])).deeds
 
 
@@ -150,4 +154,4 @@ def test_F335_a_member_withdraws_only_while_the_drop_is_under_way() -> None:
         assert trial.deeds == {"PrepareDropCheck"}
         assert trial.first(ms.PrepareDropCheck).until == trial.now + limits.DROP_FRESH
     confirms = Moment(stories.dropped, "p1", "PrepareDrop", ms.PrepareDropCheck)
-    confirms.unless(*OTHER_EPOCHS, UNKNOWN, database(drop=None))
+    confirms.unless(*OTHER_EPOCHS, UNKNOWN, database(drop__round=None))

@@ -48,7 +48,7 @@ VOTED = database(joined=True)
 def failed(cause: str = "crashed", before: Change = AS_IT_IS) -> Trial:
     """The start of p2 has failed, and it asks for an epoch."""
     trial = moment("p2", "Start").when().take(before, exits(cause))
-    return trial.take(expires("takeover"), database(reported_epoch=8))
+    return trial.take(expires("takeover"), database(reported=8))
 
 
 def ready() -> Trial:
@@ -85,7 +85,7 @@ def test_P12_who_may_have_been_a_voter_drops_no_birth_that_another_has_seen_comp
 
 def test_P13_a_member_finishes_a_birth_only_while_it_runs_with_all_voters() -> None:
     assert fate(ready()) is True
-    for why in (database(voters=()), database(process="stopping"), database(state="waking")):
+    for why in (database(voters=()), database(process__state="stopping"), database(state="waking")):
         trial = ready()
         assert (fate(trial, why), trial.due("backoff")) == (None, None)
 
@@ -171,7 +171,7 @@ def test_P12_a_member_keeps_the_outcome_of_a_member_until_the_birth_is_over() ->
     trial = asked()
     assert trial.told(ms.OutcomeStored) == ["p3"]
     assert trial.take(given(sender="p1")).first(ms.ReplicaStatus).outcome.epoch == 3
-    assert (rows(trial.take(news(phase="active")))["outcome"], trial.replica.outcome) == (
+    assert (rows(trial.take(news(phase="active")))["outcome"], trial.replica.creation.outcome) == (
         None,
         None,
     )
@@ -180,7 +180,9 @@ def test_P12_a_member_keeps_the_outcome_of_a_member_until_the_birth_is_over() ->
 def test_P13_a_drop_that_is_being_stored_ends_with_the_news_of_a_success() -> None:
     trial = failed()
     fate(trial)
-    stored = comes("p1", ms.OutcomeStored(trial.replica.incarnation, trial.replica.promise.epoch))
+    stored = comes(
+        "p1", ms.OutcomeStored(trial.replica.incarnation, trial.replica.epochs.promise.epoch)
+    )
     assert "Dropped" not in trial.take(news(phase="active")).take(stored).deeds
 
 
@@ -190,7 +192,11 @@ OUTBORN = comes("p5", ms.RecordUpdate(evolve(EXISTING, creation=evolve(OTHER, at
 def test_P15_a_quarantine_ends_all_work_on_the_replica_once() -> None:
     trial = at(stories.rebuilt, "p1", "JoinOrder").when(OUTBORN, CLOSING, database(waiters=[7]))
     assert trial.deeds >= {"Terminate", "Forget", "Route"}
-    assert (trial.replica.rebuilding, trial.replica.closing, trial.due("idle")) == (None, 0, None)
+    assert (trial.replica.membership.rebuilding, trial.replica.closing, trial.due("idle")) == (
+        None,
+        0,
+        None,
+    )
     assert OTHER.incarnation in trial.replica.error
     assert (answers(trial), trial.replica.waiters) == ({}, [])
     assert not trial.take(news()).deeds

@@ -51,11 +51,11 @@ def test_P54_a_node_adopts_a_database_that_names_it_and_is_awake() -> None:
     later = adopts.when(asleep)
     assert [one.until - later.now for one in later.state.uncopied.values()] == [PATIENCE]
     assert not adopts.when().state.uncopied
-    assert adopts.when().replica.lost == "missing"
+    assert adopts.when().replica.membership.lost == "missing"
 
 
 def test_P54_a_member_asks_less_and_less_often() -> None:
-    trial = Moment(stories.rebuilt, "p3", "JoinRequest").when(database(asks=7))
+    trial = Moment(stories.rebuilt, "p3", "JoinRequest").when(database(requests=7))
     for pause in (0.5, 1, 2, 4, 8, 10, 10):
         assert trial.told(ms.JoinRequest) == ["p1", "p2"]
         assert trial.due("rebuild") == pause * SECOND
@@ -82,7 +82,7 @@ def test_F119_a_damaged_copy_is_tried_again_after_three_requests() -> None:
         False,
         True,
     ]
-    assert not trial.replica.lost
+    assert not trial.replica.membership.lost
     assert "JoinRequest" not in trial.deeds
 
 
@@ -90,21 +90,21 @@ def test_F119_a_copy_is_of_no_use_once_five_starts_have_crashed() -> None:
     starts = Moment(stories.woken, "p2", on=ip.ProcessReady)
     fifth = both(exits(), database(failures=limits.DAMAGED - 1))
     after = starts.when(fifth).replica
-    assert (after.lost, after.failures) == ("damaged", 1)
+    assert (after.membership.lost, after.process.failures) == ("damaged", 1)
     for other in (
         database(failures=plus(-1)),
         exits("killed"),
-        database(process="ready"),
+        database(process__state="ready"),
         without("p3"),
     ):
-        assert not starts.when(fifth, other).replica.lost
+        assert not starts.when(fifth, other).replica.membership.lost
 
 
 def test_P54_others_serve_for_a_member_whose_disk_is_full() -> None:
     starts = Moment(stories.woken, "p2", on=ip.ProcessReady)
-    assert starts.when(exits("disk"), without("p3")).replica.lost == "no room"
-    assert not starts.when(exits("disk"), without("p3"), without("p1")).replica.lost
-    assert not starts.when(exits("disk"), recorded(phase="creating")).replica.lost
+    assert starts.when(exits("disk"), without("p3")).replica.membership.lost == "no room"
+    assert not starts.when(exits("disk"), without("p3"), without("p1")).replica.membership.lost
+    assert not starts.when(exits("disk"), recorded(phase="creating")).replica.membership.lost
 
 
 def test_P52_only_a_steady_member_that_does_nothing_else_takes_one_in() -> None:
@@ -125,7 +125,7 @@ def test_P52_only_a_steady_member_that_does_nothing_else_takes_one_in() -> None:
 
 def test_R44_who_has_tried_for_too_long_is_taken_in_only_if_nobody_else_has_room() -> None:
     looks = Moment(stories.rebuilt, "p1", "Probe", ms.JoinRequest)
-    no_room = database(repair=but(offers=but(until=ago(-SECOND))))
+    no_room = database(membership=but(offers=but(until=ago(-SECOND))))
     looks.unless(voteless("p3", HOUR))
     looks.even_if(both(voteless("p3", HOUR), no_room))
 
@@ -139,7 +139,7 @@ def test_P51_only_the_leader_seeks_an_epoch_for_it() -> None:
         database(rebuilding=but(record=lambda trial, _: trial.replica.record)),
     )
     for hindrance in (given(ok=False), given(leader=False), SEEKS_EPOCH, CLOSING):
-        assert seeks.when(hindrance).replica.rebuilding is None
+        assert seeks.when(hindrance).replica.membership.rebuilding is None
 
 
 def test_P51_the_former_voter_is_removed_with_those_that_no_record_names() -> None:
@@ -155,7 +155,7 @@ def test_P51_the_former_voter_is_removed_with_those_that_no_record_names() -> No
         said(granted=False),
     )
     for hindrance in (CLOSING, silent("p2")):
-        assert removes.when(hindrance).replica.rebuilding is None
+        assert removes.when(hindrance).replica.membership.rebuilding is None
     order = removes.when(database(voters=lambda _, old: (*old, "p9.late"))).first(fx.RemoveVoters)
     assert [one[:2] for one in order.node_ids] == ["p3", "p9"]
 
@@ -167,7 +167,7 @@ def test_P53_the_new_list_is_stored_once_and_only_after_the_removal() -> None:
     for failure in (given(ok=False), OUTBID):
         failed = stores.when(failure)
         assert failed.deeds == {"member not taken in"}
-        assert failed.replica.rebuilding is None
+        assert failed.replica.membership.rebuilding is None
 
 
 def test_P6_the_order_to_join_needs_a_majority_of_the_others() -> None:
@@ -212,9 +212,9 @@ def test_P52_the_next_member_need_not_wait_once_this_one_has_its_copy() -> None:
     orders = Moment(stories.rebuilt, "p1", "JoinOrder")
     status = Moment(stories.rebuilt, "p3", "copy complete").when().first(ms.ReplicaStatus)
     news = given(sender="p3", message=status)
-    assert orders.when().take(news).replica.rebuilding is None
+    assert orders.when().take(news).replica.membership.rebuilding is None
     for other in (given(sender="p2"), said(promised=1), database(rebuilding=but(order=None))):
-        assert orders.when().take(news, other).replica.rebuilding is not None
+        assert orders.when().take(news, other).replica.membership.rebuilding is not None
 
 
 def test_P53_a_member_obeys_only_the_order_that_it_waits_for() -> None:
@@ -223,15 +223,15 @@ def test_P53_a_member_obeys_only_the_order_that_it_waits_for() -> None:
     joins.unless(
         LISTENS,
         said(asking="earlier"),
-        database(process="none"),
+        database(process__state="none"),
         database(lost=""),
         both(newer, member("p3", join=99)),
     )
     done = joins.when(database(moved_from=7999, copied=True, promise=but(epoch=1)))
     assert done.first(fx.Start).mode == "join"
     assert (done.due("rebuild"), done.due("wake")) == (None, limits.COPY_WINDOW)
-    assert (done.replica.moved_from, done.replica.copied) == (0, False)
-    assert done.replica.promise.epoch == done.replica.record.version.epoch
+    assert (done.replica.process.moved_from, done.replica.membership.copied) == (0, False)
+    assert done.replica.epochs.promise.epoch == done.replica.record.version.epoch
 
 
 def test_P54_a_copy_is_complete_with_the_last_entry_that_the_leader_had() -> None:
@@ -243,8 +243,8 @@ def test_P54_a_copy_is_complete_with_the_last_entry_that_the_leader_had() -> Non
         trial.take(
             instead(ip.Probed, run=probe.run, token=probe.token, ok=ok, applied=applied, counter=7)
         )
-        assert trial.replica.open == serves
-        assert (trial.replica.counter == 7) == serves
+        assert trial.replica.gate.open == serves
+        assert (trial.replica.sleep.counter == 7) == serves
 
 
 def test_F185_a_second_member_gets_its_vote_after_its_copy() -> None:
@@ -260,4 +260,4 @@ def test_R44_a_newcomer_is_sent_away_if_the_member_is_back() -> None:
     back = Moment(stories.replaced, "p1", "RemoveVoters").when(heard("p3"))
     assert back.first(ms.RecordUpdate).record.peers == ("p1", "p2", "p3")
     assert "RemoveVoters" not in back.deeds
-    assert back.replica.rebuilding is None
+    assert back.replica.membership.rebuilding is None

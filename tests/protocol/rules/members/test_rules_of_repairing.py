@@ -58,8 +58,8 @@ def woken(trial: Trial) -> list[str]:
         names.append(one.database)
         assert trial.due("sleeper") == limits.REPAIR_PACE
         for replica in trial.state.replicas.values():
-            if replica.process == "reserving":
-                replica.process = "starting"  # it has had its share of the processor
+            if replica.process.state == "reserving":
+                replica.process.state = "starting"  # it has had its share of the processor
         trial.take(passes("sleeper"))
     return names
 
@@ -82,8 +82,9 @@ def test_R44_sleeping_databases_get_only_the_starts_that_other_repairs_leave() -
 
 def test_F129_nothing_is_woken_for_a_repair_while_a_start_waits() -> None:
     def waits(trial: Trial) -> None:
-        other = twin(trial, state="waking", process="starting")
-        trial.state.hold(other, fx.Start(other.internal, other.incarnation, 1, "restart", "", 1, 2))
+        other = twin(trial, state="waking", process__state="starting")
+        other.process.queued = fx.Start(other.internal, other.incarnation, 1, "restart", "", 1, 2)
+        trial.state.held.add(other.incarnation)
 
     assert not woken(looked(4, waits))
 
@@ -122,7 +123,7 @@ def test_F190_all_members_are_asked_to_sleep_once_no_stray_voter_is_left() -> No
     assert asks.when().first(ms.SleepRequest).idle == limits.LEAST_AWAKE
     asks.even_if(node(repairs=lambda _, old: {"0-1-00", *old}))
     asks.unless(database(voters=lambda _, old: (*old, "p9.late")))
-    assert asks.when(database(state="waking", process="none")).state.repairs
+    assert asks.when(database(state="waking", process__state="none")).state.repairs
 
 
 def test_P54_a_newcomer_is_named_once_with_its_host_and_a_stamp_of_its_own() -> None:
@@ -135,7 +136,7 @@ def test_P54_a_newcomer_is_named_once_with_its_host_and_a_stamp_of_its_own() -> 
 def test_P53_a_member_that_is_taken_back_gets_a_new_copy_whatever_its_stamp() -> None:
     seeks = at(stories.replaced, "p1", "PromiseRequest", ms.ReplacementOffer)
     trial = seeks.when(said(room=0), heard("p3"), member("p3", join=4), voteless("p3", HOUR))
-    assert trial.replica.rebuilding.offer.join == 0
+    assert trial.replica.membership.rebuilding.offer.join == 0
 
 
 def test_R44_a_node_offers_only_the_room_that_is_left_and_none_beside_its_old_copy() -> None:
@@ -154,7 +155,9 @@ def test_R44_the_databases_of_a_lost_machine_spread_over_nodes_with_equal_room()
         replica = trial.state.replicas[probe.incarnation]
         about = {"incarnation": probe.incarnation, "run": probe.run, "token": probe.token}
         trial.take(
-            happens(ip.Probed, **about, ok=True, counter=9, leader=True, voters=replica.voters)
+            happens(
+                ip.Probed, **about, ok=True, counter=9, leader=True, voters=replica.process.voters
+            )
         )
         for sender in ("p2", "p4"):
             trial.take(comes(sender, ms.ReplacementOffer(probe.incarnation, "h", 5)))

@@ -7,7 +7,9 @@ import pytest
 from protocol import inputs as ip
 from protocol import limits
 from protocol.limits import SECOND
+from protocol.membership import join
 from protocol.state.rounds import Backoff
+from protocol.turn import Turn
 from protocol.wire import messages as ms
 from tests.protocol.lives import until
 from tests.protocol.replaced import PATIENCE
@@ -96,8 +98,8 @@ def test_R44_a_member_without_a_vote_has_its_time(absent: set[str], patience: in
     needed.even_if(both(no_vote, voteless("p3", patience)))
     needed.unless(no_vote, both(no_vote, voteless("p3", patience - 1)))
     noticed = needed.when(no_vote)
-    assert noticed.replica.repair.partial_since == noticed.now
-    assert not needed.when(there, voteless("p3", patience)).replica.repair.partial_since
+    assert noticed.replica.membership.partial_since == noticed.now
+    assert not needed.when(there, voteless("p3", patience)).replica.membership.partial_since
 
 
 @pytest.mark.parametrize("purpose", ["idle", "rebuild", "replace"])
@@ -106,9 +108,9 @@ def test_F40_every_sample_notices_queries_that_no_door_saw(purpose: str) -> None
     taken = database(probe=lambda _, old: (old[0], purpose))
     sample.even_if(taken)
     used = sample.when(taken, given(counter=9))
-    assert used.replica.last_used == used.now
+    assert used.replica.sleep.last_used == used.now
     for other in (CLOSING, database(state="waking")):
-        assert sample.when(taken, given(counter=9), other).replica.counter == 0
+        assert sample.when(taken, given(counter=9), other).replica.sleep.counter == 0
 
 
 def test_R44_a_node_offers_the_room_that_it_has() -> None:
@@ -127,9 +129,9 @@ def test_R44_the_leader_waits_for_all_that_could_offer() -> None:
         both(heard("p5"), peer("p5", syncing=True)),
     )
     assert seeks.when().take().due("replace") == limits.REBUILD_WINDOW
-    assert seeks.when().take(passes("replace")).replica.replacement is None
+    assert seeks.when().take(passes("replace")).replica.membership.replacement is None
     back = seeks.when(heard("p3"))
-    assert (back.deeds, back.replica.replacement) == (set(), None)
+    assert (back.deeds, back.replica.membership.replacement) == (set(), None)
 
 
 def test_F68_F171_without_room_the_leader_pauses_until_another_node_is_there() -> None:
@@ -137,21 +139,21 @@ def test_F68_F171_without_room_the_leader_pauses_until_another_node_is_there() -
     for why, pause in ((said(room=0), limits.ROOMLESS), (passes("replace"), limits.REPAIR_REPEAT)):
         none = seeks.when(why)
         assert none.deeds == {"no replacement"}
-        assert none.replica.repair.offers.until == none.now + pause
+        assert none.replica.membership.offers.until == none.now + pause
         assert not none.take(LOOKS).deeds
         assert none.take(LOOKS, heard("p5")).deeds == {"Probe"}
-        other = database(repair=but(offers=but(heard=("p5",))))
+        other = database(membership=but(offers=but(heard=("p5",))))
         assert none.take(LOOKS, other, silent("p5")).deeds == {"Probe"}
 
 
 def test_P53_without_room_a_member_that_lost_its_vote_is_taken_back() -> None:
     seeks = Moment(stories.replaced, "p1", "PromiseRequest", ms.ReplacementOffer)
     back = both(said(room=0), heard("p3"), voteless("p3", HOUR))
-    work = seeks.when(back).replica.rebuilding
+    work = seeks.when(back).replica.membership.rebuilding
     assert work is not None
     assert (work.offer.peer, work.offer.join) == ("p3", 0)
     for other in (silent("p3"), database(absent={"p3"})):
-        assert seeks.when(back, other).replica.rebuilding is None
+        assert seeks.when(back, other).replica.membership.rebuilding is None
 
 
 def test_F354_a_member_that_comes_back_ends_the_pause_once() -> None:
@@ -169,16 +171,16 @@ def test_R44_the_node_with_the_most_room_is_named() -> None:
         done = names.when(database(replacement=but(offers=lambda _, old, more=more: old | more)))
         assert done.replica.record.peers[3:] == (chosen,)
         assert [dict(one.fields) for one in done.effects.decisions] == [{"peer": chosen}]
-        assert done.replica.replacement is None
+        assert done.replica.membership.replacement is None
 
 
 def test_R44_a_newcomer_has_its_time_to_ask() -> None:
     names = Moment(stories.replaced, "p1", "newcomer named")
-    long_ago = database(repair=but(asked_at=lambda trial, _: {"p4": trial.now - HOUR}))
+    long_ago = database(membership=but(requested_at=lambda trial, _: {"p4": trial.now - HOUR}))
     assert not names.when(long_ago).take(LOOKS).due("repairs")
     for failure in (long_ago, peer("p4", decommissioning=True)):
-        assert names.when().take(LOOKS, failure).replica.probe[1] == "replace"
-    assert names.when().take(LOOKS).replica.probe[1] == "idle"
+        assert names.when().take(LOOKS, failure).replica.process.probe[1] == "replace"
+    assert names.when().take(LOOKS).replica.process.probe[1] == "idle"
 
 
 def test_P52_only_a_leader_at_rest_removes_a_stray_voter() -> None:
@@ -199,7 +201,7 @@ def test_F68_a_database_is_woken_for_a_repair_only_if_that_can_help() -> None:
         peer("p4", decommissioning=True),
         peer("p4", syncing=True),
         silent("p4"),
-        database(process="stopping"),
+        database(process__state="stopping"),
         database(absent={"p1"}),
         recorded(phase="active"),
         node(config=but(starts=0)),
@@ -219,7 +221,7 @@ def test_F68_wakes_in_vain_come_less_and_less_often() -> None:
     wakes = Moment(stories.replaced_asleep, "p1", "woken for a repair")
 
     def tried(over: int, pause: int, nodes: tuple[str, ...] = ("p1", "p2", "p4")) -> Change:
-        return database(repair=but(wake=but(until=ago(over), heard=nodes, pause=pause)))
+        return database(membership=but(wake=but(until=ago(over), heard=nodes, pause=pause)))
 
     wakes.unless(tried(-SECOND, HOUR))
     for before, pause in (
@@ -230,12 +232,15 @@ def test_F68_wakes_in_vain_come_less_and_less_often() -> None:
         (tried(-SECOND, HOUR, ("p1", "p5")), limits.REPAIR_REPEAT),
     ):
         done = wakes.when(before)
-        assert done.replica.repair.wake.until == done.now + pause
+        assert done.replica.membership.wake.until == done.now + pause
 
 
 def test_P54_a_member_without_a_copy_has_its_database_woken_itself() -> None:
     wakes = Moment(stories.replaced_asleep, "p1", "woken for a repair")
-    lacks = both(heard("p3"), lambda trial: trial.state.lose(trial.replica, "missing"))
+    lacks = both(
+        heard("p3"),
+        lambda trial: join.set_lost(Turn(trial.state, trial.now), trial.replica, "missing"),
+    )
     wakes.even_if(lacks, both(lacks, database(copies_set_aside=1)))
     for other in (
         DRAINS,
@@ -243,7 +248,7 @@ def test_P54_a_member_without_a_copy_has_its_database_woken_itself() -> None:
         database(copies_set_aside=2),
         database(woken_at=ago(SECOND)),
         database(lost="foreign"),
-        database(process="stopping"),
+        database(process__state="stopping"),
     ):
         wakes.unless(both(lacks, other))
 
@@ -271,8 +276,11 @@ def test_F190_a_repaired_database_is_asked_to_sleep_for_a_while() -> None:
     assert "Probe" in asks.when(voteless("p4", 0), database(rebuilding=None)).deeds
     assert "Probe" not in asks.when(voteless("p4", 0), TAKES_IN).deeds
     assert asks.when().state.repairs
-    assert asks.when(database(state="hibernating", process="stopping")).state.repairs
-    for over in (database(woken_at=ago(HOUR)), database(state="hibernating", process="none")):
+    assert asks.when(database(state="hibernating", process__state="stopping")).state.repairs
+    for over in (
+        database(woken_at=ago(HOUR)),
+        database(state="hibernating", process__state="none"),
+    ):
         assert not asks.when(over).state.repairs
 
 
@@ -285,7 +293,7 @@ def test_F189_a_database_stays_awake_only_for_a_copy_that_can_be_made() -> None:
         silent("p4"),
         peer("p4", decommissioning=True),
         database(woken_at=ago(HOUR)),
-        database(wished=ago(-SECOND)),
+        database(requested_until=ago(-SECOND)),
     ):
         idle.even_if(both(short, other))
 
@@ -298,7 +306,7 @@ def test_R9_P42_who_leaves_and_who_gets_its_place() -> None:
         (DRAINS, "p5 p2 p3 p4"),
         (both(DRAINS, peer("p3", decommissioning=True), wanted(3)), "p1 p2 p5 p4"),
     ):
-        assert " ".join(seeks.when(why).replica.round.left.peers) == left
+        assert " ".join(seeks.when(why).replica.epochs.round.left.peers) == left
     seeks.unless(
         wanted(5),
         database(absent={"p2"}),
@@ -315,20 +323,20 @@ def test_F292_the_member_that_leaves_is_not_waited_for() -> None:
 def test_R68_a_leader_that_has_to_leave_gives_up_the_lead_but_not_again_at_once() -> None:
     yields = Moment(stories.leader_drained, "p1", "Terminate", ms.PromiseResponse)
     yields.unless(*UNSTEADY)
-    assert yields.when(CLOSING).replica.replacement is None
+    assert yields.when(CLOSING).replica.membership.replacement is None
     seeks = Moment(stories.shrunk, "p1", "PromiseRequest")
-    before = database(repair=seeks.when(DRAINS).replica.repair)
+    before = database(membership=seeks.when(DRAINS).replica.membership)
     seeks.unless(both(before, DRAINS))
-    seeks.even_if(before, both(database(repair=seeks.when().replica.repair), DRAINS))
+    seeks.even_if(before, both(database(membership=seeks.when().replica.membership), DRAINS))
 
 
 def test_P53_P6_a_member_has_left_when_its_voter_has_and_most_have_stored_that() -> None:
     gone = Moment(stories.shrunk, "p1", "RemoveVoters").when(without("p5"))
-    assert (gone.deeds, gone.replica.replacement) == (set(), None)
+    assert (gone.deeds, gone.replica.membership.replacement) == (set(), None)
     stores = Moment(stories.shrunk, "p1", "StoreMembers")
     for failure in (given(ok=False), OUTBID, without("p5"), database(replacement=None)):
         failed = stores.when(failure)
-        assert (failed.deeds, failed.replica.replacement) == (set(), None)
+        assert (failed.deeds, failed.replica.membership.replacement) == (set(), None)
     left = Moment(stories.shrunk, "p1", "RecordUpdate", ms.MembersStored)
     left.unless(
         *OTHER_EPOCHS,
@@ -338,7 +346,7 @@ def test_P53_P6_a_member_has_left_when_its_voter_has_and_most_have_stored_that()
         given(sender="p5"),
         database(replacement=but(record=None)),
     )
-    assert left.when().replica.replacement is None
+    assert left.when().replica.membership.replacement is None
 
 
 def test_R44_a_newcomer_knows_after_a_restart_that_it_has_no_copy() -> None:
@@ -348,4 +356,4 @@ def test_R44_a_newcomer_knows_after_a_restart_that_it_has_no_copy() -> None:
     (candidate,) = world.events("new member")
     world.crash(candidate)
     world.boot(candidate)
-    assert [one.lost for one in world.state(candidate).replicas.values()] == ["missing"]
+    assert [one.membership.lost for one in world.state(candidate).replicas.values()] == ["missing"]

@@ -7,7 +7,6 @@ import pytest
 from protocol import effects as fx
 from protocol import inputs as ip
 from protocol import limits
-from protocol.charts.lifecycle import TABLE
 from protocol.membership import observe, surplus
 from protocol.turn import Turn
 from protocol.wire import messages as ms
@@ -74,12 +73,12 @@ def leading(*changes: Change) -> Trial:
 
 
 def turn_of(trial: Trial) -> Turn:
-    return Turn(trial.state, TABLE, trial.now)
+    return Turn(trial.state, trial.now)
 
 
 def asked_by(name: str, *changes: Change, raft: int = 7001, join: int = 0) -> Trial:
     """This member wants to be taken in, and p1 asks for the epoch 9."""
-    trial = leading(*changes, database(reported_epoch=8))
+    trial = leading(*changes, database(reported=8))
     offer, stamp = Member(name, f"h{name}", raft, join), trial.replica.record.member(name).join
     ask = ms.JoinRequest(trial.replica.incarnation, "a", offer, stamp)
     return trial.take(comes(name, ask)).take(sampled())
@@ -155,7 +154,7 @@ def test_F189_a_copy_is_due_for_a_lost_member_also_once_a_newcomer_is_named() ->
         gone("p3"), candidate("p4"), silent("p5"), database(woken_at=ago(limits.COPY_HOLD - 1))
     )
     assert observe.copy_due(turn_of(trial), trial.replica)
-    trial.replica.woken_at -= 1
+    trial.replica.process.woken_at -= 1
     assert not observe.copy_due(turn_of(trial), trial.replica)
 
 
@@ -186,7 +185,7 @@ def test_R9_a_lost_member_leaves_first_the_leader_last_and_no_newcomer_counts(
 
 
 def test_P6_a_member_leaves_on_the_word_of_most_of_those_that_stay() -> None:
-    trial = leading(voter("p4"), database(reported_epoch=8)).take(LOOKS).take(sampled())
+    trial = leading(voter("p4"), database(reported=8)).take(LOOKS).take(sampled())
     assert trial.due("replace") == limits.REBUILD_WINDOW
     trial.take(serves("p4")).take(serves("p2"))
     assert [one[:2] for one in trial.first(fx.RemoveVoters).node_ids] == ["p4"]
@@ -203,10 +202,10 @@ def test_R68_a_leader_closes_its_door_when_it_gives_up_the_lead() -> None:
 def test_P52_taking_a_member_in_ends_with_its_time_or_with_the_process() -> None:
     trial = asked_by("p3", database(state="idle"))
     assert trial.due("rebuild") == limits.REBUILD_WINDOW
-    assert trial.replica.repair.asked_at == {"p3": trial.now}
+    assert trial.replica.membership.requested_at == {"p3": trial.now}
     for end in (expires("rebuild"), exits()):
         trial = asked_by("p3").take(end)
-        assert (trial.replica.rebuilding, trial.due("rebuild")) == (None, None)
+        assert (trial.replica.membership.rebuilding, trial.due("rebuild")) == (None, None)
 
 
 @pytest.mark.parametrize(
@@ -248,7 +247,7 @@ def test_P6_a_waiting_newcomer_gives_no_say_to_the_one_that_joins() -> None:
 def test_F185_a_second_member_has_time_for_its_copy_and_then_keeps_it(why: Change) -> None:
     named = both(why, ALONE, candidate("p4"), candidate("p5"), member("p4", join=4))
     trial = asked_by("p4", named)
-    assert trial.replica.repair.asked_at["p4"] == trial.now + limits.COPY_WINDOW
+    assert trial.replica.membership.requested_at["p4"] == trial.now + limits.COPY_WINDOW
     assert [one[:2] for one in trial.first(fx.RemoveVoters).node_ids] == ["p4"]
     assert len(actions(trial, fx.RemoveVoters)) == 1
     assert not trial.take(removed).first(ms.JoinOrder).record.counts("p4")
@@ -284,7 +283,7 @@ def test_P51_nobody_leaves_while_a_copy_is_missing() -> None:
 
 def test_R44_a_newcomer_is_given_up_only_after_it_was_heard_and_did_not_ask() -> None:
     def replaced(since: int, *changes: Change) -> bool:
-        asked = database(repair=but(asked_at=lambda trial, _: {"p4": trial.now - since}))
+        asked = database(membership=but(requested_at=lambda trial, _: {"p4": trial.now - since}))
         trial = leading(candidate("p4"), wanted(4), asked, *changes).take(LOOKS).take(sampled())
         return "ReplacementNeeded" in trial.deeds
 

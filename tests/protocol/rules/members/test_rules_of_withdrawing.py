@@ -7,7 +7,7 @@ import pytest
 from protocol import effects as fx
 from protocol import inputs as ip
 from protocol import limits
-from protocol.state.notes import Leftover
+from protocol.state.node import Leftover
 from protocol.state.rounds import DropRound
 from protocol.wire import messages as ms
 from protocol.wire.records import Seal
@@ -61,7 +61,7 @@ def test_F164_a_drop_waits_for_a_silent_member_but_not_for_a_newcomer() -> None:
 def test_F165_a_drop_goes_on_if_most_members_have_withdrawn_the_database() -> None:
     trial = withdrawn().take(expires("withdrawn"))
     assert trial.due("withdrawn")
-    trial.take(promises("p3", "withdrawn", slept=trial.replica.withdrawn))
+    trial.take(promises("p3", "withdrawn", slept=trial.replica.drop.epoch))
     ask = trial.first(ms.PrepareDrop)
     assert (
         trial.take(comes("p3", ms.DropPrepared(ask.incarnation, ask.epoch))).due("withdrawn")
@@ -88,11 +88,15 @@ def test_F165_a_spared_database_stays_as_it_was_unless_a_member_has_woken(
 
 
 def test_F165_nothing_is_left_of_a_drop_that_came_to_nothing() -> None:
-    trial = withdrawn().take(news(), database(drop=DropRound(2, set()), error="dropped?"))
+    trial = withdrawn().take(news(), database(drop__round=DropRound(2, set()), error="dropped?"))
     assert (rows(trial)["withdrawn"], trial.due("withdrawn")) == (None, None)
-    assert (trial.replica.withdrawn, trial.replica.drop, trial.replica.error) == (0, None, "")
-    for why in (database(process="stopping"), database(discard=True)):
-        assert withdrawn().take(news(), why).replica.withdrawn
+    assert (trial.replica.drop.epoch, trial.replica.drop.round, trial.replica.error) == (
+        0,
+        None,
+        "",
+    )
+    for why in (database(process__state="stopping"), database(discard=True)):
+        assert withdrawn().take(news(), why).replica.drop.epoch
 
 
 def test_F10_clients_that_wait_for_a_dropped_database_get_a_new_one() -> None:
@@ -124,14 +128,16 @@ def test_F67_the_word_of_an_operator_is_enough_only_if_most_members_are_retired(
 
 def test_F165_a_record_ends_no_drop_where_there_was_none() -> None:
     trial = at(stories.woken, "p2", on=ip.ProcessReady).when(exits())
-    assert trial.take(news(phase="active")).replica.failures == 1
+    assert trial.take(news(phase="active")).replica.process.failures == 1
 
 
 def test_F164_a_newcomer_is_no_part_of_the_majority_that_has_withdrawn() -> None:
     def with_newcomer() -> Trial:
         known = at(stories.dropped, "p1", "Dropped", ms.DropPrepared)
         return known.when(
-            candidate("p4"), database(drop=but(withdrawn={"p1"})), given(sender="p4", now=plus(1))
+            candidate("p4"),
+            database(drop__round=but(withdrawn={"p1"})),
+            given(sender="p4", now=plus(1)),
         )
 
     assert with_newcomer().due("withdrawn") != limits.LEASE

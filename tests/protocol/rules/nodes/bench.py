@@ -8,7 +8,6 @@ from typing import Any, Self
 from attrs import evolve
 
 from protocol import inputs as ip
-from protocol.charts.lifecycle import TABLE
 from protocol.node import Config, Node
 from protocol.report import recording
 from protocol.state import durable
@@ -150,4 +149,4 @@ class Bench(Trial):
 
     @property
     def turn(self) -> Turn:
-        return Turn(self.state, TABLE, self.now)
+        return Turn(self.state, self.now)

@@ -10,7 +10,6 @@ from attrs import evolve
 from protocol import limits
 from protocol.cluster import epochs, promises
 from protocol.state import rounds
-from protocol.state.leaving import Leaving
 from protocol.wire import messages as ms
 from protocol.wire import rows
 from protocol.wire.records import Stamp, Version
@@ -61,15 +60,15 @@ no, without a promise of its own; abstains; yes, with a record that is later tha
 
 def asking(digits: str, purpose: Any, left: str = "") -> Bench:
     bench = Bench(*replica_rows(digits), rows.EpochPromise(ID, NEXT, "p1")).is_live("2345")
-    bench.replica.round = rounds.PromiseRound(NEXT, purpose, record(left) if left else None)
-    bench.replica.voters = tuple(one.node_id(ID) for one in bench.replica.record.joined)
+    bench.replica.epochs.round = rounds.PromiseRound(NEXT, purpose, record(left) if left else None)
+    bench.replica.process.voters = tuple(one.node_id(ID) for one in bench.replica.record.joined)
     return bench
 
 
 def outcome(bench: Bench, answers: str) -> str:
     """What follows from the answers of p1, p2 and so on. A dot is one that does not come."""
     calls: list[str] = []
-    purpose = bench.replica.round.purpose
+    purpose = bench.replica.epochs.round.purpose
     won = {"drop": lambda *_: calls.append("drop"), purpose: lambda *_: calls.append("won")}
     lost = {purpose: lambda *_: calls.append("lost")}
     for name, letter in zip(ALL, answers, strict=False):
@@ -101,8 +100,8 @@ def test_P2_P3_F187_an_epoch_is_won_by_a_majority_and_spent_when_none_can_come(
 ) -> None:
     bench = asking(digits, "wake").having(*map(silent, peers(unheard)))
     assert outcome(bench, answers) == result
-    assert bench.replica.promise.holder == ("" if result == "lost" else "p1")
-    assert (bench.replica.round is None) == bool(result)
+    assert bench.replica.epochs.promise.holder == ("" if result == "lost" else "p1")
+    assert (bench.replica.epochs.round is None) == bool(result)
 
 
 @pytest.mark.parametrize("purpose", ["address", "rebuild", "replace"])
@@ -135,7 +134,9 @@ def test_P42_only_a_return_to_the_former_address_needs_no_running_quorum(
 def test_F187_a_repair_asks_again_with_the_same_members_in_mind(purpose: str) -> None:
     bench = asking("123", purpose, "13")
     assert not outcome(bench, "ynn")
-    assert bench.replica.round == rounds.PromiseRound(NEXT + 1, purpose, record("13"), again=True)
+    assert bench.replica.epochs.round == rounds.PromiseRound(
+        NEXT + 1, purpose, record("13"), again=True
+    )
 
 
 @pytest.mark.parametrize(
@@ -161,10 +162,10 @@ def test_R8_F165_F336_F343_an_interrupted_drop_is_settled_first_and_only_when_it
     digits: str, answers: str, change: Change, result: str, spared: bool
 ) -> None:
     bench = asking(digits, "wake").having(change)
-    asked = bench.replica.round
+    asked = bench.replica.epochs.round
     assert outcome(bench, answers) == result
     assert epochs.spared(bench.replica, asked) == spared
-    assert bench.replica.promise.holder == ("" if result == "lost" else "p1")
+    assert bench.replica.epochs.promise.holder == ("" if result == "lost" else "p1")
 
 
 def test_P54_who_abstains_neither_promises_nor_refuses() -> None:
@@ -199,7 +200,7 @@ def test_F179_patience_doubles_while_members_that_are_heard_answer_late(
     for window in windows:
         epochs.seek_epoch(bench.turn, bench.replica, "wake")
         assert bench.due("promise") == window * limits.PROMISE_WINDOW
-        assert not bench.take(passes("promise")).replica.promise.holder
+        assert not bench.take(passes("promise")).replica.epochs.promise.holder
     epoch = bench.gets(DROP).first(ms.PromiseRequest).epoch
     bench.gets(ms.PromiseResponse(ID, epoch, *ANSWERS["y"]))
     assert epochs.patience(bench.replica) == limits.PROMISE_WINDOW
@@ -246,7 +247,9 @@ def test_P1_an_epoch_has_one_holder_who_knows_the_newest_members(
     )
     answer = bench.first(ms.PromiseResponse)
     assert (answer.epoch, answer.granted) == (epoch, granted)
-    assert bench.replica.promise == (rows.EpochPromise(ID, epoch, "p2") if granted else before)
+    assert bench.replica.epochs.promise == (
+        rows.EpochPromise(ID, epoch, "p2") if granted else before
+    )
 
 
 def test_P8_P61_nothing_is_promised_by_who_listens_or_to_who_is_no_member() -> None:
@@ -259,10 +262,10 @@ def test_P8_P61_nothing_is_promised_by_who_listens_or_to_who_is_no_member() -> N
 def test_P3_P32_spending_voids_a_vote_but_lowers_no_promise_and_opens_no_door(
     spent: int, vote: int
 ) -> None:
-    bench = Bench(*replica_rows()).having(database(leaving=Leaving("voted", EPOCH)))
+    bench = Bench(*replica_rows()).having(database(sleep__stage="voted", sleep__epoch=EPOCH))
     promises.fence(bench.turn, bench.replica, spent)
     assert (bench.replica.vote, bench.replica.closing) == (vote, EPOCH)
-    assert bench.replica.promise.epoch == max(spent, EPOCH)
+    assert bench.replica.epochs.promise.epoch == max(spent, EPOCH)
 
 
 @pytest.mark.parametrize(
@@ -285,10 +288,14 @@ def test_P5_P62_only_an_only_member_writes_in_the_generation_of_its_life(
 @pytest.mark.parametrize(
     ("stored", "change", "fields"),
     [
-        ((), database(leaving=Leaving("stopping", 7)), {"slept": 7}),
-        ((), database(state="waking", process="starting"), {"state": "waking", "slept": 0}),
-        ((), database(state="idle", process="ready"), {"state": "idle", "slept": 0, "ready": True}),
-        ((), database(process="snapshotting", joined=True), {}),
+        ((), database(sleep__stage="stopping", sleep__epoch=7), {"slept": 7}),
+        ((), database(state="waking", process__state="starting"), {"state": "waking", "slept": 0}),
+        (
+            (),
+            database(state="idle", process__state="ready"),
+            {"state": "idle", "slept": 0, "ready": True},
+        ),
+        ((), database(process__state="snapshotting", joined=True), {}),
         ((), database(complete=True), {"complete": True}),
         ((), database(lost="foreign"), {"state": "absent"}),
         ((), database(lost="no room"), {"state": "absent"}),

@@ -176,7 +176,7 @@ def test_P3_P62_all_that_was_reported_or_recorded_is_spent_when_listening_ends(
     bench = Bench(*stored, rows.EpochPromise(ID, 2, ""), FORGOTTEN)
     for name, epoch in zip(ALL[1:], epochs, strict=False):
         bench.gets(recalled(epoch), name)
-    assert bench.listened().replica.promise == rows.EpochPromise(ID, spent, "")
+    assert bench.listened().replica.epochs.promise == rows.EpochPromise(ID, spent, "")
 
 
 def test_P62_all_lost_promises_are_asked_for_again_and_again(

@@ -5,7 +5,6 @@ from __future__ import annotations
 from protocol import effects as fx
 from protocol import inputs as ip
 from protocol import limits
-from protocol.charts.lifecycle import TABLE
 from protocol.cluster import known_nodes
 from protocol.limits import SECOND
 from protocol.turn import Turn
@@ -53,7 +52,7 @@ def test_F111_a_store_that_went_back_ends_every_round_with_its_deadline() -> Non
         trial = Moment(story, who, deed).when()
         assert trial.due(timer)
         assert trial.take(echo).due(timer) is None
-        assert not trial.replica.promise.holder
+        assert not trial.replica.epochs.promise.holder
         assert not trial.state.synced
 
 
@@ -76,7 +75,7 @@ def test_P62_a_member_promises_again_above_all_that_the_others_report() -> None:
         return asks.when().take(passes("recall"), known, *changes)
 
     everybody = {"p1": 7, "p3": 9}
-    assert reported(everybody).replica.promise.epoch == 9
+    assert reported(everybody).replica.epochs.promise.epoch == 9
     assert reported({"p1": 7}).told(ms.Recall) == ["p3"]
     lost = database(lost="missing")
     for other in (
@@ -113,7 +112,7 @@ def test_P1_F187_a_leader_that_has_lost_an_epoch_asks_once_more() -> None:
     trial = answered.when(refused)
     assert trial.first(ms.PromiseRequest).epoch == 21
     assert trial.take(said(epoch=21)).deeds == {"epoch lost"}
-    assert trial.replica.replacement is None
+    assert trial.replica.membership.replacement is None
 
 
 def test_R68_a_node_believes_the_goodbye_of_another_that_it_has_never_heard() -> None:
@@ -167,7 +166,7 @@ def test_P61_a_peer_that_joins_may_have_voted_if_an_earlier_store_of_it_is_known
     trial = Moment(stories.rolled_back, "p2", "store rolled back").when()
     for store, voted in ((trial.state.nodes["p3"].store, False), ("another", True), ("", True)):
         trial.state.unjoined["p3"] = store
-        assert ("p3" in known_nodes.may_have_voted(Turn(trial.state, TABLE, trial.now))) == voted
+        assert ("p3" in known_nodes.may_have_voted(Turn(trial.state, trial.now))) == voted
 
 
 def test_P61_a_node_that_joins_asks_those_that_an_exchange_has_named() -> None:

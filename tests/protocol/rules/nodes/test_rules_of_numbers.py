@@ -10,7 +10,6 @@ import pytest
 from protocol import effects as fx
 from protocol import inputs as ip
 from protocol import limits
-from protocol.charts.lifecycle import TABLE
 from protocol.membership import observe
 from protocol.turn import Turn
 from protocol.wire import messages as ms
@@ -46,7 +45,7 @@ def leader_of(digits: str, replicas: int, *changes: Change) -> tuple[Turn, Trial
     both(recorded(members=members(digits)), wanted(replicas), database(voters=voters), *changes)(
         trial
     )
-    return Turn(trial.state, TABLE, trial.now), trial
+    return Turn(trial.state, trial.now), trial
 
 
 def count(trial: Trial, kind: type) -> int:
@@ -118,7 +117,7 @@ def test_F153_of_whom_a_majority_has_to_serve_while_one_joins(
     digits: str, replicas: int, needed: str
 ) -> None:
     seeks = Moment(stories.rebuilt, "p1", "PromiseRequest", ip.Probed)
-    asked = seeks.when(recorded(members=members(digits)), wanted(replicas)).replica.round
+    asked = seeks.when(recorded(members=members(digits)), wanted(replicas)).replica.epochs.round
     assert asked.left.peers == tuple(one.peer for one in members(needed))
 
 
@@ -157,7 +156,7 @@ def test_R44_a_birth_needs_a_majority_of_its_members_and_two(
 
 
 def test_P34_without_all_votes_no_copies_are_compared() -> None:
-    two = database(sleep=but(votes={"p1": True, "p2": False}))
+    two = database(sleep__round=but(votes={"p1": True, "p2": False}))
     read = Moment(stories.falls_asleep, "p1", "SealRequest", ip.Probed)
     assert read.when(two).first(ms.SleepCommit).index == -1
     assert "SleepAbort" in read.when(two, given(ok=False)).deeds

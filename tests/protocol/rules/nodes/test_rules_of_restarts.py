@@ -65,8 +65,12 @@ def test_F32_the_store_of_another_peer_is_neither_whole_nor_the_own() -> None:
 
 def test_F24_every_row_of_a_replica_is_taken_up() -> None:
     replica = Bench(*replica_rows(), *MARKS).replica
-    assert (replica.moved_from, replica.joining, replica.withdrawn) == (7002, 4, 3)
-    assert replica.outcome in MARKS
+    assert (replica.process.moved_from, replica.membership.joining, replica.drop.epoch) == (
+        7002,
+        4,
+        3,
+    )
+    assert replica.creation.outcome in MARKS
 
 
 @pytest.mark.parametrize(
@@ -93,7 +97,7 @@ def test_P54_a_copy_that_was_not_complete_is_still_missing(
     stored: tuple[Any, ...], lost: str
 ) -> None:
     bench = Bench(*stored)
-    assert bench.replica.lost == lost
+    assert bench.replica.membership.lost == lost
     assert bool(bench.state.lacking) == bool(lost)
 
 
@@ -161,8 +165,8 @@ def test_P12_P13_a_birth_is_dropped_only_if_nobody_can_believe_it_finished(
     bench = Bench(*stored, *[name] * bool(promised), others=others)
     assert directory.dropped(bench.state, ID) == dropped
     if not dropped:
-        assert (bench.replica.complete, bench.replica.joined) == (True, True)
-        assert (bench.replica.attempt, bench.due("takeover")) == (attempt, limits.TAKEOVER)
+        assert (bench.replica.creation.complete, bench.replica.creation.joined) == (True, True)
+        assert (bench.replica.creation.attempt, bench.due("takeover")) == (attempt, limits.TAKEOVER)
 
 
 @pytest.mark.parametrize(

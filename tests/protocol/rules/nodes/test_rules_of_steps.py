@@ -5,15 +5,16 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from attrs import evolve
 
 from protocol import effects as fx
 from protocol import inputs as ip
 from protocol import limits
 from protocol.limits import SECOND
-from protocol.replica import endings
-from protocol.state.leaving import Leaving
-from protocol.state.readers import Readers
+from protocol.membership import join
+from protocol.replica import process as rqlited
+from protocol.replica import transitions
+from protocol.state.replica import Readers
+from protocol.turn import Turn
 from protocol.wire import messages as ms
 from protocol.wire import rows
 from protocol.wire.records import Attempt, Seal
@@ -67,7 +68,7 @@ def test_F111_a_deadline_ends_with_the_states_in_which_it_makes_sense(
     bench, kinds = Bench(*replica_rows()).having(database(state=state)), f"{ends} {stays}".split()
     for kind in kinds:
         bench.turn.after(kind, ID, SECOND)
-    endings.leave(bench.turn, bench.replica, target)
+    transitions.cancel_timers(bench.turn, bench.replica, target)
     assert [kind for kind in kinds if bench.due(kind)] == stays.split()
 
 
@@ -170,11 +171,11 @@ def test_F6_an_offer_takes_room() -> None:
     assert bench.beat().room == CONFIG.max_databases - 1
 
 
-@pytest.mark.parametrize("state", ["hibernating", "quarantined", "withdrawn"])
+@pytest.mark.parametrize("state", ["hibernating", "quarantined", "dropping"])
 def test_F49_what_does_not_serve_takes_room_until_its_process_has_ended(state: str) -> None:
     bench = Bench(*replica_rows())
     for process, load in (("reserving", 1), ("stopping", 1), ("none", 0)):
-        bench.state.turn_to(bench.replica, state=state, process=process)
+        bench.having(database(state=state, process__state=process)).state.reindex(bench.replica)
         assert bench.state.load() == load
 
 
@@ -182,7 +183,7 @@ def test_F49_what_does_not_serve_takes_room_until_its_process_has_ended(state: s
 def test_F129_F159_a_database_that_is_gone_is_counted_nowhere(running: set[str]) -> None:
     trial = Moment(stories.woken, "p2", "Start").when(node(starting=running))
     state = trial.state
-    state.lose(trial.replica, "missing")
+    join.set_lost(Turn(state, trial.now), trial.replica, "missing")
     state.renew(trial.replica, trial.replica.record.of(members("12")))
     state.remove_replica(trial.replica.incarnation)
     assert not any((state.awake, state.lacking, state.held, state.alike, state.starting - running))
@@ -213,7 +214,8 @@ def test_P54_F185_a_member_asks_for_a_copy_only_if_one_helps_and_can_be_had(
     replica = Bench(*replica_rows(digits), rows.Joining(ID, 4)).having(database(**fields)).replica
     assert replica.needs_copy == needs
     for process in ("none", "reserving", "starting"):
-        assert evolve(replica, process=process).requests_copy == (needs and process == "reserving")
+        replica.process.state = process
+        assert replica.requests_copy == (needs and process == "reserving")
 
 
 @pytest.mark.parametrize(
@@ -228,12 +230,12 @@ def test_P54_F185_a_member_asks_for_a_copy_only_if_one_helps_and_can_be_had(
 def test_P32_P40_no_stage_on_the_way_to_sleep_is_taken_for_another(
     stage: Any, means: set[str]
 ) -> None:
-    replica = Bench(*replica_rows()).having(database(leaving=Leaving(stage, 9))).replica
+    replica = Bench(*replica_rows()).having(database(sleep__stage=stage, sleep__epoch=9)).replica
     names = "closing", "vote", "following", "stopping", "sleep_epoch"
     assert {name for name in names if getattr(replica, name) == 9} == means
 
 
 def test_F129_a_start_that_was_given_up_waits_for_its_turn_no_more() -> None:
     trial = Moment(stories.woken, "p2", "Start").when(node(starting={*"abcd"}))
-    trial.state.turn_to(trial.replica, process="none")
-    assert (trial.replica.held, trial.state.held) == (None, set())
+    rqlited.stop(Turn(trial.state, trial.now), trial.replica)
+    assert (trial.replica.process.queued, trial.state.held) == (None, set())

@@ -133,7 +133,7 @@ def uses(worker: int = 1, count: int = 1, in_flight: int = 0) -> Change:
 
 def acks(worker: int = 1, in_flight: int = 0) -> Change:
     return lambda trial: gets(
-        ip.GateAck, worker, trial.replica.incarnation, trial.replica.generation, in_flight
+        ip.GateAck, worker, trial.replica.incarnation, trial.replica.gate.generation, in_flight
     )(trial)
 
 
@@ -155,7 +155,7 @@ def news(phase: str, epoch: int, kind: type = ms.RecordUpdate, **fields: Any) ->
 
 def outcome(kind: type, **fields: Any) -> Change:
     """An outcome of the present run."""
-    return lambda trial: instead(kind, run=trial.replica.run, **fields)(trial)
+    return lambda trial: instead(kind, run=trial.replica.process.run, **fields)(trial)
 
 
 def ready(**fields: Any) -> Change:
@@ -168,13 +168,15 @@ def sample(*, ok: bool = True, **fields: Any) -> Change:
     def change(trial: Trial) -> None:
         replica = trial.replica
         usual = {"voters": voters(replica.incarnation, replica.record.members)}
-        outcome(ip.Probed, token=replica.probe[0], ok=ok, **usual | fields)(trial)
+        outcome(ip.Probed, token=replica.process.probe[0], ok=ok, **usual | fields)(trial)
 
     return change
 
 
 def _of_ports(kind: type, *values: Any) -> Change:
-    return lambda trial: gets(kind, trial.replica.ticket, *values, trial.replica.reserving)(trial)
+    return lambda trial: gets(
+        kind, trial.replica.ticket, *values, trial.replica.process.reservation
+    )(trial)
 
 
 def ports(raft: int = PORT) -> Change:

@@ -8,7 +8,6 @@ from protocol import effects as fx
 from protocol import inputs as ip
 from protocol import limits
 from protocol.limits import SECOND
-from protocol.state.leaving import Leaving
 from protocol.wire import messages as ms
 from protocol.wire.records import Seal, Stamp
 from tests.protocol.rules import stories
@@ -70,7 +69,7 @@ UNHEARD = both(NOBODY_HEARD, silent("p2"))
 
 @pytest.mark.parametrize("state", ["active", "idle", "waking", "withdrawn"])
 def test_F12_a_client_waits_while_the_process_does_not_serve(state: str) -> None:
-    trial = active(asks(), database(state=state, process="stopping"))
+    trial = active(asks(), database(state=state, process__state="stopping"))
     assert (trial.deeds, trial.replica.waiters) == (set(), [CLIENT])
 
 
@@ -108,7 +107,7 @@ def test_F93_a_forwarded_query_waits_for_a_birth_only_at_a_member() -> None:
 
 def test_R1_R23_after_a_drop_only_a_writer_of_this_node_creates_the_name_again() -> None:
     drop = says("p1", ms.Dropped)
-    withdrawn = database(state="withdrawn", withdrawn=3)
+    withdrawn = database(state="withdrawn", drop__epoch=3)
     for client, deed in ((asks(), "CreateRequest"), (asks(creates=False), "LookupRequest")):
         for trial in (asleep(client, withdrawn), outside(client)):
             assert trial.take(drop).deeds & {"CreateRequest", "LookupRequest"} == {deed}
@@ -185,7 +184,7 @@ def test_P35_a_proof_serves_only_those_who_asked_before_it_began() -> None:
     assert not trial.take(first).deeds
     trial.take(second)
     assert [(one.worker, one.proven) for one in actions(trial, fx.SealedCopy)] == [(2, True)]
-    assert (trial.replica.current, trial.due("current")) == (None, None)
+    assert (trial.replica.gate.current, trial.due("current")) == (None, None)
 
 
 def test_P35_the_question_names_the_seal_and_any_promise_above_it_is_a_no() -> None:
@@ -193,7 +192,7 @@ def test_P35_the_question_names_the_seal_and_any_promise_above_it_is_a_no() -> N
         ms.CurrentRequest
     )
     assert (question.epoch, question.stamp) == (SLEEP, (0, 1, 0))
-    sleeps_again = both(promised(9), database(leaving=Leaving("stopping", 9)))
+    sleeps_again = both(promised(9), database(sleep__stage="stopping", sleep__epoch=9))
     for why in (promised(SLEEP + 1), sleeps_again):
         assert not asleep(comes("p1", question), why).first(ms.CurrentResponse).asleep
 
@@ -213,7 +212,9 @@ def test_F53_the_age_of_a_copy_counts_from_the_vote_and_that_of_its_sleep_from_t
     trial = stopping(exits("stopped"), given(wal_empty=True), database(voted_at=ago(HOUR)))
     trial.take(news("hibernating", SLEEP, seal=Seal(SLEEP, 6))).take(reads())
     assert (
-        trial.first(fx.SealedCopy).current_at == trial.replica.slept_at - HOUR == trial.now - HOUR
+        trial.first(fx.SealedCopy).current_at
+        == trial.replica.sleep.slept_at - HOUR
+        == trial.now - HOUR
     )
 
 

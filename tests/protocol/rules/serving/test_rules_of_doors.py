@@ -65,14 +65,18 @@ def test_F56_a_new_worker_learns_each_door_that_is_open_or_must_be_acknowledged(
     for situation in (active, closing, voted, following):
         trial = situation(gets(ip.WorkerJoined, 2))
         gate = trial.first(fx.Gate)
-        assert (gate.worker, gate.open, gate.http) == (2, situation is active, trial.replica.http)
+        assert (gate.worker, gate.open, gate.http) == (
+            2,
+            situation is active,
+            trial.replica.process.http,
+        )
     assert asleep(gets(ip.WorkerJoined, 2)).deeds == {"Keys", "Believe"}
 
 
 def test_P30_each_swing_of_a_door_needs_acknowledgements_of_its_own() -> None:
     swings = (closing(), closing(asks()))
     closed, reopened = (one.first(fx.Gate).generation for one in swings)
-    assert idle().replica.generation < closed < reopened
+    assert idle().replica.gate.generation < closed < reopened
     assert closing().deeds == following().deeds == {"Gate"}
     assert not closing(acks(), given(generation=plus(1))).deeds
 
@@ -101,7 +105,7 @@ def test_F60_queries_end_with_their_process() -> None:
 def test_R41_each_query_is_a_use_and_the_coordinator_hears_of_it() -> None:
     long_query = look(idle(), database(in_flight={1: 1}))
     for trial in (idle(asks()), idle(uses()), idle(uses(count=0, in_flight=1)), long_query):
-        assert (trial.replica.state, trial.replica.last_used) == ("active", trial.now)
+        assert (trial.replica.state, trial.replica.sleep.last_used) == ("active", trial.now)
         assert not trial.first(ms.IdleUpdate).idle
         assert "sleep vetoed" not in trial.deeds
     assert not idle(uses(count=0)).deeds
@@ -111,7 +115,7 @@ def test_R41_each_query_is_a_use_and_the_coordinator_hears_of_it() -> None:
 def test_F40_a_changed_counter_is_a_use_once_unless_a_door_explains_it() -> None:
     for counter in (4, 6):
         trial = look(active(), UNUSED, database(counter=5), given(counter=counter))
-        assert trial.replica.last_used == trial.now
+        assert trial.replica.sleep.last_used == trial.now
         look(trial, given(ok=False))
         assert look(trial, UNUSED, given(counter=counter)).replica.state == "idle"
     for trial in (active(uses()), woken()):
@@ -161,17 +165,17 @@ def test_F189_a_database_stays_awake_for_a_missing_copy_unless_its_sleep_is_want
     lacks = both(UNUSED, wanted(4))
     trial = look(woken(), lacks)
     assert (trial.replica.state, trial.due("idle")) == ("active", stories.TIMEOUT // 4)
-    assert look(trial, database(wished=ago(-SECOND))).replica.state == "idle"
+    assert look(trial, database(requested_until=ago(-SECOND))).replica.state == "idle"
 
 
 def test_F176_a_restart_is_no_use_and_forgets_none() -> None:
     for since, unused in ((SECOND, SECOND), (2 * HOUR, HOUR)):
         trial = woken(exits(), sleeps_after(HOUR), database(last_used=ago(since)))
-        assert trial.take(ports()).take(ready()).replica.last_used == trial.now - unused
+        assert trial.take(ports()).take(ready()).replica.sleep.last_used == trial.now - unused
 
 
 def test_P30_a_look_at_the_counters_counts_only_while_the_door_is_open() -> None:
-    for why in (CLOSING, database(state="waking"), database(process="stopping")):
+    for why in (CLOSING, database(state="waking"), database(process__state="stopping")):
         assert look(idle(), given(ok=False), why).due("idle") is None
 
 
@@ -179,14 +183,14 @@ def test_F22_only_the_last_probe_counts_and_tells_who_leads_only_if_it_passed() 
     trial = active(passes("idle"))
     earlier = given(token=trial.first(fx.Probe).token)
     assert not look(trial, UNUSED, earlier).deeds
-    for ok, known in ((True, (False, ("new",))), (False, (True, active().replica.voters))):
+    for ok, known in ((True, (False, ("new",))), (False, (True, active().replica.process.voters))):
         seen = look(active(), database(leader=True), given(ok=ok, voters=("new",))).replica
-        assert (seen.leader, seen.voters) == known
+        assert (seen.process.leader, seen.process.voters) == known
 
 
 def test_F176_a_member_says_at_each_look_that_it_is_idle_until_a_sleep_is_under_way() -> None:
     assert look(idle()).first(ms.IdleUpdate).idle
-    assert not look(idle(), database(sleep=SleepRound(9))).deeds
+    assert not look(idle(), database(sleep__round=SleepRound(9))).deeds
 
 
 def test_F189_the_time_for_a_missing_copy_counts_from_the_last_start() -> None:

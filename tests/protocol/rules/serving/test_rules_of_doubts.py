@@ -28,7 +28,7 @@ def test_F268_copies_may_differ_until_they_are_found_alike(
     stops = Moment(stories.falls_asleep, "p2", "falling asleep")
     trial = stops.when(database(conflict=before, thorough=thorough), said(index=index))
     assert ("may differ" in str(advice.troubles(trial.state, 0))) == warns
-    assert not trial.replica.thorough
+    assert not trial.replica.sleep.thorough
 
 
 def test_F270_an_only_member_that_has_to_move_wakes_for_another_node() -> None:
@@ -40,6 +40,8 @@ def test_F270_an_only_member_that_has_to_move_wakes_for_another_node() -> None:
 
 def test_F273_a_node_that_gives_its_copy_up_sends_one_intent_for_its_clients() -> None:
     asks = Moment(stories.woken, "p1", "WakeIntent")
-    trial = asks.when(without("p1"), database(discard=True, state="dropped", process="stopping"))
+    trial = asks.when(
+        without("p1"), database(discard=True, state="dropped", process__state="stopping")
+    )
     assert "WakeIntent" in trial.deeds
     assert "WakeIntent" not in trial.take(comes("p2", ms.RecordUpdate(trial.replica.record))).deeds

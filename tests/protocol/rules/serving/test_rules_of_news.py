@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from protocol import effects as fx
 from protocol import limits
-from protocol.state.leaving import STAYING
 from protocol.wire import messages as ms
 from protocol.wire.records import Stamp
 from protocol.wire.rows import Outcome
@@ -106,7 +105,10 @@ def test_P15_clients_that_wait_learn_of_a_quarantine_at_once() -> None:
 
 def test_P33_a_member_wakes_for_a_record_from_after_its_sleep() -> None:
     assert not stopped(news("active", SLEEP)).deeds
-    for trial in (stopped(news("active", 9)), asleep(news("active", 9), database(leaving=STAYING))):
+    for trial in (
+        stopped(news("active", 9)),
+        asleep(news("active", 9), database(sleep__stage="awake")),
+    ):
         assert (trial.replica.state, spent(trial)) == ("waking", SLEEP + 1)
 
 
@@ -153,16 +155,16 @@ def test_P13_a_member_that_cannot_serve_at_the_end_of_its_birth_goes_on_like_one
     assert unborn(BORN).due("quorum") == limits.QUORUM_POLL
     assert unborn(ready()).take(BORN).first(fx.Probe).strong
     complete = after(stories.born, "p2", "Report")
-    assert complete(BORN).replica.open
+    assert complete(BORN).replica.gate.open
     assert "Gate" not in complete(news("hibernating", SLEEP)).deeds
 
 
 def test_P54_a_replica_is_lost_only_if_nothing_ever_ran_and_nobody_can_rebuild_it() -> None:
-    nothing = database(process="none", run=0, joined=False)
+    nothing = database(process__state="none", run=0, joined=False)
     trial = unborn(without("p3"), BORN, nothing, AWAITED)
     assert (trial.first(fx.Answer).problem, trial.state.replicas) == ("not-a-member", {})
     assert unborn(BORN, nothing).replica.state == "waking"
-    for sign in (database(process="reserving"), database(run=1), database(joined=True)):
+    for sign in (database(process__state="reserving"), database(run=1), database(joined=True)):
         assert unborn(without("p3"), BORN, nothing, sign).replica.state == "waking"
 
 
@@ -181,7 +183,7 @@ def test_P33_a_start_is_given_up_for_the_sleep_whose_epoch_it_has_promised() -> 
 def test_P33_F129_a_member_follows_one_that_runs_even_without_room_but_not_before_clients() -> None:
     for state in ("waking", "active", "idle"):
         trial = asleep(says("p1", ms.ReplicaStatus, SLEEP + 1, state), FULL)
-        assert (trial.replica.state, trial.replica.requested) == ("waking", False)
+        assert (trial.replica.state, trial.replica.process.requested) == ("waking", False)
 
 
 def test_P4_a_standing_is_told_to_whoever_asks_and_its_record_is_learnt() -> None:
@@ -206,7 +208,7 @@ def test_F28_a_record_starts_a_member_as_the_lost_confirm_would_have() -> None:
 
 
 def test_P52_only_the_joiners_own_promise_shows_that_it_has_obeyed_the_order() -> None:
-    trial = step(stories.rebuilt, "p1", "JoinOrder").when(database(reported_epoch=99))
+    trial = step(stories.rebuilt, "p1", "JoinOrder").when(database(reported=99))
     epoch = trial.first(ms.JoinOrder).record.version.epoch
     assert trial.take(says("p3", ms.ReplicaStatus, epoch - 1, "active")).due("rebuild")
     assert trial.take(said(promised=epoch)).due("rebuild") is None
@@ -231,5 +233,5 @@ def test_R8_a_record_of_a_later_epoch_calls_a_drop_off() -> None:
 
 
 def test_P52_any_look_of_the_leader_finds_a_voter_that_no_record_names() -> None:
-    seen = sample(leader=True, voters=(*active().replica.voters, "stray"))
+    seen = sample(leader=True, voters=(*active().replica.process.voters, "stray"))
     assert active(seen).first(ms.PromiseRequest).purpose == "replace"

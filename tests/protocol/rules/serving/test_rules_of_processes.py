@@ -84,7 +84,7 @@ def test_R43_a_start_asks_for_the_ports_at_which_it_is_known() -> None:
         (database(moved_from=7999, back=True), 7999),
     ):
         asked = asleep(asks(), circumstance).first(fx.ReservePorts)
-        assert (asked.http, asked.raft) == (active().replica.http, raft)
+        assert (asked.http, asked.raft) == (active().replica.process.http, raft)
 
 
 def test_F24_a_port_that_was_given_up_and_is_back_is_stored() -> None:
@@ -115,7 +115,7 @@ def test_F46_without_ports_a_wake_fails_and_a_restart_is_tried_again() -> None:
 def test_P54_R68_a_start_says_as_whom_it_runs_whom_it_joins_and_whether_it_may_lead() -> None:
     plain = starting().first(fx.Start)
     assert (plain.mode, plain.join, plain.peers, plain.yields) == ("restart", (), None, False)
-    assert plain.run > active().replica.run
+    assert plain.run > active().replica.process.run
     assert reserving(ports(), DRAINS).first(fx.Start).yields
     trial = reserving(ports(), NEWCOMER, database(joining=3), member("p2", join=3))
     assert trial.first(fx.Start).join == OTHERS
@@ -164,7 +164,7 @@ def test_P42_a_member_that_cannot_tell_its_move_tries_both_addresses_by_turns() 
         assert trial.take(passes("promise")).due("backoff") == pause * limits.RESTART_BACKOFF
         assert trial.take(passes("backoff")).first(fx.ReservePorts).raft == raft
         trial.take(ports(raft))
-    assert not trial.take(passes("promise"), database(process="starting")).due("backoff")
+    assert not trial.take(passes("promise"), database(process__state="starting")).due("backoff")
 
 
 def test_F111_a_start_that_is_given_up_leaves_no_round_behind() -> None:
@@ -174,7 +174,11 @@ def test_F111_a_start_that_is_given_up_leaves_no_round_behind() -> None:
         moving(passes("members")),
         reserving(ports(), NO_COPY).take(news("hibernating", 9)),
     ):
-        assert (trial.replica.process, trial.replica.round, trial.replica.moving) == (
+        assert (
+            trial.replica.process.state,
+            trial.replica.epochs.round,
+            trial.replica.process.moving,
+        ) == (
             "none",
             None,
             None,
@@ -199,7 +203,7 @@ def test_F46_each_deadline_of_a_start_is_the_one_of_the_settings() -> None:
 def test_F349_at_the_deadline_a_member_without_a_copy_sleeps_unless_it_can_start() -> None:
     late = passes("wake")
     replica = reserving(late, NO_COPY).replica
-    assert (replica.state, replica.process) == ("hibernating", "none")
+    assert (replica.state, replica.process.state) == ("hibernating", "none")
     assert reserving(late, NO_COPY, database(lost="damaged")).replica.state == "waking"
 
 
@@ -231,14 +235,14 @@ def test_F114_each_start_has_its_own_deadlines_and_their_number_is_bounded() -> 
     trial = starting(passes("wake"), database(hung=1)).take(exits()).take(passes("backoff"))
     assert "Terminate" not in trial.take(ports()).take(passes("wake")).deeds
     longest = database(hung=limits.HUNG, overdue=2**limits.HUNG)
-    assert starting(passes("wake"), longest).replica.hung == limits.HUNG
+    assert starting(passes("wake"), longest).replica.process.hung == limits.HUNG
 
 
 def test_F46_in_a_birth_only_a_start_that_hangs_is_ended() -> None:
     assert unborn(passes("wake")).deeds == {"Terminate"}
     assert not unborn(ready()).take(passes("wake")).deeds
     waits = step(stories.born, "p2", "Start").when(settings(starts=0)).take(passes("wake"))
-    assert (waits.replica.process, waits.due("wake")) == ("starting", limits.WAKE_DEADLINE)
+    assert (waits.replica.process.state, waits.due("wake")) == ("starting", limits.WAKE_DEADLINE)
 
 
 @pytest.mark.parametrize("cause", ["binary_missing", "data_missing", "data_foreign"])
@@ -248,7 +252,7 @@ def test_F46_what_no_other_try_can_mend_is_said_at_once(cause: str) -> None:
 
 def test_F185_a_complete_copy_starts_again_at_once_unless_it_has_crashed() -> None:
     copied = both(exits(), database(copied=True))
-    assert "ReservePorts" in starting(copied, database(process="stopping")).deeds
+    assert "ReservePorts" in starting(copied, database(process__state="stopping")).deeds
     assert starting(copied).due("backoff")
 
 
@@ -262,28 +266,32 @@ def test_F60_only_a_process_that_dies_young_again_has_to_pause(situation: Situat
         trial = situation(exits(), database(ready_at=ago(lived), failures=failures, leader=True))
         assert (trial.due("backoff"), "ReservePorts" in trial.deeds) == (pause, not pause)
         assert (trial.first(fx.Gate).open, trial.due("idle")) == (False, None)
-        assert (trial.replica.leader, trial.replica.voters, trial.replica.lost) == (False, (), "")
+        assert (
+            trial.replica.process.leader,
+            trial.replica.process.voters,
+            trial.replica.membership.lost,
+        ) == (False, (), "")
 
 
 def test_P13_a_birth_is_reported_to_its_last_coordinator_with_exactly_the_chosen_voters() -> None:
     trial = unborn(ready(voters=("three", "other", "voters")), database(attempt=Attempt(2, "p3")))
-    assert (trial.replica.joined, trial.replica.complete) == (True, False)
+    assert (trial.replica.creation.joined, trial.replica.creation.complete) == (True, False)
     pauses = []
     for _ in range(4 * limits.REPROBES):
         pauses.append(trial.due("reprobe"))
         assert trial.take(passes("reprobe")).first(fx.Probe).strong
         assert not trial.take(sample(voters=())).deeds
     assert (pauses[0], pauses[-1]) == (limits.REPROBE, 4 * limits.REPROBE)
-    assert trial.take(sample(voters=active().replica.voters)).told(ms.Report) == ["p3"]
-    assert trial.replica.complete
+    assert trial.take(sample(voters=active().replica.process.voters)).told(ms.Report) == ["p3"]
+    assert trial.replica.creation.complete
 
 
 def test_P54_a_new_copy_serves_only_when_it_has_what_the_leader_had() -> None:
     trial = starting(ready(applied=8), database(joining=3, awaited=9))
     for applied in (8, 9):
-        assert not trial.replica.open
+        assert not trial.replica.gate.open
         trial.take(passes("reprobe")).take(sample(applied=applied))
-    assert trial.replica.open
+    assert trial.replica.gate.open
 
 
 def test_P41_a_wake_is_recorded_once_by_a_member_that_serves() -> None:
@@ -297,7 +305,9 @@ def test_P41_a_wake_is_recorded_once_by_a_member_that_serves() -> None:
 def test_R8_nothing_is_left_of_a_dropped_database() -> None:
     trial = asleep(reads())
     ticket, incarnation = trial.replica.ticket, trial.replica.incarnation
-    trial.take(says("p1", ms.Dropped), database(withdrawn=3, outcome=Outcome(incarnation, 2, True)))
+    trial.take(
+        says("p1", ms.Dropped), database(drop__epoch=3, outcome=Outcome(incarnation, 2, True))
+    )
     assert not any(rows(trial)[kind] for kind in ("promise", "instance", "outcome", "withdrawn"))
     assert fx.ReleasePorts(ticket) in trial.effects.actions
     assert not trial.first(fx.SealedCopy).open
@@ -325,7 +335,7 @@ def test_F22_what_comes_for_a_run_or_a_round_that_is_over_changes_nothing() -> N
 
 def test_F60_the_first_strong_read_tells_who_leads_and_begins_the_life_of_a_process() -> None:
     trial = starting(ready(leader=True), database(failures=1, ready_at=ago(HOUR)))
-    assert trial.replica.leader
+    assert trial.replica.process.leader
     assert trial.take(exits()).due("backoff")
 
 
@@ -338,7 +348,7 @@ def test_F46_what_may_pass_is_tried_again_while_the_client_waits(cause: str) -> 
 
 def test_P42_a_member_that_goes_back_to_its_old_address_joins_nobody() -> None:
     trial = step(stories.moved, "p3", "StoreMembers").when(database(moved_from=7999, raft=7999))
-    trial.take(says("p1", ms.MembersStored, trial.replica.promise.epoch, True))
+    trial.take(says("p1", ms.MembersStored, trial.replica.epochs.promise.epoch, True))
     assert (trial.first(fx.Start).raft, trial.first(fx.Start).join) == (7999, ())
 
 
@@ -355,7 +365,7 @@ def test_R8_a_drop_ends_the_process_whatever_it_does_and_a_wake_that_waits_for_i
     for situation in (starting, active, snapshotting):
         assert "Terminate" in situation(says("p1", ms.Dropped)).deeds
     trial = stopping(asks()).take(withdrawal("p1", 9), promised(9, "p1"))
-    assert not trial.replica.wanted
+    assert not trial.replica.sleep.wake_pending
     assert trial.take(exits("stopped")).told(ms.DropPrepared) == ["p1"]
 
 

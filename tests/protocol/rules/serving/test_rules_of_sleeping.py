@@ -6,7 +6,6 @@ from protocol import effects as fx
 from protocol import inputs as ip
 from protocol import limits
 from protocol.limits import SECOND
-from protocol.state.leaving import STAYING, Leaving
 from protocol.state.rounds import SleepRound
 from protocol.wire import messages as ms
 from protocol.wire.records import Preference, Stamp
@@ -41,15 +40,15 @@ def moment(member: str, deed: str = "", on: type = object) -> Moment:
     return Moment(stories.falls_asleep, member, deed, on)
 
 
-NO_SUCH_ROUND = (*OTHER_EPOCHS, UNKNOWN, database(sleep=None), given(sender="p4"))
-COMMITTED = database(sleep=but(committed=True))
-NO_VOTE = database(leaving=STAYING)
+NO_SUCH_ROUND = (*OTHER_EPOCHS, UNKNOWN, database(sleep__round=None), given(sender="p4"))
+COMMITTED = database(sleep__round=but(committed=True))
+NO_VOTE = database(sleep__stage="awake")
 
 
 def test_P30_a_database_is_idle_when_nobody_has_used_it_for_its_time() -> None:
     idle = moment("p2", "database idle")
     lately, never = database(last_used=ago(2 * SECOND)), recorded(preference=Preference(1, "", 0))
-    wished = database(wished=ago(-SECOND))
+    wished = database(requested_until=ago(-SECOND))
     idle.unless(
         lately,
         never,
@@ -75,7 +74,11 @@ def test_P54_only_an_idle_member_tells_the_next_coordinator_so() -> None:
     absent = ms.ReplicaStatus(idle.when().replica.incarnation, 0, "absent")
     news = comes("p1", absent)
     assert idle.when().take(news).told(ms.IdleUpdate) == ["p2"]
-    for other in (database(state="active"), database(sleep=SleepRound(9)), database(absent={"p1"})):
+    for other in (
+        database(state="active"),
+        database(sleep__round=SleepRound(9)),
+        database(absent={"p1"}),
+    ):
         assert not idle.when().take(news, other).told(ms.IdleUpdate)
 
 
@@ -86,7 +89,7 @@ def test_P31_a_sleep_is_proposed_when_all_are_idle() -> None:
         said(idle=False),
         given(sender="p4"),
         database(state="active"),
-        database(sleep=SleepRound(9)),
+        database(sleep__round=SleepRound(9)),
         database(lost="missing"),
         database(idle=set()),
     )
@@ -94,21 +97,27 @@ def test_P31_a_sleep_is_proposed_when_all_are_idle() -> None:
     assert not seeks.when(database(idle=set())).deeds
     proposes = moment("p1", "SleepProposal")
     proposes.unless(*OTHER_EPOCHS, OUTBID, database(state="active"), given(sender="p4"))
-    assert not proposes.when(database(state="active")).replica.promise.holder
-    assert not proposes.when(database(late_answers=2)).replica.late_answers
+    assert not proposes.when(database(state="active")).replica.epochs.promise.holder
+    assert not proposes.when(database(late_answers=2)).replica.epochs.late_answers
 
 
 def test_P31_a_member_that_cannot_sleep_says_so() -> None:
     closes = moment("p2", "Gate", ms.SleepProposal)
     copying = database(joining=3, lost="missing", woken_at=ago(SECOND))
     over = recorded(version=lambda trial, old: old._replace(epoch=trial.given.message.epoch))
-    for why in (OUTBID, over, copying, database(state="active"), database(process="stopping")):
+    for why in (
+        OUTBID,
+        over,
+        copying,
+        database(state="active"),
+        database(process__state="stopping"),
+    ):
         vote = closes.when(why).first(ms.SleepVote)
         assert (vote.granted, vote.absent) == (False, False)
-    for why in (database(woken_at=ago(HOUR)), database(process="none"), database(joining=0)):
+    for why in (database(woken_at=ago(HOUR)), database(process__state="none"), database(joining=0)):
         assert closes.when(copying, why).first(ms.SleepVote).absent
     assert not closes.when(database(lost="missing"), LISTENS).deeds
-    assert not closes.when(database(state="active")).replica.promise.holder
+    assert not closes.when(database(state="active")).replica.epochs.promise.holder
     assert (closes.when().due("idle"), closes.when().due("drain")) == (None, limits.DRAIN_WINDOW)
     assert "Probe" in closes.when(node(workers=set())).deeds
 
@@ -119,8 +128,8 @@ def test_P30_a_member_votes_behind_a_door_that_is_drained() -> None:
         given(in_flight=1),
         given(generation=plus(-1)),
         node(workers={1, 2}),
-        database(process="stopping"),
-        database(leaving=Leaving("voted", 2)),
+        database(process__state="stopping"),
+        database(sleep__stage="voted", sleep__epoch=2),
     )
     votes = moment("p2", "SleepVote")
     votes.unless(NO_VOTE, node(workers={1, 2}))
@@ -133,15 +142,15 @@ def test_P30_a_member_votes_behind_a_door_that_is_drained() -> None:
     ):
         vetoed = votes.when(why)
         assert not vetoed.first(ms.SleepVote).granted
-        assert (vetoed.replica.open, vetoed.replica.state) == (True, state)
+        assert (vetoed.replica.gate.open, vetoed.replica.state) == (True, state)
         assert vetoed.due("idle")
-    assert votes.when(given(counter=9)).replica.counter == 9
+    assert votes.when(given(counter=9)).replica.sleep.counter == 9
 
 
 def test_P31_the_leader_is_asked_once_when_the_votes_are_enough() -> None:
     asks = moment("p1", "Probe", ms.SleepVote)
-    leaderless = database(sleep=but(votes={"p1": False, "p2": False}))
-    minority = both(said(absent=True), silent("p2"), database(sleep=but(votes={"p1": True})))
+    leaderless = database(sleep__round=but(votes={"p1": False, "p2": False}))
+    minority = both(said(absent=True), silent("p2"), database(sleep__round=but(votes={"p1": True})))
     asks.unless(*NO_SUCH_ROUND, COMMITTED, said(granted=False), leaderless, minority)
     asks.even_if(said(granted=False, absent=True), both(passes("votes"), silent("p3")))
     assert not asks.when().take().deeds
@@ -175,28 +184,37 @@ def test_P34_a_sleep_is_committed_when_the_copies_are_alike() -> None:
 def test_P32_a_member_stops_only_for_its_own_vote() -> None:
     stops = moment("p2", "falling asleep")
     stops.unless(*OTHER_EPOCHS, UNKNOWN, NO_VOTE, OUTBID)
-    for why in (database(lost="missing"), database(process="stopping"), database(state="waking")):
+    for why in (
+        database(lost="missing"),
+        database(process__state="stopping"),
+        database(state="waking"),
+    ):
         assert stops.when(why).deeds - {"commit ignored"} == {"ReplicaStatus"}
     assert stops.when(NO_VOTE).told(ms.WakeIntent) == ["p1", "p3"]
     for index, doubted in ((0, False), (-1, True)):
         after = stops.when(database(replayed=True, copies_set_aside=1), said(index=index)).replica
-        assert after.replayed == after.copies_set_aside == doubted != after.compared
-    moment("p2", "Terminate").unless(database(state="waking"), database(process="ready"))
+        assert (
+            after.sleep.replayed
+            == after.membership.copies_set_aside
+            == doubted
+            != after.sleep.compared
+        )
+    moment("p2", "Terminate").unless(database(state="waking"), database(process__state="ready"))
 
 
 def test_P34_only_clean_stops_at_one_index_are_sealed() -> None:
     reports = moment("p2", "SleepReport")
-    reports.unless(NO_VOTE, database(wanted=True))
-    for flaw in (given(cause="killed"), given(wal_empty=False), database(folded=-1)):
+    reports.unless(NO_VOTE, database(wake_pending=True))
+    for flaw in (given(cause="killed"), given(wal_empty=False), database(snapshot_index=-1)):
         assert not reports.when(flaw).first(ms.SleepReport).clean
-    assert reports.when(database(folded=0)).first(ms.SleepReport).clean
+    assert reports.when(database(snapshot_index=0)).first(ms.SleepReport).clean
     assert reports.when(OUTBID).told(ms.SleepReport) == ["p3"]
     assert reports.when(database(promise=but(holder=""))).told(ms.SleepReport) == ["p1"]
     moment("p1", "hibernated").unless(*NO_SUCH_ROUND, OUTBID)
     seals = moment("p1", "sleep sealed")
     seals.unless(said(clean=False), said(applied=plus(1)), said(applied=plus(-1)), passes("stops"))
     assert seals.when(said(epoch=plus(-1))).deeds == {"ReplicaStatus"}
-    assert not seals.when(database(sleep=None)).deeds
+    assert not seals.when(database(sleep__round=None)).deeds
 
 
 def test_P35_a_member_says_that_it_sleeps_only_if_nothing_could_end_the_sleep() -> None:
@@ -210,7 +228,7 @@ def test_P35_a_member_says_that_it_sleeps_only_if_nothing_could_end_the_sleep() 
         forgot,
         database(lost="missing"),
         database(state="waking"),
-        database(process="stopping"),
+        database(process__state="stopping"),
         recorded(stamp=Stamp(0, 9, 0)),
     ):
         assert not answers.when(doubt).first(ms.CurrentResponse).asleep
@@ -225,7 +243,7 @@ def test_P35_a_copy_is_current_when_most_have_answered_this_very_question() -> N
         UNKNOWN, said(number=plus(-1)), said(asleep=False), given(sender="p4"), node(workers=set())
     )
     asked = Moment(stories.read_asleep, "p1", "CurrentRequest").when()
-    assert permits.when().replica.readers.current_at == asked.now
+    assert permits.when().replica.gate.readers.current_at == asked.now
     assert not permits.when(said(asleep=False)).take(given(sender="p3")).first(fx.SealedCopy).open
     assert not permits.when(passes("current")).first(fx.SealedCopy).open
     assert not asked.take().deeds, "a second client waits for the next question"
@@ -238,7 +256,7 @@ def test_P34_a_reader_counts_until_it_has_closed_the_copy_as_it_was_told() -> No
     )
     generation = reads.first(fx.SealedCopy).generation
     reads.take(instead(ip.SealedAck, worker=1, generation=generation, in_flight=0))
-    assert reads.replica.readers.workers == {1}
+    assert reads.replica.gate.readers.workers == {1}
 
 
 def test_R39_the_first_read_sets_the_time_of_the_wake_behind_it() -> None:
@@ -252,12 +270,14 @@ def test_R39_the_first_read_sets_the_time_of_the_wake_behind_it() -> None:
 def test_R4_a_database_that_shall_never_sleep_sleeps_for_an_operator_alone() -> None:
     looks = Moment(stories.replaced_asleep, "p2", "Probe", ms.SleepRequest)
     never = recorded(preference=Preference(1, "", 0))
-    looks.unless(UNKNOWN, CLOSING, never, database(state="waking"), database(process="stopping"))
+    looks.unless(
+        UNKNOWN, CLOSING, never, database(state="waking"), database(process__state="stopping")
+    )
     looks.even_if(both(never, said(idle=0)))
 
 
 def test_P32_a_member_whose_vote_is_void_does_nothing_for_the_seal() -> None:
-    void = database(leaving=lambda _, old: Leaving("closing", old.epoch))
+    void = database(sleep__stage="closing")
     moment("p1", "SealRequest", ip.Probed).unless(void)
     moment("p2", "Probe", ms.SealRequest).unless(void)
     for deed in ("Contents", "SealResponse", "falling asleep"):
@@ -268,4 +288,4 @@ def test_P33_a_member_follows_a_recorded_sleep_only_while_its_process_serves() -
     news = comes("p1", moment("p1", "hibernated").when().first(ms.RecordUpdate))
     idle = moment("p2", "database idle")
     assert idle.when(news).deeds == {"Gate"}
-    assert not idle.when(news, database(process="stopping")).deeds
+    assert not idle.when(news, database(process__state="stopping")).deeds

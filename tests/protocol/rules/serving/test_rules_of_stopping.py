@@ -72,7 +72,7 @@ def test_P33_the_coordinator_waits_for_the_slowest_stop_and_the_members_for_it()
 
 def test_P34_a_stop_is_clean_only_after_a_good_snapshot_of_its_own() -> None:
     failed = snapshotting(outcome(ip.Snapshotted, ok=False, applied=6))
-    for trial in (failed, voted(COMMIT, said(index=-1), database(folded=6))):
+    for trial in (failed, voted(COMMIT, said(index=-1), database(snapshot_index=6))):
         assert "Terminate" in trial.deeds
         assert not trial.take(exits("stopped"), given(wal_empty=True)).first(ms.SleepReport).clean
     assert not snapshotting(outcome(ip.Snapshotted, ok=True), given(run=plus(-1))).deeds
@@ -88,7 +88,7 @@ def test_R42_a_stop_frees_the_http_port_and_is_reported_once_for_its_own_sleep()
 
 def test_P33_a_sleep_is_recorded_when_all_voters_have_stopped_or_at_last_a_majority() -> None:
     second = says("p2", ms.SleepReport, SLEEP, True, 6)
-    two_voted = database(sleep=but(votes={"p1": True, "p2": False}))
+    two_voted = database(sleep__round=but(votes={"p1": True, "p2": False}))
     assert not own_report(second).deeds
     for trial in (
         own_report(second, two_voted),
@@ -96,14 +96,14 @@ def test_P33_a_sleep_is_recorded_when_all_voters_have_stopped_or_at_last_a_major
     ):
         written = trial.first(ms.RecordUpdate).record
         assert (written.phase, written.version.epoch, written.seal) == ("hibernating", SLEEP, None)
-        assert trial.replica.sleep is trial.due("stops") is None
+        assert trial.replica.sleep.round is trial.due("stops") is None
     trial = own_report(passes("stops"))
     assert (trial.first(ms.WakeIntent).epoch, trial.replica.state) == (SLEEP, "waking")
 
 
 def test_P34_copies_that_were_not_compared_in_time_are_never_sealed() -> None:
     trial = step(stories.falls_asleep, "p1", "SleepCommit").when(passes("votes"))
-    trial.take(exits("stopped"), given(wal_empty=True), database(folded=6))
+    trial.take(exits("stopped"), given(wal_empty=True), database(snapshot_index=6))
     for one in ("p2", "p3"):
         trial.take(says(one, ms.SleepReport, SLEEP, True, 6))
     assert trial.first(ms.RecordUpdate).record.seal is None
@@ -138,7 +138,11 @@ def test_F132_a_wake_after_sigterm_hurries_the_exit_and_is_used_up_by_one_start(
     assert (trial.first(fx.Terminate).kill_after, spent(trial)) == (limits.HURRY, SLEEP + 1)
     assert not trial.take(asks(8)).deeds
     assert "ReservePorts" in trial.take(exits("stopped")).deeds
-    assert (trial.replica.wanted, spent(trial), trial.due("doubt")) == (False, None, None)
+    assert (trial.replica.sleep.wake_pending, spent(trial), trial.due("doubt")) == (
+        False,
+        None,
+        None,
+    )
 
 
 def test_P33_a_member_without_a_record_of_its_sleep_starts_when_another_has_none_either() -> None:
@@ -179,18 +183,18 @@ def test_F130_after_a_restart_a_sleep_is_recorded_only_if_no_member_runs() -> No
     trial = answered("hibernating")
     written = trial.first(ms.RecordUpdate).record
     assert (written.phase, written.seal) == ("hibernating", None)
-    assert (trial.replica.resting, trial.due("doubt")) == (False, None)
+    assert (trial.replica.sleep.resting, trial.due("doubt")) == (False, None)
     assert trial.take(asks()).first(ms.WakeIntent).epoch == written.version.epoch
     assert "RecordUpdate" not in answered("hibernating", database(state="waking")).deeds
     for state in ("active", "idle", "waking"):
-        assert "RecordUpdate" not in answered(state, database(wanted=True)).deeds
+        assert "RecordUpdate" not in answered(state, database(wake_pending=True)).deeds
 
 
 def test_F130_a_member_rests_and_asks_the_others_until_it_starts() -> None:
     assert stopped(passes("listened"), RESTING).told(ms.ReplicaStatusRequest) == ["p1", "p3"]
     assert not stopped(passes("listened")).deeds
-    assert stopped(news("hibernating", SLEEP), RESTING).replica.resting
-    assert not stopped(asks(), RESTING).replica.resting
+    assert stopped(news("hibernating", SLEEP), RESTING).replica.sleep.resting
+    assert not stopped(asks(), RESTING).replica.sleep.resting
 
 
 @pytest.mark.parametrize("situation", [active, idle, voted])

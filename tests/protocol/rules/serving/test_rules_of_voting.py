@@ -7,7 +7,6 @@ import pytest
 from protocol import effects as fx
 from protocol import inputs as ip
 from protocol import limits
-from protocol.state.leaving import STAYING, Leaving
 from protocol.wire import messages as ms
 from tests.protocol.rules import stories
 from tests.protocol.rules.circumstances import (
@@ -73,7 +72,9 @@ def test_P31_P54_the_coordinator_waits_for_each_member_that_is_heard_and_has_a_c
         says("p3", ms.ReplicaStatusRequest),
         says("p3", ms.ReplicaStatus, 1, "active"),
     ):
-        assert first_idle(sign, database(absent={"p2", "p3"})).replica.absent == {"p2"}, "F112"
+        assert first_idle(sign, database(absent={"p2", "p3"})).replica.membership.absent == {
+            "p2"
+        }, "F112"
 
 
 def test_P31_no_member_is_left_out_for_what_it_said_before_the_proposal() -> None:
@@ -83,7 +84,7 @@ def test_P31_no_member_is_left_out_for_what_it_said_before_the_proposal() -> Non
 
 
 def test_P31_the_member_that_leads_is_asked_for_the_index() -> None:
-    followers = database(sleep=but(votes={"p1": False, "p2": False}))
+    followers = database(sleep__round=but(votes={"p1": False, "p2": False}))
     trial = two_votes(says("p3", ms.SleepVote, SLEEP, True, leader=True), followers)
     assert (trial.told(ms.SealRequest), trial.first(ms.SealRequest).index) == (["p3"], -1)
     assert all_votes().first(fx.Probe).strong
@@ -133,7 +134,7 @@ def test_F52_P3_a_veto_opens_the_door_and_spends_its_own_epoch(cause: Change) ->
 
 
 def test_F22_an_abort_ends_only_the_sleep_that_its_sender_has_proposed() -> None:
-    for why in (given(sender="p3"), said(epoch=9), UNKNOWN, database(leaving=STAYING)):
+    for why in (given(sender="p3"), said(epoch=9), UNKNOWN, database(sleep__stage="awake")):
         assert not voted(ABORTED, why).deeds
     for trial in (voted(ABORTED, said(epoch=1)), outside(ABORTED)):
         assert trial.deeds == {"ReplicaStatus"}, "P4"
@@ -144,12 +145,16 @@ def test_P31_a_round_has_its_time_and_ends_for_all_members() -> None:
     assert two_votes(passes("votes"), silent("p3")).due("votes") == limits.SEAL_WINDOW
     trial = proposed(says("p3", ms.SleepVote, SLEEP, False))
     assert trial.told(ms.SleepAbort) == ["p2", "p3"]
-    assert (trial.replica.sleep, trial.due("votes"), trial.replica.open) == (None, None, True)
+    assert (trial.replica.sleep.round, trial.due("votes"), trial.replica.gate.open) == (
+        None,
+        None,
+        True,
+    )
 
 
 def test_F111_P32_a_round_and_a_vote_end_with_the_process() -> None:
     trial = two_votes(exits())
-    assert (trial.replica.sleep, trial.replica.vote) == (None, 0)
+    assert (trial.replica.sleep.round, trial.replica.vote) == (None, 0)
     assert trial.due("votes") is trial.due("drain") is None
 
 
@@ -168,7 +173,7 @@ def test_P31_P34_without_all_votes_the_leader_must_be_proven_and_there_is_no_sea
 
 def test_F304_a_leader_takes_back_its_vote_when_a_member_has_none_in_the_raft_group() -> None:
     trial = voted(says("p1", ms.SealRequest, SLEEP, -1))
-    trial = trial.take(sample(leader=True, voters=trial.replica.voters[:2]))
+    trial = trial.take(sample(leader=True, voters=trial.replica.process.voters[:2]))
     assert not trial.first(ms.SleepVote).granted
     assert not trial.told(ms.SealResponse)
 
@@ -189,7 +194,7 @@ def test_P34_a_member_reports_the_index_at_which_it_has_really_read_its_copy() -
 
 
 def test_F334_what_was_begun_for_an_earlier_sleep_ends_with_it() -> None:
-    next_vote = database(leaving=Leaving("voted", SLEEP + 1))
+    next_vote = database(sleep__stage="voted", sleep__epoch=SLEEP + 1)
     asked = says("p1", ms.SealRequest, SLEEP, 6)
     assert not voted(asked).take(sample(applied=7), next_vote).deeds
     assert not voted(asked).take(sample(applied=5)).take(passes("reach"), next_vote).deeds
@@ -206,7 +211,7 @@ def compared(digests: str, *changes: Change) -> Trial:
     """Each letter is what the copy of one member holds, by its bytes and by its rows."""
     peers = [f"p{number + 1}" for number in range(len(digests))]
     members = recorded(members=tuple(ms.Member(one, one, PORT) for one in peers))
-    votes = database(sleep=but(votes=dict.fromkeys(peers, False)))
+    votes = database(sleep__round=but(votes=dict.fromkeys(peers, False)))
     trial = all_votes(members, sample(leader=True, applied=6), votes, *changes)
     for thorough in (False, True):
         assert trial.first(ms.SealRequest).thorough == thorough
@@ -232,12 +237,14 @@ def test_P38_without_a_majority_all_apply_their_logs_once_and_then_sleep_unseale
 ) -> None:
     assert len(compared(digests).first(ms.SleepAbort).odd) == len(digests)
     trial = compared(digests, database(replayed=True))
-    assert (trial.first(ms.SleepCommit).index, trial.replica.conflict) == (-1, "found")
+    assert (trial.first(ms.SleepCommit).index, trial.replica.sleep.conflict) == (-1, "found")
     assert "Snapshot" not in trial.deeds
 
 
 def test_P38_a_conflict_is_over_when_the_copies_are_alike() -> None:
-    assert not voted(says("p1", ms.SleepCommit, SLEEP, 6), database(conflict=True)).replica.conflict
+    assert not voted(
+        says("p1", ms.SleepCommit, SLEEP, 6), database(conflict=True)
+    ).replica.sleep.conflict
 
 
 @pytest.mark.parametrize(
@@ -249,19 +256,21 @@ def test_P38_a_copy_is_set_aside_only_if_it_is_outvoted_again(
 ) -> None:
     trial = voted(ABORTED, said(odd=odd), database(replayed=replayed))
     assert trial.deeds - {"log applied again"} == {"Terminate"}
-    assert (spent(trial), trial.due("drain"), trial.replica.replayed) == (SLEEP, None, True)
-    assert not trial.take(uses()).replica.open
+    assert (spent(trial), trial.due("drain"), trial.replica.sleep.replayed) == (SLEEP, None, True)
+    assert not trial.take(uses()).replica.gate.open
     assert ("Trash" in trial.take(exits("stopped")).deeds) == set_aside
 
 
 def test_P38_F176_only_a_copy_that_differs_keeps_the_others_awake_after_an_abort() -> None:
-    assert voted(ABORTED, said(odd=("p3",))).replica.last_used == voted().now
-    assert voted(ABORTED).replica.last_used == voted().replica.last_used
+    assert voted(ABORTED, said(odd=("p3",))).replica.sleep.last_used == voted().now
+    assert voted(ABORTED).replica.sleep.last_used == voted().replica.sleep.last_used
 
 
 def test_P38_a_late_abort_or_commit_says_nothing_about_a_copy() -> None:
     assert "Terminate" not in voted(asks()).take(ABORTED, said(odd=("p2",))).deeds
-    assert active(says("p1", ms.SleepCommit, SLEEP, 6), database(replayed=True)).replica.replayed
+    assert active(
+        says("p1", ms.SleepCommit, SLEEP, 6), database(replayed=True)
+    ).replica.sleep.replayed
 
 
 def test_P34_an_index_that_comes_twice_is_no_digest() -> None:

@@ -43,17 +43,19 @@ def test_P40_F158_a_member_starts_for_the_sleep_that_it_is_in() -> None:
     starts.unless(
         *OTHER_EPOCHS,
         UNKNOWN,
-        database(wanted=True),
+        database(wake_pending=True),
         database(state="waking"),
         both(FULL, given(sender="p4")),
     )
     starts.even_if(FULL, given(sender="p4"))
     assert starts.when(said(epoch=1)).told(ms.ReplicaStatus) == ["p1"]
-    done = starts.when(database(failures=3, sleep=SleepRound(2)))
-    assert (done.replica.failures, done.replica.sleep) == (0, None)
-    assert done.replica.promise.epoch == done.given.message.epoch + 1
-    assert starts.when(database(resting=True, promise=but(epoch=9))).replica.promise.epoch == 10
-    assert "Terminate" in starts.when(database(process="stopping")).deeds
+    done = starts.when(database(failures=3, sleep__round=SleepRound(2)))
+    assert (done.replica.process.failures, done.replica.sleep.round) == (0, None)
+    assert done.replica.epochs.promise.epoch == done.given.message.epoch + 1
+    assert (
+        starts.when(database(resting=True, promise=but(epoch=9))).replica.epochs.promise.epoch == 10
+    )
+    assert "Terminate" in starts.when(database(process__state="stopping")).deeds
 
 
 def test_P42_a_member_starts_at_once_only_where_its_group_knows_it() -> None:
@@ -61,7 +63,7 @@ def test_P42_a_member_starts_at_once_only_where_its_group_knows_it() -> None:
     starts.unless(
         given(asked=plus(1)), given(asked=plus(-1)), given(raft=plus(-1)), database(moved_from=7999)
     )
-    assert starts.when(database(process="none")).deeds == {"ReleasePorts"}
+    assert starts.when(database(process__state="none")).deeds == {"ReleasePorts"}
     assert not starts.when().effects.writes
     assert starts.when(given(http=5999)).effects.writes
     assert "PromiseRequest" in starts.when(given(raft=7999)).deeds
@@ -74,11 +76,15 @@ def test_P42_a_member_starts_at_once_only_where_its_group_knows_it() -> None:
 
 def test_P42_P6_a_member_moves_when_the_others_serve_and_have_stored_it() -> None:
     Moment(stories.moved, "p3", "StoreMembers").unless(
-        OUTBID, said(granted=False), database(process="none"), said(status=but(ready=False))
+        OUTBID, said(granted=False), database(process__state="none"), said(status=but(ready=False))
     )
     starts = Moment(stories.moved, "p3", "Start")
     starts.unless(
-        *OTHER_EPOCHS, UNKNOWN, said(stored=False), given(sender="p4"), database(process="none")
+        *OTHER_EPOCHS,
+        UNKNOWN,
+        said(stored=False),
+        given(sender="p4"),
+        database(process__state="none"),
     )
     assert "RecordUpdate" in starts.when().deeds
     assert len(starts.when().first(fx.Start).join) == 2
@@ -89,8 +95,8 @@ def test_P42_P6_a_member_moves_when_the_others_serve_and_have_stored_it() -> Non
 def test_P33_only_a_member_that_runs_asks_why_it_has_no_quorum() -> None:
     starting = Moment(stories.woken, "p2", on=ip.ProcessReady)
     assert starting.when(passes("quorum")).told(ms.ReplicaStatusRequest) == ["p1", "p3"]
-    waits = database(held=Moment(stories.woken, "p2", "Start").when().first(fx.Start))
-    for other in (waits, database(process="reserving"), database(lost="missing")):
+    waits = database(queued=Moment(stories.woken, "p2", "Start").when().first(fx.Start))
+    for other in (waits, database(process__state="reserving"), database(lost="missing")):
         assert not starting.when(passes("quorum"), other).deeds
 
 
@@ -101,7 +107,7 @@ def test_F114_each_start_that_hung_doubles_the_time_of_the_next(hung: int) -> No
         trial.take(passes("wake"), database(waiters=[deadline]))
         assert trial.first(fx.Answer).problem == "wake-timeout"
         assert ("Terminate" in trial.deeds) == (deadline == 2**hung)
-    assert (trial.replica.hung, trial.replica.overdue) == (hung + 1, 0)
+    assert (trial.replica.process.hung, trial.replica.process.overdue) == (hung + 1, 0)
 
 
 def test_F60_the_pause_after_a_failed_start_doubles_up_to_its_limit() -> None:
@@ -111,7 +117,7 @@ def test_F60_the_pause_after_a_failed_start_doubles_up_to_its_limit() -> None:
             starting.when(exits("killed"), database(failures=failures)).due("backoff")
             == pause * SECOND
         )
-    ended = starting.when(exits("stopped"), database(failures=9, process="stopping"))
+    ended = starting.when(exits("stopped"), database(failures=9, process__state="stopping"))
     assert ended.due("backoff") == limits.RESTART_BACKOFF
     assert "wake failed" in starting.when(exits("binary_missing")).deeds
     assert (
@@ -121,9 +127,14 @@ def test_F60_the_pause_after_a_failed_start_doubles_up_to_its_limit() -> None:
 
 def test_P41_a_good_start_forgives_the_earlier_ones() -> None:
     serves = Moment(stories.woken, "p2", "woken")
-    serves.unless(given(run=plus(-1)), given(run=plus(1)), database(process="stopping"))
+    serves.unless(given(run=plus(-1)), given(run=plus(1)), database(process__state="stopping"))
     after = serves.when(database(hung=2, overdue=1, back=True, moved_from=7999)).replica
-    assert (after.hung, after.overdue, after.back, after.moved_from) == (0, 0, False, 0)
+    assert (
+        after.process.hung,
+        after.process.overdue,
+        after.process.back,
+        after.process.moved_from,
+    ) == (0, 0, False, 0)
 
 
 def test_P2_members_record_a_wake_one_after_the_other() -> None:
@@ -135,16 +146,16 @@ def test_P2_members_record_a_wake_one_after_the_other() -> None:
         assert trial.due("promise") == patience * SECOND, "F179"
         assert trial.due("activate") == 2 * patience * SECOND + limits.RANK_DELAY
         trial.take(passes("promise"))
-        assert not trial.replica.promise.holder, "P3"
+        assert not trial.replica.epochs.promise.holder, "P3"
 
 
 def test_P42_a_member_remembers_where_its_group_may_still_look_for_it() -> None:
     stores = Moment(stories.moved, "p3", "StoreMembers")
     old = Moment(stories.moved, "p3", "ReservePorts").when().first(fx.ReservePorts).raft
-    assert stores.when().replica.moved_from == old
-    assert stores.when(database(moved_from=7999)).replica.moved_from == 7999
+    assert stores.when().replica.process.moved_from == old
+    assert stores.when(database(moved_from=7999)).replica.process.moved_from == 7999
     back = stores.when(database(moved_from=7999, raft=7999, back=True)).replica
-    assert (back.moved_from, back.back) == (old, False)
+    assert (back.process.moved_from, back.process.back) == (old, False)
 
 
 def test_F51_a_node_without_a_copy_asks_again_for_a_newer_sleep_only() -> None:
@@ -166,7 +177,7 @@ def test_P33_of_two_members_the_one_that_is_behind_follows() -> None:
         said(promised=plus(-1)),
         said(state="hibernating"),
         given(sender="p4"),
-        database(wanted=True),
+        database(wake_pending=True),
         both(said(promised=plus(-1)), database(doubt="asked")),
     ):
         assert not asleep.when(runs, other).deeds
@@ -181,7 +192,7 @@ def test_P33_of_two_members_the_one_that_is_behind_follows() -> None:
     for other in (
         said(slept=0),
         said(state="withdrawn"),
-        database(process="none"),
+        database(process__state="none"),
         database(state="active"),
     ):
         assert not starting.when(sleeps, other).deeds
@@ -196,7 +207,7 @@ def test_F176_a_start_is_a_use_only_if_a_client_asked_for_it() -> None:
         (nobody, stories.TIMEOUT),
     ):
         done = serves.when(who)
-        assert done.now - done.replica.last_used == unused
+        assert done.now - done.replica.sleep.last_used == unused
 
 
 @pytest.mark.parametrize("port", [1, 60_000])
@@ -205,7 +216,7 @@ def test_P42_F24_a_move_is_remembered_until_the_database_is_gone(port: int) -> N
         member("p2", raft=port), said(record=but(stamp=Stamp(0, 9, 0)))
     )
     incarnation = trial.replica.incarnation
-    assert trial.replica.moved_from == port
+    assert trial.replica.process.moved_from == port
     trial.take(comes("p1", ms.Dropped(incarnation)), database(joining=3))
     erased = {write.key for write in trial.effects.writes if write.value is None}
     assert erased >= {f"moved/{incarnation}", f"joining/{incarnation}"}

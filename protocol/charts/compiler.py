@@ -1,0 +1,82 @@
+"""Compiles a python-statemachine declaration to a table.
+
+The library's interpreter needs 80 µs for an event and 24 KB for a machine, and a node has four
+machines for each of 10,000 replicas. The table needs 0.3 µs, and a state is one string. The
+compiler rejects every feature that it does not model, and ``tests/protocol/test_charts.py`` proves
+that table and library agree (decision 0002).
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from attrs import frozen
+from statemachine import StateMachine
+
+
+class ChartError(TypeError):
+    """The declaration uses a feature that the compiler does not model."""
+
+
+@frozen
+class Transition:
+    """One declared transition. ``source`` may be a compound state. ``guards`` name properties of
+    the subject, which must all be true; ``actions`` name its methods, which run in order."""
+
+    chart: str
+    source: str
+    event: str
+    target: str
+    guards: tuple[str, ...]
+    actions: tuple[str, ...]
+
+    def __str__(self) -> str:
+        return f"{self.chart}: {self.source} --{self.event}--> {self.target}"
+
+
+class Chart:
+    """A compiled declaration. Raises :class:`ChartError`."""
+
+    def __init__(self, declaration: type[StateMachine]) -> None:
+        self.declaration = declaration
+        states = list(declaration.states_map.values())
+        self.transitions = tuple(one for state in states for one in self._compile(state))
+        self.states = tuple(state.id for state in states if not state.states)
+        self._table: dict[tuple[str, str], list[Transition]] = {}
+        for state in states:  # a state's own transitions have priority over its parent's
+            for source in (state, *state.ancestors()):
+                for one in self.transitions:
+                    if one.source == source.id:
+                        self._table.setdefault((state.id, one.event), []).append(one)
+
+    def fire(self, state: str, event: str, subject: object = None) -> Transition | None:
+        """Run the actions of the first transition whose guards hold, and return it. If there is
+        none, do nothing and return None."""
+        for transition in self._table.get((state, event), ()):
+            if all(getattr(subject, guard) for guard in transition.guards):
+                for action in transition.actions:
+                    getattr(subject, action)()
+                return transition
+        return None
+
+    def _compile(self, state: Any) -> list[Transition]:
+        if self._names((*state.enter, *state.exit)) or state.parallel:
+            raise ChartError(f"{state.id}: callbacks and parallel states are not modelled")
+        found: list[Transition] = []
+        for one in state.transitions:
+            if one.initial:
+                continue
+            if one.internal or len(one.targets) != 1 or one.targets[0].states or not one.event:
+                raise ChartError(f"{state.id}: a transition needs an event and one atomic target")
+            if self._names((*one.before, *one.after, *one.validators)):
+                raise ChartError(f"{state.id}: before, after and validators are not modelled")
+            where = self.declaration.__name__, state.id, str(one.event), one.targets[0].id
+            found.append(Transition(*where, self._names(one.cond), self._names(one.on)))
+        return found
+
+    def _names(self, callbacks: Any) -> tuple[str, ...]:
+        for spec in callbacks:
+            plain = isinstance(spec.func, str) and spec.func.isidentifier()
+            if not plain or hasattr(self.declaration, spec.func) or spec.expected_value is False:
+                raise ChartError(f"{spec.func!r} must be the name of an attribute of the subject")
+        return tuple(spec.func for spec in callbacks if not spec.is_convention)

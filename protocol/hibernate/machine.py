@@ -1,0 +1,69 @@
+"""Drives :mod:`protocol.charts.hibernation`, and makes every change to a replica's sleep state that
+another folder needs. It sends no message, so any file may import it."""
+
+from __future__ import annotations
+
+from protocol.charts.hibernation import HIBERNATION
+from protocol.state.replica import Replica
+from protocol.turn import Turn
+
+
+def fire(turn: Turn, replica: Replica, event: str) -> None:
+    sleep = replica.sleep
+    sleep.stage, sleep.index = turn.advance(HIBERNATION, sleep.stage, event), -1
+
+
+def begin(turn: Turn, replica: Replica, event: str, epoch: int) -> None:
+    """Take part in the sleep of this epoch, in place of any earlier one."""
+    reset(turn, replica)
+    fire(turn, replica, event)
+    replica.sleep.epoch = epoch
+
+
+def reset(turn: Turn, replica: Replica) -> None:
+    """Take part in no sleep."""
+    if replica.sleep.stage != "awake":
+        fire(turn, replica, "reset")
+        turn.cancel("drain", replica.incarnation)
+
+
+def end_round(turn: Turn, replica: Replica) -> None:
+    """End the sleep that this node coordinates. A deadline that outlived it would end the next one
+    (F111), and earlier reports of idleness must not count for that one either (F157)."""
+    replica.sleep.round = None
+    replica.sleep.idle.clear()
+    turn.cancel("votes", replica.incarnation)
+    turn.cancel("stops", replica.incarnation)
+
+
+def end_rest(turn: Turn, replica: Replica) -> None:
+    """It starts, or a newer record confirms that it hibernates (F130)."""
+    reset(turn, replica)
+    replica.sleep.resting = False
+    turn.cancel("doubt", replica.incarnation)
+
+
+def on_serving(turn: Turn, replica: Replica) -> None:
+    """A start that no client has requested does not count as a use. Otherwise a new member would
+    keep an unused database awake (F176)."""
+    requested = replica.process.requested or replica.waiters
+    unused = 0 if requested else replica.sleeps_after(turn.state.config)
+    replica.sleep.last_used = max(replica.sleep.last_used, turn.now - unused)
+    replica.sleep.used_since_sample, replica.sleep.requested_until = True, 0
+
+
+def on_stopping(replica: Replica) -> None:
+    """If it is woken at once, it needs a slot like any other database."""
+    replica.sleep.snapshot_index, replica.sleep.doubt, replica.sleep.requested_until = -1, "", 0
+
+
+def cancel_wake(replica: Replica) -> None:
+    replica.sleep.wake_pending = False
+
+
+def note_counter(replica: Replica, counter: int) -> None:
+    replica.sleep.counter = counter
+
+
+def forget_divergence(replica: Replica) -> None:
+    replica.sleep.diverged = replica.sleep.replayed = False

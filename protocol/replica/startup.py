@@ -1,0 +1,159 @@
+"""The deadline of a start, and what follows a failed one, at a wake, a creation or after a crash.
+
+rqlited copies the whole database from its snapshot at each start. If the deadline ended that, the
+next start would repeat the same work. So it counts from the last progress of any member (F391): one
+that has finished still needs the others for a quorum. A start that hangs reports none (F46).
+"""
+
+from __future__ import annotations
+
+from protocol import limits
+from protocol.effects import Waking
+from protocol.ids import Peer
+from protocol.inputs import ProcessExited, StartProgressed
+from protocol.membership import join
+from protocol.replica import admission, process
+from protocol.replica.transitions import fire, reject_waiters, set_error
+from protocol.serve import sealed
+from protocol.state.replica import Replica
+from protocol.turn import Turn
+from protocol.wire.messages import (
+    WakeProgress,
+)
+
+PERMANENT = ("binary_missing", "data_missing", "data_foreign")
+"""Causes of failure that another try within the wake's deadline will not mend."""
+
+
+LATE = "not awake after"
+"""How the error of a start that took too long begins."""
+
+
+def on_deadline(turn: Turn, replica: Replica) -> None:
+    """A start takes too long. A wake ends in ``active`` or in an error that names the cause (F46).
+    A database that crashed is started again and again, but clients that wait get their error now.
+    In a birth the coordinator may be gone, so a start that hangs is ended here. Its exit leads to
+    the next try."""
+    if replica.state == "creating":
+        if replica.process.queued is not None:
+            turn.after("wake", replica.incarnation, turn.state.config.wake_deadline)
+        elif replica.process.state == "starting":
+            process.stop(turn, replica)
+        return
+    if replica.requests_copy:
+        _ask_on(turn, replica)
+        return
+    if replica.process.queued is not None and sealed.revoked(replica):
+        set_error(turn, replica, "busy", f"{len(turn.state.held)} {admission.CROWDED}")
+    elif _still_due(turn, replica):
+        return
+    seconds = turn.state.config.wake_deadline / limits.SECOND
+    reason = replica.error or "rqlited did not answer a strong read"
+    detail = reason if reason.startswith(LATE) else f"{LATE} {seconds:g} s: {reason}"
+    set_error(turn, replica, replica.problem if replica.error else "wake-timeout", detail)
+    give_up(turn, replica)
+
+
+def _ask_on(turn: Turn, replica: Replica) -> None:
+    """A member without a copy asks for one as long as the others are awake. If they have not woken,
+    it goes back to sleep, so that its repair is begun again later (F349)."""
+    if _nobody_woke(turn, replica) and fire(turn, replica, "wake_failed"):
+        turn.decide("asleep after the others", replica, "they have not woken in time", "F349")
+    else:
+        turn.after("wake", replica.incarnation, turn.state.config.wake_deadline)
+
+
+def _nobody_woke(turn: Turn, replica: Replica) -> bool:
+    """Whether the database still sleeps, and this member can do nothing about that."""
+    return replica.record.phase == "hibernating" and not join.may_start(turn, replica)
+
+
+def _still_due(turn: Turn, replica: Replica) -> bool:
+    """Whether a start that has passed its deadline gets more time. Perhaps it does not hang:
+    rqlited applies its log before it answers, and a log of slow statements takes as long at the
+    next start. So after a start that was ended, the next one gets twice the time. Otherwise none
+    would ever finish (F114). Clients that wait get an error at each deadline."""
+    replica.process.overdue += 1
+    if replica.process.state != "starting":
+        return False
+    if replica.process.overdue >= 1 << replica.process.hung:
+        replica.process.hung, replica.process.overdue = (
+            min(replica.process.hung + 1, limits.HUNG),
+            0,
+        )
+        return False
+    set_error(
+        turn,
+        replica,
+        "wake-timeout",
+        "too few members run, or it has a long log to apply, or hangs: each start gets more time",
+    )
+    reject_waiters(turn, replica)
+    turn.after("wake", replica.incarnation, turn.state.config.wake_deadline)
+    return True
+
+
+def give_up(turn: Turn, replica: Replica) -> None:
+    turn.decide("wake failed", replica, replica.error, "F46")
+    if not fire(turn, replica, "wake_failed"):
+        reject_waiters(turn, replica)
+        turn.after("wake", replica.incarnation, turn.state.config.wake_deadline)
+        # This also ends a start that hangs; its exit leads to the next try.
+        process.stop(turn, replica)
+        if replica.process.state == "none" and not turn.state.timers.is_set(
+            "backoff", replica.incarnation
+        ):
+            # It was still waiting for ports, so no exit will come.
+            process.again_later(turn, replica)
+
+
+def on_exit(turn: Turn, replica: Replica, exited: ProcessExited, asked: bool) -> None:
+    """A start failed, or the process ended soon after it. Try again until the deadline, with longer
+    and longer pauses, or report at once why another try is useless.
+
+    ``asked``: this node ended the start itself, because it hung. That does not count as a failure,
+    so the next start has no such pause. Otherwise two members that need each other's votes could
+    take turns for ever: one would pause whenever the other one runs."""
+    if asked and replica.membership.copied:
+        process.begin(turn, replica)
+        return
+    if asked:
+        replica.process.failures, replica.error = 0, ""
+        turn.decide(
+            "started again", replica, "it got no quorum in time, and its exit is observed", "F46"
+        )
+        process.again_later(turn, replica)
+        return
+    set_error(
+        turn,
+        replica,
+        "instance-failed",
+        f"{exited.cause}: {exited.detail}" if exited.detail else exited.cause,
+    )
+    replica.process.failures += 1
+    turn.decide("instance failed", replica, replica.error, "F46", attempt=replica.process.failures)
+    if exited.cause in PERMANENT and replica.record.phase == "hibernating":
+        give_up(turn, replica)
+    else:
+        process.again_later(turn, replica)
+
+
+def on_progressed(turn: Turn, progressed: StartProgressed) -> None:
+    replica = turn.state.replicas.get(progressed.incarnation)
+    if replica is not None and replica.process.run == progressed.run and replica.state == "waking":
+        turn.broadcast(WakeProgress(replica.incarnation))
+
+
+def on_progress(turn: Turn, sender: Peer, message: WakeProgress) -> None:
+    state, incarnation = turn.state, message.incarnation
+    record = state.records.get(incarnation)
+    if record is None or record.member(sender) is None:
+        return
+    replica, seeking = state.replicas.get(incarnation), state.seeking.get(incarnation)
+    waking = replica is not None and replica.state == "waking"
+    if waking:
+        turn.after("wake", incarnation, state.config.wake_deadline)
+    if seeking is not None:
+        seeking.deadline = turn.now + state.config.wake_deadline
+    if waking or seeking is not None:
+        turn.act(Waking(record.creation.app, record.creation.name))

@@ -1,0 +1,384 @@
+"""This node's replica of one database.
+
+A :class:`Replica` has one part for each concern. Any code may read a part, but only one folder
+writes it, which its docstring names; ``tests/test_architecture.py`` checks that. Times are in
+microseconds on the node's clock. A field is volatile unless it is marked as durable.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from typing import Final, Literal
+
+from attrs import Factory, define, frozen
+
+from protocol import limits
+from protocol.config import Config
+from protocol.effects import Decision, Problem, Start
+from protocol.ids import Peer
+from protocol.state import rounds
+from protocol.wire.records import Attempt, Record, Seal
+from protocol.wire.rows import EpochPromise, Outcome
+
+SERVING: Final = ("active", "idle", "replacing")
+
+Lost = Literal["", "missing", "damaged", "foreign", "no room"]
+ProbeFor = Literal["idle", "vote", "seal", "reach", "voters", "serve", "rebuild", "replace"]
+
+
+@define
+class EpochState:
+    """Written in :mod:`protocol.cluster`."""
+
+    promise: EpochPromise
+    """Durable."""
+    round: rounds.PromiseRound | None = None
+    reported: int = 0
+    """The highest promise that members have reported. A coordinator requests the next (P2)."""
+    late_answers: int = 0
+    """For how many epochs in a row live members have not responded in time."""
+
+
+@define
+class ProcessState:
+    """Its rqlited. Written in :mod:`protocol.replica`."""
+
+    state: str = "none"
+    """A state of :mod:`protocol.charts.process`."""
+    http: int = 0
+    raft: int = 0
+    """The ports are durable. 0: it has not joined its Raft group yet."""
+    run: int = 0
+    """Identifies the process. Outcomes of an earlier run are ignored."""
+    reservation: int = 0
+    """Identifies the last request for ports, in the same way."""
+    probe: tuple[int, ProbeFor] = (0, "idle")
+    """The token and the purpose of the last probe."""
+    queued: Start | None = None
+    """A start that waits for readers of the sealed copy (P34), or for admission (F129)."""
+    requested: bool = False
+    """A client has requested the start, so it has priority."""
+    runs_as: int = 0
+    """The join stamp under which it was started."""
+    woken_at: int = 0
+    """When the last start began."""
+    ready_at: int = 0
+    voters: tuple[str, ...] = ()
+    leader: bool = False
+    size: int = 0
+    """As of the last probe: Raft's node ids, whether it leads, and the bytes of file and WAL."""
+    election: rounds.Election | None = None
+    """None without a process, or without a vote."""
+    moved_from: int = 0
+    """The Raft port that the group may still know, while it starts on another (P42). Durable."""
+    back: bool = False
+    """The next start uses that port again: without a quorum, the group cannot learn a new one."""
+    moving: rounds.MembersRound | None = None
+    failures: int = 0
+    """Failed starts and short runs since the last good one. The backoff grows with them."""
+    overdue: int = 0
+    """How many deadlines this start has passed."""
+    hung: int = 0
+    """How many starts in a row have timed out. Each one doubles the time for the next."""
+
+
+@define
+class Readers:
+    """The readers of one database. Volatile: a new process takes the epoch and the index from
+    the record at the first read, and does not know how old the copy is."""
+
+    epoch: int = 0
+    """The epoch of the sleep whose clean stop left the copy, or 0."""
+    index: int = -1
+    """The applied index of the copy."""
+    current_at: int = 0
+    """The copy certainly contains everything that was acknowledged until then (µs, the node's own
+    clock). 0: unknown."""
+    pristine: Seal | None = None
+    """No rqlited has run here since the clean stop that this names, except one that is starting
+    now. It outlasts the closing for that start (F392)."""
+    generation: int = 1
+    closing: bool = False
+    workers: set[int] = Factory(set[int])
+    """Workers that have permission, and so may have a reader or start one."""
+
+    def keep(self, epoch: int, index: int, current_at: int) -> None:
+        """A clean stop has left this copy."""
+        self.epoch, self.index, self.current_at = epoch, index, current_at
+        self.pristine = Seal(epoch, index)
+
+    def admit(self, worker: int) -> None:
+        """Permit this worker to read. Acknowledgements of an earlier closing no longer count."""
+        if self.closing:
+            self.generation += 1
+            self.closing = False
+        self.workers.add(worker)
+
+    def close(self) -> tuple[int, ...]:
+        """End all reading of the database file. Returns the workers that must be informed."""
+        self.epoch, self.index, self.current_at = 0, -1, 0
+        if not self.workers:
+            return ()
+        self.generation += 1
+        self.closing = True
+        return tuple(sorted(self.workers))
+
+    def acknowledge(self, worker: int, generation: int, in_flight: int) -> None:
+        """A worker has closed the copy, as ``generation`` ordered, and has ``in_flight`` readers
+        left in it."""
+        if self.closing and generation == self.generation and not in_flight:
+            self.workers.discard(worker)
+
+
+@define
+class GateState:
+    """What the gateway workers may do. Written in :mod:`protocol.serve`."""
+
+    open: bool = False
+    generation: int = 0
+    acks: dict[int, int] = Factory(dict[int, int])
+    """Worker → its queries in flight when it acknowledged this generation (P30)."""
+    in_flight: dict[int, int] = Factory(dict[int, int])
+    readers: Readers = Factory(Readers)
+    current: rounds.CurrentRound | None = None
+
+
+@define
+class SleepState:
+    """Written in :mod:`protocol.hibernate`."""
+
+    stage: str = "awake"
+    """A state of :mod:`protocol.charts.hibernation`."""
+    epoch: int = 0
+    """The epoch of the sleep that ``stage`` is about."""
+    index: int = -1
+    """The index at which it was to read its contents (P34), or -1. Each transition resets it, so
+    that a late reading never counts for the next vote (F334)."""
+    last_used: int = 0
+    used_since_sample: bool = False
+    counter: int = 0
+    """rqlited's count of requests, which shows queries that bypass the gate (F40)."""
+    requested_until: int = 0
+    idle_after: int = 0
+    """Until that time, this short idle time applies: for an eviction, or an operator's command."""
+    voted_at: int = 0
+    thorough: bool = False
+    """The last comparison read rows instead of bytes."""
+    compared: bool = False
+    """Its contents equal the others', so the sleep can be sealed."""
+    snapshot_index: int = -1
+    """The applied index at the snapshot before the stop, or -1 if there was none (P34)."""
+    slept_at: int = 0
+    """When it last stopped for a sleep. 0: before this process of the node began."""
+    wake_pending: bool = False
+    """A wake came after SIGTERM. It starts again when the exit is observed (P32, P41)."""
+    replayed: bool = False
+    """It has replayed its log because it differed, and has not been found equal since (P38)."""
+    diverged: bool = False
+    """It still differs after that, so its data goes to the trash when the process exits (P38)."""
+    conflict: Literal["", "suspected", "found"] = ""
+    """The last comparison was inconclusive, or found no majority of equal replicas (P38)."""
+    resting: bool = False
+    """It was awake when the node stopped. It starts only for a client or another member (F130)."""
+    doubt: Literal["", "asked", "shared"] = ""
+    """No record confirms its sleep: it has queried the others; they have none either (P33)."""
+    round: rounds.SleepRound | None = None
+    idle: set[Peer] = Factory(set[Peer])
+    """As the coordinator: the members that have reported that they are idle."""
+
+
+@define
+class MembershipState:
+    """Written in :mod:`protocol.membership`."""
+
+    # As a member that needs a copy of the data.
+    lost: Lost = ""
+    """Why it cannot serve. ``missing``: no data, or an incomplete copy. ``damaged``: rqlited
+    crashes on it (P54). ``foreign``: from another major version (F110). ``no room``: full disk."""
+    joining: int = 0
+    """The join stamp of an incomplete copy, or 0. Durable."""
+    copied: bool = False
+    """The copy is complete, and waits for its vote (F185)."""
+    awaited: int = -1
+    """The index that the copy must reach: what the leader had applied at the join (P54)."""
+    requests: int = 0
+    """Join requests sent so far. The backoff grows with them."""
+    copies_set_aside: int = 0
+    set_aside_at: int = 0
+    """How many diverged copies it has discarded in a row, and when the last one."""
+    copy_size: int = 0
+    """Bytes of disk that a new copy needs, by the last probe or join order."""
+
+    # As the Raft leader, or as the coordinator of a hibernating database.
+    rebuilding: rounds.RebuildRound | None = None
+    replacement: rounds.ReplacementRound | None = None
+    absent: set[Peer] = Factory(set[Peer])
+    """Members that have reported that they have no usable data."""
+    requested_at: dict[Peer, int] = Factory(dict[Peer, int])
+    """Candidate → when it last sent a join request, or when it was noticed."""
+    partial_since: int = 0
+    """Since when a member has had no vote in Raft, or 0."""
+    offers: rounds.Backoff = Factory(rounds.Backoff)
+    """No node had room for another replica."""
+    returned: tuple[Peer, ...] = ()
+    """The members that were back without a vote at that time."""
+    wake: rounds.Backoff = Factory(rounds.Backoff)
+    """It was woken for a repair."""
+    lead: rounds.Backoff = Factory(rounds.Backoff)
+    """This node has stepped down (R68)."""
+
+
+@define
+class CreationState:
+    """Written in :mod:`protocol.create`. It matters only until the creation is decided."""
+
+    attempt: Attempt
+    """The highest attempt that was confirmed here. Reports go to its coordinator (P11)."""
+    joined: bool = False
+    """It may be a Raft voter."""
+    complete: bool = False
+    """It may have seen all chosen voters, so others may rely on the creation's success (P13)."""
+    polls: int = 0
+    """How often it has checked for that since the start."""
+    outcome: Outcome | None = None
+    """Durable, until the record contains it (P12)."""
+    deciding: rounds.OutcomeRound | None = None
+
+
+@define
+class DropState:
+    """Written in :mod:`protocol.drop`."""
+
+    epoch: int = 0
+    """The epoch in which it has prepared a drop, or 0. Durable once rqlited has exited."""
+    round: rounds.DropRound | None = None
+    timeouts: int = 0
+    """How often the outcome of that drop was overdue."""
+    unresolved: int = 0
+    """The last epoch that it may have promised to another member for a drop (F344)."""
+
+
+@frozen
+class Decided:
+    """A decision, and when it was made (µs on the node's clock)."""
+
+    at: int
+    decision: Decision
+
+
+@define
+class Replica:
+    """One database of which this node is a member."""
+
+    record: Record
+    """Durable."""
+    state: str
+    """A state of :mod:`protocol.charts.lifecycle`."""
+    ticket: int
+    """Identifies the reservation of its ports."""
+    epochs: EpochState
+    process: ProcessState = Factory(ProcessState)
+    gate: GateState = Factory(GateState)
+    sleep: SleepState = Factory(SleepState)
+    membership: MembershipState = Factory(MembershipState)
+    creation: CreationState = Factory(
+        lambda self: CreationState(self.record.creation.attempt), takes_self=True
+    )
+    drop: DropState = Factory(DropState)
+    waiters: list[int] = Factory(list[int])
+    """Requests that wait until it serves."""
+    problem: Problem = "instance-failed"
+    error: str = ""
+    """Its last failure, for these requests and for the status."""
+    decisions: deque[Decided] = Factory(lambda: deque(maxlen=limits.DECISIONS_KEPT))
+
+    @property
+    def incarnation(self) -> str:
+        return self.record.creation.incarnation
+
+    @property
+    def internal(self) -> str:
+        return self.record.creation.internal
+
+    @property
+    def serving(self) -> bool:
+        return self.state in SERVING
+
+    @property
+    def awake(self) -> bool:
+        """It has a process, or is about to have one."""
+        return self.process.state != "none" or self.state not in (
+            "hibernating",
+            "quarantined",
+            "dropping",
+        )
+
+    @property
+    def steady(self) -> bool:
+        """It serves, and no sleep is being prepared."""
+        busy = self.closing or self.following or self.sleep.round is not None
+        return self.serving and self.process.state == "ready" and not busy
+
+    @property
+    def discard(self) -> bool:
+        """Its data goes to the trash as soon as its process has exited."""
+        return self.state == "dropped"
+
+    @property
+    def closing(self) -> int:
+        """The epoch of the proposal that has closed the gate, or 0."""
+        return self.sleep.epoch if self.sleep.stage in ("closing", "voted") else 0
+
+    @property
+    def vote(self) -> int:
+        """The epoch for which this very process has voted, while that vote counts; otherwise 0."""
+        return self.sleep.epoch if self.sleep.stage == "voted" else 0
+
+    @property
+    def following(self) -> int:
+        """The epoch of the recorded sleep for which the gate is closing, or 0 (P33)."""
+        return self.sleep.epoch if self.sleep.stage == "following" else 0
+
+    @property
+    def stopping(self) -> int:
+        """The epoch of the sleep for which it stops or has stopped, or 0."""
+        return self.sleep.epoch if self.sleep.stage == "stopping" else 0
+
+    @property
+    def sleep_epoch(self) -> int:
+        """The epoch that a wake must name: that of its stop, or else that of the record (P40)."""
+        return self.stopping or self.record.version.epoch
+
+    @property
+    def drop_stored(self) -> bool:
+        """Only after the exit: if the node died before, its rqlited would go on serving (F339)."""
+        return self.drop.epoch > 0 and self.process.state == "none"
+
+    @property
+    def needs_copy(self) -> bool:
+        """It has no usable data, and others may have. It starts only when the leader admits it
+        (P54). If there is only one other member, that one cannot lead once this one has a vote,
+        so this one continues the copy that it has begun."""
+        begun = self.membership.joining and not self.membership.copied
+        alone = len(self.record.members) == 1 or (begun and len(self.record.joined) == 2)
+        return (
+            self.membership.lost in ("missing", "damaged")
+            and self.state != "creating"
+            and not alone
+        )
+
+    @property
+    def requests_copy(self) -> bool:
+        """It sends join requests, which name the ports that it has reserved."""
+        return self.needs_copy and self.process.state == "reserving"
+
+    @property
+    def troubled(self) -> bool:
+        """The status may report it, or it differs from other replicas with the same members."""
+        own = self.membership
+        repaired = own.absent or own.requested_at or own.offers.heard
+        return bool(self.error or self.sleep.conflict or own.lost or repaired)
+
+    def sleeps_after(self, config: Config) -> int:
+        """Its idle time before hibernation (µs); 0 means never."""
+        return config.sleeps_after(self.record)
