@@ -199,7 +199,7 @@ async def test_R20_sqlalchemy(
 
 
 def test_the_package_announces_the_dialects() -> None:
-    project = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))["project"]
+    project = tomllib.loads((ROOT / "runtime/client/pyproject.toml").read_text("utf-8"))["project"]
     for address in project["entry-points"]["sqlalchemy.dialects"].values():
         module, _, name = address.partition(":")
         assert issubclass(getattr(import_module(module), name), TorporDialect)
