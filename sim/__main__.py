@@ -1,8 +1,7 @@
-"""The commands of the simulator: ``python -m sim``.
+"""The command line of the simulator: ``python -m sim``.
 
-They play a scenario, replay what a node recorded, look for seeds that break something, switch
-safeguards off, measure the simulator, and compare two traces. The exit code is 0 only when every
-expectation held and no law was broken. It is 2 for a command or a file that cannot be read.
+The exit code is 0 if all expectations and invariants held, 1 if one failed, 2 for a bad argument or
+an unreadable file, and 130 after Ctrl-C.
 """
 
 from __future__ import annotations
@@ -54,9 +53,8 @@ def _scenario(arguments: argparse.Namespace) -> int:
         print(error, file=sys.stderr)
         return 2
     if arguments.seed is not None and arguments.seed != scenario.seed:
-        scenario = evolve(
-            scenario, seed=arguments.seed, digest=""
-        )  # the file's digest belongs to the file's seed
+        # The file's digest belongs to the file's seed.
+        scenario = evolve(scenario, seed=arguments.seed, digest="")
     keep = arguments.trace is not None
     story = Story()
     on_step = story.step if arguments.html else None
@@ -116,7 +114,7 @@ def _replay(arguments: argparse.Namespace) -> int:
     try:
         replayed.run(Path(arguments.where))
     except replay.Diverged as diverged:
-        print(f"{replayed.steps} steps are alike, then they part\n{diverged}")
+        print(f"{replayed.steps} steps match, then the replay diverges\n{diverged}")
         return 1
     except (RecordingError, OSError) as error:
         print(f"{arguments.where}: {error}", file=sys.stderr)
@@ -173,7 +171,7 @@ def _corpus(_arguments: argparse.Namespace) -> int:
                 f"{path.stem}: {outcome.failure}\n  replay: python -m sim scenario {path.stem}",
                 flush=True,
             )
-    print(f"{len(kept)} kept scenarios, {failures} failures")
+    print(f"{len(kept)} stored scenarios, {failures} failures")
     return 1 if failures else 0
 
 
@@ -185,7 +183,7 @@ def _same(arguments: argparse.Namespace) -> int:
         print(error, file=sys.stderr)
         return 2
     divergence = determinism.divergence(path)
-    print(divergence or "both processes played the same, to the byte")
+    print(divergence or "both processes produced identical traces")
     return 1 if divergence else 0
 
 
@@ -260,12 +258,12 @@ def _parser() -> argparse.ArgumentParser:
     )
     commands = parser.add_subparsers(dest="command", required=True, metavar="COMMAND")
 
-    one = commands.add_parser("scenario", help="play a scenario and tell its story")
+    one = commands.add_parser("scenario", help="run a scenario and print each decision")
     one.add_argument("name", help="a file, or the bare name of one in configs/scenarios/")
     one.add_argument("--seed", type=int, help="instead of the scenario's own")
     one.add_argument("--trace", metavar="FILE", help="write every input and effect to FILE")
     one.add_argument(
-        "--until", type=_duration, metavar="TIME", help="stop there, e.g. 12s, and judge nothing"
+        "--until", type=_duration, metavar="TIME", help="stop there, e.g. 12s, without final checks"
     )
     one.add_argument("--json", action="store_true", help="one JSON object instead of the story")
     one.add_argument("--html", type=Path, metavar="FILE", help="write a timeline to FILE too")
@@ -275,12 +273,12 @@ def _parser() -> argparse.ArgumentParser:
     timeline.arguments(lanes)
     lanes.set_defaults(run=_timeline)
 
-    needs = commands.add_parser("plan", prog="torpor plan", help="what machines a load needs")
+    needs = commands.add_parser("plan", prog="torpor plan", help="estimate the machines for a load")
     plan.arguments(needs)
     needs.set_defaults(run=partial(plan.run, echo=print))
 
     again = commands.add_parser(
-        "replay", help="step the engine through what a node's flight recorder kept"
+        "replay", help="replay a node's flight recording through the engine"
     )
     again.add_argument(
         "where", metavar="FILE", help="a segment, or a directory of them (a node's data/recorder)"
@@ -288,18 +286,18 @@ def _parser() -> argparse.ArgumentParser:
     again.add_argument(
         "--story",
         action="store_true",
-        help="tell every decision, with its time since the recording began",
+        help="print every decision, with its time since the recording began",
     )
     again.add_argument(
         "--until",
         type=_positive,
         default=0,
         metavar="N",
-        help="stop after N steps, and show the last one whole",
+        help="stop after N steps, and print the last one in full",
     )
     again.set_defaults(run=_replay)
 
-    many = commands.add_parser("fuzz", help="play generated scenarios, a seed each")
+    many = commands.add_parser("fuzz", help="run generated scenarios, one for each seed")
     many.add_argument("--seeds", type=_positive, default=1000, help="how many (1000)")
     many.add_argument("--first", type=int, default=1, metavar="SEED", help="the first of them (1)")
     many.add_argument("--jobs", type=_positive, default=1, help="processes (1)")
@@ -307,39 +305,37 @@ def _parser() -> argparse.ArgumentParser:
         "--profile",
         choices=fuzz.PROFILES,
         default="mixed",
-        help="which family of scenarios (mixed)",
+        help="which scenario generator (mixed)",
     )
     many.add_argument(
         "--nodes",
         type=_nodes,
         default=0,
         metavar="N",
-        help="how many, instead of what each seed says",
+        help="the number of nodes (default: chosen by each seed)",
     )
     many.add_argument(
         "--kind",
         choices=tuple(cluster.KINDS),
         action="append",
         default=[],
-        help="clusters suffer only this kind of faults; may be repeated",
+        help="inject only this kind of fault into clusters; may be repeated",
     )
     many.add_argument(
         "--coverage",
         action="store_true",
-        help="which rare paths were gone how often, and which never",
+        help="count the rare paths taken, and list those never taken",
     )
     many.add_argument(
         "--save", metavar="DIR", default="failures", help="where failing scenarios go (failures/)"
     )
     many.set_defaults(run=_fuzz)
 
-    kept = commands.add_parser(
-        "corpus", help="play every scenario that is kept: the stories, and what searches have found"
-    )
+    kept = commands.add_parser("corpus", help="run all of configs/scenarios and configs/corpus")
     kept.set_defaults(run=_corpus)
 
     small = commands.add_parser(
-        "shrink", help="make a failing scenario as small as it still fails in the same way"
+        "shrink", help="minimize a failing scenario, keeping the same failure"
     )
     small.add_argument("name", help="as for scenario")
     small.add_argument(
@@ -368,14 +364,14 @@ def _parser() -> argparse.ArgumentParser:
         action="append",
         default=[],
         metavar="INVARIANT",
-        help="switch its safeguards off, e.g. P31",
+        help="disable the guards of this invariant, e.g. P31",
     )
     search.add_argument(
         "--depth",
         type=_positive,
         default=command.DEPTH,
         metavar="N",
-        help="actions from the beginning",
+        help="the maximum number of actions on a path",
     )
     search.add_argument(
         "--states",
@@ -386,9 +382,7 @@ def _parser() -> argparse.ArgumentParser:
     search.add_argument("--jobs", type=_positive, default=1, help="processes, a story each (1)")
     search.set_defaults(run=_explore)
 
-    off = commands.add_parser(
-        "ablate", help="switch each safeguard off, and show which scenario, story or seed notices"
-    )
+    off = commands.add_parser("ablate", help="disable each guard in turn, and show what detects it")
     ablate.arguments(off, _positive)
     off.set_defaults(run=_ablate)
 
@@ -398,12 +392,12 @@ def _parser() -> argparse.ArgumentParser:
     speed.set_defaults(run=_bench)
 
     same = commands.add_parser(
-        "same", help="play a scenario in two processes, and show the first event that differs"
+        "same", help="run a scenario in two processes, and show the first event that differs"
     )
     same.add_argument("name", help="as for scenario")
     same.set_defaults(run=_same)
 
-    diff = commands.add_parser("diff", help="show where two traces part")
+    diff = commands.add_parser("diff", help="show where two traces diverge")
     diff.add_argument("left")
     diff.add_argument("right")
     diff.set_defaults(run=_diff)

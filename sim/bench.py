@@ -1,13 +1,8 @@
-"""Measures how fast the simulator is on one core.
+"""Measures the simulator's speed on one core, with codec, digest and all checks enabled.
 
-Everything that a test uses is on: codec, digest, invariants, history of clients. An event is one
-call that the schedule carries out: a message that arrives, a timer, a process that is up, one stage
-of a query. A step of an engine with all its effects belongs to the event that fed it, so nothing is
-counted twice. The time is all CPU time of a seed, from its generation to its verdict.
-
-There are two mixes. *cluster* is what the fuzzer plays by the ten thousand: five nodes, heartbeats
-every 10 s, at least five faults in 60 s, then a healed world. *alone* is eight nodes by themselves,
-each with forty databases that are created, queried, fall asleep and wake all the time.
+An event is one scheduled call, such as a message's arrival or a timer, including the engine step
+that it causes. Time is CPU time, from generating a seed to its verdict. The *cluster* mix is what
+the fuzzer runs most. The *alone* mix is independent nodes whose databases keep sleeping and waking.
 """
 
 from __future__ import annotations
@@ -36,14 +31,12 @@ DATABASES: Final = 40
 LASTS: Final = 120 * SECOND
 ROUNDS: Final = 5
 ACCEPTED: Final = 100_000
-"""So many events a second are expected of the cluster mix, on one core of a machine that does
-nothing else."""
+"""The target for the cluster mix: events per second on one idle core."""
 
 
 @frozen
 class Measured:
-    """One round of one mix. ``seconds``: CPU time; ``simulated``: seconds of the world's time;
-    ``seeds``: whole runs."""
+    """One round of one mix. ``seconds`` is CPU time, ``simulated`` is simulated seconds."""
 
     seeds: int
     events: int
@@ -65,7 +58,7 @@ class Measured:
 
 
 def clusters(seed: int) -> Measured:
-    """Play ``SEEDS`` seeds, from this one on."""
+    """Run ``SEEDS`` consecutive seeds."""
     gc.collect()
     begun = time.process_time()
     events = now = 0
@@ -79,8 +72,7 @@ def clusters(seed: int) -> Measured:
 
 
 def world(seed: int) -> World:
-    """Eight machines with forty databases each. Their clients come in sessions: ten seconds of
-    queries, then a pause that is long enough for a sleep."""
+    """Independent nodes whose clients query for ten seconds, then pause for a hibernation."""
     machines = Machines(hibernation_timeout=5 * SECOND)
     built = World(
         seed,
@@ -104,7 +96,6 @@ def world(seed: int) -> World:
 
 
 def alone(seed: int) -> Measured:
-    """Play one long run."""
     gc.collect()
     begun = time.process_time()
     built = world(seed)
@@ -116,8 +107,8 @@ def alone(seed: int) -> Measured:
 
 
 def best(seed: int) -> dict[str, Measured]:
-    """The best round of each mix: something else on the machine has disturbed the others. The mixes
-    run by turns, because such disturbances come and go."""
+    """The fastest round of each mix. The mixes alternate, because load on the host comes and
+    goes."""
     rounds = [{mix.__name__: mix(seed) for mix in (clusters, alone)} for _ in range(ROUNDS)]
     for mix in rounds[0]:
         assert len({one[mix].digest for one in rounds}) == 1, "rounds of one seed differ"
@@ -128,8 +119,7 @@ def best(seed: int) -> dict[str, Measured]:
 
 
 def as_json(found: dict[str, Measured]) -> dict[str, Any]:
-    """The result in the form that all benches use: each figure with its unit, and the value that is
-    accepted."""
+    """The result in the format that all benchmarks share."""
     first, second = found["clusters"], found["alone"]
     return {
         "bench": "sim",
@@ -157,7 +147,6 @@ def as_json(found: dict[str, Measured]) -> dict[str, Any]:
 
 
 def lines(found: dict[str, Measured]) -> list[str]:
-    """The result as text for a person."""
     first, second = found["clusters"], found["alone"]
     return [
         (
@@ -170,11 +159,11 @@ def lines(found: dict[str, Measured]) -> list[str]:
         ),
         (
             f"{first.events:,} events in {first.seeds} seeds, "
-            f"{first.simulated_per_real:,.0f} times faster than time itself; digest "
+            f"{first.simulated_per_real:,.0f} times faster than real time; digest "
             f"{first.digest}"
         ),
         (
-            f"{second.events_per_s:,} events/s with {MACHINES} nodes by themselves, "
+            f"{second.events_per_s:,} events/s with {MACHINES} independent nodes, "
             f"{DATABASES} databases each; digest {second.digest}"
         ),
     ]

@@ -1,11 +1,8 @@
-"""A machine's processor, which all its processes share.
+"""Models a machine's CPU, so that overload delays everything, including the node's own steps.
 
-Each process that has something to do gets the same share of the cores, and at most one core. What a
-process has to do, it does in order. So nobody waits for the end of somebody else's work, but
-everybody is late in proportion to the load, the steps of the node too.
-
-An rqlited that is awake without any request still needs a little, for its timers and heartbeats. So
-many of them can fill a machine by themselves.
+This is generalized processor sharing: each busy process gets an equal share of the cores, at most
+one core, and runs its work in order. An idle rqlited also uses a little for timers and heartbeats,
+so enough awake databases saturate a machine without any queries.
 """
 
 from __future__ import annotations
@@ -21,46 +18,43 @@ from sim.schedule import Call, Schedule
 ROUNDING: Final = 0.001
 """µs. Sums of shares are not exact."""
 Work = tuple[float, int, object, Call, tuple[Any, ...]]
-"""When it is done, its order, the process that does it, and what is called then."""
+"""(virtual finish time, sequence number, process, callback, arguments)."""
 
 
 class Cpu:
-    """``cores``: how many processes can run at one time."""
-
     def __init__(self, schedule: Schedule, cores: int) -> None:
         self.cores = cores
         self._schedule = schedule
         self._order = count()
         self._served = 0.0
-        """For how long each process would have had a core by now if it had always been busy, µs. On
-        this scale the end of any work is known at once, whatever comes later."""
+        """Virtual time: the CPU time, in µs, that an always busy process would have received. A
+        finish time on this scale does not change when other work arrives."""
         self._used = 0.0
         self._at = 0
-        """The time up to which everybody was served."""
+        """The time up to which ``_served`` and ``_used`` are accounted."""
         self._work: list[Work] = []
         """A heap."""
         self._busy: dict[object, float] = {}
-        """Process with something to do → when it has done everything, on the scale of
-        ``_served``."""
+        """Busy process → the virtual time at which it finishes all its work."""
         self._databases: set[object] = set()
-        """Every rqlited that runs."""
+        """The running rqlited processes."""
         self._next_check: int | None = None
 
     def started(self, rqlited: object) -> None:
-        """This rqlited runs from now on."""
+        """Charge this rqlited's idle load from now on."""
         self._serve()
         self._databases.add(rqlited)
 
     def do(self, process: object, needs: int, call: Call, *arguments: object) -> None:
-        """Call ``call(*arguments)`` when the process has had a core for ``needs`` µs. What it was
-        given earlier comes first."""
+        """Call ``call(*arguments)`` after the process's earlier work and ``needs`` µs of CPU
+        time."""
         self._serve()
         end = self._busy[process] = max(self._busy.get(process, 0.0), self._served) + needs
         heappush(self._work, (end, next(self._order), process, call, arguments))
         self._plan()
 
     def ended(self, process: object) -> list[tuple[Call, tuple[Any, ...]]]:
-        """The process is gone. Returns what it will never do."""
+        """Remove a process that has exited. Returns its unfinished calls, in order."""
         self._serve()
         self._databases.discard(process)
         left: list[Work] = []
@@ -72,14 +66,13 @@ class Cpu:
         return [(call, arguments) for *_, call, arguments in left]
 
     def used(self) -> float:
-        """For how many µs the cores have worked so far, all together."""
+        """The CPU time used so far by all cores together, in µs."""
         self._serve()
         return self._used
 
     @property
     def _share(self) -> float:
-        """The part of a core that each busy process has now. An rqlited without requests gets the
-        little that it needs, unless even that is more than an equal share."""
+        """The fraction of a core that each busy process gets, after the idle load of rqlited."""
         busy, awake = len(self._busy), len(self._databases)
         left = self.cores - awake * timings.IDLE_SHARE
         return min(1.0, max(left / busy, self.cores / (busy + awake)))
@@ -95,7 +88,7 @@ class Cpu:
         self._at = now
 
     def _plan(self) -> None:
-        """Look again when the next work is done, if nothing else happens until then."""
+        """Schedule a check for when the next piece of work would finish."""
         if self._work:
             left = max(0.0, self._work[0][0] - self._served)
             at = self._schedule.now + ceil(left / self._share)
@@ -105,7 +98,7 @@ class Cpu:
 
     def _check(self, at: int) -> None:
         if at != self._next_check:
-            return  # an earlier look was planned meanwhile
+            return  # superseded by an earlier check
         self._serve()
         while self._work and self._work[0][0] <= self._served + ROUNDING:
             end, _, process, call, arguments = heappop(self._work)

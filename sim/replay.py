@@ -1,8 +1,7 @@
-"""Replays what a node's flight recorder has kept.
+"""Replays a node's flight recording through the real engine.
 
-The real engine gets the recorded inputs again. The replay holds only when every step has the
-recorded effects, byte for byte, when an engine that failed fails again with the same words, and
-when each segment leads to the state with which the next one begins.
+A replay succeeds only if every step has the recorded effects, byte for byte, a recorded exception
+is raised again with the same text, and each segment ends in the state with which the next begins.
 """
 
 from __future__ import annotations
@@ -34,8 +33,8 @@ class Diverged(Exception):
 
 
 def files(where: Path) -> list[Path]:
-    """One segment, or all segments of a directory in the order in which they were recorded. Raises
-    :class:`RecordingError`."""
+    """The file ``where``, or the segments in that directory, oldest first. Raises RecordingError if
+    there are none."""
     if not where.is_dir():
         return [where]
     found = sorted(
@@ -49,9 +48,13 @@ def files(where: Path) -> list[Path]:
 
 @define
 class Replay:
-    """``echo`` gets each line of output. ``story``: also tell every decision. ``until``: stop after
-    so many steps, and show the last one; 0: never. ``steps``, ``segments``: how many were
-    replayed."""
+    """One replay. ``steps`` and ``segments`` count what has been replayed.
+
+    Args:
+        echo: Receives each line of output.
+        story: Also print every decision.
+        until: Stop after this many steps and print the last one. 0 replays everything.
+    """
 
     echo: Callable[[str], None]
     story: bool = False
@@ -63,8 +66,12 @@ class Replay:
     _began: int = 0
 
     def run(self, where: Path) -> None:
-        """Replay everything. Raises :class:`RecordingError` for a recording that cannot be read,
-        OSError, and :class:`Diverged`."""
+        """Replay a segment, or a directory of segments.
+
+        Raises:
+            Diverged: The engine behaves differently from the recording.
+            RecordingError, OSError: The recording cannot be read.
+        """
         paths = files(where)
         for path in paths:
             try:
@@ -88,8 +95,8 @@ class Replay:
                     )
 
     def _begin(self, path: Path, segment: Segment) -> None:
-        """Load the state with which the segment begins. If the segment before it was replayed, that
-        must have led to this very state."""
+        """Load a segment's checkpoint. If it continues the previous segment, the states must
+        match."""
         before, header = self._last, segment.header
         continues = (
             before is not None and header.follows > 0 and int(before[0].stem) == header.follows
@@ -99,7 +106,7 @@ class Replay:
             assert self._node is not None
             if before[1].torn:
                 raise RecordingError(
-                    f"it goes on from {before[0].name}, which ends in the middle of a step"
+                    f"it continues {before[0].name}, which ends in the middle of a step"
                 )
             if recording.checkpoint(self._node) != segment.state:
                 then = _facts("", recording.restored(segment.state).state)
@@ -113,10 +120,10 @@ class Replay:
         if not continues:
             self._began = header.clock
             if header.follows:
-                begins = f"goes on from {header.follows:06d}{SUFFIX}, which is not here"
+                begins = f"continues {header.follows:06d}{SUFFIX}, which is not here"
             else:
                 begins = (
-                    "goes on after steps that were left out"
+                    "continues after steps that were not recorded"
                     if self._node.state.store
                     else "a process begins"
                 )
@@ -199,5 +206,5 @@ def _facts(name: str, value: Any) -> Iterator[str]:
 
 
 def _diff(then: list[str], now: list[str]) -> list[str]:
-    """Both lists in one: ``-`` marks what was recorded, ``+`` what happens now."""
+    """A line diff: ``-`` marks the recording, ``+`` the replay."""
     return [line for line in difflib.ndiff(then, now) if not line.startswith("?")]

@@ -1,12 +1,11 @@
 """The event loop of the simulated world.
 
-One run is one sequence of events. They are ordered by time, then by the order in which they were
-scheduled, and by nothing else, so a seed determines everything that happens.
+Events are ordered by time, then by the order in which they were scheduled, so a seed determines the
+whole run. The loop is synchronous: an async scheduler would add an order of its own, and a debugger
+could not show one stack.
 
-The loop is plain and synchronous on purpose: an async scheduler would add an order of its own, and
-a debugger could not show one stack. Future events are in one sorted list, the next one last. Most
-events are scheduled for soon, so they are inserted near the end. Their times stand in a list of
-their own, because plain numbers are compared much faster than tuples.
+Pending events are in a sorted list with the next one last, because most are due soon and are
+inserted near the end. Times have their own list, since integers compare much faster than tuples.
 """
 
 from __future__ import annotations
@@ -47,8 +46,7 @@ class Schedule:
         self._calls.insert(place, (call, arguments))
 
     def run(self, until: int) -> None:
-        """Let everything up to and including ``until`` µs happen; the time is ``until`` afterwards.
-        An exception of an event ends the run there."""
+        """Run all events up to and including ``until`` µs. An event's exception ends the run."""
         times, calls, last = self._times, self._calls, -until
         while times and times[-1] >= last:
             self.now = -times.pop()

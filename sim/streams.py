@@ -1,7 +1,7 @@
-"""Random numbers: one stream for each subsystem, all from one seed.
+"""Random number streams, one for each subsystem, all derived from one seed.
 
-What one subsystem draws never changes what another one draws. So a changed fault or client leaves
-the rest of a run as it was, and failing scenarios can be made smaller.
+A draw in one subsystem never shifts another. So changing a fault or a client leaves the rest of a
+run as it was, which makes shrinking possible.
 """
 
 from __future__ import annotations
@@ -10,8 +10,8 @@ import random
 
 
 class Streams:
-    """Named streams of one seed. ``random.Random`` with a text as its seed gives the same numbers
-    on every CPython from 3.9 on, in every process, whatever PYTHONHASHSEED is."""
+    """Named streams. They are seeded with strings, which gives the same numbers on every CPython
+    since 3.9, whatever PYTHONHASHSEED is. Renaming a stream changes every run."""
 
     def __init__(self, seed: int) -> None:
         self.seed = seed
@@ -25,7 +25,6 @@ class Streams:
 
 
 def between(stream: random.Random, bounds: tuple[int, int]) -> int:
-    """A random whole number within ``bounds``, both ends included. Ten times cheaper than
-    ``randint``."""
+    """A random integer within ``bounds``, inclusive. Ten times faster than ``randint``."""
     low, high = bounds
     return low + int(stream.random() * (high - low + 1))

@@ -1,8 +1,7 @@
-"""How long things take in the model: ranges in µs, from which the times are drawn.
+"""Latencies and timeouts of the model, in µs. A range is sampled uniformly.
 
-The times are honest. What rqlited takes was measured on real processes (two cores, loopback,
-rqlited 8.26.8). The store's commit, a snapshot, a node's start, ``CONNECT`` and
-``sim.rqlite.raft.LAG`` are estimates. No time was chosen to make a scenario pass.
+The figures for rqlited were measured (two cores, loopback, rqlited 8.26.8). The store's commit, a
+snapshot, a node's start and ``CONNECT`` are estimates. None was tuned to make a scenario pass.
 """
 
 from __future__ import annotations
@@ -36,17 +35,17 @@ EXIT: Final[Range] = (10 * MILLISECOND, 20 * MILLISECOND)
 """From SIGTERM to the end of the process, once HTTP has drained."""
 SNAPSHOT: Final[Range] = (5 * MILLISECOND, 30 * MILLISECOND)
 BOUNDS_POLL: Final = 250 * MILLISECOND
-"""The time between two looks of a node at the room on its disk."""
+"""The interval at which a node polls its free disk space."""
 BUSY: Final = 5 * SECOND
-"""So long a snapshot waits for running reads; then it fails."""
+"""How long a snapshot waits for running reads before it fails."""
 READ_CONTENTS: Final[Range] = (1 * MILLISECOND, 20 * MILLISECOND)
-"""A small database's digest, with a look at its index before and after."""
+"""Hashing a small database, and reading its index before and after."""
 SYNC_FILE: Final = 20 * MILLISECOND
 """The fsync of a small database's file after a clean stop. An estimate."""
 PROGRESS: Final = 500 * MILLISECOND
-"""The time between two checks whether a start has advanced."""
+"""The interval at which the progress of a start is polled."""
 READY_POLL: Final[Range] = (1 * MILLISECOND, 10 * MILLISECOND)
-"""From the moment when rqlited serves requests until the supervisor's next look notices it."""
+"""From when rqlited serves requests until its supervisor notices."""
 JOIN_INTERVAL: Final[Range] = (10 * MILLISECOND, 15 * MILLISECOND)
 JOIN_SLOWLY: Final[Range] = (200 * MILLISECOND, 200 * MILLISECOND)
 JOIN_QUICK_ATTEMPTS: Final = 10
@@ -54,22 +53,21 @@ JOIN_ATTEMPTS: Final = 60
 """-join-interval, and the attempts of ten seconds. To save events, the model tries less often after
 the first ones. A process that has used up its attempts ends."""
 RAFT_RETRY: Final = 50 * MILLISECOND
-"""A leader without a quorum keeps its requests until it is no longer the leader. It checks that so
-often."""
+"""The interval at which a leader without a quorum retries the requests that it holds."""
 EXIT_SEEN: Final[Range] = (200, 2 * MILLISECOND)
 PROBE_TIMEOUT: Final = 2 * SECOND
 
-# What needs the processor, where a scenario gives machines one (``sim.cpu``). Measured while
+# CPU costs, for scenarios that set ``cores`` (``sim.cpu``). Measured while
 # three nodes created, woke and put to sleep databases of three replicas.
 IDLE_SHARE: Final = 0.012
 """The part of a core that an awake rqlited needs without any request: 3.6 % for three replicas."""
 REQUEST_WORK: Final = 300
 """A request in rqlited."""
 TIMER_WORK: Final = 100
-"""What an rqlited does when it has waited for something."""
+"""A timer in rqlited."""
 STEP_WORK: Final = 4 * MILLISECOND
-"""One input of a node with all that belongs to it: the message on its way through libp2p, the
-effects, the start of a process. A wake and a sleep cost the three nodes 380 ms, for 100 inputs."""
+"""One input of a node, including libp2p and its effects. A wake and a sleep cost three nodes 380 ms
+for 100 inputs."""
 QUERY_WORK: Final = 1 * MILLISECOND
 """A query in a gateway worker: 0.3 ms if there are many, 2 ms if it comes alone."""
 WORKER_WORK: Final = 100
@@ -77,7 +75,7 @@ WORKER_WORK: Final = 100
 
 # The node's process.
 HOUR: Final = 3600 * SECOND
-"""The time between two looks at a node's data directory."""
+"""The interval at which a node scans its data directory."""
 NODE_UP: Final[Range] = (150 * MILLISECOND, 350 * MILLISECOND)
 """From exec until the engine boots: interpreter, store, and the end of what an earlier process
 left."""
@@ -90,10 +88,11 @@ CHANNEL: Final[Range] = (40, 150)
 """One message over the channel (0.15 ms there and back)."""
 WORKER_UP: Final[Range] = (220 * MILLISECOND, 650 * MILLISECOND)
 WORKER_EOF: Final[Range] = (125 * MILLISECOND, 310 * MILLISECOND)
-"""From a node's SIGKILL until its workers have noticed the end of their channel and are gone."""
+"""From a node's SIGKILL until its workers have seen EOF on their channel and exited."""
 WORKER_DRAIN: Final = 2 * SECOND
 CHANNEL_LEASE: Final = 5 * SECOND
-"""A side of the channel that is silent for this long counts as gone (SIGSTOP closes nothing)."""
+"""An end of the channel that sends nothing for this long counts as dead (SIGSTOP closes
+nothing)."""
 USED_EVERY: Final = 1 * SECOND
 """A worker reports a database's queries at most this often."""
 SEALED_READ: Final[Range] = (1 * MILLISECOND, 4 * MILLISECOND)
@@ -101,16 +100,16 @@ SEALED_READ: Final[Range] = (1 * MILLISECOND, 4 * MILLISECOND)
 INTERRUPT: Final[Range] = (50, 3 * MILLISECOND)
 """From the order to end such a read until its connection is closed."""
 SEALED_TIMEOUT: Final = 500 * MILLISECOND
-"""So long a worker waits for its node's answer whether there is a copy to read."""
+"""How long a worker waits for its node's permit to read a sealed copy."""
 SEALED_RETRY: Final[Range] = (5 * MILLISECOND, 160 * MILLISECOND)
-"""The first and the last pause before it asks again for a copy whose start is about to begin."""
+"""The shortest and longest backoff before it repeats that request while a start is imminent."""
 REVOKE: Final[Range] = (1 * SECOND, 2 * SECOND)
-"""A node kills a worker that has not closed a copy by then, because a start waits for it."""
+"""How long a worker has to close a sealed copy before its node kills it to unblock a start."""
 QUERY_TIMEOUT: Final = 30 * SECOND
 """The time limit of a query (R37)."""
 GATE_TIMEOUT: Final = 15 * SECOND
-"""How long a worker keeps a query in front of a door: longer than a creation (R40) or a wake (R43)
-may take."""
+"""How long a query waits at a closed gate: longer than a creation (R40) or a wake (R43) may
+take."""
 
 LEADER_TIMEOUT: Final = 15 * SECOND
 """How long a gateway searches for a member that runs a query."""
@@ -119,7 +118,7 @@ STAND_IN_AFTER: Final = 500 * MILLISECOND
 STAND_IN_TTL: Final = 5 * SECOND
 """How long a gateway sends queries to that follower before it searches for the leader again."""
 APPLY_TIMEOUT: Final = 1 * SECOND
-"""How long a member waits for its own copy to show a committed entry. An estimate."""
+"""How long a member waits for its replica to apply a committed entry. An estimate."""
 STALL_TIMEOUT: Final = 1 * SECOND
 """A local rqlited that does not respond for so long is stalled (F160)."""
 
@@ -129,17 +128,16 @@ LOOPBACK: Final[Range] = (40, 120)
 """Each is the time of one way. A weak read takes 0.97 ms through a gateway, and 0.46 ms without
 one."""
 CLIENT_TIMEOUT: Final = 500 * MILLISECOND
-"""A client that could not connect for so long tries another node."""
+"""A client that cannot connect for this long tries another node."""
 CLIENT_RETRY: Final = 100 * MILLISECOND
-"""A client whose connection was refused tries again: nothing was sent."""
+"""The delay before a client retries a refused connection."""
 HOP: Final[Range] = (300, 900)
 HOP_CONNECT: Final = 2 * SECOND
-"""So long a gateway tries to connect to another node's gateway that does not answer at all."""
+"""The timeout for connecting to another node's gateway."""
 HOP_AVOID: Final = 5 * SECOND
-"""So long a gateway is tried last after it failed or could not be connected to."""
+"""How long a gateway is tried last after it has failed."""
 ROUTE_TTL: Final = 5 * SECOND
-"""So long a gateway worker sends queries to the members that its node named, before it asks
-again."""
+"""How long a worker caches the members that its node named."""
 CONNECT: Final[Range] = (20 * MILLISECOND, 200 * MILLISECOND)
 """From the start of a node, or the repair of a link, until the connection is there."""
 

@@ -1,8 +1,4 @@
-"""The exception that a broken law raises in the simulator.
-
-It ends the run where the law was broken, with the facts in its text. :func:`place` says where any
-other exception came from.
-"""
+"""The exception that ends a simulated run at the event that violates an invariant."""
 
 from __future__ import annotations
 
@@ -11,8 +7,12 @@ from pathlib import Path
 
 
 class Violation(Exception):
-    """A safety invariant does not hold. ``invariant``: the P- or F-number that was broken;
-    ``what``: the facts of this case."""
+    """An invariant does not hold.
+
+    Args:
+        invariant: Its P, F or R number in ``specs/design/``, or the name of the check.
+        what: The facts of this case.
+    """
 
     def __init__(self, invariant: str, what: str) -> None:
         super().__init__(f"{invariant}: {what}")
@@ -21,6 +21,6 @@ class Violation(Exception):
 
 
 def place(error: BaseException) -> str:
-    """Where an exception was raised: file and line."""
+    """The file and line at which an exception was raised."""
     frame = traceback.extract_tb(error.__traceback__)[-1]
     return f"{Path(frame.filename).name}:{frame.lineno}"

@@ -1,5 +1,7 @@
-title: "An address is stored by the members of today (P6)"
-story: "A database shrinks to one copy and grows again on other nodes. The check counted the majority\namong the members of its birth.\n"
+title: A new address needs a majority of the current members (P6)
+story: |
+  A database shrinks to one replica, and grows again on other nodes. The simulator's check wrongly
+  counted the majority among the original members.
 seed: 83000059
 lasts: 70s
 nodes: {count: 5, replication_factor: 3, health_interval: 3s, hibernation_timeout: 1s, stop_timeout: 1s}

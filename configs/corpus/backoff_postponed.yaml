@@ -1,8 +1,8 @@
-title: A member that looks after a birth each three seconds puts off its own start each time (F46, P13)
+title: Polling a creation every three seconds postpones the member's own start (F46, P13)
 story: |
-  Found by the seed 8002552 of the profile cluster, shrunk. The founder was killed, its rqlited
-  cannot be executed for a while, its port is taken for a while. The backoff had grown beyond three
-  seconds, and each look at the birth set it anew: when all was well again it never started.
+  Shrunk from seed 8002552 of the profile cluster. The founder is killed, and for a while its binary
+  is missing and its port is taken. The backoff grew beyond three seconds, and each poll of the
+  creation restarted it, so the member never started.
 seed: 8002552
 lasts: 62125ms
 nodes: {count: 4, replication_factor: 3, hibernation_timeout: 10s, heartbeat: 1s}

@@ -1,9 +1,8 @@
-title: Both members of two ask for an epoch at the same moments (P2)
+title: Both members of two keep requesting an epoch at the same moment (P2)
 story: |
-  Found by the seed 3019965 of the profile cluster, shrunk from 25 faults and 7 clients. Two members
-  woke within a millisecond, each taking the other for the first to tell that the database is awake.
-  Both asked for an epoch, each promised itself first, and both asked again after the same four
-  seconds, for as long as clients kept them busy: no node outside learned that it was awake.
+  Shrunk from seed 3019965 of the profile cluster. Two members woke within a millisecond. Both
+  requested an epoch to record the wake, each promised itself first, and both retried after the same
+  four seconds. While clients kept them busy, no other node learned that the database was awake.
 seed: 3
 lasts: 62125ms
 nodes: {count: 5, replication_factor: 2, hibernation_timeout: 10s}

@@ -1,8 +1,8 @@
-title: A member hears at once that the others slept and woke, while its process ends (F12, P33)
+title: While its process exits, a member learns that the others hibernated and woke (F12, P33)
 story: |
-  Found by a seed of the profile operators. n2 hears nothing for a while, and another process takes its place. When all
-  messages arrive at once, n2 ends its rqlited, since the group will not take it any more. Then it hears of a sleep, and
-  of the end of that sleep. It must not open its door again.
+  Found by the profile operators. n2 is cut off, and another process takes its place. When all
+  delayed messages arrive, n2 stops its rqlited, because the group no longer accepts it. Then it
+  learns of a sleep, and of the wake after it. It must not reopen its gate.
 seed: 38
 lasts: 46s
 nodes: {count: 4, replication_factor: 3, health_interval: 1s, replace_after: 5s, maintenance: 10s}

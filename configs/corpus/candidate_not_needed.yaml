@@ -1,7 +1,7 @@
-title: A newcomer is not needed any more, and its database sleeps after a second (R44)
+title: A candidate is no longer needed, and its database hibernates after a second (R44)
 story: |
-  Before the leader took n5 off the list, it waited for offers that it had not asked for. The database
-  always fell asleep first, and n5 woke it again and again.
+  Before removing n5 from the list, the leader waited for offers that it had not requested. The
+  database always hibernated first, and n5 kept waking it.
 seed: 92004928
 lasts: 24s
 nodes: {count: 5, replication_factor: 3, health_interval: 2s, late: [n5], hibernation_timeout: 1s, replace_after: 2s}

@@ -1,10 +1,9 @@
-title: A chosen member hears of its birth by an answer alone (F7, F28)
+title: A chosen member learns of its creation only from a response (F7, F28)
 story: |
-  Found by the seed 3010710 of the profile cluster, shrunk from 7 faults and 5 clients. A node is
-  cut off when the confirm goes out that chose it, and its coordinator ends the round when somebody
-  asks for the name anew. The next attempt makes the node the coordinator, and the founder answers
-  that the name lives. It noted the record and did not take part: nobody told it again, and the
-  birth could neither be finished nor given up.
+  Shrunk from seed 3010710 of the profile cluster. A node misses the confirm that chose it, and a
+  new request for the name ends the coordinator's round. The node coordinates the next attempt, and
+  the founder responds that the name exists. It used to store the record without taking part, so the
+  creation could be neither finished nor aborted.
 seed: 3
 lasts: 21s
 nodes: {count: 4, replication_factor: 2, workers: 2, hibernation_timeout: 1s}

@@ -1,9 +1,9 @@
-title: The founder of a birth loses its disk in the moment of its success (P12)
+title: The founder loses its disk just as its creation succeeds (P12)
 story: |
-  n1 founds the database, coordinates its birth, and loses power as it tells of the success; then
-  its disk is lost, too. The two others have seen all voters, and serve. n1 comes back, knows
-  nothing of all that, and took itself for one that had never been a voter: so it dropped a birth
-  that clients may have been told of. Now it finishes the birth, and is made anew from the others.
+  n1 is founder and coordinator, and loses power as it announces success. Then its disk is lost too.
+  The other two have seen all voters, and serve. n1 used to conclude that it had never been a voter,
+  and aborted a creation that may have been acknowledged. Now it finishes the creation, and is
+  rebuilt from the others.
 seed: 45000571
 lasts: 60s
 nodes: {count: 5, replication_factor: 3, hibernation_timeout: 10s, heartbeat: 1s}

@@ -1,8 +1,8 @@
-title: Two clients ask for a new name, on two nodes, a few milliseconds apart (F3)
+title: Two nodes get a query for a new name, a few milliseconds apart (F3)
 story: |
-  n2's client is first. n1's comes while its node's offer for that creation is on its way, so it
-  waits for the same attempt. When it began a higher one, the offers that the birth was made of were
-  void: the members gave the birth up, and both clients waited for more than five seconds.
+  n2's query is first. n1's arrives while n1's offer for that creation is in flight, so it waits for
+  the same attempt. n1 used to begin a higher one, which voided the offers: the creation was
+  aborted, and both clients waited for more than five seconds.
 seed: 1
 lasts: 20s
 nodes: {count: 2, replication_factor: 2}

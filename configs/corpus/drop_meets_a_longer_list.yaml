@@ -1,8 +1,8 @@
-title: A drop is under way when a list with one more member turns up (R8, P2)
+title: A list with one more member appears during a drop (R8, P2)
 story: |
-  n1 has written a list with n4 as a fourth member, and is cut off before anybody else has stored
-  it. n2 and n3 are a majority of three, and begin a drop. Then n2 learns the longer list. Its epoch
-  stays its own, and the drop ends when a majority of the four has withdrawn the database.
+  n1 writes a list with n4 as a fourth member, and is cut off before any peer has stored it. n2 and
+  n3 are a majority of three, and begin a drop. Then n2 learns of the longer list. It keeps its
+  epoch, and the drop ends when a majority of the four has prepared it.
 seed: 94358427
 lasts: 20s
 nodes: {count: 4, replication_factor: 3, health_interval: 2s, hibernation_timeout: 1s, replace_after: 2s}

@@ -1,7 +1,7 @@
-title: A database is set to one copy, sleeps, and is dropped from another machine (R8)
+title: A database shrinks to one replica, hibernates, and is dropped from another machine (R8)
 story: |
-  Its only member withdraws and drops it in one step. The simulator's own check waited for a
-  withdrawal before the drop, as a database of several members has it, and called this a violation.
+  Its only member prepares and commits the drop in one step. The simulator's check wrongly expected
+  two steps, as with several members.
 seed: 3000125
 lasts: 42s
 nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 1s, maintenance: 10s}

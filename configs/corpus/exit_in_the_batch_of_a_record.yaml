@@ -1,8 +1,8 @@
-title: An exit and a record in one batch are no sleep that keeps its port (R42)
+title: An exit and a record in one batch do not leak the HTTP port (R42)
 story: |
-  A member that has given up a wake learns from a record that the others sleep, and that its process
-  has exited, in one batch; what frees its HTTP port is carried out after it tells of the first. The
-  check looked in between: what it looks at is the state after the whole batch.
+  A member that has given up a wake learns in one batch that the others hibernate and that its
+  process has exited. Its HTTP port is released after the first decision, and the simulator's check
+  ran in between. It now runs after the whole batch.
 seed: 30005425
 lasts: 71s
 nodes: {count: 5, replication_factor: 5, hibernation_timeout: 1s}

@@ -1,8 +1,8 @@
-title: A heartbeat is overtaken by an older one, and the next one says it again (F75)
+title: Two heartbeats are reordered, and the next one corrects that (F75)
 story: |
-  n3 was restarted and listens; then it is done, and says so. The network of n7 is disturbed, and n1
-  hears the two heartbeats in the wrong order: for one interval it takes n3 for one that still
-  listens, and does not wait for it as a coordinator. A world counts as healed only after that.
+  n3 restarts, syncs, and reports that it is done. The network is disturbed, and n1 receives the two
+  heartbeats in the wrong order. For one interval it considers n3 still syncing, and not eligible as
+  a coordinator. A world counts as healed only after that.
 seed: 50000000
 lasts: 71s
 nodes: {count: 7, replication_factor: 2, hibernation_timeout: 1s}

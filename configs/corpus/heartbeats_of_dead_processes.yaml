@@ -1,7 +1,7 @@
-title: Heartbeats of earlier processes arrive after all is well again (P63)
+title: Heartbeats of earlier processes arrive after the faults are over (P63)
 story: |
-  Found by the seed 110011243 of the profile mixed. The network kept messages of nodes that lost their
-  power meanwhile. Their peers report a second process once, and then there is silence.
+  Found by seed 110011243 of the profile mixed. The network held messages of nodes that have since
+  lost power. Their peers report a duplicate process once, and then nothing more happens.
 seed: 110011243
 lasts: 71s
 nodes: {count: 7, replication_factor: 3, late: [n7], skew: 600s, drift: 200, hibernation_timeout: 1s, stop_timeout: 1s}

@@ -1,8 +1,8 @@
-title: A start hangs in a birth that goes on after a restart of its node (F46)
+title: A start hangs in a creation that resumes after its node's restart (F46)
 story: |
-  Found by the seed 8002933 of the profile cluster, shrunk. A birth has a deadline with its
-  coordinator, a wake has one of its own. This one had lost its coordinator, and may have been told
-  of, so that it could not be dropped: nobody ended the start that hung.
+  Shrunk from seed 8002933 of the profile cluster. The deadline of a creation is kept by its
+  coordinator. This one had lost its coordinator, and could not be aborted because it may have been
+  acknowledged. So nothing killed the start that hung.
 seed: 8002933
 lasts: 35500ms
 nodes: {count: 2}

@@ -1,9 +1,9 @@
-title: Members fall idle some milliseconds apart, and always another one is asked too early (P31)
+title: Members become idle milliseconds apart, and each proposal is too early for one (P31)
 story: |
-  Found by the seed 8000731 of the profile cluster, shrunk. A round that was aborted did not end
-  what its coordinator believed of who is idle. So it proposed anew at the first word, some
-  milliseconds before the last member was idle again; that one refused, was not asked to wait like
-  the others, and was first in the next round: for ever.
+  Shrunk from seed 8000731 of the profile cluster. After an aborted sleep the coordinator kept its
+  view of who was idle, and proposed again at the first report. The last member was not idle yet and
+  vetoed. It did not back off like the others, so it was first in the next round, and this repeated
+  for ever.
 seed: 8000731
 lasts: 71s
 nodes: {count: 5, replication_factor: 3, drift: 200, hibernation_timeout: 10s}

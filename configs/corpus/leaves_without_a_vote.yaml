@@ -1,7 +1,7 @@
-title: A member that is taken out of service loses its vote, and the leader dies before a list says so (F292)
+title: A decommissioned member loses its vote, and the leader dies before recording that (F292)
 story: |
-  The next leader took n2 for a member that is still joining, and waited for it for half a minute.
-  So long, the clients of n2's gateway got errors.
+  The next leader took n2 for a member that was still joining, and waited for it for half a minute.
+  Meanwhile the clients of n2's gateway got errors.
 seed: 92001956
 lasts: 21s
 nodes: {count: 4, replication_factor: 3, health_interval: 2s, replace_after: 2s}

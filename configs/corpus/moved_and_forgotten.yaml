@@ -1,9 +1,9 @@
-title: A member moves to another Raft port, and its store goes back to before that (P42, P62)
+title: A member changes its Raft port, and its store is rolled back to before that (P42, P62)
 story: |
-  Found by the seed 7001890 of the profile cluster, shrunk. The members have stored where it went,
-  but its rqlited had not started there yet, so Raft's configuration did not know. Its store went
-  back, it learned its own new address from the others, took it for old news, and started there as
-  if its group knew: nobody ever called on it.
+  Shrunk from seed 7001890 of the profile cluster. The members had stored the new address, but
+  rqlited had not started there, so Raft's configuration had the old one. After the rollback the
+  member learned its new address from its peers and started there without rejoining. The group never
+  contacted it.
 seed: 7001890
 lasts: 40769532us
 nodes: {count: 4, replication_factor: 4, hibernation_timeout: 10s, heartbeat: 1s}

@@ -1,9 +1,8 @@
-title: One of three moves, and then another loses its disk (P42, F46)
+title: One of three members changes its port, and then another loses its disk (P42, F46)
 story: |
-  Found by the seed 3001978 of the profile cluster, shrunk from 25 faults and 9 clients. A member
-  found its Raft port taken and moved to another, while the rqlited of the second was stopped, so
-  that no quorum ever took it in; then the second lost its disk. The third knew the first by its old
-  address alone, and the two never met again.
+  Shrunk from seed 3001978 of the profile cluster. A member changed its Raft port while the second's
+  rqlited was paused, so no quorum accepted the new address. Then the second lost its disk. The
+  third knew only the old address, and the two never reconnected.
 seed: 3001978
 lasts: 71s
 nodes: {count: 5, replication_factor: 3, hibernation_timeout: 10s}

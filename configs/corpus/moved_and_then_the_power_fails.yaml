@@ -1,7 +1,7 @@
-title: One of two replicas has moved to another Raft port, and then the power of the room fails (F47, F33)
+title: One of two members changes its Raft port, and then all machines lose power (F47, F33)
 story: |
-  Found by the seed 1280 of the profile cluster, shrunk. Its group did not know the new address yet
-  when every machine lost power: the member that had moved was never heard again.
+  Shrunk from seed 1280 of the profile cluster. The group had not learnt the new address yet, and
+  never reached that member again.
 seed: 1280
 lasts: 53250ms
 nodes: {count: 7, replication_factor: 2}

@@ -1,7 +1,7 @@
-title: One of three replicas moves to another Raft port while another one cannot write (F47, F50)
+title: One of three members changes its Raft port while another's disk is full (F47, F50)
 story: |
-  Found by the seed 1219 of the profile cluster, shrunk. n1 has no room on its disk, and n4 finds
-  its port taken at the wake: only together with it the other member is a quorum.
+  Shrunk from seed 1219 of the profile cluster. n1's disk is full, and n4 finds its port taken at
+  the wake. The third member has a quorum only with n4.
 seed: 1219
 lasts: 62125ms
 nodes: {count: 5, replication_factor: 3}

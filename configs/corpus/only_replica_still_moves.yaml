@@ -1,5 +1,7 @@
-title: "A world is not quiet while an only copy moves (R68)"
-story: "A node is drained, and gives up the lead after the faults are over. The check took that for\nneedless work.\n"
+title: A world is not quiescent while an only replica moves (R68)
+story: |
+  A decommissioned node steps down after the faults are over. The simulator's check mistook that for
+  needless work.
 seed: 83000258
 lasts: 70s
 nodes: {count: 4, health_interval: 3s, stop_timeout: 1s, replace_after: 5s}

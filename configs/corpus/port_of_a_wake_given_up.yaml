@@ -1,8 +1,8 @@
-title: A wake that is given up while the others sleep gives back its HTTP port (R42)
+title: A wake that fails while the others hibernate releases its HTTP port (R42)
 story: |
-  A disk is emptied under a member, whose wake therefore fails: its data is missing, and the others
-  sleep by then. It slept on with the HTTP port of its last try, for as long as nobody woke the
-  database: thousands of sleepers could have held a port each.
+  A member's disk is wiped, so its wake fails, and by then the others hibernate. It used to keep the
+  HTTP port of its last attempt until the next wake. Thousands of hibernating databases could have
+  leaked a port each.
 seed: 20010820
 lasts: 71s
 nodes: {count: 3, replication_factor: 3, stop_timeout: 1s, heartbeat: 1s}

@@ -1,8 +1,8 @@
-title: An answer to an earlier asking for ports comes once more while others are looked for (F84)
+title: The response to an earlier port reservation is repeated during a new one (F84)
 story: |
-  Found by the seed 4004966 of the profile cluster, shrunk. A member wakes, and asks for its ports
-  again; before they are there, the answer that it had at its former wake arrives a second time. It
-  started on ports that were given back when it fell asleep, and might have been another's by then.
+  Shrunk from seed 4004966 of the profile cluster. A waking member reserves ports, and first
+  receives a duplicate of the response from its previous wake. It used to start on those ports,
+  which it had released and another database might own.
 seed: 4004966
 lasts: 26625ms
 nodes: {count: 5, replication_factor: 5, hibernation_timeout: 1s}

@@ -1,9 +1,9 @@
-title: A node that comes back looks for the port of one replica before it holds that of another (F84)
+title: A restarted node reserves one replica's port before it holds another's (F84)
 story: |
-  Found by the seed 6012025 of the profile cluster, shrunk. A member loses power before anything of
-  a birth is on its disk, learns of the birth from the others, and starts nothing, as its offer had
-  lapsed: the port that the birth names is another's by then. It loses power again, and the new
-  process sought that port for the first database before it had held it for the second.
+  Shrunk from seed 6012025 of the profile cluster. A member loses power before storing a creation,
+  learns of it from its peers, and starts nothing: its offer has expired, and another database has
+  the port. After a second power loss it reserved that port for the first database before holding it
+  for the second.
 seed: 6012025
 lasts: 71s
 nodes: {count: 5, replication_factor: 3, hibernation_timeout: 10s, heartbeat: 1s}

@@ -1,7 +1,7 @@
-title: A member loses power while it clears away a birth that came to nothing (F24)
+title: A member loses power while it cleans up an aborted creation (F24)
 story: |
-  It has dropped the record, and its rqlited is still ending. When it comes back, nothing tells of
-  that birth but what it had stored on how the birth ended. That row stayed on the disk for ever.
+  It has deleted the record, and its rqlited is still exiting. After the restart, only the stored
+  outcome of that creation is left. That row used to stay on the disk for ever.
 seed: 51000029
 lasts: 15288575us
 nodes: {count: 5, replication_factor: 5, late: [n5], hibernation_timeout: 10s}

@@ -1,9 +1,8 @@
-title: The proposal, and the promise for it, come after the record of the sleep that they led to (P33)
+title: The record of a sleep overtakes its proposal (P33)
 story: |
-  Found by the seed 6001497 of the profile cluster, shrunk. Two of five members hear nothing for a
-  while, and the others fall asleep. When all that was held back arrives, the record overtakes the
-  proposal: the member had begun to follow the sleep, and then voted for it, again and for nobody.
-  It stayed awake alone with an open door, where its rqlited could answer no strong read.
+  Shrunk from seed 6001497 of the profile cluster. Messages to two of five members are held while
+  the others hibernate. Then the record overtakes the proposal. A member began to follow the sleep
+  and then voted for it. It stayed awake alone with an open gate, and could serve no strong read.
 seed: 6001497
 lasts: 71s
 nodes: {count: 5, replication_factor: 5, hibernation_timeout: 1s}

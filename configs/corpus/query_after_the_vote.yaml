@@ -1,8 +1,8 @@
-title: A query reaches a member that has voted for a sleep, while the others obey the commit (F113)
+title: A query reaches a member that has voted for a sleep, while the others are stopping (F113)
 story: |
-  n3 has voted, and a client comes before the commit does. It takes its vote back, which is too
-  late: the others are on their way to sleep. So n3 ignores the commit, and calls them back. When it
-  did not, it had no quorum until somebody else woke them, seconds later.
+  A query reaches n3 between its vote and the commit. Its veto is too late, because the others are
+  already stopping. So n3 ignores the commit and wakes them. It used not to, and had no quorum for
+  seconds.
 seed: 3
 lasts: 25s
 nodes: {count: 3, replication_factor: 3, hibernation_timeout: 1s}

@@ -1,7 +1,7 @@
-title: A database is woken for the last step of a drain just when everything sleeps (R68)
+title: The last step of a decommission wakes a database just as everything hibernates (R68)
 story: |
-  This was a mistake of the simulator's check. The repair was over before the check looked for one,
-  and its database was still falling asleep.
+  This was a bug in the simulator's check. The repair was over before the check tested for one, and
+  its database was still falling asleep.
 seed: 92000841
 lasts: 24s
 nodes: {count: 4, replication_factor: 3, health_interval: 2s, late: [n4], hibernation_timeout: 1s, replace_after: 2s}

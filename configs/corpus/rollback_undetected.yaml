@@ -1,10 +1,9 @@
-title: A store is put back to where nobody knows better (P62, P5)
+title: A store is rolled back, and no peer can detect it (P62, P5)
 story: |
-  Found by the seed 3002356 of the profile cluster, shrunk from 17 faults and 6 clients. The only
-  member of a database is cut off, sleeps and wakes several times, and its store is then put back to
-  a copy from the beginning of that. No peer has heard of a promise since, so none can tell it; it
-  writes the same versions again, which nobody but the lost store has ever had. The check of the
-  world remembered them.
+  Shrunk from seed 3002356 of the profile cluster. The only member of a database is cut off,
+  hibernates and wakes several times, and is then rolled back. No peer has seen its newer promises.
+  It writes the same versions again, which only the lost store ever had. The simulator's check
+  wrongly remembered them.
 seed: 3002356
 lasts: 62125ms
 nodes: {count: 2, hibernation_timeout: 1s}

@@ -1,4 +1,4 @@
-title: A second process under the same peer id obeys a sleep, and the first one starts later (P41, P63)
+title: A duplicate process under the same peer id stops for a sleep, and the original starts later (P41, P63)
 story: |
   Found by the seed 90028 of the profile operators. The two processes have stores of their own. So the
   first one need not know for which sleep the second one stopped.

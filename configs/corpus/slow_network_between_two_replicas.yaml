@@ -1,7 +1,7 @@
-title: Two replicas under a network that delays, doubles and loses (F22)
+title: Two replicas on a network that delays, duplicates and loses messages (F22)
 story: |
-  Found by the seed 4 of the profile cluster, shrunk. Late and doubled messages of sleeps and wakes
-  left a member that ran without its quorum and one that slept, and nobody mended it.
+  Shrunk from seed 4 of the profile cluster. Late and duplicated messages left one member running
+  without a quorum and the other hibernating, and nothing repaired that.
 seed: 4
 lasts: 71s
 nodes: {count: 7, replication_factor: 2}

@@ -1,5 +1,7 @@
-title: "A node that gives its copy up floods nobody with wake intents (F273)"
-story: "Each answer to its intent had the record, each record made it ask again for its client, and so\nthe messages multiplied without end.\n"
+title: A node that discards its replica does not flood its peers with wake intents (F273)
+story: |
+  Each response to its intent contained the record, and each record made it send another intent for
+  its client. So the messages multiplied without end.
 seed: 86000041
 lasts: 71s
 nodes: {count: 5, replication_factor: 3, health_interval: 3s, drift: 200, hibernation_timeout: 1s, stop_timeout: 1s, replace_after: 2s}

@@ -1,8 +1,8 @@
-title: A write comes while two of three members are ending for a sleep that is called back (F113)
+title: A write arrives while two of three members are stopping for an aborted sleep (F113)
 story: |
-  n3's rqlited had not been sent SIGTERM yet, so it went on. The others answered its strong read in
-  their last milliseconds, and the write after it met the end of their leader: "may have been
-  committed". Now that read waits for a moment.
+  n3's rqlited had not got SIGTERM yet, so it kept running. The others served its strong read in
+  their last milliseconds, and the next write lost its leader: "may have been committed". Now that
+  read waits for a moment.
 seed: 51000032
 lasts: 43312500us
 nodes: {count: 7, replication_factor: 3, health_interval: 1s, workers: 2, hibernation_timeout: 1s}

@@ -1,9 +1,8 @@
-title: A node that missed the drop of a failed birth is asked again at once (P10, F9)
+title: A node that missed the abort of a creation gets a second request at once (P10, F9)
 story: |
-  All three nodes are needed for a database, and n2 has no rqlited to execute: the creation fails,
-  and the birth is dropped. n3 does not hear of that. A moment later n2 is well, and a client asks
-  again. n3 answers that it knows such a database; it is told of the drop and asked once more in the
-  same breath, and all three are there.
+  A creation needs all three nodes, but n2 cannot execute rqlited, so it is aborted. n3 misses the
+  abort. A moment later n2 works and a client retries. n3 responds that the database exists, so it
+  is sent the abort and a new request together, and the creation succeeds.
 seed: 79
 lasts: 30s
 nodes: {count: 3, replication_factor: 3, health_interval: 5s, hibernation_timeout: 1m}

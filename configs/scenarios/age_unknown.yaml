@@ -1,9 +1,9 @@
-title: A node that was started since does not know how old its copy is (P34, F53)
+title: A restarted node does not know the age of its sealed copy (P34, F53)
 story: |
-  Three replicas sleep, sealed. n3 is killed and started again, and hears nobody when the others
-  wake and are written to. Its copy is the seal's, as far as it can tell, but it was not there when
-  the copy came to rest: a client of n3 that accepts what is five seconds old is not told what is
-  ten seconds old. It waits until n3 is heard again.
+  Three replicas hibernate, sealed. n3 restarts and is cut off while the others wake and accept
+  writes. Its file matches the seal, but it cannot tell how stale that is. A client of n3 that
+  accepts data five seconds old must not get data ten seconds old, so it waits until n3 is
+  reachable.
 seed: 814
 lasts: 50s
 nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 3s}

@@ -1,8 +1,8 @@
-title: The power of the whole room fails (F33)
+title: All machines lose power at once (F33)
 story: |
-  Five nodes with two databases, one asleep and one busy, lose power at once and come back within
-  two seconds, all of them listening. What was awake is awake again, what slept sleeps, no
-  acknowledged write is lost, and nobody founds anything.
+  Five nodes have one hibernating and one busy database. All lose power and are back within two
+  seconds, all syncing. The busy database is awake again and the other still hibernates. No
+  acknowledged write is lost, and no node bootstraps anything.
 seed: 18
 lasts: 45s
 nodes: {count: 5, replication_factor: 3, health_interval: 1s, hibernation_timeout: 8s}

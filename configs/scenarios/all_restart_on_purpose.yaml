@@ -1,8 +1,8 @@
-title: All machines are repaired, one after the other (R68, F155)
+title: A rolling restart keeps a maintenance window open (R68, F155)
 story: |
-  The others would replace a silent machine after five seconds. n3 says goodbye, and is away for
-  fifty seconds. Meanwhile the nodes that heard its goodbye are started again, too. They have
-  forgotten it, but the others tell them until when n3 is awaited.
+  A machine that is down would be replaced after five seconds. n3 announces its shutdown and is away
+  for fifty. Meanwhile the nodes that received the announcement restart too. They learn from their
+  peers how long to wait for n3.
 lasts: 90s
 nodes:
   count: 4

@@ -1,9 +1,8 @@
 title: A second member dies while the first is rebuilt (F70, P51)
 story: |
-  n3 has lost its disk. As soon as its former node id is to leave the group, n1 loses power: two of
-  three are left, one of them without a copy, and nobody can say yes to anything. Nothing is lost
-  and nobody founds a second group. When n1 is back the two have everything, n3 is rebuilt from
-  them, and all three copies are alike.
+  n3 has lost its disk. Just as its old node id is to be removed from the Raft group, n1 loses
+  power. Only one running member has data, so there is no quorum. Nothing is lost, and no second
+  group is bootstrapped. When n1 is back, n3 is rebuilt and all three replicas are equal.
 seed: 72
 lasts: 80s
 nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 5s}

@@ -1,8 +1,8 @@
-title: A new member asks for a wake when the database fell asleep before it had a copy (R44, F64)
+title: The database hibernates before its new member has joined (R44, F64)
 story: |
-  n3 is gone for good, and n4 was named in its place. n1 was about to take n4 in when it restarts.
-  The database falls asleep with two copies, and to the others n4 looks complete. So n4 has it woken,
-  and copies everything. Much later n2 is gone for good, too, and nothing is missing.
+  n3 is dead, and n4 was named in its place. n1 restarts just before it would admit n4. The database
+  hibernates with two replicas, while the others take n4 to be complete. So n4 requests a wake and
+  catches up. Much later n2 dies too, and nothing is lost.
 seed: 45
 lasts: 250s
 nodes: {count: 4, replication_factor: 3, health_interval: 1s, hibernation_timeout: 5s, replace_after: 30s}

@@ -1,7 +1,7 @@
-title: A database is awake for less time than passes between two heartbeats (R44, F74)
+title: A database is awake for less than a heartbeat interval (R44, F74)
 story: |
-  n3 dies for ever while the database sleeps. It is woken once for its repair, and would sleep again
-  before the next heartbeat. So its members look for a new one as soon as it is awake.
+  n3 dies while the database hibernates. It is woken once for the repair, and would hibernate again
+  before the next heartbeat. So its members search for a replacement as soon as it is awake.
 seed: 1
 lasts: 120s
 nodes: {count: 4, replication_factor: 3, health_interval: 10s, hibernation_timeout: 3s, replace_after: 40s}

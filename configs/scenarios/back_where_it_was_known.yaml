@@ -1,9 +1,8 @@
-title: A member moves, and the one that could have told the group is lost (P42, F46)
+title: A member changes its port, and the quorum that could learn of it is lost (P42, F46)
 story: |
-  n3 comes back and finds its Raft port taken. n1 and n2 seem to be a quorum that can be told of
-  another one, but n2's rqlited is stopped, and then n2 loses its disk. n1 knows n3 by its old
-  address, and alone is nobody who could learn the new one: n3 goes back to its old port, and the
-  two are a quorum again.
+  n3 restarts and finds its Raft port taken. n1 and n2 seem to be a quorum that can accept a new
+  address, but n2's rqlited is paused, and then n2 loses its disk. n1 alone cannot change the
+  configuration. So n3 returns to its old port, and the two are a quorum again.
 seed: 1
 lasts: 40s
 nodes: {count: 4, replication_factor: 3}

@@ -1,8 +1,8 @@
 title: A database falls asleep before its new member learns of it (R44, F74)
 story: |
-  n1 is cut off in the moment when it is named in place of n4. When it is heard again, the database
-  sleeps. The others take n1 for the member that looks after it. n1 has nothing of it, so it has it
-  woken, and makes its copy.
+  n1 is cut off just as it is named to replace n4. When it is reachable again, the database
+  hibernates, and the others take n1 to be its coordinator. n1 has no replica, so it wakes the
+  database and joins.
 seed: 44
 lasts: 90s
 nodes: {count: 5, replication_factor: 3, health_interval: 1s, hibernation_timeout: 5s, replace_after: 10s}

@@ -1,7 +1,7 @@
-title: A newcomer without a free Raft port loses its place to another node (R44, F68)
+title: A candidate without a free Raft port gives way to another node (R44, F68)
 story: |
-  n3 dies for ever, and only n4 could take its place. But both Raft ports of n4 are in use, so it
-  never asks to be taken in. As soon as n5 has joined the cluster, it gets the place.
+  n3 dies, and only n4 could replace it. But both its Raft ports are in use, so it never requests to
+  join. As soon as n5 has joined the cluster, it replaces n3.
 seed: 44
 lasts: 120s
 nodes:

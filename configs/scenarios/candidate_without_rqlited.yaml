@@ -1,7 +1,7 @@
-title: A node that cannot run rqlited takes a lost member's place, until another one does (R44)
+title: A candidate that cannot run rqlited gives way to another node (R44)
 story: |
-  n3 dies for ever. n4 and n5 have room, but the rqlited of n4 is gone, and nobody can know that
-  before it tries. It takes the place, and never joins. After ten minutes n5 gets it.
+  n3 dies. n4 and n5 have room, but n4's rqlited binary is missing, which nobody knows in advance.
+  n4 is chosen and never joins. After ten minutes n5 is chosen instead.
 seed: 44
 lasts: 800s
 nodes: {count: 5, replication_factor: 3, health_interval: 1s, hibernation_timeout: 5s, replace_after: 10s}

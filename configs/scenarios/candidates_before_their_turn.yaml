@@ -1,8 +1,8 @@
-title: Two more members are wanted, before the third has its vote (F307)
+title: A database is resized to five before its third member is a voter (F307)
 story: |
-  n4 gets the place of n2, but its order to join is lost. Just then an operator wants five replicas.
-  The two newcomers ask to be taken in, and so does n4. Two voters are no majority of four, so n4
-  has to come first.
+  n4 replaces n2, but its join order is lost. Just then an operator requests five replicas. Both new
+  candidates request to join, and so does n4. Two voters are no majority of four, so n4 must join
+  first.
 seed: 15
 lasts: 45s
 nodes: {count: 5, replication_factor: 3, health_interval: 2s, hibernation_timeout: 1s, replace_after: 2s}

@@ -1,8 +1,7 @@
-title: The news that a copy is complete is lost (F318)
+title: The message that a new replica has caught up is lost (F318)
 story: |
-  An operator takes n3 out of service, and n4 gets a copy in its place. Just as that copy is
-  complete, nothing passes from n4 for a moment. The leader's node would wait for this news for
-  ever, and n3 could never leave. So it asks.
+  n3 is decommissioned, and n4 joins in its place. Just as n4 has caught up, its messages are lost
+  for a moment. The leader's node would wait for ever and n3 could never leave, so it polls n4.
 seed: 1
 lasts: 20s
 nodes: {count: 4, replication_factor: 3, health_interval: 2s, hibernation_timeout: 30s}

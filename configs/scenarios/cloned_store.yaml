@@ -1,9 +1,8 @@
-title: A node comes back with the store of another one (F32, P14, P62)
+title: A node restarts with the store of another node (F32, P14, P62)
 story: |
-  An operator restores the wrong image: n3 comes back with a copy of n2's store. It sees that this
-  is the store of another peer, and takes none of its names: it begins with a store id of its own,
-  as a node that lost its disk does. Nothing that it creates ever gets a number that n2 gives away
-  too.
+  An operator restores the wrong image, so n3 restarts with a copy of n2's store. It detects that
+  the store belongs to another peer and takes a new store id, as after a lost disk. It never reuses
+  a number that n2 assigns.
 seed: 35
 lasts: 50s
 nodes: {count: 3, replication_factor: 2, health_interval: 1s, hibernation_timeout: 5s}

@@ -1,7 +1,7 @@
-title: A sleeping database answers with its newest rows, and sleeps on (R39, P35)
+title: A hibernating database serves current data without waking (R39, P35)
 story: |
-  Its members confirm that nobody has woken it, and the sealed copy answers within milliseconds,
-  also through a node that has no copy. A write wakes it.
+  The members confirm that nobody has woken it, and the sealed copy answers within milliseconds,
+  also through a node without a replica. A write wakes it.
 nodes: {count: 4, replication_factor: 3, health_interval: 1s, hibernation_timeout: 5s}
 workload:
   - {database: myapp/users, at: 4s, queries: 20}

@@ -1,9 +1,9 @@
-title: A member that was cut off does not call its copy current (P35)
+title: A member that was cut off does not declare its sealed copy current (P35)
 story: |
-  Two databases sleep, and n3 is cut off. The others wake and write them. The copies of n3 lack
-  that. A client there asks for the newest rows of the first one: n3 cannot ask the others, and gives
-  no answer. A client asks for those of the second one when n3 hears the others again, and has learnt
-  nothing yet. They say that they have promised a newer epoch.
+  Two databases hibernate. While n3 is cut off, the others wake and write both. A read of current
+  data from the first gets no result on n3, which cannot reach the others. A read of the second
+  arrives when the network is back but n3 has learnt nothing yet. The others respond that they have
+  promised a newer epoch.
 nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 5s}
 workload:
   - {database: myapp/users, at: 4s, queries: 20}

@@ -1,9 +1,8 @@
 title: A coordinator dies right after its commit, and nobody has recorded the sleep (F42, P33)
 story: |
-  n1 conducts a sleep of three replicas. All obey its commit, and n1's machine loses power before it
-  has recorded the sleep. n2 and n3 have stopped for a sleep of which there is no record: they ask
-  each other, start again, and sleep properly, without n1. It comes back a minute later and follows
-  them.
+  n1 coordinates a sleep of three replicas, and loses power after the commit but before recording
+  it. n2 and n3 have stopped for a sleep that has no record. They exchange their status, start
+  again, and hibernate properly without n1. It returns a minute later and follows them.
 seed: 33
 lasts: 110s
 nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 5s}

@@ -1,8 +1,8 @@
 title: Three clients on three nodes want the same new name at once (F3)
 story: |
-  Within a few milliseconds clients of n1, n3 and n5 query a name that nobody knows. Whichever node
-  coordinates, one birth is stored, one Raft group is founded, and all three clients are answered by
-  the same database.
+  Clients of n1, n3 and n5 query the same new name within a few milliseconds. Whichever node
+  coordinates, one creation is stored, one Raft group is bootstrapped, and the same database serves
+  all three.
 seed: 12
 lasts: 10s
 nodes: {count: 5, replication_factor: 3, health_interval: 1s, hibernation_timeout: 3s}

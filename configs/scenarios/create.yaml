@@ -1,9 +1,8 @@
-title: A database on three of four nodes, wherever the query enters
+title: A database is created on three of four nodes, through any node
 story: |
-  Four nodes have found each other. A client of n4 queries a name that nobody knows: all nodes deny
-  it, three offer a place, the birth is stored by a majority, one member founds the Raft group, two
-  join it, and the client is answered once all three are voters. Clients of the other nodes find it
-  at once; there is one database.
+  A client of n4 queries a new name. All nodes deny that it exists, three make an offer, and a
+  majority stores the creation. One member bootstraps the Raft group and two join it. The client
+  gets its response once all three are voters. Clients of the other nodes reach the same database.
 seed: 11
 lasts: 14s
 nodes: {count: 4, replication_factor: 3, health_interval: 1s}

@@ -1,8 +1,8 @@
-title: The coordinator dies when the birth is confirmed (F8)
+title: The coordinator dies just as a creation is confirmed (F8)
 story: |
-  n1 coordinates a creation that a client of n3 wants, and loses power at the very moment when the
-  birth is confirmed. The name is not lost and not doubled: the others finish the birth, or drop it
-  and make another one, and the client is answered. n1 comes back much later and agrees.
+  n1 coordinates a creation for a client of n3, and loses power as it confirms it. The name is
+  neither lost nor duplicated: the others finish the creation, or abort it and start another, and
+  the client gets its response. n1 returns much later and agrees.
 seed: 13
 lasts: 40s
 nodes: {count: 5, replication_factor: 3, health_interval: 1s, hibernation_timeout: 5s}

@@ -1,9 +1,9 @@
-title: A name is asked for while a node that is needed still joins (P10, P61)
+title: A creation needs a node that is still syncing (P10, P61)
 story: |
-  Three replicas are wanted, and the third node has just started, while the second one is cut off
-  for a moment: the third listens until it has merged the directories of both others. It can neither
-  deny the name nor offer a place, and says so. The coordinator does not refuse the client at once;
-  it asks all again, until the third can answer, and the client gets its database.
+  Three replicas are wanted. The third node has just started, and syncs until it has merged the
+  directories of both others, one of which is briefly cut off. Until then it can neither deny the
+  name nor make an offer. The coordinator retries instead of failing, and the client gets its
+  database.
 seed: 21
 lasts: 40s
 nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 5s, late: [n3]}

@@ -1,7 +1,7 @@
-title: "A birth is acknowledged while one member has no quorum (P13, P33)"
+title: A creation is acknowledged while one member has no quorum (P13, P33)
 story: |
-  A majority of the members sees all chosen voters, and the creation succeeds. The third loses its
-  quorum before it could serve, and the others fall asleep without it: it follows, and serves after
+  A majority of the members sees all chosen voters, so the creation succeeds. The third loses its
+  quorum before it can serve, and the others hibernate without it. It follows them, and serves after
   the next wake.
 seed: 60925
 lasts: 64s

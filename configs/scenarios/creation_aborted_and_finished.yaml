@@ -1,12 +1,10 @@
-title: One member drops a birth, and is cut off before anybody hears; another would finish it (P12)
+title: One member aborts a creation and is cut off, while the others could finish it (P12)
 story: |
-  While myapp/users is born, n1's node stops, which coordinates. n2's rqlited dies right after it
-  became the third voter, and before n2 has seen that it was; so does what n3 could tell. n2 looks
-  after the birth, is promised an epoch by n3, and drops it, since neither has seen all voters. Just
-  then n2 is cut off. Were its word worth anything before a majority has stored it, n1 and n3, who
-  see all voters by then, would finish the birth and serve it, and lose every write when n2 is back
-  and tells that it is no more. But they know what was decided: it is dropped, another one is made,
-  and what is written there stays.
+  The coordinator n1 is paused during a creation. n2's rqlited dies right after becoming the third
+  voter, before n2 or n3 has seen that. n2 takes over with an epoch from n3, aborts the creation,
+  and is cut off. If its decision counted before a majority had stored it, n1 and n3 would finish
+  the creation, serve it, and lose every write when n2 returns. But they know the decision: a new
+  database is created, and its writes stay.
 seed: 71
 lasts: 60s
 nodes: {count: 4, replication_factor: 3, health_interval: 1s, hibernation_timeout: 10s}

@@ -1,7 +1,7 @@
-title: "Everyone who waits for a birth hears of its end (seed 73)"
+title: All queries that wait for a failed creation get a response (seed 73)
 story: |
-  Clients ask for a database while it is being born, and the birth comes to nothing. They used to
-  wait for ever; now each is answered, or follows the next try (F9, R38).
+  Queries arrive during a creation that then fails. They used to wait for ever. Now each gets a
+  response, or waits for the next attempt (F9, R38).
 seed: 73
 lasts: 30s
 nodes: {workers: 2, hibernation_timeout: 1s, stop_timeout: 200ms, heartbeat: 1s}

@@ -1,8 +1,8 @@
-title: All who have stored a birth lose power before it is confirmed (P11, F8)
+title: All nodes that stored a creation lose power before it is confirmed (P11, F8)
 story: |
-  n1 coordinates a creation, a majority has stored the birth, and n1 loses power before it could
-  confirm it; then the power of the whole room fails. Those that come back still know the birth, and
-  the next request carries it on: nobody founds a second group beside it.
+  A majority has stored a creation when its coordinator n1 loses power, and then all machines do.
+  They still know the creation when they restart, and the next request resumes it. No second Raft
+  group is bootstrapped.
 seed: 75
 lasts: 60s
 nodes: {count: 5, replication_factor: 3, health_interval: 1s, hibernation_timeout: 8s}

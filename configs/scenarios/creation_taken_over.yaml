@@ -1,11 +1,9 @@
-title: Two coordinators carry on one birth (P5, P11)
+title: A second coordinator takes over a creation (P5, P11)
 story: |
-  n1 coordinates a creation for a client of n7. Right after it has confirmed the birth, and while
-  the first member starts its rqlited, it loses power. The client's node asks the next coordinator,
-  which learns of the birth that a majority has stored, and carries it on: it confirms the very same
-  birth, with the very same record, so that nobody can tell, nor needs to, whose confirm came first.
-  Its founder is gone, so in the end it is dropped and another one made; the client is answered all
-  the same.
+  n1 coordinates a creation for a client of n7, and loses power right after confirming it. The next
+  coordinator learns of the creation that a majority has stored, and confirms it with an identical
+  record, so the order of the two confirms does not matter. The founder is down, so that creation is
+  aborted in the end. Another one succeeds, and the client gets its response.
 seed: 48
 lasts: 40s
 nodes: {count: 7, replication_factor: 3, hibernation_timeout: 1s}

@@ -1,8 +1,8 @@
 title: The leader is cut off while it replaces a member (P6, P53)
 story: |
-  n3 was silent, and n1 is about to put n4 in its place when it is cut off. n2 and the returning n3
-  go on without it. n1 comes back, and at once n2 loses its disk. n3 still has its copy, because no
-  list of members may leave it out before the group has removed its voter. So nothing is lost.
+  n3 was down, and n1 is cut off just before it replaces n3 with n4. n2 and the returning n3
+  continue without it. n1 returns, and n2 loses its disk at once. Nothing is lost: n3 still has its
+  replica, because no list of members may omit it before its voter is removed.
 seed: 44
 lasts: 60s
 nodes: {count: 4, replication_factor: 3, health_interval: 1s, hibernation_timeout: 5s, replace_after: 10s}

@@ -1,9 +1,9 @@
-title: The member whose copy seemed to be damaged misses a wake (F348)
+title: The member whose replica seemed damaged misses a wake (F348)
 story: |
-  n2 holds its copy for damaged, and the database falls asleep before n2 has a new one. n1 dies for
-  ever. A client of n3 wakes the database, but n2 does not get the intent. When n3 has no quorum, it
-  asks the others. n2 answers that it has no copy, and that it sleeps. n3 calls it all the same, n2
-  tries its copy once more, and the client gets its answer.
+  n2 considers its replica damaged, and the database hibernates before it is rebuilt. n1 dies. A
+  client of n3 wakes the database, but the intent to n2 is lost. Without a quorum, n3 requests the
+  others' status, and n2 reports that it hibernates without a replica. n3 wakes it anyway, n2
+  retries its replica, and the query succeeds.
 seed: 1
 lasts: 40s
 nodes: {count: 3, replication_factor: 3, hibernation_timeout: 3s, health_interval: 1s}

@@ -1,9 +1,9 @@
-title: A sleeping database needs a copy that seemed to be damaged (F347)
+title: A wake needs a replica that seemed damaged (F347)
 story: |
-  n1 is gone for good. At the next wake n2's rqlited dies at five starts, so n2 holds its copy for
-  damaged, and asks for a new one. But n3 cannot lead alone. A client waits at n2, so n2 hears again
-  and again that the database sleeps. It stays up all the same, tries its copy once more, and the two
-  are a quorum. Seed 95283900 of the family members found this.
+  n1 is dead. At the next wake n2's rqlited dies five times, so n2 considers its replica damaged and
+  requests a rebuild. But n3 cannot lead alone. A client waits at n2, which keeps learning that the
+  database hibernates. It stays up anyway and retries its replica, and the two are a quorum. Found
+  by seed 95283900 of the profile members.
 seed: 1
 lasts: 30s
 nodes: {count: 3, replication_factor: 3, hibernation_timeout: 3s, health_interval: 1s}

@@ -1,8 +1,7 @@
-title: A member was stopped, and its deadline and an old commit wait for it together (P7, F52)
+title: A paused member finds an expired deadline and an old commit at once (P7, F52)
 story: |
-  n2 has voted for a sleep that n1 conducts, and is stopped as a process for 15 seconds, right
-  before the commit comes. When it goes on, the time for a commit is over: its deadline counts
-  before the message that came in time but was not read. It does not stop on it.
+  n2 votes for a sleep and is paused for 15 seconds just before the commit arrives. When it resumes,
+  the expired deadline takes precedence over the unread message, so n2 does not stop.
 seed: 69
 lasts: 60s
 nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 4s}

@@ -1,7 +1,7 @@
-title: "A deadline passes while a restart still looks for ports (seed 40628)"
+title: A deadline expires while a restart is still reserving ports (seed 40628)
 story: |
-  A paused node finds two of its timers expired at once: the restart has just begun and its deadline
-  is over. The restart used to be forgotten; now it is tried again (F46, P7).
+  A paused node finds two timers expired at once: a restart begins, and its deadline is already
+  over. The restart used to be forgotten. Now it is retried (F46, P7).
 seed: 40628
 lasts: 30s
 nodes: {workers: 3, stop_timeout: 200ms, heartbeat: 1s}

@@ -1,7 +1,7 @@
-title: A machine is taken out of service while its clients work on (R68)
+title: A node is decommissioned while its clients keep working (R68)
 story: |
-  An operator wants to take n1 out of service, which leads the database. It leaves the lead to another member. n4 takes
-  its place, and n1 sets its copy aside. No query fails, not even those of the clients at n1.
+  An operator decommissions n1, which leads the database. It steps down, n4 replaces it, and n1
+  discards its replica. No query fails, not even at n1.
 nodes:
   count: 4
   replication_factor: 3

@@ -1,6 +1,6 @@
-title: A machine with the only copy of a database is taken out of service (R68)
+title: The node with a database's only replica is decommissioned (R68)
 story: |
-  Another node gets a copy first. Only when that is complete does n1 leave. No query fails.
+  Another node gets a replica first, and n1 leaves only when that has caught up. No query fails.
 nodes:
   count: 3
   replication_factor: 1

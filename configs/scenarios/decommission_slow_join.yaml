@@ -1,7 +1,7 @@
-title: A member leaves only when the others have their copies (R68)
+title: A member leaves only when its replacement has caught up (R68)
 story: |
-  An operator takes n3 out of service, and n4 joins the group. But its rqlited stands still before
-  its copy is complete. n3 stays until then, so there are always three whole copies.
+  n3 is decommissioned and n4 joins the group, but its rqlited is paused before it has caught up. n3
+  stays until then, so there are always three complete replicas.
 nodes:
   count: 4
   replication_factor: 3

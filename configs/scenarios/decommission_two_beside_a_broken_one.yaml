@@ -1,9 +1,8 @@
-title: Two of three machines are taken out of service, and the third has no copy (R68, F153)
+title: Two of three nodes are decommissioned while the third cannot run its replica (R68, F153)
 story: |
-  rqlited cannot be executed on n2, so its copy of the database does not run. An operator takes n1
-  and n3 out of service. Each of them would leave the lead to n2, and start its rqlited again for it,
-  again and again. But without one of them the others are no quorum. So whoever leads goes on. When
-  n2 works again, n4 and n5 take their places.
+  rqlited cannot be executed on n2, and n1 and n3 are decommissioned. Each would keep restarting its
+  rqlited to let n2 lead, but without either of them there is no quorum. So the leader does not step
+  down. When n2 works again, n4 and n5 replace them.
 lasts: 150s
 nodes:
   count: 5

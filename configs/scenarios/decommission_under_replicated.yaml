@@ -1,8 +1,8 @@
-title: A database that lacks a copy gets one before a member leaves it (R68, F154)
+title: An under-replicated database grows before a member leaves it (R68, F154)
 story: |
-  n3 is down when the databases are born, so they have two copies. n1 is taken out of service, and
-  then n4 joins. Were it to take the place of n1, one member with a copy would be left to agree to
-  that, which is no majority. So n4 becomes the third member, and n5 takes the place of n1.
+  n3 is down when the databases are created, so they have two replicas. n1 is decommissioned, and
+  then n4 joins the cluster. If it replaced n1, only one member with data would be left to agree,
+  which is no majority. So n4 becomes the third member, and n5 replaces n1.
 lasts: 100s
 nodes:
   count: 5

@@ -1,8 +1,8 @@
-title: A machine is taken out of service while another one is silent (R68, F154)
+title: A node is decommissioned while another is down (R68, F154)
 story: |
-  n2 has no power, and the operator wants to start it again later. Meanwhile n1 is taken out of
-  service. Without n1 the database would have one member that runs, and no majority. So n1 keeps its
-  place for now, and what sleeps is not woken for nothing. When n2 is back, n4 takes the place of n1.
+  n2 is down, and n1 is decommissioned. Without n1 the database would have no running majority. So
+  n1 stays for now, and hibernating databases are not woken needlessly. When n2 is back, n4 replaces
+  n1.
 lasts: 150s
 nodes:
   count: 4

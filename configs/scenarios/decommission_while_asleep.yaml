@@ -1,7 +1,7 @@
-title: The databases of a machine that is taken out of service sleep (R68)
+title: A node is decommissioned while its databases hibernate (R68)
 story: |
-  Nobody uses the database. It is woken for a moment, n4 gets a copy, and it sleeps again. Then n1 dies, and nobody
-  misses it.
+  The unused database is woken briefly, n4 gets a replica, and it hibernates again. Then n1 dies
+  without any effect.
 nodes:
   count: 4
   replication_factor: 3

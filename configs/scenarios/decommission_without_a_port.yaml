@@ -1,8 +1,8 @@
-title: No other machine can take the place of one that is taken out of service (R68, F68)
+title: No node can replace one that is decommissioned (R68, F68)
 story: |
-  An operator wants to take n1 out of service. Only n4 could take its place, but has no free Raft
-  port for a third database. So it never asks to be taken in. It is tried once a minute, not without
-  a pause, and the clients notice nothing.
+  n1 is decommissioned. Only n4 could replace it, but it has no free Raft port for a third database,
+  so it never requests to join. The replacement is retried only once a minute, and clients notice
+  nothing.
 lasts: 250s
 nodes:
   count: 4

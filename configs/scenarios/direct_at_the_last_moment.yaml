@@ -1,8 +1,8 @@
-title: A client past the gateway comes while the door is closing (P31, F40)
+title: A write bypasses the gateway while the gate is closing (P31, F40)
 story: |
-  The database is idle, and its door is just being closed. A process on the machine that knows
-  rqlited's port writes. No door saw that: the last look at rqlite's own counters, right before the
-  vote, does, and it is a veto.
+  The database is idle and its gate is closing when a local process writes directly to rqlited's
+  port. No gate sees that. The last check of rqlite's own counters before the vote does, and vetoes
+  the sleep.
 seed: 62
 lasts: 20s
 nodes: {workers: 1, hibernation_timeout: 4s}

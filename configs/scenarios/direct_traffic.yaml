@@ -1,8 +1,8 @@
-title: Traffic past the gateway keeps a database awake (F40)
+title: Traffic that bypasses the gateway keeps a database awake (F40)
 story: |
-  Nobody queries myapp/users through the gateway, but some process on the machine knows its
-  rqlited's HTTP port and reads once a second. rqlite's own counters, less the node's probes, show
-  it: the database stays awake until that ends.
+  Nobody queries myapp/users through the gateway, but a local process reads from rqlited's HTTP port
+  once a second. rqlite's own counters, minus the node's probes, reveal it. The database stays awake
+  until that ends.
 seed: 13
 lasts: 30s
 nodes: {hibernation_timeout: 4s}

@@ -1,8 +1,8 @@
-title: The directory of a sleeping database is lost, and nobody asks for it (F300)
+title: The data directory of an unused, hibernating database is lost (F300)
 story: |
-  n3 comes back with its store, so it knows that it is a member, and that the database sleeps. But
-  the data is gone. Its look at the disk shows that, so it has the database woken, and gets a new
-  copy. Otherwise all would count three copies for months, while there are two.
+  n3 restarts with its store intact, so it knows that it is a member, but its data is missing. Its
+  scan of the disk detects that, so it wakes the database and is rebuilt. Otherwise two replicas
+  would be counted as three for months.
 seed: 300
 lasts: 70s
 nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 5s}

@@ -1,9 +1,8 @@
-title: A disk is full while its node is stopped, and nobody sees it (F101)
+title: A disk fills unnoticed while its node is paused (F101)
 story: |
-  A node ends its members of replicated databases before a statement meets a full disk (P37). n3's
-  node is stopped while the disk fills: SQLite refuses n3 a few rows that the others have. Nobody
-  knows, until the copies are compared before the database sleeps (P38): n3 applies its log again,
-  which still has them.
+  A node stops its replicas before a statement can meet a full disk (P37). But n3's node is paused
+  while its disk fills, so a few statements fail there. The comparison before the next sleep detects
+  that (P38), and n3 replays its log, which still has them.
 seed: 3
 nodes: {count: 3, replication_factor: 3, hibernation_timeout: 3s}
 workload:

@@ -1,10 +1,9 @@
 title: A member's disk is lost, and its databases are rebuilt (F70, P54)
 story: |
-  n3 gets an empty disk while clients write. It learns from the others that it is a member of a
-  database of which it has nothing, and asks them for it. The Raft leader's node takes its former
-  node id out of the group, then n3 joins under a new one and copies every row. Clients notice
-  nothing, and the next sleep has three copies that are alike: it is sealed. After that n1 loses its
-  disk, and n3 is one of the two who have everything.
+  n3 gets an empty disk while clients write. It learns from its peers that it is a member, and
+  requests a rebuild. The leader's node removes its old node id, and n3 joins under a new one and
+  copies every row. Clients notice nothing, and the next sleep is sealed. Then n1 loses its disk,
+  and n3 is one of the two that have all data.
 seed: 70
 lasts: 60s
 nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 5s}

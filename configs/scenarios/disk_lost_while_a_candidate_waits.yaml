@@ -1,7 +1,7 @@
-title: A second copy is lost while a newcomer waits for its place (P53, P54)
+title: A second replica is lost while a candidate waits to join (P53, P54)
 story: |
-  n4 waits to take the place of n3 when n1 loses its disk. n3 comes back just then. It is still a
-  member, so it and n2 can agree on an epoch, and make the copy of n1 anew. n4 is not needed.
+  n4 waits to replace n3 when n1 loses its disk, and n3 returns just then. It is still a member, so
+  it and n2 can agree on an epoch and rebuild n1. n4 is not needed.
 seed: 44
 lasts: 120s
 nodes:

@@ -1,8 +1,8 @@
-title: A disk is lost while the database sleeps, and nobody asks for it (R44, P54, F70)
+title: A disk is lost while its unused database hibernates (R44, P54, F70)
 story: |
-  n3 comes back with an empty disk. The directory says that it is a member, but it has nothing. So it
-  has the database woken, makes its copy anew, and all sleep again. Otherwise one more lost disk
-  would be enough to lose the majority.
+  n3 restarts with an empty disk, and learns from the directory that it is a member. It wakes the
+  database and is rebuilt, and all hibernate again. Otherwise one more lost disk would lose the
+  majority.
 seed: 44
 lasts: 70s
 nodes: {count: 4, replication_factor: 3, health_interval: 1s, hibernation_timeout: 5s, replace_after: 10s}

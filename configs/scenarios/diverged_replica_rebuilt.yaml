@@ -1,10 +1,9 @@
-title: A copy that its log cannot mend is set aside (F103)
+title: A replica that its log cannot repair is rebuilt (F103)
 story: |
-  n3 misses a row, as in statement_fails_on_one_member, but so much is written that a snapshot is
-  taken before anybody looks: the log does not have that row any more. n3 applies its log again, and
-  its copy still differs from the two others. So its data goes to the trash, and n3 is rebuilt from
-  them (F70): its former node id leaves the Raft group, it joins under a new one, and the next sleep
-  has three copies that are alike, and is sealed. Nothing that was acknowledged is missing.
+  n3 misses a row, as in statement_fails_on_one_member, but a snapshot truncates the log before that
+  is detected. After replaying its log, n3 still differs from the others. So its data goes to the
+  trash and it is rebuilt under a new node id (F70). The next sleep is sealed, and no acknowledged
+  write is lost.
 seed: 2
 nodes: {count: 3, replication_factor: 3, hibernation_timeout: 3s}
 workload:

@@ -1,8 +1,8 @@
-title: Who is silent stays a member until another one can join (P53, F63)
+title: A member that is down stays a member until its replacement can join (P53, F63)
 story: |
-  n3 has no power for a while. The others have just named n4, which waits for its place, when n1 dies.
-  Only n2 and n3 have the data now, and n3 is back. It is still a member, so both serve. n4 gets the
-  place of n1, which sets its copy aside when it comes back.
+  n3 is down, and n4 has just been named to replace it when n1 dies. Only n2 and n3 have the data
+  now, and n3 returns. It is still a member, so the two serve. n4 replaces n1 instead, which
+  discards its replica when it returns.
 seed: 44
 lasts: 120s
 nodes:

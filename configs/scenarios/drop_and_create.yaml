@@ -1,8 +1,8 @@
-title: A dropped database is created anew by its clients at once (F10, F164, R8)
+title: Clients recreate a dropped database at once (F10, F164, R8)
 story: |
-  Clients of all nodes read and write a database without a pause. An operator of n4, which has no copy, drops it. From
-  the moment when the operator hears that it is gone, nobody gets a row of it any more. The next query has made a new
-  and empty database of the same name, and nothing of the old one is left on any node.
+  Clients on all nodes use a database continuously. An operator drops it on n4, which has no
+  replica. Once the drop is confirmed, no query returns any of its rows. The next query creates an
+  empty database of the same name, and nothing of the old one is left on any node.
 lasts: 30s
 nodes: {count: 4, replication_factor: 3, health_interval: 1s}
 workload:

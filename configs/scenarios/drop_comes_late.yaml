@@ -1,8 +1,7 @@
-title: A drop that the operator has given up does not happen later (F264)
+title: A drop that was reported as failed does not happen later (F264)
 story: |
-  Two nodes stand still, and the operator of the third is told that the database is not
-  dropped. Clients go on writing. Then the two get all messages that have waited. They ask
-  whether the operator still waits, and get no answer.
+  Two nodes are paused, so a drop on the third fails, and clients keep writing. Then the two receive
+  all delayed messages. They check whether the operator still waits, and get no confirmation.
 seed: 1
 nodes: {count: 3, replication_factor: 3, hibernation_timeout: 3s}
 workload:

@@ -1,9 +1,8 @@
-title: A drop has failed, and much later a member is gone for good (F344, F165)
+title: A drop fails, and much later a member dies (F344, F165)
 story: |
-  n1 withdraws a database, and is cut off before anybody hears of that. The operator is told that
-  it is not dropped. n2 and n3 serve on, and write a record that ends the drop. Then n3 dies, and
-  is retired. Only it knew that it has never withdrawn the database. But when n1 is back, the record
-  tells it how the drop has ended.
+  n1 prepares a drop and is cut off before any peer learns of it, so the drop fails. n2 and n3 keep
+  serving, and write a record that ends the drop. Then n3 dies and is retired. Only n3 knew that it
+  had never prepared the drop, but when n1 returns, the record shows the outcome.
 lasts: 80s
 nodes: {count: 3, replication_factor: 3, health_interval: 1s}
 workload:

@@ -1,8 +1,8 @@
-title: A drop is cut short, and clients go on with the database (F165)
+title: A drop is interrupted, and clients keep using the database (F165)
 story: |
-  An operator drops a database on n1. n1 withdraws it, and at this moment loses its network: nobody else has heard of
-  the drop. n2 and n3 serve their clients all the time. When n1 comes back, it is too late to begin the drop again. It
-  learns that they never withdrew the database, and takes it up again. The operator is told so. No row is lost.
+  n1 prepares a drop and is cut off before any peer learns of it. n2 and n3 keep serving. When n1
+  returns it is too late to retry. It learns that they never prepared the drop, resumes serving, and
+  reports the failure to the operator. No row is lost.
 lasts: 50s
 nodes: {count: 3, replication_factor: 3, health_interval: 1s}
 workload:

@@ -1,8 +1,9 @@
 title: A database is dropped while its leader is cut off (F164, R8)
 story: |
-  n3 leads the database. It is cut off with its clients, and still answers reads for a moment. An operator drops the
-  database on n1. n1 and n2 withdraw it, and wait until n3 cannot lead any more. Only then the operator hears that it is
-  gone, and clients make a new one of the same name. When n3 is back, it learns that, and its copy goes to the trash.
+  The leader n3 is cut off with its clients, and still serves reads for a moment. An operator drops
+  the database on n1. n1 and n2 prepare the drop and wait until n3's lease has expired. Only then is
+  the drop confirmed, and clients create a new database of that name. When n3 is back, its replica
+  goes to the trash.
 seed: 4
 lasts: 40s
 nodes: {count: 4, replication_factor: 3, health_interval: 1s}

@@ -1,6 +1,6 @@
 title: A database is dropped while its leader, with a long lease, is cut off (F164)
 story: |
-  With a Raft heartbeat of ten seconds, n1 goes on answering reads for four seconds after it is cut
+  With a Raft heartbeat of ten seconds, n1 keeps serving reads for four seconds after it is cut
   off. The drop waits for longer than that.
 seed: 1
 lasts: 25s

@@ -1,8 +1,8 @@
-title: A member refuses the epoch in which a failed drop is settled (F343, F165)
+title: A member rejects the epoch in which a failed drop is resolved (F343, F165)
 story: |
-  n1 withdraws a database, and stands still before anybody hears of that. The operator asks n2,
-  which promises itself some epochs in vain. Clients write on. When n1 goes on, n3 promises it the
-  next epoch, and n2 refuses it. Neither has withdrawn the database, so it is not dropped.
+  n1 prepares a drop and is paused before any peer learns of it. The operator retries on n2, which
+  promises itself several epochs without success. Clients keep writing. When n1 resumes, n3 promises
+  it the next epoch and n2 rejects it. Neither has prepared the drop, so the database stays.
 seed: 94800762
 lasts: 60s
 nodes: {count: 3, replication_factor: 3, health_interval: 2s, hibernation_timeout: 20s, stop_timeout: 1s}

@@ -1,8 +1,8 @@
-title: A drop whose coordinator dies is carried on by another member (F165, R8)
+title: Another member finishes a drop whose coordinator has died (F165, R8)
 story: |
-  An operator of n1 drops a database. All three members have withdrawn it when n1, which asked them to, loses power.
-  The database cannot come back now: n1 may have told others that it is gone. So another member finishes the drop, and
-  the clients that waited get a new database.
+  All three members have prepared a drop when its coordinator n1 loses power. The drop cannot be
+  undone, because n1 may have announced it. So another member finishes it, and the waiting clients
+  get a new database.
 lasts: 40s
 nodes: {count: 4, replication_factor: 3, health_interval: 1s}
 workload:

@@ -1,9 +1,9 @@
-title: A drop under the old list of members meets a new list that has never counted (F345, F164)
+title: A drop under the old list of members meets a new list that never took effect (F345, F164)
 story: |
-  n1 leads, and stores a list with a fourth member. It is cut off with that one before the others
-  have the list. They drop the database, and n2, which has told the operator, is cut off in turn.
-  Now two of the four members that n1 knows have not withdrawn the database. That is no reason to
-  serve it again.
+  The leader n1 stores a list with a fourth member, and is cut off with it before the others have
+  the list. They drop the database, and n2, which confirmed that to the operator, is cut off in
+  turn. Two of the four members that n1 knows have not prepared the drop, but n1 must not serve the
+  database again.
 seed: 1
 lasts: 45s
 nodes: {count: 4, replication_factor: 3, health_interval: 1s, hibernation_timeout: 20s}

@@ -1,9 +1,8 @@
-title: A drop fails while one member has no room on its disk (F336, F165)
+title: A drop fails while one member's disk is full (F336, F165)
 story: |
-  n3 cannot start its rqlited for lack of room, and says that it has no copy. An operator drops the
-  database on n1, which withdraws it and is cut off. n3 has room again, and serves with n2. When n1
-  is back, it hears only n2 at first. It waits for the word of n3, whatever that has said before, and
-  learns that the drop came to nothing.
+  n3 cannot start its rqlited for lack of space, and reports that it has no replica. n1 prepares a
+  drop and is cut off. n3 has space again and serves with n2. When n1 returns, it first reaches only
+  n2. It waits for n3's response despite the earlier report, and learns that the drop has failed.
 lasts: 40s
 nodes: {count: 3, replication_factor: 3, health_interval: 1s}
 workload:

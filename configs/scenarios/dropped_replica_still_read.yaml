@@ -1,8 +1,8 @@
-title: A machine is cut off, and a database is dropped whose copy it has (F188, F164)
+title: A database is dropped while a machine with its sealed copy is cut off (F188, F164)
 story: |
-  The database sleeps. n3 is cut off with its clients, who accept what is at most 15 seconds old. An operator drops the
-  database, and n3 cannot hear of it. Its clients get old answers until the copy is older than they accept, and then
-  none. When n3 is back, its copy goes to the trash.
+  The database hibernates. n3 is cut off with its clients, which accept data up to 15 seconds old,
+  and misses the drop. They get stale results until the copy is too old, and then none. When n3 is
+  back, its replica goes to the trash.
 seed: 12
 lasts: 50s
 nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 3s}

@@ -1,7 +1,7 @@
 title: A response of an earlier pre-vote does not count (F361)
 story: |
   Every rqlited restarts, and the responses to the pre-vote of n1 are delayed. Another member is
-  elected. Seconds later, the rqlited of n1 restarts again and n1 asks again. Just then the old
+  elected. Seconds later, the rqlited of n1 restarts again and n1 retries. Just then the old
   responses arrive, which name no leader. n1 does not campaign.
 seed: 1
 lasts: 30s

@@ -1,9 +1,8 @@
-title: A member that missed a change of the members asks for an epoch (P1)
+title: A member that missed a reconfiguration requests an epoch (P1)
 story: |
-  n2's Raft port is taken when five members wake, and it moves. n5 hears nothing from the others
-  meanwhile and starts late, after three that failed. It believes that it is the only one awake, and
-  asks for an epoch under the members that it knows. Who knows newer ones refuses; n5 is told, and
-  leaves the record to them.
+  n2's Raft port is taken when five members wake, so it changes its port. n5 is cut off and starts
+  late, after three failed starts. It believes that it alone is awake, and requests an epoch under
+  the old list of members. Those with the newer list reject that, and n5 leaves the record to them.
 seed: 77
 lasts: 60s
 nodes: {count: 5, replication_factor: 5, health_interval: 1s, hibernation_timeout: 4s}

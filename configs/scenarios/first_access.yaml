@@ -1,8 +1,7 @@
 title: A database is created by its first query
 story: |
-  Nobody ever heard of myapp/users. A client inserts a row, and the database is there: the node
-  coordinates its birth, founds its Raft group of one, opens its door and answers. Then a few more
-  writes and reads.
+  myapp/users does not exist until a client inserts a row. The node coordinates the creation,
+  bootstraps a Raft group of one, opens the gate and responds. A few more writes and reads follow.
 seed: 1
 lasts: 4s
 nodes: {hibernation_timeout: 1m}

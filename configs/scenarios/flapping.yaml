@@ -1,7 +1,7 @@
-title: A machine that comes and goes is not replaced each time (R44, F66)
+title: A flapping machine is not replaced (R44, F66)
 story: |
-  n3 loses its power again and again, and is back within seconds each time. Nobody takes its place:
-  it was never silent for long enough.
+  n3 loses power repeatedly, and is back within seconds each time. It is never down for long enough
+  to be replaced.
 seed: 50
 lasts: 80s
 nodes:

@@ -1,9 +1,9 @@
-title: A member that was away learns of a sleep while a query is inside (P33, P30)
+title: A member learns of a missed sleep while a query is in flight (P33, P30)
 story: |
-  n1's node process stands still, while its gateway workers and its rqlited go on. The other members
-  put the database to sleep without it, again and again. When n1 learns of it, clients of its own
-  have a query inside: it closes its doors, and stops only once they are empty, or not at all.
-  The other rqlited processes are killed shortly before, so that n1 leads and runs that query itself.
+  n1's node process is paused, while its workers and its rqlited keep running. The other members
+  hibernate the database without it several times. When n1 learns of that, it has a query in flight.
+  It closes its gates, and stops only once they have drained, or not at all. The other rqlited
+  processes are killed shortly before, so that n1 leads and runs that query itself.
 seed: 2
 lasts: 90s
 nodes: {count: 5, replication_factor: 3, skew: 600s, hibernation_timeout: 1s}

@@ -1,8 +1,8 @@
 title: The leader's node dies while its rqlited still leads, and a follower stands in (F61, F86)
 story: |
   The node process of n1 is killed, and its gateway ends with it. Its rqlited keeps leading, so no
-  gateway answers as the leader. After half a second n2 runs the queries on its follower copy. That
-  copy lags, so n2 waits for it before each read and each batch.
+  gateway responds as the leader. After half a second n2 runs the queries on its own replica. That
+  lags, so n2 waits for it before each read and each batch.
 seed: 1
 lasts: 14s
 nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 5s}

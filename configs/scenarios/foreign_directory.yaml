@@ -1,9 +1,9 @@
-title: Another major of rqlite has written a member's directory (F110)
+title: Another major version of rqlite has written a member's directory (F110)
 story: |
-  While a database sleeps, somebody runs an rqlited of another major on its directory at n3. Ours
-  refuses that directory and leaves it as it is. A client of n3 is served by n1 and n2, which wake
-  as a quorum and fall asleep again without waiting for n3. Once an operator has put the directory
-  right, n3 wakes with the others, and has what it missed.
+  While a database hibernates, somebody runs another major version of rqlited on n3's directory.
+  Ours rejects that directory and leaves it untouched. n1 and n2 wake as a quorum, serve a client of
+  n3, and hibernate without waiting for it. Once an operator has repaired the directory, n3 wakes
+  with the others and catches up.
 seed: 110
 lasts: 90s
 nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 5s}

@@ -1,8 +1,8 @@
-title: The former leader's rqlited does not start again, and the search for the leader goes on (F93)
+title: The former leader's rqlited does not restart, and queries find the new leader (F93)
 story: |
   The rqlited of n1 dies while it leads, and its next starts hang. The other gateways remember n1 as
-  the leader and try it first. Their queries do not wait at its closed door, so the new leader
-  answers them as soon as it is elected.
+  the leader and try it first. Their queries do not wait at its closed gate, so the new leader
+  serves them as soon as it is elected.
 seed: 1
 lasts: 14s
 nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 5s}

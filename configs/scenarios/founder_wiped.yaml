@@ -1,9 +1,8 @@
 title: The first node's disk is wiped (F34, F27, P61, P62)
 story: |
-  The node that founded the cluster comes back with an empty disk, under its old peer id. It founds
-  nothing: it listens until it has merged the directories of both others, is told that its store was
-  once more than this, takes a new store id, and goes on as one of three. What is created afterwards
-  is created once, under numbers that were never used.
+  The node that bootstrapped the cluster restarts with an empty disk under its old peer id. It does
+  not bootstrap again. It syncs the directories of both peers, learns that it once had a store, and
+  takes a new store id. Later creations happen once, under unused numbers.
 seed: 32
 lasts: 45s
 nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 5s}

@@ -1,9 +1,8 @@
-title: Clients whose node is no member query, wake, and flood a database (F93, F51)
+title: Clients of a node without a replica query, wake and flood a database (F93, F51)
 story: |
-  Of five nodes three serve the database. Clients of n5, which is none of them, write and read
-  through one hop. The database falls asleep, and a thousand of them want it within the same
-  microsecond: n5 tells the members once, one wake is made, and all thousand are answered by the
-  members' gateways. No query makes a second hop.
+  Three of five nodes have replicas, and clients of n5 reach them through one hop. After the
+  database has hibernated, a thousand queries arrive at n5 in the same microsecond. n5 notifies the
+  members once, there is one wake, and all queries succeed. None is forwarded twice.
 seed: 51
 lasts: 24s
 nodes: {count: 5, replication_factor: 3, health_interval: 1s, hibernation_timeout: 4s, workers: 2}

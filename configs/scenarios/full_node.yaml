@@ -1,7 +1,7 @@
-title: A node that is full says so, and creates no more than it may (F6, F49)
+title: A full node rejects new databases and gives the reason (F6, F49)
 story: |
-  A node may hold one database awake. While it does, and while one is being created, a second one is
-  refused with the reason; when the first sleeps there is room.
+  A node may keep one database awake. While one is awake or being created, a second is rejected with
+  the reason. There is room again when the first hibernates.
 seed: 63
 lasts: 25s
 nodes: {max_databases: 1, hibernation_timeout: 4s}

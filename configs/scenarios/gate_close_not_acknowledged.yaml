@@ -1,8 +1,7 @@
-title: A gateway worker has not heard “close” when its member wants to vote (P30, F56)
+title: A worker has not acknowledged the closed gate when its member wants to vote (P30, F56)
 story: |
-  The database falls asleep, and the node tells its worker to close the door. The worker was stopped
-  just before, with a query in its hands. The vote waits for the worker: when it goes on, the query
-  is inside, and that is a veto. The client is answered.
+  The node closes the gate for a sleep, but its worker was just paused with a query in flight. The
+  vote waits for the worker. When it resumes, the query vetoes the sleep and gets its response.
 seed: 61
 lasts: 20s
 nodes: {workers: 1, hibernation_timeout: 4s}

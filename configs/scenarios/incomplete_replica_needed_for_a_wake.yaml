@@ -1,8 +1,8 @@
-title: A sleeping database needs a copy that is not complete (F347)
+title: A wake needs a replica that has not caught up (F347)
 story: |
-  n3 joins anew, and is killed when it has its vote. The others go to sleep, and n1 dies. Then clients
-  come to n3, which goes on with its copy. Its disk is slow, so that takes some seconds. Meanwhile it
-  hears that the database still sleeps, and does not give up for that.
+  n3 rejoins, and is killed once it is a voter. The others hibernate, and n1 dies. Then clients
+  query n3, which resumes catching up. Its disk is slow, so that takes seconds. Meanwhile it learns
+  that the database is still recorded as hibernating, and does not give up.
 seed: 305
 lasts: 70s
 nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 5s}

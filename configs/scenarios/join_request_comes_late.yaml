@@ -1,8 +1,8 @@
-title: A request for a copy arrives long after the copy is complete (F337)
+title: A join request arrives long after the member has caught up (F337)
 story: |
-  n3 has lost its copy, and asks both other members to take it in. n1 leads, and does so. The request
-  to n2 is held up for twenty seconds. When it arrives, n2 leads. It sees that n3 has been taken in
-  since, and leaves it its vote and its copy.
+  n3 has lost its replica, and sends a join request to both other members. The leader n1 admits it.
+  The request to n2 is delayed for twenty seconds, and by then n2 leads. It sees that n3 has joined
+  since, and leaves its vote and its replica alone.
 seed: 2
 lasts: 70s
 nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 0}

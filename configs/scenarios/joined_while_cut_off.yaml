@@ -1,9 +1,9 @@
-title: A node that missed joiners counts them before it creates a name (F104, P11)
+title: A node counts the peers that joined in its absence before it creates a name (F104, P11)
 story: |
-  n1 is away for a moment while n4 and n5 join. When it is back, the network is cut between n1, n2
-  and the others. n2 knows five nodes and n1 knows three; n2 tells n1 so in a heartbeat of its own,
-  and that is lost. Its answer to the creation names the five as well: n1 finds no majority with n2,
-  and the others, who are one, make the only database of that name.
+  n4 and n5 join while n1 is away. When it returns, n1 and n2 are cut off from the rest. n2 knows
+  five nodes and n1 only three, and the heartbeat that would correct n1 is lost. But n2's response
+  to the creation names all five too. So n1 finds no majority, and the other side creates the only
+  database of that name.
 seed: 7
 lasts: 30s
 nodes: {count: 5, replication_factor: 1, health_interval: 1s, hibernation_timeout: 20s, late: [n4, n5]}

@@ -1,8 +1,8 @@
-title: A new member joins when another one has its place already (P52, F71)
+title: A candidate joins after another has taken the place (P52, F71)
 story: |
-  n3 dies for ever. n5 is ordered to join in its place, and its whole machine stands still just then.
-  n4 takes the place. When the machine of n5 goes on, its rqlited joins before its node has read the
-  news. The leader removes this voter, which no list names, and which would never answer again.
+  n3 dies. n5 is ordered to join in its place, but its whole machine is paused, so n4 replaces n3.
+  When n5 resumes, its rqlited joins before its node has read the update. The leader removes this
+  voter, which is on no list and would never respond again.
 seed: 52
 lasts: 90s
 nodes: {count: 5, replication_factor: 3, health_interval: 1s, hibernation_timeout: 20s, replace_after: 5s}

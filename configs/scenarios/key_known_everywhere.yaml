@@ -1,8 +1,8 @@
-title: Keys outlive their nodes, and newcomers learn them (R36, P23)
+title: API keys survive their nodes, and new nodes learn them (R36, P23)
 story: |
-  Two keys are created on n1 and n2, and one of them is revoked on n3, before n4 joins. It learns
-  both from those that it listens to, together with the databases. Then all machines lose power at
-  once, and n1 its disk as well: it still lets the good key in afterwards, and refuses the other.
+  Two keys are created on n1 and n2, and one is revoked on n3. n4 joins and learns both while
+  syncing. Then all machines lose power, and n1 its disk too. Afterwards n1 still accepts the valid
+  key and rejects the other.
 seed: 72
 lasts: 80s
 nodes: {count: 4, replication_factor: 3, late: [n4]}

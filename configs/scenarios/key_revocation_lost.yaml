@@ -1,10 +1,8 @@
-title: A key is revoked while nobody hears it (F87, P23)
+title: The announcement of a revocation is lost (F87, P23)
 story: |
-  An operator creates a key on n1, and every gateway of three nodes lets it in. It is revoked on n2
-  in the very moment in which the network loses everything: n1 and n3 go on letting it in. Nobody
-  says it again, but n2's next heartbeat shows that it knows something else; they ask, and 15
-  seconds after the operator's word every gateway refuses the key. Workers, nodes and machines that
-  are started again refuse it too.
+  A key that all three nodes accept is revoked on n2 while the network loses everything. n2's next
+  heartbeat shows that its keys differ, so the others sync. Within 15 seconds every gateway rejects
+  the key, also after workers, nodes and machines restart.
 seed: 71
 lasts: 60s
 nodes: {count: 3, replication_factor: 3}

@@ -1,9 +1,9 @@
-title: A revocation and everything that speaks against it (F20, F87, P23)
+title: A revocation survives a partition and a rollback (F20, F87, P23)
 story: |
-  A key is created on n1, and somebody takes a snapshot of n1's disk. While n1 and n2 are cut off
-  from n3, n3 revokes the key; a moment later the network is whole again, and the key is refused
-  everywhere. Then n1 is put back to the snapshot, in which the key is good: whoever it tells so
-  knows better, and it learns the revocation once more before it has listened to the others.
+  A key is created on n1, whose disk is then backed up. n3 revokes the key while it is cut off, and
+  once the network heals, every node rejects it. Then n1 is restored from the backup, in which the
+  key is valid. Its peers keep the revocation, and n1 learns it again before it has finished
+  syncing.
 seed: 73
 lasts: 70s
 nodes: {count: 3, replication_factor: 3}

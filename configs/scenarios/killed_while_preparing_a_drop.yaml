@@ -1,8 +1,8 @@
-title: A node is killed just before it ends its rqlited for a drop (F339, F165)
+title: A node is killed just before it stops its rqlited for a drop (F339, F165)
 story: |
-  An operator drops a database on n1, which withdraws it and loses n3. The node n2 is killed as it is
-  about to end its rqlited. That lives on, and serves the clients of n3 long after the operator was
-  told that the drop has failed. When n2 is back, it has stored no withdrawal. So the database stays.
+  n1 prepares a drop and loses contact with n3. The node n2 is killed just before it stops its
+  rqlited, which survives and serves n3's clients long after the drop was reported as failed. When
+  n2 restarts it has no prepared drop in its store, so the database stays.
 lasts: 70s
 nodes: {count: 3, replication_factor: 3, health_interval: 1s}
 workload:

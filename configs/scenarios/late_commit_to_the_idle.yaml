@@ -1,8 +1,8 @@
 title: A commit arrives when its epoch is over, and everybody is idle again (P32, F52)
 story: |
-  n1 conducts a sleep, and all vote. Its commit is held up by the network; the others reopen their
-  doors in time, and spend the epoch. n3 has clients again, and n2 is idle, when the old commit
-  comes in: n2 does not stop on it.
+  All vote for a sleep, but n1's commit is delayed. The others time out, reopen their gates and
+  fence the epoch. When the old commit arrives, n3 has clients again and n2 is idle. n2 does not
+  stop.
 seed: 1
 lasts: 60s
 nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 4s}

@@ -1,7 +1,7 @@
-title: "The confirm of a birth that was dropped arrives after the next request (F2, F5)"
+title: The confirm of an aborted creation arrives after the next request (F2, F5)
 story: |
-  A node has just made its offer to a new attempt when the confirm of the former one comes in: it
-  ends no offer that was made since. The creation finds a majority, and succeeds.
+  A node has just made an offer for a new attempt when the confirm of the previous one arrives. That
+  does not cancel the newer offer, so the creation finds a majority and succeeds.
 seed: 20113
 lasts: 64s
 nodes: {count: 4, health_interval: 1s, drift: 200, hibernation_timeout: 6s, stop_timeout: 200ms}

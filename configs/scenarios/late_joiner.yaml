@@ -1,8 +1,8 @@
-title: A node joins a cluster that has lived for a while (F25)
+title: A node joins an existing cluster (F25)
 story: |
-  Three nodes have created three databases, and two of these sleep. A fourth node starts with an
-  empty store: it listens, exchanges directories with a majority, and answers for all names; a
-  database that is created then may live on it.
+  Three nodes have three databases, two of them hibernating. A fourth node starts with an empty
+  store, syncs its directory with a majority, and then serves all names. A later database may be
+  placed on it.
 seed: 17
 lasts: 40s
 nodes: {count: 4, replication_factor: 3, health_interval: 1s, hibernation_timeout: 5s, late: [n4]}

@@ -1,8 +1,8 @@
-title: What belongs to an earlier sleep arrives late, or twice (F44)
+title: Inputs of an earlier sleep arrive late, or twice (F44)
 story: |
-  A database slept and was woken. Now the outcomes of its earlier sleep arrive once more, late: the
-  exit of the process that was stopped, an acknowledgement of the closed door, its last probe. It
-  stays awake, its door stays open, and nobody starts a second rqlited.
+  After a sleep and a wake, the outcomes of that sleep arrive again: the process's exit, the gate's
+  acknowledgement, and the last probe. The database stays awake, its gate stays open, and no second
+  rqlited starts.
 seed: 7
 lasts: 14s
 nodes: {hibernation_timeout: 3s}

@@ -1,7 +1,7 @@
-title: A machine that only the leader does not hear is not replaced (P50, F73)
+title: A machine that only the leader cannot reach is not replaced (P50, F73)
 story: |
-  n1 leads, and nothing passes between n1 and n3. n2 hears both, and says so in its heartbeats. The
-  fault may as well be the leader's own, so n3 keeps its place and its copy.
+  The link between the leader n1 and n3 is cut. n2 reaches both, and reports that in its heartbeats.
+  The fault may just as well be the leader's, so n3 stays a member.
 seed: 50
 lasts: 50s
 nodes: {count: 4, replication_factor: 3, health_interval: 1s, hibernation_timeout: 60s, replace_after: 5s}

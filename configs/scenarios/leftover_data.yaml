@@ -1,8 +1,8 @@
-title: Data of a database that was dropped meanwhile is found on an old disk (F80, R51)
+title: Data of a dropped database is found on an old disk (F80, R51)
 story: |
-  n1 loses power, and comes back with an older copy of its store: it has never heard of the database whose data is
-  still on its disk. Meanwhile an operator has dropped this database. n1 asks the others, and learns that. An hour later
-  the data goes to the trash.
+  n1 restarts with an older store, which has no record of a database whose data is still on its
+  disk. That database has been dropped meanwhile, as n1 learns from its peers. An hour later the
+  data goes to the trash.
 lasts: 65m
 nodes: {count: 4, replication_factor: 3}
 workload:

@@ -1,7 +1,7 @@
-title: The wish to wake a database is lost (F51)
+title: A wake intent is lost (F51)
 story: |
-  n4 is no member of a database that sleeps. Its client wants it, and a second of a broken network
-  swallows what n4 says. It says it again after two seconds, and the client is answered.
+  A client of n4, which has no replica, queries a hibernating database while the network loses n4's
+  messages for a second. n4 resends the intent after two seconds, and the query succeeds.
 seed: 65
 lasts: 30s
 nodes: {count: 4, replication_factor: 3, health_interval: 1s, hibernation_timeout: 4s}

@@ -1,8 +1,8 @@
 title: A machine with many databases dies (R44, P51)
 story: |
-  All databases get their third copy back within seconds. While a new member joins, the other two are
-  both needed. So a node asks to be taken in only by as many databases as it can copy at once, and
-  this moment stays short for each of them.
+  All databases have three replicas again within seconds. While a new member joins, both others are
+  needed for a quorum. To keep that window short, a node joins only as many databases at once as it
+  can copy.
 seed: 44
 lasts: 60s
 nodes: {count: 4, replication_factor: 3, health_interval: 1s, hibernation_timeout: 60s, replace_after: 10s}

@@ -1,8 +1,8 @@
-title: Who was replaced becomes a member again (R44, P3, P53, F63, F71)
+title: A replaced member becomes a member again (R44, P3, P53, F63, F71)
 story: |
-  n3 is cut off. It asks in vain for one epoch after another, and promises each of them to itself.
-  Meanwhile n4 takes its place. n3 is heard again, and sets its copy aside. Then n4 dies for ever,
-  and n3 takes its former place back. What it had promised before counts no more.
+  n3 is cut off, and promises itself one epoch after another without a majority. Meanwhile n4
+  replaces it. n3 returns and discards its replica. Then n4 dies, and n3 replaces it. Its earlier
+  promises no longer count.
 seed: 51
 lasts: 110s
 nodes:

@@ -1,10 +1,9 @@
-title: The member that a gateway sends queries to dies (F93, F86)
+title: The member that a gateway forwards queries to dies (F93, F86)
 story: |
-  Clients of n5 query through one hop. The member that n5's gateway prefers loses its power: what
-  was on its way there may have happened and is not sent again; everything later goes to the next
-  member, and only the first few wait for the connection that never comes. When the machine is back
-  and members are paused, killed and cut off one after another, each query is still answered once,
-  and no acknowledged write is lost.
+  Clients of n5 query through one hop, and the preferred member loses power. Queries in flight may
+  have run, and are not resent. Later ones go to the next member, and only the first few wait for
+  the connect timeout. Then members are paused, killed and cut off in turn. Each query gets one
+  response, and no acknowledged write is lost.
 seed: 93
 lasts: 40s
 nodes: {count: 5, replication_factor: 3, health_interval: 1s, hibernation_timeout: 1m}

@@ -1,8 +1,8 @@
-title: A member that moves is cut off before the others have stored where it goes (P6, F47)
+title: A member is cut off before its new port is stored (P6, F47)
 story: |
-  n2's Raft port is taken when the database wakes, and it gets another one under a promised epoch.
-  Just then nothing passes to or from it. A majority has to store the new address before it counts:
-  n2 does not start there; it tries again once it is heard.
+  n2's Raft port is taken at a wake, and it chooses another under a promised epoch. Just then it is
+  cut off. A majority must store the new address first, so n2 does not start, and retries once it is
+  reachable.
 seed: 72
 lasts: 60s
 nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 10s}

@@ -1,7 +1,7 @@
-title: A new member is restarted after a list has named its port, and before its order (P42)
+title: A new member restarts after its port is listed, and before its join order (P42)
 story: |
-  n4 gets the place of n2, under the Raft port that it has offered. The order to join is lost, the
-  database falls asleep, and n4 loses its power. It has stored no port, and gets its copy all the same.
+  n4 replaces n2, with the Raft port that it offered. The join order is lost, the database
+  hibernates, and n4 loses power. It has stored no port, but still gets its replica.
 seed: 94143737
 lasts: 40s
 nodes: {count: 4, replication_factor: 3, health_interval: 2s, hibernation_timeout: 1s, replace_after: 2s}

@@ -1,7 +1,7 @@
-title: An incomplete member hears both others, and they do not hear each other (F305)
+title: An incomplete member reaches both others, which cannot reach each other (F305)
 story: |
-  n3 joins anew, and is killed when it has its vote. n1 and n2 are cut off from each other, so neither
-  leads. Nobody answers n3, so it starts by itself, and makes a quorum with one of them.
+  n3 rejoins, and is killed once it is a voter. n1 and n2 are cut off from each other, so neither
+  leads. n3 gets no response, so it starts by itself and forms a quorum with one of them.
 seed: 305
 lasts: 70s
 nodes: {count: 4, replication_factor: 3, health_interval: 1s, hibernation_timeout: 5s, replace_after: 10s}

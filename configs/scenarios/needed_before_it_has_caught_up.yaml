@@ -1,8 +1,8 @@
-title: A member is needed for the quorum before its copy is complete (F305)
+title: A member is needed for the quorum before it has caught up (F305)
 story: |
-  n3 has lost its disk, and joins anew. It has its vote already, when its node is killed, and n1 dies
-  for ever. n2 cannot lead alone, so nobody could take n3 in again. But n3 is a voter, with its own
-  log: it goes on with the copy that it has begun, and the two are a quorum.
+  n3 has lost its disk and rejoins. It is already a voter when its node is killed and n1 dies. n2
+  cannot lead alone, so nobody could admit n3 again. But n3 has its own log: it resumes with its
+  partial replica, and the two are a quorum.
 seed: 94
 lasts: 70s
 nodes: {count: 4, replication_factor: 3, health_interval: 1s, hibernation_timeout: 5s, replace_after: 10s}

@@ -1,8 +1,8 @@
-title: A new member restarts before it was taken in (R44, F24, F64)
+title: A new member restarts before it has joined (R44, F24, F64)
 story: |
-  n3 dies for ever while the database sleeps. n4 has just learned that it takes its place when it
-  loses its power. When it is back, it still has no copy. It asks the others for one, instead of
-  looking for the Raft port that it never had.
+  n3 dies while the database hibernates. n4 has just learned that it is the replacement when it
+  loses power. After its restart it still has no replica, so it requests to join instead of
+  reserving a Raft port that it never had.
 seed: 45
 lasts: 90s
 nodes:

@@ -1,7 +1,7 @@
-title: No machine can take a dead one's place until a new one joins (R44, F68)
+title: A dead machine is replaced as soon as a new one joins (R44, F68)
 story: |
-  Three nodes, and one dies for ever. The two that are left serve, and look again and again for a
-  third. As soon as a new node has joined, it takes the place.
+  One of three nodes dies. The other two keep serving, and keep searching for a replacement. A new
+  node becomes that as soon as it joins the cluster.
 seed: 49
 lasts: 90s
 nodes:

@@ -1,9 +1,8 @@
 title: The node is killed again and again (F61)
 story: |
-  SIGKILL of the node, five times: while its database is created, while it serves, while it falls
-  asleep, while it sleeps, and twice within a second. Its rqlited lives on as an orphan each time;
-  the next node stops it before it boots, so that there is never a second one on the directory.
-  Acknowledged writes stay.
+  The node is killed five times: during the creation, while serving, while falling asleep, while
+  hibernating, and twice within a second. Each time the next node process stops any orphaned rqlited
+  before it boots, so two never share the directory. No acknowledged write is lost.
 seed: 11
 lasts: 40s
 nodes: {hibernation_timeout: 3s}

@@ -1,8 +1,8 @@
-title: Who made an offer and never hears of it again has room again (F2, F6)
+title: An offer that is never confirmed expires (F2, F6)
 story: |
-  A node may hold one database. n1 coordinates a creation and loses power when it has asked for
-  offers; n2 and n3 have kept a place for it. Nobody tells them that it came to nothing. After the
-  lease the places are free, and another database finds them.
+  Each node has room for one database. n1 coordinates a creation, and loses power after n2 and n3
+  have reserved their slots. Nobody notifies them. When the lease expires, another database can use
+  the slots.
 seed: 70
 lasts: 50s
 nodes: {count: 3, replication_factor: 2, health_interval: 1s, max_databases: 1, hibernation_timeout: 1m}

@@ -1,9 +1,8 @@
-title: The wish to wake a database arrives in its next sleep (P40, F44)
+title: A wake intent arrives during the next hibernation (P40, F44)
 story: |
-  n4 is no member, and its client wants a database that sleeps; what n4 says is held up by the
-  network for half a minute, and its client is told so. A client of n1 wakes the database meanwhile,
-  and it falls asleep again. Then the old wish arrives: it names a sleep that is over, and wakes
-  nobody.
+  A client of n4, which has no replica, queries a hibernating database. n4's messages are delayed
+  for half a minute, so the query fails. Meanwhile a client of n1 wakes the database, and it
+  hibernates again. The old intent names a sleep that is over, so it wakes nobody.
 seed: 64
 lasts: 60s
 nodes: {count: 4, replication_factor: 3, health_interval: 1s, hibernation_timeout: 4s}

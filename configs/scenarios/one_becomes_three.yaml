@@ -1,8 +1,7 @@
-title: A database with one copy gets three, while its clients work on (R9)
+title: A database grows from one replica to three under load (R9)
 story: |
-  Somebody began with one machine, and has three by now. An operator wants three replicas of a
-  database that had one. The others join one after the other. Then the first machine dies, and
-  nothing is lost.
+  A cluster has grown from one machine to three, and an operator resizes a database. The new members
+  join one after the other. Then the first machine dies, and nothing is lost.
 nodes:
   count: 3
   replication_factor: 1

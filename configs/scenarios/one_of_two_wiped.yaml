@@ -1,8 +1,8 @@
 title: One of two nodes loses its disk while the other is down (F33, P61)
 story: |
-  Of two nodes the second one loses its disk, and comes back while the first is without power. It
-  remembers nothing, and there is nobody who could tell: it waits, and creates nothing. When the
-  first returns, which remembers everything, both go on at once.
+  The second of two nodes restarts with an empty disk while the first is down. It has no directory
+  and no peer to sync with, so it waits and creates nothing. When the first returns, both continue
+  at once.
 seed: 33
 lasts: 45s
 nodes: {count: 2, replication_factor: 1, health_interval: 1s, hibernation_timeout: 5s}

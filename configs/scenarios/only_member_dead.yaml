@@ -1,8 +1,8 @@
-title: The only member of a database is dead, and clients elsewhere are told so (F93, R61)
+title: The only member of a database is down, and the error says so (F93, R61)
 story: |
-  A database lives on n1 alone, and n1's machine is down. A client of n3 wants it. n3 hears no
-  member, names none to its gateway, and after the time of a wake tells who is not heard. When n1 is
-  back, the next query is answered.
+  A database has its only replica on n1, which is down. n3 has no route for its client, and after
+  the wake timeout it returns an error that names the missing member. When n1 is back, the next
+  query succeeds.
 seed: 74
 lasts: 50s
 nodes: {count: 3, replication_factor: 1, health_interval: 1s, hibernation_timeout: 2m}

@@ -1,8 +1,8 @@
 title: A database whose only member has lost its disk can be dropped (F328)
 story: |
-  The database has one replica, on n1. Its machine comes back with an empty disk, so the database
-  stands still for good. An operator of another node drops it. n1 knows nothing of its part, but it
-  is all the members that there are, and agrees. The next client gets a new database.
+  The database's only replica is on n1, which restarts with an empty disk, so it is permanently
+  unavailable. An operator drops it on another node. n1 has no data, but is the only member, and
+  agrees. The next client gets a new database.
 seed: 1
 lasts: 50s
 nodes: {count: 3, replication_factor: 1, health_interval: 1s, hibernation_timeout: 5s}

@@ -1,8 +1,8 @@
-title: A database does not fall asleep while its new member has a place and no copy (F294, R44)
+title: A database stays awake while its new member has no replica (F294, R44)
 story: |
-  n3 is gone for good, and n4 has just got its place. The order to join is lost, so n4 has to ask
-  again. Nobody uses the database, but it stays awake. Asleep, it would have two copies until its
-  next wake, while every list says three.
+  n4 has just replaced the dead n3, but its join order is lost, so it must request another. The
+  database is unused but stays awake. Otherwise it would have two replicas until its next wake,
+  while every list shows three.
 seed: 2
 lasts: 100s
 nodes: {count: 4, replication_factor: 3, health_interval: 3s, hibernation_timeout: 100ms, replace_after: 60s}

@@ -1,8 +1,8 @@
-title: "A member obeyed a sleep that the others gave up, and hears nothing of it (P33)"
+title: A member stops for a sleep that the others abort, and misses the abort (P33)
 story: |
-  n2 and n3 are cut off from n1 just as all stop; n1 is woken by its client before n2 has reported
-  its stop, and nobody can tell n2. Once it hears of an instance that runs at a newer epoch, it
-  starts; the three sleep together again.
+  n2 and n3 are cut off from n1 just as all stop. A client wakes n1 before n2 has reported its stop,
+  and n2 cannot be notified. Once n2 learns of a replica that runs in a newer epoch, it starts, and
+  the three hibernate together again.
 seed: 1282
 lasts: 64s
 nodes: {count: 3, replication_factor: 3, health_interval: 3s, hibernation_timeout: 1s}

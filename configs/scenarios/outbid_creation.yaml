@@ -1,8 +1,8 @@
-title: "Attempts of a partition have used up numbers that others do not know (P10, F8)"
+title: A partition uses up attempt numbers that the others do not know (P10, F8)
 story: |
-  n1 and n2 are cut off from the others, and clients of n2 ask for a name again and again: n2 has
-  promised it to n1's fortieth attempt when n1 dies. The others never heard of that number. Whoever
-  gives way says which one has to be beaten: on a healed network the next attempt succeeds.
+  n1 and n2 are cut off, and clients of n2 keep trying to create a name. n2 has promised it to n1's
+  fortieth attempt when n1 dies. A rejection includes the number to beat, so after the network heals
+  the next attempt succeeds.
 seed: 10
 lasts: 24s
 nodes: {count: 5, replication_factor: 3, health_interval: 1s, hibernation_timeout: 4s}

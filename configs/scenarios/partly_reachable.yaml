@@ -1,8 +1,9 @@
-title: One-way cuts, pauses and a slow disk replace nobody (F66, P50)
+title: One-way partitions, pauses and a slow disk cause no replacement (F66, P50)
 story: |
-  For a long time n1 does not hear n3, and later n3 does not hear n1. The third member hears both,
-  so no majority misses either. Then n3 stands still again and again, each time for less than
-  `replace_after`, and at last its disk is very slow. Nobody is replaced, and clients go on writing.
+  For a long time n1 receives nothing from n3, and later the reverse. n2 reaches both, so no
+  majority considers either down. Then n3 is paused repeatedly, each time for less than
+  `replace_after`, and finally its disk is very slow. No member is replaced, and clients keep
+  writing.
 seed: 66
 lasts: 130s
 nodes: {count: 4, replication_factor: 3, health_interval: 1s, replace_after: 10s}

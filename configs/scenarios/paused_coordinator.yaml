@@ -1,8 +1,8 @@
-title: A coordinator stops within a sleep for a minute, and its commit arrives late (F30, F52)
+title: The coordinator of a sleep is paused for a minute, and its commit arrives late (F30, F52)
 story: |
-  n1 coordinates a sleep and is stopped just before its commit goes out; its rqlited runs on. The
-  others wait in vain, reopen their doors, and spend the epoch. A minute later, while the database
-  is busy again, n1 goes on and sends the old commit: nobody stops, and no write is lost.
+  n1 is paused just before it sends the commit, while its rqlited keeps running. The others time
+  out, reopen their gates and fence the epoch. A minute later the database is busy again when n1
+  resumes and sends the old commit. Nobody stops, and no write is lost.
 seed: 15
 lasts: 110s
 nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 20s}

@@ -1,8 +1,8 @@
 title: A sleeping database's ports are taken by a foreign process (F47)
 story: |
-  While myapp/users wakes, a foreign process binds first its HTTP port, and at a later wake its Raft
-  port. Each time another port is found; a new Raft port belongs to a promised epoch, is recorded,
-  and is told to the only voter by a peers.json of that epoch. No acknowledged write is lost.
+  A foreign process takes the HTTP port of myapp/users at one wake, and its Raft port at a later
+  one. Each time another port is found. The new Raft port is recorded under a promised epoch, and
+  passed to the only voter in a peers.json. No acknowledged write is lost.
 seed: 12
 lasts: 40s
 nodes: {hibernation_timeout: 2s}

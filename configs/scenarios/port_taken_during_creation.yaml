@@ -1,9 +1,9 @@
-title: Nobody moves before it is born (P13, P42)
+title: A member does not change its port before the creation is finished (P13, P42)
 story: |
-  All machines lose power while a database is born. When they are back, the Raft port
-  of n5, which has not become a voter yet, is taken by another process. It waits: were it to
-  move under a promised epoch, the record of its move would say that the birth was finished, with a
-  member that has no data. The birth comes to nothing instead, and the name is free for another one.
+  All machines lose power during a creation. Afterwards the Raft port of n5, which is not a voter
+  yet, is taken. n5 waits, because the record of a port change would imply that the creation had
+  finished, with a member that has no data. The creation is aborted instead, and the name is free
+  again.
 seed: 7
 lasts: 60s
 nodes: {count: 5, replication_factor: 5, hibernation_timeout: 10s}

@@ -1,9 +1,9 @@
-title: The order to withdraw waits in a node that stands still (F335, F165)
+title: The request to prepare a drop waits in a paused node (F335, F165)
 story: |
-  An operator drops a database on n1, which withdraws it and loses n3. The node n2 stands still, with
-  the order to withdraw in its socket. Its rqlited goes on, so clients of n3 write for half a minute
-  after the operator was told that the drop has failed. Then n2 reads the order. It asks back, and
-  n1 confirms nothing. The database is not dropped.
+  n1 prepares a drop and loses contact with n3. The node n2 is paused with the request in its
+  socket. Its rqlited keeps running, so n3's clients write for half a minute after the drop was
+  reported as failed. Then n2 reads the request and checks with n1, which does not confirm it. The
+  database stays.
 lasts: 70s
 nodes: {count: 3, replication_factor: 3, health_interval: 1s}
 workload:

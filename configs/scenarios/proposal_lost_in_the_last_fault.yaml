@@ -1,7 +1,7 @@
-title: A sleep still waits for a vote when all faults have long been over (P31)
+title: A sleep still waits for a vote long after the last fault (P31)
 story: |
-  The proposal to n3 is lost in a cut. The two others have voted, and give the sleep up only when
-  its time is over. Then the database falls asleep as usual.
+  The proposal to n3 is lost in a partition. The other two have voted, and abort the sleep only at
+  its timeout. Then the database hibernates as usual.
 seed: 94109392
 lasts: 24s
 nodes: {count: 4, replication_factor: 3, health_interval: 2s, hibernation_timeout: 1s, replace_after: 2s}

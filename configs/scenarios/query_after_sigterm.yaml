@@ -1,8 +1,8 @@
 title: A query arrives after SIGTERM (F41)
 story: |
-  The commit is obeyed, SIGTERM is sent, and only then a query arrives. The stop can no longer be
-  cancelled: the node waits until it has observed the exit, starts rqlited again on the same
-  directory, and answers. One rqlited at a time.
+  A query arrives after the commit of a sleep and after SIGTERM. The stop cannot be cancelled, so
+  the node waits for the exit, restarts rqlited on the same directory, and responds. Two rqlited
+  never overlap.
 seed: 6
 lasts: 15s
 nodes: {hibernation_timeout: 1s}

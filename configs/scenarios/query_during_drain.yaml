@@ -1,8 +1,8 @@
-title: Queries arrive at every moment of falling asleep (F41)
+title: Queries arrive at every stage of falling asleep (F41)
 story: |
-  A slow statement is still inside when the database turns idle by its counters, a query arrives
-  while the door is closing, one while the WAL is folded in, one right after SIGTERM. Each is
-  answered, no acknowledged write is lost, and the database ends asleep with nothing running.
+  A slow statement is still in flight when the counters show the database as idle. More queries
+  arrive while the gate closes, during the WAL checkpoint, and right after SIGTERM. All succeed, no
+  acknowledged write is lost, and the database ends up hibernating.
 seed: 3
 lasts: 30s
 nodes: {hibernation_timeout: 1s}

@@ -1,7 +1,7 @@
-title: A client asks a member that has just stopped its rqlited to give up the lead (R38, R68)
+title: A query arrives while the leader restarts its rqlited to step down (R38, R68)
 story: |
-  n1 is taken out of service while it leads. It stops its rqlited, to start it again as a follower.
-  A client that comes in this moment waits for that start.
+  n1 is decommissioned while it leads, so it restarts its rqlited as a follower. A query that
+  arrives in this moment waits for that start.
 seed: 1
 lasts: 12s
 nodes: {count: 5, replication_factor: 3, health_interval: 2s, replace_after: 2s}

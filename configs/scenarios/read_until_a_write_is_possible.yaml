@@ -1,9 +1,9 @@
 title: Reads of a waking database end before any member can acknowledge a write (F392, P35)
 story: |
-  n3 restores its snapshot for long. n1 and n2 finish early, form a quorum, and acknowledge a write.
-  The messages of n1 are held up, and n2, whose disk is slow, sees only much later that its rqlited
-  is ready. So two nodes still take their starts to be under way. But n2 checks its process before
-  it answers, and the copy of n3 is not read any more.
+  n3 takes long to restore its snapshot. n1 and n2 finish early, form a quorum, and acknowledge a
+  write. n1's messages are delayed, and n2, whose disk is slow, notices only much later that its
+  rqlited is ready. So two nodes still consider their starts in progress. But n2 checks its process
+  before it responds, and n3's sealed copy is no longer read.
 nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 3s}
 workload:
   - {database: myapp/users, at: 4s, queries: 5, writes: 1}

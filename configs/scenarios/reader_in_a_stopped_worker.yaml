@@ -1,8 +1,8 @@
-title: A stopped worker with a reader in its hands is not waited for (P34)
+title: A paused worker with an open reader does not block a wake (P34)
 story: |
-  The database sleeps, sealed, and a worker is stopped while it reads the copy. A query wakes the
-  database, and the start waits for that worker. It does not answer, so its node ends it: a worker
-  that is gone has no readers. The start follows a second or two later, not ten.
+  A worker is paused while it reads a sealed copy. A query wakes the database, and the start waits
+  for that reader. The worker does not respond, so its node kills it. The start follows after a
+  second or two, not ten.
 seed: 815
 lasts: 30s
 nodes: {workers: 2, hibernation_timeout: 3s}

@@ -1,10 +1,9 @@
-title: The machine dies on which a copy is being made (F70, P53, P54)
+title: A machine loses power while its replica is rebuilt (F70, P53, P54)
 story: |
-  n3 has lost its disk and joins its database's group anew. Its machine loses power as soon as the
-  copy was begun, and once more in the middle of the next try. What is on its disk may hold nothing,
-  or may have voted: it never starts by itself, where it would found a group of its own. It asks the
-  others again, joins under the node id that it has, or under another one if there is nothing, and
-  in the end has every row.
+  n3 has lost its disk and rejoins. It loses power as the rebuild begins, and again in the middle of
+  the next attempt. Its files may be empty or may have voted, so it never starts by itself, which
+  could bootstrap a second group. It requests to join again, under a new node id if it has no data,
+  and ends up with every row.
 seed: 71
 lasts: 60s
 nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 5s}

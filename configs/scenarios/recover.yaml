@@ -1,9 +1,9 @@
-title: An operator brings back a database of which two machines are gone (F67, R68)
+title: An operator recovers a database after two of its machines have died (F67, R68)
 story: |
-  n2 and n3 die for ever, so the database stands still, and nothing happens by itself. This is what
-  `torpor recover` then asks of the nodes: both are retired, and the last member drops the database
-  without a quorum. Its name is free at once, and has three copies on the machines that are left.
-  (The command fills it with the rows of the dropped copy, which tests on real nodes show.)
+  n2 and n3 die, so the database is unavailable and nothing repairs it. The scenario sends what
+  `torpor recover` sends: both nodes are retired, and the last member drops the database without a
+  quorum. The name is free at once, and gets three replicas on the remaining machines. (The command
+  also restores the rows, which tests on real nodes show.)
 seed: 67
 lasts: 60s
 nodes: {count: 5, replication_factor: 3, health_interval: 1s, hibernation_timeout: 5s, replace_after: 10s}

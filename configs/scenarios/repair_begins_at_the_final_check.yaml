@@ -1,6 +1,7 @@
-title: A repair wakes a database just when the checks look whether it sleeps (R44)
+title: A repair wakes a database just as the final checks expect it to hibernate (R44)
 story: |
-  The database has one member too many, and sleeps. It is woken to let that one go, and sleeps again.
+  The hibernating database has one member too many. It is woken to remove that member, and
+  hibernates again.
 seed: 94183294
 lasts: 24s
 nodes: {count: 4, replication_factor: 3, health_interval: 2s, replace_after: 2s}

@@ -1,9 +1,9 @@
-title: A machine dies for good, and another one takes its place (R6, R44, P50, P51, F62)
+title: A machine dies permanently, and another one replaces it (R6, R44, P50, P51, F62)
 story: |
-  A busy database lives on three of four nodes, and the machine of one of them dies for ever. After
-  ten seconds the others ask who could take its place. The fourth node copies every row, and clients
-  notice nothing. The next sleep has three copies that are alike, so it is sealed. Then a second
-  machine dies, and the new member is one of the two that have everything.
+  A busy database has replicas on three of four nodes, and one of these machines dies. After ten
+  seconds the others search for a replacement. The fourth node copies every row, and clients notice
+  nothing. At the next sleep all three replicas are equal, so it is sealed. Then a second machine
+  dies, and the new member is one of the two that have all data.
 seed: 44
 lasts: 90s
 nodes:

@@ -1,8 +1,7 @@
-title: A machine dies while its databases sleep, and they get their third copy back (R6, R44, F74)
+title: A machine dies while its databases hibernate, and their replicas are replaced (R6, R44, F74)
 story: |
-  Three databases sleep on three nodes each when a machine dies for ever. Nobody asks for them. They
-  are woken a few at a time, another node takes the lost member's place, and they sleep again, each
-  with three copies that are alike.
+  Three unused databases hibernate, with three replicas each, when a machine dies. They are woken a
+  few at a time, get a new member, and hibernate again with three equal replicas.
 seed: 45
 lasts: 90s
 nodes:

@@ -1,7 +1,7 @@
-title: The node that takes a dead machine's place dies as well (R44, P51, F64, F71)
+title: The replacement of a dead machine dies as well (R44, P51, F64, F71)
 story: |
-  n3 dies for ever. The node that takes its place dies in the moment when it begins to copy, and the
-  last node takes its place in turn. The two members that are left serve all the time.
+  n3 dies. Its replacement dies just as it begins to copy, and the last node replaces that in turn.
+  The two remaining members serve throughout.
 seed: 46
 lasts: 90s
 nodes:

@@ -1,8 +1,8 @@
-title: No rqlited lives on a member's copy, and it is made anew (F119)
+title: A damaged replica is rebuilt (F119)
 story: |
-  n3's rqlited dies, and dies again at each start, since a file of its copy is damaged. So n3 holds
-  the copy for useless: its clients are served by the others, and it is rebuilt from them. The next
-  sleep has three copies that are alike, and is sealed.
+  n3's rqlited dies at every start, because one of its files is damaged. n3 gives the replica up:
+  the others serve its clients, and it is rebuilt from them. At the next sleep all three replicas
+  are equal, and it is sealed.
 seed: 1
 lasts: 40s
 nodes: {count: 3, replication_factor: 3, hibernation_timeout: 3s}

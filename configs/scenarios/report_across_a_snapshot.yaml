@@ -1,9 +1,8 @@
-title: A long report runs while the log is folded into the database (F100)
+title: A long read overlaps a snapshot (F100)
 story: |
-  Clients write without a pause, so the node folds the log into the database now and then. A report
-  holds one such snapshot up until it fails. rqlited has moved part of the log by then, and its next
-  snapshot would lack that part: after the sleep those rows would be gone. So the next one copies
-  the whole database (P36).
+  Clients write continuously, so the node takes snapshots. A long read blocks one until it fails. By
+  then rqlited has moved part of the WAL, which its next snapshot would lack, and those rows would
+  be lost after the sleep. So the next snapshot copies the whole database (P36).
 seed: 1
 nodes: {replication_factor: 1, hibernation_timeout: 3s}
 workload:

@@ -1,8 +1,8 @@
-title: "A creation is asked for again before its dropped birth is known to be dropped (F9, P10)"
+title: A new creation request overtakes the abort of the previous one (F9, P10)
 story: |
-  A birth carried on from an earlier attempt comes to nothing, since its offers have lapsed. The
-  next request overtakes the drop on its way to a node that still knows the dead incarnation: that
-  node is told of the drop, and asked again.
+  A creation that was resumed from an earlier attempt is aborted, because its offers have expired.
+  The next request overtakes the abort on its way to a node that still knows the old incarnation.
+  That node is sent the abort, and then the request again.
 seed: 2
 lasts: 64s
 nodes: {count: 3, replication_factor: 3, health_interval: 500ms, stop_timeout: 200ms}

@@ -1,8 +1,8 @@
-title: "A restart that hangs is ended and tried again"
+title: A restart that hangs is killed and retried
 story: |
-  An awake database's rqlited dies, and its restart never gets ready. It used to hang for ever,
-  since only a wake from sleep could be given up; now the start is ended at its deadline, and the
-  next one serves (F46, F60).
+  An awake database's rqlited dies, and its restart never becomes ready. It used to hang for ever,
+  because only a wake had a deadline. Now the process is killed at its deadline, and the next one
+  serves (F46, F60).
 seed: 76
 lasts: 30s
 nodes: {stop_timeout: 200ms}

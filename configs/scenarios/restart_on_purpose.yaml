@@ -1,7 +1,7 @@
-title: A node that is restarted on purpose is awaited (R68)
+title: A node that announces its restart is not replaced (R68)
 story: |
-  The others would replace a silent machine after five seconds. n3 is told to stop, and says goodbye.
-  It comes back after twenty seconds, and still has its place.
+  A machine that is down would be replaced after five seconds. n3 gets SIGTERM and announces its
+  shutdown. It returns after twenty seconds, and is still a member.
 seed: 72
 lasts: 60s
 nodes:

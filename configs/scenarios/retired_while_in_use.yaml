@@ -1,8 +1,8 @@
-title: An operator retires a dead machine, and its database has three copies again at once (F62, R44)
+title: An operator retires a dead machine, and its replica is replaced at once (F62, R44)
 story: |
-  n3 loses its power while clients use the database, and an operator says that it is gone for good.
-  Each node that hears of that tells the others at once. So nobody waits for heartbeats: a tenth of a
-  second later, n4 has its copy.
+  n3 loses power while clients use the database, and an operator retires it. Each node that learns
+  of that notifies the others at once, without waiting for a heartbeat. A tenth of a second later n4
+  has its replica.
 seed: 3
 lasts: 30s
 nodes: {count: 4, replication_factor: 3, hibernation_timeout: 60s}

@@ -1,7 +1,7 @@
 title: A machine comes back long after it was replaced (R44, P53, F63, F72)
 story: |
-  n3 comes back with its old copy while the database sleeps, and later a client asks for the
-  database there. The old copy is set aside, and the client gets its answer from the members.
+  n3 returns with its old replica while the database hibernates, and later gets a query for it. The
+  old replica is discarded, and the current members serve the query.
 seed: 48
 lasts: 90s
 nodes:

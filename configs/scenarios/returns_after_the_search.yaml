@@ -1,9 +1,8 @@
-title: A member is back without a vote, just after no node had room (F354)
+title: A member returns without a vote, just after no replacement was found (F354)
 story: |
-  n3 is away, and n4 is to replace it. The voter of n3 is removed, but then n4 is taken out of
-  service. No other node has room, so the leader's node will search again in a minute. n3 comes back
-  a few seconds later. It is taken in anew after half a minute without a vote, as always, and then
-  answers its clients.
+  n3 is down, and n4 is to replace it. n3's voter is removed, but then n4 is decommissioned. No
+  other node has room, so the next search is due in a minute. n3 returns a few seconds later. As
+  always, it rejoins after half a minute without a vote, and then serves its clients.
 seed: 95703711
 lasts: 75s
 nodes: {count: 4, replication_factor: 3, health_interval: 2s, hibernation_timeout: 1s, stop_timeout: 1s, replace_after: 2s}

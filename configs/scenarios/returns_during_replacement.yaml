@@ -1,7 +1,8 @@
-title: A machine comes back in the moment when it is replaced (R44, P53, F63)
+title: A machine returns just as it is replaced (R44, P53, F63)
 story: |
-  n3 was silent for too long, and the others have just agreed on its successor when it returns. It
-  learns that it is no member any more, sets its copy aside, and sends its clients to the members.
+  n3 was down for too long, and the others have just agreed on its successor when it returns. It
+  learns that it is no longer a member, discards its replica, and forwards its clients to the
+  members.
 seed: 47
 lasts: 70s
 nodes:

@@ -1,8 +1,8 @@
 title: A machine is back after its voter has left, and no other node has room (R44, P53, F63)
 story: |
-  n1 has just removed the voter of n3 when it loses its power, so no list leaves n3 out. n3 comes
-  back, and n4, which was to take its place, dies for ever. The group does not listen to n3 any more,
-  and there is no other node. So n3 is taken in anew, with a new copy.
+  n1 has just removed n3's voter when it loses power, so every list still names n3. n3 returns, and
+  n4, which was to replace it, dies. The Raft group no longer knows n3, and there is no other node.
+  So n3 rejoins with a new replica.
 seed: 44
 lasts: 90s
 nodes: {count: 4, replication_factor: 3, health_interval: 1s, hibernation_timeout: 5s, replace_after: 10s}

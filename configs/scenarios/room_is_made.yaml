@@ -1,8 +1,8 @@
-title: A full node makes room for a database that is asked for (F49, F129)
+title: A full node evicts an idle database to wake another (F49, F129)
 story: |
-  Each of three nodes may have two databases awake. Clients use five of them, one after another.
-  Nobody is refused: the database that was idle for longest falls asleep early. One that is in use
-  on another node stays awake.
+  Each of three nodes may have two databases awake. Clients use five, one after another. No query is
+  rejected: the database that has been idle longest hibernates early. One that is in use on another
+  node stays awake.
 seed: 71
 lasts: 30s
 nodes: {count: 3, replication_factor: 3, max_databases: 2, hibernation_timeout: 1m}

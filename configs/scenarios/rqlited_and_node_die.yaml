@@ -1,9 +1,9 @@
 title: rqlited and then the node die at the worst moment, and return
 story: |
-  A busy database loses its rqlited amid writes: its door closes, it is restarted at once, and
-  clients wait instead of failing. Then the node itself is killed at the worst moment: the commit to
-  sleep has just been decided, the WAL is about to be folded in. Its orphaned rqlited runs on until
-  the next node finds it, stops it, and serves again. Every write that was acknowledged is there.
+  A busy database loses its rqlited during writes. Its gate closes, it restarts at once, and clients
+  wait instead of failing. Then the node is killed between the commit of a sleep and the WAL
+  checkpoint. The next node process stops the orphaned rqlited and serves again. No acknowledged
+  write is lost.
 seed: 4
 lasts: 30s
 nodes: {hibernation_timeout: 2s, workers: 2}

@@ -1,8 +1,8 @@
 title: rqlited dies again and again (F60)
 story: |
-  It is killed while it is busy, killed again while it starts, and stops for two seconds (SIGSTOP)
-  under writes. Each end is noticed at once, it is started again, each time later than before when
-  it dies young, and clients wait instead of failing. Nothing that was acknowledged is lost.
+  rqlited is killed while busy, killed again while starting, and paused for two seconds during
+  writes. Each exit is noticed at once, and it is restarted with a backoff. Clients wait instead of
+  failing, and no acknowledged write is lost.
 seed: 10
 lasts: 30s
 nodes: {hibernation_timeout: 4s}

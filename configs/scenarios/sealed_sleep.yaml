@@ -1,9 +1,8 @@
-title: A calm sleep of three replicas is sealed, each time (P34)
+title: Every undisturbed sleep of three replicas is sealed (P34)
 story: |
-  A database of three replicas is written to until the moment that it may fall asleep. Followers
-  apply an entry a little later than the leader: the commit waits until each has applied what the
-  leader's strong read said, while there is still a leader to tell it. Then all three stop at one
-  index, and the sleep is sealed: the first one, and the second.
+  A database is written until the last moment before it may hibernate. Followers lag, so the commit
+  waits until each has applied the index of the leader's strong read, while the leader still runs.
+  All three then stop at the same index. Both the first and the second sleep are sealed.
 seed: 31
 lasts: 40s
 nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 3s}

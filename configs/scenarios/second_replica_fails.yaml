@@ -1,7 +1,8 @@
-title: A database gets its second copy, and that machine dies for good meanwhile (F185)
+title: The machine for a database's second replica dies while it joins (F185)
 story: |
-  Somebody began with one machine, and wants two copies. n2 copies the database, and loses power before it is done. It
-  had no vote yet, so n1 needs nobody: its clients write on, and the database sleeps and wakes as before.
+  A database is resized from one replica to two, and n2 loses power before it has caught up. It was
+  not a voter yet, so n1 is still a quorum. Clients keep writing, and the database hibernates and
+  wakes as before.
 seed: 9
 lasts: 40s
 nodes: {count: 2, replication_factor: 1, health_interval: 1s, hibernation_timeout: 3s}

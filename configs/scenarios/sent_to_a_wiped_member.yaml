@@ -1,9 +1,8 @@
-title: The gateway that a query was sent on to has nothing of the database (F93, F54)
+title: A query is forwarded to a member that has lost its replica (F93, F54)
 story: |
-  n3 was a member and has lost its disk, and a new one on which there is no room yet for a copy. A
-  client of n5, which is no member, is sent on to the gateways of the members, n3's among them. n3
-  knows who has the database and does not send the query on a second time: it says no, and n5 tries
-  the next gateway.
+  The member n3 has lost its disk, and the new one has no room for a replica yet. n5, which is no
+  member, forwards a query to n3. n3 rejects it instead of forwarding it again, and n5 tries the
+  next member.
 seed: 5
 lasts: 40s
 nodes: {count: 5, replication_factor: 3, health_interval: 1s, hibernation_timeout: 1m}

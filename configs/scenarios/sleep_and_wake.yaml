@@ -1,9 +1,9 @@
 title: An idle database sleeps, and the next query wakes it
 story: |
-  myapp/users is written to for two seconds, then nobody wants it for three. It goes to sleep: its
-  door closes and drains, rqlited folds its WAL in and exits 0, the sleep is sealed, and no process
-  and no HTTP port is left. Ten seconds later a query wakes it, on its old Raft port; every write is
-  there. This happens three times.
+  myapp/users is written for two seconds, and then unused for three. It hibernates: its gate closes
+  and drains, rqlited checkpoints its WAL and exits 0, the sleep is sealed, and no process or HTTP
+  port is left. Ten seconds later a query wakes it on its old Raft port, with every write intact.
+  This happens three times.
 seed: 2
 lasts: 45s
 nodes: {hibernation_timeout: 3s}

@@ -1,8 +1,8 @@
-title: A sleep is proposed just as a new member begins its copy (F189)
+title: A sleep is proposed just as a new member begins to join (F189)
 story: |
-  A database was born with two of its three copies, and a lost message has put its repair off. The
-  repair then begins at the very moment at which the members become idle. The new member refuses
-  the sleep, since its copy is being made. The database sleeps when the copy is complete.
+  A database was created with two of its three replicas, and a lost message has delayed the repair.
+  The repair begins just as the members become idle. The new member vetoes the sleep, and the
+  database hibernates once that member has caught up.
 seed: 94928881
 lasts: 18s
 nodes: {count: 4, replication_factor: 3, health_interval: 2s, replace_after: 2s}

@@ -1,9 +1,9 @@
-title: A repair begins just as the doors close for a sleep (F323)
+title: A repair begins just as the gates close for a sleep (F323)
 story: |
-  A database should have four copies, and the fourth machine is away. Soon after it is back, the
-  leader's node takes it in, at the very moment at which the others have voted for a sleep. The
-  repair has the newer epoch, so the sleep is given up. The members open their doors at once, and do
-  not wait for a commit that cannot come. So the database sleeps a moment after its repair.
+  A database should have four replicas, but the fourth machine is down. When it is back, the
+  leader's node admits it just as the others have voted for a sleep. The repair has the newer epoch,
+  so the sleep is aborted. The members reopen their gates at once instead of waiting for a commit,
+  and hibernate right after the repair.
 seed: 20
 lasts: 40s
 nodes: {count: 4, replication_factor: 3, health_interval: 2s, replace_after: 2s}

@@ -1,8 +1,8 @@
-title: One of three members is gone for good, and the other two sleep without it (F42)
+title: One of three members is down, and the other two hibernate without it (F42)
 story: |
-  n3 loses power and stays away. The other two serve, and when nobody wants the database any more
-  they sleep, without a seal, since not all could vote. The next query wakes them; every
-  acknowledged write is there. When n3 comes back it follows.
+  n3 loses power. The other two keep serving, and hibernate when idle, without a seal because not
+  all could vote. The next query wakes them with every acknowledged write. When n3 returns, it
+  follows.
 seed: 16
 lasts: 100s
 nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 5s}

@@ -1,8 +1,8 @@
-title: A node that missed the birth of a name is asked for it (F14)
+title: A node that missed a creation gets a query for that name (F14)
 story: |
-  n4 hears nobody while the others create and fill a database. Once the network is whole again a
-  client of n4 asks for the name before n4 has exchanged a single record: it is told of the database
-  that is there, and no other is made.
+  n4 is cut off while the others create and fill a database. After the network heals, a client
+  queries that name at n4 before any record is synced. n4 learns of the existing database, and no
+  second one is created.
 seed: 14
 lasts: 20s
 nodes: {count: 4, replication_factor: 3, health_interval: 2s, hibernation_timeout: 4s}

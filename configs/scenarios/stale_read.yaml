@@ -1,10 +1,9 @@
-title: Three replicas sleep, and clients who accept an old answer are answered without waking them (P34)
+title: Stale reads are served without waking the database (P34)
 story: |
-  A database of three replicas falls asleep, sealed. Clients of two members ask all the time, and
-  accept what is at most a minute old: each is answered in milliseconds from the copy of its own
-  node, and nothing wakes. Two who want to know better ask in between: one accepts a second, one
-  nothing. The copy is older than a second by then: the database wakes. It sleeps once more, and the
-  new copy is read.
+  A database of three replicas hibernates, sealed. Clients of two members keep reading with a
+  maximum age of one minute, and get results from the local sealed copy in milliseconds. Two other
+  clients accept only one second, and no staleness. The copy is too old for them, so the database
+  wakes. It hibernates again, and the new copy is read.
 seed: 811
 lasts: 40s
 nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 3s}

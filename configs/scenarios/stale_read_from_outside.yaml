@@ -1,11 +1,9 @@
-title: A node that is no member sends clients who accept an old answer to a member, and nothing wakes (P34, F93)
+title: A node without a replica forwards stale reads, and nothing wakes (P34, F93)
 story: |
-  Of five nodes three have the database, which sleeps, sealed. Clients of n5, which has nothing of
-  it, accept what is at most a minute old: n5 names the members without waking anything, and each
-  query is answered from a member's copy, one hop away. So it goes on when the member that n5
-  prefers loses its power: the next one answers, once the connection is known to come to nothing.
-  Then one accepts a second: the member that it is sent to finds its copy too old, and wakes the
-  database itself.
+  Three of five nodes have replicas of a sealed database. Clients of n5 accept data up to a minute
+  old, and n5 forwards their reads to a member's sealed copy. When that member loses power, the next
+  one serves them after the connect timeout. Then a client accepts only one second. The member finds
+  its copy too old, and wakes the database.
 seed: 815
 lasts: 40s
 nodes: {count: 5, replication_factor: 3, health_interval: 1s, hibernation_timeout: 3s}

@@ -1,8 +1,7 @@
-title: A copy without a seal answers nobody (P34, F53)
+title: An unsealed file is never read (P34, F53)
 story: |
-  The rqlited dies in the middle of its stop, before it could fold its log into the file: the file
-  lacks the last writes. The database sleeps without a seal. A client that accepts an old answer
-  gets a current one: the query wakes the database.
+  rqlited dies during its stop, before the WAL checkpoint, so the file lacks the last writes. The
+  database hibernates without a seal. A stale read wakes it, and gets current data.
 seed: 813
 lasts: 20s
 nodes: {hibernation_timeout: 3s}

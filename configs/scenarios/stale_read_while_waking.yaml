@@ -1,10 +1,9 @@
-title: A database wakes under those who read its copy (P34, F53)
+title: A database wakes while its sealed copy is being read (P34, F53)
 story: |
-  It sleeps, sealed, and clients of three workers read its copy, some for a third of a second.
-  Somebody writes, which wakes it. Each worker that reads is told to close the copy, ends its
-  readers and says so, and only then rqlited starts on the file. Who was reading gets the answer of
-  the running database, and so does who asks while it wakes. Four times, at four moments; nobody
-  ever sees a torn answer, or one that is older than it says.
+  Clients of three workers read a sealed copy, some for a third of a second, when a write wakes the
+  database. Each worker interrupts its readers and acknowledges that, and only then does rqlited
+  start. The running database serves the interrupted reads and those that arrive meanwhile. This
+  happens at four different moments. No result is torn, or older than it claims.
 seed: 812
 lasts: 40s
 nodes: {workers: 3, hibernation_timeout: 2s}

@@ -1,9 +1,9 @@
-title: A member is still busy with the question of an earlier sleep (F334, P31)
+title: A member still works on the seal request of an earlier sleep (F334, P31)
 story: |
-  All have voted for a sleep, and n2 is asked what its copy holds. It is cut off before it has the
-  leader's last entry, so it looks again and again. The others give that sleep up. When n2 is back,
-  it votes for the next one, and has the entry at last. It does not answer: nobody has asked in this
-  epoch. Such an answer once made n1 commit, although it heard n3 and had no vote from it.
+  All have voted for a sleep, and n2 gets a seal request. It is cut off before it has the leader's
+  last entry, so it keeps polling, and the others abort that sleep. Back again, n2 votes for the
+  next sleep and receives the entry. It must not respond, because there is no request in this epoch.
+  Such a response once made n1 commit without the vote of n3, which was live.
 seed: 6
 lasts: 40s
 nodes: {count: 4, replication_factor: 3, health_interval: 2s, hibernation_timeout: 1s, replace_after: 2s}

@@ -1,9 +1,9 @@
-title: An instance fails to start (F9)
+title: rqlited fails to start during a creation (F9)
 story: |
-  The port of a new database is stolen just before rqlited binds it: the creation is tried again
-  elsewhere and the client never knows. Then the disk is full, and for another name rqlited cannot
-  be executed at all: both creations fail with their cause, nothing of them stays, and their names
-  are free again once the machine is well.
+  The port of a new database is taken just before rqlited binds it. The creation is retried on
+  another, and the client notices nothing. Then the disk is full, and for another name rqlited
+  cannot be executed. Both creations fail with their cause and leave nothing behind, so the names
+  can be used once the machine works.
 seed: 5
 lasts: 20s
 nodes: {hibernation_timeout: 1m}

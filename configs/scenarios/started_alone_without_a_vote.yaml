@@ -1,7 +1,7 @@
 title: A member starts by itself, and has never become a voter (F305)
 story: |
-  n3 is cut off just before it joins. It hears nobody, so it starts by itself, and each start gets
-  twice the time. When the cut is over, it does not wait for the end of such a start.
+  n3 is cut off just before it joins. It reaches no peer, so it starts by itself, each time with
+  twice the timeout. When the partition heals, it does not wait for such a start to time out.
 seed: 305
 lasts: 200s
 nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 5s, replace_after: 3600s}

@@ -1,10 +1,9 @@
-title: One member's SQLite refuses a statement, and goes on with the next (F103)
+title: A statement fails in SQLite on one member only (F103)
 story: |
-  Memory is short on n3 for a moment. The row is acknowledged, since the log has it, and two copies
-  have it too; the third lacks it, and nothing says so. When the database is about to fall asleep
-  the copies are compared. n3 ends its rqlited without a snapshot and applies its log again; the
-  next sleep is sealed. Then n3's copy alone is left of those that a client can reach, with n2's:
-  every row is there.
+  Memory is briefly short on n3. The write is acknowledged because it is in the log, but n3's
+  replica silently lacks the row. The comparison before the next sleep detects that. n3 stops its
+  rqlited without a snapshot and replays its log, and the next sleep is sealed. Then only n2 and n3
+  are reachable, and every row is there.
 seed: 1
 nodes: {count: 3, replication_factor: 3, hibernation_timeout: 3s}
 workload:

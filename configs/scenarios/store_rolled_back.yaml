@@ -1,9 +1,8 @@
-title: A node's store is put back to an older copy (F32, P62)
+title: A node's store is restored from an old backup (F32, P62)
 story: |
-  Somebody takes a snapshot of n3's disk, and later puts its store back to it, after two sleeps and
-  a wake that n3 had promised epochs for. The others know more of n3 than n3 itself: it takes a new
-  store id, asks both for what they promised, and only then promises again. The database sleeps and
-  wakes on, and no acknowledged write is lost.
+  n3's store is restored from a backup that predates its promises for two sleeps and a wake. Its
+  peers detect the rollback. n3 takes a new store id, and makes no promise until both have reported
+  theirs. The database keeps hibernating and waking, and no acknowledged write is lost.
 seed: 34
 lasts: 60s
 nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 4s}

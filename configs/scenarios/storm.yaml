@@ -1,9 +1,9 @@
-title: Overload passes by itself (F129)
+title: The cluster recovers from overload by itself (F129)
 story: |
-  For twenty seconds, clients ask for 3,000 databases at random, sixty times a second. Three
-  machines with two cores each cannot follow. Some clients are served, and most are refused at once
-  and told to come again. A minute after the last query everything sleeps, and the next query is
-  answered within a second.
+  For twenty seconds, clients query 3,000 databases at random, sixty times a second. Three machines
+  with two cores each cannot keep up. Some queries succeed, and most are rejected at once with
+  advice to retry. A minute after the last query everything hibernates, and the next query takes
+  less than a second.
 seed: 3
 lasts: 95s
 nodes: {count: 3, replication_factor: 3, cores: 2, hibernation_timeout: 20s, raft_ports: 7001-12000}

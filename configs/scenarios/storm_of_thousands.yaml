@@ -1,9 +1,9 @@
 title: Three thousand databases, and all nodes are killed in the storm (F129, F158)
 story: |
-  Each of three machines with two cores has a copy of 3,000 databases, which all sleep. Twice,
-  clients ask for them at random, sixty times a second, which is far more than the machines can
-  follow. In the middle of the second storm, all nodes are killed. After each storm everything falls
-  asleep, and the next query is answered within a second.
+  Three machines with two cores each have replicas of 3,000 hibernating databases. Twice, clients
+  query them at random, sixty times a second, which overloads the machines. In the middle of the
+  second storm all nodes are killed. After each storm everything hibernates, and the next query
+  takes less than a second.
 seed: 101
 lasts: 240s
 nodes:

@@ -1,8 +1,8 @@
 title: The Raft port of one sleeping member of three is taken (F47, P42, P6)
 story: |
-  While myapp/users sleeps, a foreign process binds n2's Raft port. n1 and n3 wake as a quorum and
-  serve. Then n2 gets another port: under a promised epoch, stored by a majority of the members,
-  told to the group by Raft itself. All three sleep again, sealed, and wake where they are. No
+  While myapp/users hibernates, a foreign process binds n2's Raft port. n1 and n3 wake as a quorum
+  and serve. n2 then gets another port under a promised epoch: a majority stores it, and Raft
+  updates its configuration. All three hibernate, sealed, and wake on their current ports. No
   acknowledged write is lost.
 seed: 32
 lasts: 60s

@@ -1,7 +1,7 @@
-title: A database that sleeps gets five copies, and later three again (R9)
+title: A hibernating database grows to five replicas, and shrinks to three (R9)
 story: |
-  It is woken for its new copies, and sleeps again. When it needs fewer, the last members leave it,
-  and set their copies aside.
+  It is woken for the new replicas, and hibernates again. When it shrinks, the last members leave
+  and discard their replicas.
 nodes:
   count: 5
   replication_factor: 3

@@ -1,8 +1,7 @@
-title: Two members seek the same epoch, and one member hears both (P1, F30)
+title: Two members request the same epoch from a third (P1, F30)
 story: |
-  The database sleeps. n1 and n3 do not hear each other, n2 hears both. A client of each wants the
-  database: all three start, and n1 and n3 both want to record that it is awake, in the same epoch.
-  n2 promises it to one of them.
+  The database hibernates. n1 and n3 cannot reach each other, but n2 reaches both. A client of each
+  wakes the database, so both want to record the wake in the same epoch. n2 promises it to only one.
 seed: 1
 lasts: 40s
 nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 6s}

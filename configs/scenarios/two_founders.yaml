@@ -1,8 +1,8 @@
-title: Two clusters hear each other, and stay two (F34, P60)
+title: Two clusters on one network stay separate (F34, P60)
 story: |
-  Two operators have each founded a cluster of three nodes, and gave both the same network key by
-  mistake. Heartbeats of the other cluster are refused and said so once; each cluster creates its
-  own database of the same name, and no record passes from one to the other.
+  Two clusters of three nodes were given the same network key by mistake. Each rejects the other's
+  heartbeats, and logs that once. Each creates its own database of the same name, and no record
+  crosses over.
 seed: 19
 lasts: 15s
 nodes: {count: 6, founders: 2, replication_factor: 3, health_interval: 1s, hibernation_timeout: 5s}

@@ -1,9 +1,8 @@
-title: Two fresh nodes are no majority of anything (P61)
+title: Two new nodes are not a majority (P61)
 story: |
-  Three nodes are to form a cluster, and its founder is out of reach for the first thirteen seconds.
-  The two others hear each other, each with an empty directory, and know nobody who was ever told
-  anything. A client that asks one of them for a database is told to wait: for all they know the
-  founder has one, and so it is. Once it is heard, they find that one.
+  Three nodes are to form a cluster, but its founder is unreachable for thirteen seconds. The other
+  two reach only each other, both with empty directories. A query at one of them must wait, because
+  the founder may have that database, and it does. Once the founder is reachable, they find it.
 seed: 31
 lasts: 30s
 nodes: {count: 3, replication_factor: 1, health_interval: 1s, hibernation_timeout: 5s}

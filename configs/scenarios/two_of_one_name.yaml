@@ -1,10 +1,9 @@
-title: Two machines are put back to a time before a database, and make another one of its name (F11, P15)
+title: Two machines are rolled back to before a creation, and create the name again (F11, P15)
 story: |
-  myapp/users is born on n3. While n3 is down, the disks of n1 and n2 are both put back to what they
-  were before: neither can tell the other, and a client of theirs gets another database of that
-  name. n3 returns, and the name has two. Facts of birth choose one, on every node the same, and
-  clients of all three nodes are served by it. The other one is quarantined: its rqlited is stopped,
-  its data stays, and every node says so.
+  myapp/users is created on n3. While n3 is down, n1 and n2 are both restored from earlier backups.
+  Neither can detect that, so their client creates a second database of that name. When n3 returns,
+  every node chooses the same winner, which serves all clients. The other is quarantined: its
+  rqlited is stopped, its data is kept, and every node reports it.
 seed: 76
 lasts: 60s
 nodes: {count: 3, replication_factor: 1, health_interval: 1s, hibernation_timeout: 6s}

@@ -1,7 +1,7 @@
 title: Nothing is woken for a repair without a quorum (R44, F68)
 story: |
-  Two of the three machines of a sleeping database die for ever. Two others have room, but the member
-  that is left cannot agree with anybody. So it sleeps on, and an operator has to decide.
+  Two of a hibernating database's three machines die. Two others have room, but the remaining member
+  has no quorum. So the database keeps hibernating, and an operator has to decide.
 seed: 44
 lasts: 90s
 nodes: {count: 5, replication_factor: 3, health_interval: 1s, hibernation_timeout: 5s, replace_after: 10s}

@@ -1,9 +1,9 @@
 title: The Raft ports of two sleeping members of three are taken (P42)
 story: |
-  While a database sleeps, foreign processes bind the Raft ports of n2 and n3. n1 starts alone, and
-  is no quorum. Neither of the other two may move, since nobody could tell the group where it went:
-  they wait. When the ports are free again all three are where they were, and no acknowledged write
-  is lost.
+  While a database hibernates, foreign processes bind the Raft ports of n2 and n3. n1 starts alone
+  and is no quorum. Neither of the others may change its port, because the group could not learn the
+  new address, so they wait. When the ports are free again all three start on them, and no
+  acknowledged write is lost.
 seed: 66
 lasts: 60s
 nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 4s}

@@ -1,9 +1,8 @@
-title: Two members whose starts failed do not take turns (F46)
+title: Two members with failed starts do not keep missing each other (F46)
 story: |
-  Both rqlited of a database with two replicas die while no rqlited can be executed: each of the two
-  members tries again and again, ever less often. When the binary is back, one of them starts, and
-  hangs, since one of two is no quorum. It is ended at its deadline, and starts again at once, not
-  after as long a pause as a broken start: so it meets the other one.
+  Both rqlited of a database with two replicas die while the binary is missing, so both members back
+  off. When the binary is back, one starts, but has no quorum and is killed at its deadline. It
+  restarts at once, without the backoff of a failed start, and so overlaps with the other.
 seed: 7
 lasts: 110s
 nodes: {count: 2, replication_factor: 2, hibernation_timeout: 0}

@@ -1,8 +1,8 @@
-title: Two of five members wake for one query, and give up by turns (F350)
+title: Two of five members wake for one query, and give up in turn (F350)
 story: |
-  Three of five machines are away. A client wakes the database at n1, and n2 begins two seconds later.
-  When n1 gives up, n2 still runs and calls it. But n1 does not call n2 back, since no client waits
-  any more. So both sleep again.
+  Three of five machines are down. A client wakes the database at n1, and n2 starts two seconds
+  later. When n1 gives up, n2 is still running and wakes it again. But n1 does not do the same to
+  n2, because no client waits any more. So both hibernate again.
 seed: 1
 lasts: 150s
 nodes: {count: 5, replication_factor: 5, hibernation_timeout: 3s, health_interval: 2s}

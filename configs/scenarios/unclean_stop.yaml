@@ -1,8 +1,8 @@
 title: One of three does not stop cleanly, and the sleep is not sealed (P34)
 story: |
-  All three members obey the commit. n2's rqlited dies just before it could fold its log into the
-  database file. The database sleeps, since all have stopped, and nobody calls that sleep sealed. It
-  wakes with every write that was acknowledged, and its next sleep is sealed.
+  All three members stop for the commit, but n2's rqlited dies just before its WAL checkpoint. The
+  database hibernates without a seal. It wakes with every acknowledged write, and its next sleep is
+  sealed.
 seed: 76
 lasts: 40s
 nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 4s}

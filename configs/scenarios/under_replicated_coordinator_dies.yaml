@@ -1,9 +1,8 @@
-title: The coordinator of a birth dies, and the member without a copy is back (F156)
+title: The coordinator of a creation dies, and the member without a replica returns (F156)
 story: |
-  n1 is away when a client asks for a new database. So the database is born on n2 and n3 alone, and
-  n1 is named as a member that gets its copy later. n2 coordinates the birth, and is killed before
-  the birth is finished. When n1 is back, it is the first of the members, but it has nothing of the
-  database and can finish nothing. The other two do not wait for it.
+  n1 is down, so a database is created on n2 and n3, with n1 as a member that will join later. The
+  coordinator n2 is killed before the creation is finished. When n1 returns it is the first member,
+  but has no replica and cannot finish anything. The other two do not wait for it.
 seed: 156
 lasts: 40s
 nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 5s}

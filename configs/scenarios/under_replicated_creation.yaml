@@ -1,8 +1,7 @@
 title: One machine of three is down while a customer signs up (R44)
 story: |
-  n3 is away for maintenance when a client asks for a new database. It is born on the two nodes that
-  are there, and serves at once. When n3 comes back it makes its copy, and the next sleep has three
-  that are alike.
+  n3 is down for maintenance when a client creates a database. It is created on the other two nodes
+  and serves at once. When n3 is back it joins, and at the next sleep all three replicas are equal.
 seed: 51
 lasts: 90s
 nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 5s}

@@ -1,8 +1,8 @@
-title: Born with three of five members, and one dies before a fourth is back (R44, P6)
+title: Created with three of five members, of which one dies before a fourth is back (R44, P6)
 story: |
-  n4 and n5 are away when a database is born, so it has three copies at first. Then n3 dies for ever.
-  When n4 is back, it takes the place of n3. If it became a fourth member beside the dead one, three
-  members would have to agree on that, and only two are there.
+  n4 and n5 are down during the creation, so the database has three replicas. Then n3 dies. When n4
+  is back, it replaces n3. Adding it as a fourth member would need three votes, and only two members
+  are live.
 seed: 44
 lasts: 60s
 nodes: {count: 5, replication_factor: 5, health_interval: 1s, hibernation_timeout: 5s, replace_after: 10s}

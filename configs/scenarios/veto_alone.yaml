@@ -1,8 +1,8 @@
 title: "A member misses the commit, and promises itself a newer epoch before it learns of the sleep (P33)"
 story: |
-  n4 is cut off when the commit goes out: it reopens its doors, and seeks an epoch of its own. When
-  it is back, its database sleeps elsewhere, and it may not follow. It has no quorum: it calls the
-  others, and all sleep together after.
+  n4 is cut off when the commit is sent, so it reopens its gates and requests an epoch of its own.
+  When it returns, the others hibernate, and it may not follow. It has no quorum, so it wakes them,
+  and later all hibernate together.
 seed: 5063
 lasts: 64s
 nodes: {count: 4, replication_factor: 3, health_interval: 1s, drift: 200, hibernation_timeout: 6s}

@@ -1,8 +1,8 @@
-title: A member is heard, and its veto is under way (P31, F41)
+title: The veto of a live member is delayed (P31, F41)
 story: |
-  All three members were idle, and n1 proposes to sleep. A client comes to n3 while its door closes:
-  n3 vetoes, and the network holds that up for two seconds. n3 was heard a moment ago, so n1 and n2,
-  a majority with the leader among them, wait for its word, and nobody sleeps.
+  All three members are idle, and n1 proposes a sleep. A query reaches n3 while its gate closes, and
+  its veto is delayed for two seconds. n1 and n2 are a majority with the leader, but n3 is live, so
+  they wait for its vote and nobody stops.
 seed: 68
 lasts: 30s
 nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 4s}

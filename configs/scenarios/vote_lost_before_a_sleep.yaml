@@ -1,8 +1,8 @@
-title: A member comes back just as its voter leaves, and nobody asks any more (F304)
+title: A member of an unused database returns just as its voter is removed (F304)
 story: |
-  n3 was cut off for too long, and n2 removes its voter. At this moment n3 is back, and n2 is cut
-  off, so no list ever leaves n3 out. All count three copies, but only two have a vote. The database
-  stays awake until that is mended, although no client needs it.
+  n3 was cut off for too long, and n2 removes its voter. Just then n3 returns and n2 is cut off, so
+  every list still names n3. Three replicas are counted, but only two vote. The database stays awake
+  until that is repaired, although no client needs it.
 seed: 4
 lasts: 90s
 nodes: {count: 4, replication_factor: 3, health_interval: 2s, replace_after: 2s}

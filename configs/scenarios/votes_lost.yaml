@@ -1,8 +1,8 @@
 title: "Votes for a sleep are lost (P31, F176)"
 story: |
-  n1 and n3 have closed their doors for a sleep when n1 is cut off for a moment, and the votes are
-  lost. When they can come no more, both open again. Nobody has used the database meanwhile, so the
-  next try comes a quarter of a second later, and not after the whole timeout.
+  n1 and n3 have closed their gates for a sleep when n1 is briefly cut off, and the votes are lost.
+  At the timeout both reopen. The database was not used meanwhile, so the next attempt follows after
+  a quarter of a second, not after the whole idle timeout.
 seed: 5
 lasts: 64s
 nodes: {count: 3, replication_factor: 3, health_interval: 500ms, drift: 200, hibernation_timeout: 1s, stop_timeout: 1s}

@@ -1,8 +1,7 @@
-title: One member hears of the wake a minute later (F48, F44)
+title: One member learns of the wake a minute late (F48, F44)
 story: |
-  A client of n1 wakes a database of three replicas while n3 is cut off. n1 and n2 serve. The
-  database sleeps and wakes again, without n3. After a minute n3 is back, hears what was said long
-  ago, and follows what is true by now.
+  A client of n1 wakes a database while n3 is cut off. n1 and n2 serve, hibernate and wake again
+  without it. After a minute n3 receives the old messages, and follows the current state instead.
 seed: 1
 lasts: 110s
 nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 5s}

@@ -1,8 +1,8 @@
-title: Two of three machines are back after clients have tried in vain (F352)
+title: Two of three machines return after the clients have given up (F352)
 story: |
-  Two machines are away for five minutes, and a client of n1 tries again and again. Each start at n1 gets
-  twice the time of the one before. The client has given up when the two are back. n1 calls them all
-  the same, so the database wakes and sleeps, and the only place at n1 is free for another one.
+  Two machines are down for five minutes while a client of n1 keeps retrying, and each start on n1
+  gets twice the timeout of the last. The client has given up when the two return. n1 wakes them
+  anyway, so the database can hibernate and free the only slot on n1 for another one.
 seed: 1
 lasts: 345s
 nodes: {count: 3, replication_factor: 3, hibernation_timeout: 3s, health_interval: 2s, max_databases: 1}

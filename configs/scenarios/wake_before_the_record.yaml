@@ -1,9 +1,9 @@
-title: The record of a sleep arrives when its members have been woken already (P3, P33, F22)
+title: The record of a sleep arrives after its members have woken (P3, P33, F22)
 story: |
-  n1 conducts a sleep, and what it says after the commit is held up for a while. A client wakes the
-  database at n2: each start spends the epoch after that sleep. Then the record of the sleep
-  arrives, late but newer than any other: who runs has promised above it, and does not fall asleep
-  again.
+  n1 coordinates a sleep, and its messages after the commit are delayed. A client wakes the database
+  at n2, and each start fences the epoch after that sleep. Then the record of the sleep arrives,
+  late but newer than any other. The running members have promised a higher epoch, so they stay
+  awake.
 seed: 78
 lasts: 40s
 nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 4s}

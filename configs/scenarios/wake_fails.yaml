@@ -1,8 +1,8 @@
 title: A member cannot start at its wake (F46)
 story: |
-  The wake of myapp/users meets a start that hangs and then two that fail: it is tried again within
-  its deadline. Another database finds no rqlited to execute: its client is told so at once, by
-  name, and the database sleeps on with everything that it holds, until the binary is back.
+  At the wake of myapp/users one start hangs and two fail, and it is retried within its deadline.
+  For another database the rqlited binary is missing. Its client gets that error at once, and the
+  database keeps hibernating with all its data until the binary is back.
 seed: 8
 lasts: 40s
 nodes: {hibernation_timeout: 2s}

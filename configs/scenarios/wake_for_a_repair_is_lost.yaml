@@ -1,8 +1,8 @@
-title: A member without a copy wakes alone (F349)
+title: A member without a replica wakes alone (F349)
 story: |
-  n2 has lost its copy, and the database falls asleep before n2 has a new one. n2 has it woken for the
-  repair, but that intent is lost. Nobody answers n2, so it goes back to sleep at its deadline. Later
-  it tries again, and gets its copy without the help of any client.
+  n2 has lost its replica, and the database hibernates before it is rebuilt. n2 sends a wake intent
+  for the repair, which is lost, so it hibernates again at its deadline. Later it retries, and is
+  rebuilt without any client.
 seed: 3
 lasts: 200s
 nodes: {count: 3, replication_factor: 3, hibernation_timeout: 3s, health_interval: 1s, replace_after: 30s}

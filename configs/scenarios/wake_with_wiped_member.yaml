@@ -1,9 +1,9 @@
-title: A sleeping member's disk is wiped, and it hears the wake first (F54, P54)
+title: A hibernating member's disk is wiped, and it gets the first query (F54, P54)
 story: |
-  While a database sleeps, n3 gets an empty disk under its old identity. A client of n3 wants the
-  database: n3 learns of it from the others, has no Raft state of it, and starts nothing; the client
-  goes on to n1 or n2, which wake as a quorum. No empty database ever acknowledges a write. While
-  the two are awake n3 is rebuilt from them (F70), and all three sleep again.
+  While a database hibernates, n3 gets an empty disk under its old identity. For a client's query,
+  n3 learns of the database from its peers, but has no Raft state and starts nothing. The query is
+  forwarded to n1 or n2, which wake as a quorum. No empty database ever acknowledges a write. n3 is
+  rebuilt from them (F70), and all three hibernate again.
 seed: 21
 lasts: 50s
 nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 5s}

@@ -1,8 +1,8 @@
-title: "A member starts again, and the others sleep (P33, F46)"
+title: A member restarts while the others hibernate (P33, F46)
 story: |
-  n1 comes back with a record that says awake, while the others have stopped for a sleep that was
-  never recorded. A client asks n1, and the message that wakes the others is lost. n1 gets no
-  quorum, asks how they stand, and calls them: its client is answered.
+  n1 restarts with a record that says awake, while the others have stopped for a sleep that was
+  never recorded. A client queries n1, and the wake intent is lost. Without a quorum, n1 requests
+  the others' status and wakes them, and the query succeeds.
 seed: 255
 lasts: 64s
 nodes: {count: 3, replication_factor: 3, health_interval: 3s, skew: 600s, drift: 200, stop_timeout: 200ms}

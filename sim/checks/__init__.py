@@ -1,5 +1,8 @@
-"""What must hold in the simulated world.
+"""The invariants that every simulated run is checked against.
 
-There are checks after each step, checks at rest, and checks of the answers that clients got. Read
-``invariants`` first.
+- ``invariants``: processes, ports, gates and durable rows. Read this first.
+- ``quorums``: every decision of several nodes has its majority.
+- ``client_history``: the responses to clients are linearizable.
+- ``quiet``: no needless work while nothing fails.
+- ``quiescence``, ``data_loss``: when the final checks may begin, and what is exempt from them.
 """

@@ -1,20 +1,15 @@
-"""Checks that the answers which clients got stay true.
+"""Checks that writes and strong reads are linearizable.
 
-Every acknowledged write is in every read that began after its acknowledgement, and only once. A
-read never shows a value that nobody wrote (F41, F86). A strong read shows everything, in the same
-order, that was shown by any strong read which ended before it began.
+Every acknowledged write appears exactly once in every read that began after its acknowledgement,
+and no read shows a value that nobody wrote (F41, F86). A strong read shows, in the same order,
+everything that an earlier strong read showed.
 
-Together this is linearizability of writes and strong reads, for a table that only grows by unique
-rows (as in Wing and Gong, 1993, where each value names its write): the order of the rows is the
-order of the writes, and each read stands right after the last write that it shows.
+This needs no search, because the table only grows by unique values (Wing and Gong, 1993): the order
+of the rows is the order of the writes. A read passes an append-only list and a length, so each row
+is checked once, not once for each read.
 
-A read passes a list that only grows, and how many rows of it it saw. So each row is checked once,
-and not once for each read.
-
-An operator may drop the database, and clients make a new one of the same name. From then on, each
-of the two has a table of its own. A query that began after the operator was told of the drop gets
-nothing of the dropped one (F164). If the operator was told that the drop came to nothing, it does
-not take effect later (F165).
+A database that is created after a drop has a table of its own. A query that begins after a drop was
+confirmed must not see the old one (F164), and a failed drop must not take effect later (F165).
 """
 
 from __future__ import annotations
@@ -30,18 +25,17 @@ from sim.violation import Violation
 from sim.world.answers import Answers
 
 DROP_GRACE: Final = 15 * SECOND
-"""A drop that the operator was told to have failed may still be under way for so long."""
+"""How long a drop may still be in progress after it was reported as failed."""
 
 
 class Table:
-    """The answers about the table of one database, over all its sleeps, crashes and restarts.
-    ``sent``: all that clients have tried to write."""
+    """The history of one incarnation's table. ``sent``: all values that clients tried to write."""
 
     def __init__(self, database: str, sent: set[int]) -> None:
         self.database = database
         self.sent = sent
         self.written_at = -1
-        """When a write was acknowledged last."""
+        """The time of the last acknowledgement."""
         self._due: deque[tuple[int, int]] = deque()
         """(acknowledged at, value): writes that no read has shown yet."""
         self._confirmed: list[tuple[int, int]] = []
@@ -62,13 +56,11 @@ class Table:
         all."""
 
     def acknowledge(self, value: int, now: int) -> None:
-        """A write was acknowledged to its client: from now on the value has to be there."""
         self.written_at = now
         self._due.append((now, value))
 
     def saw(self, rows: list[int], count: int, begun: int, ended: int | None = None) -> None:
-        """A read that began at ``begun`` saw the first ``count`` of ``rows``. ``ended``: when a
-        strong read ended; None for other reads."""
+        """Check a read. See :meth:`sim.world.answers.Answers.saw`."""
         if rows is not self._rows:
             self._another_table(rows)
         if count > self._checked:
@@ -90,13 +82,13 @@ class Table:
             self._strong_read(count, begun, ended)
 
     def saw_sealed(self, rows: list[int], as_of: int) -> None:
-        """A read was answered from the copy of a sleeping database. The copy must be a beginning of
-        the table, with everything that had been acknowledged by ``as_of``."""
+        """A sealed copy must be a prefix of the table, with all writes acknowledged by
+        ``as_of``."""
         common = min(len(rows), self._checked)
         if rows[:common] != self._rows[:common]:
             raise Violation(
                 "F53",
-                f"{self.database}: a sealed copy is no beginning of the table that "
+                f"{self.database}: a sealed copy is not a prefix of the table that "
                 "reads have shown",
             )
         held = set(rows)
@@ -109,16 +101,16 @@ class Table:
                 what = f"write {value}, acknowledged at {at} µs"
                 raise Violation(
                     "F53",
-                    f"{self.database}: a sealed copy that is said to be of {as_of} µs lacks {what}",
+                    f"{self.database}: a sealed copy as of {as_of} µs lacks {what}",
                 )
 
     def saw_newest(self, count: int, begun: int, ended: int) -> None:
-        """A sleeping database has answered a client that wanted its newest rows. The answer has to
-        show as much as a strong read (P35)."""
+        """A sealed copy that is declared current must show as much as a strong read (P35)."""
         known = bisect_right(self._high, (begun, len(self._rows)))
         if known and self._high[known - 1][1] >= count:
             raise Violation(
-                "P35", f"{self.database}: a copy that was called current lacks acknowledged writes"
+                "P35",
+                f"{self.database}: a copy that was declared current lacks acknowledged writes",
             )
         self._strong_read(count, begun, ended)
 
@@ -179,8 +171,7 @@ class Table:
 
 @define
 class DroppedDatabase:
-    """A database that an operator drops, or has dropped. ``dropped_at``: when the operator was told
-    so; ``failed_at``: when the operator was told that it is not dropped."""
+    """A database whose drop was requested, and when the operator got success or failure."""
 
     table: Table
     dropped_at: int | None = None
@@ -188,7 +179,7 @@ class DroppedDatabase:
 
 
 class History(Answers):
-    """The answers about one name, whichever databases it stood for."""
+    """The history of one name, across its incarnations."""
 
     def __init__(self, database: str) -> None:
         super().__init__(database)
@@ -237,8 +228,8 @@ class History(Answers):
         self._of(source, begun).saw_newest(count, begun, ended)
 
     def _of(self, source: str, at: int) -> Table:
-        """The table of the database that has answered. ``at``: when the query began, or of when
-        the answer is."""
+        """The table of incarnation ``source``. ``at``: the query's start, or a sealed copy's
+        time."""
         if not self._former:
             return self._table
         former = self._former.get(source)
@@ -255,8 +246,8 @@ class History(Answers):
         return former.table
 
     def _check_failed_drops(self, source: str) -> None:
-        """So the former databases are gone: whoever was told that they are not may have written to
-        them."""
+        """A new incarnation responds, so the old ones are dropped. None of them may have accepted
+        writes long after its drop was reported as failed."""
         for incarnation, former in self._former.items():
             written, failed = former.table.written_at, former.failed_at
             if failed is not None and written > failed + DROP_GRACE:

@@ -1,13 +1,9 @@
-"""Finds what is lost for good after the faults, from the states of the nodes.
+"""Decides what the faults of a run have destroyed, and is therefore exempt from the final checks.
 
-Everything that the laws promise must work again. There are only two exceptions, and each excuses
-one thing, never a whole run:
+There are only two exemptions. Both need a lost or rolled-back disk, and neither covers a whole run:
 
-- A cluster whose directory is lost (P61). Its nodes listen and can never reach a majority of whole
-  stores; an operator has to found it again, or retire what is gone.
-- A database of which a majority of the members lost their replicas (P54).
-
-Both count only where a disk was lost or put back.
+- A cluster's directory, if its syncing nodes can never reach a majority of intact stores (P61).
+- A database, if a majority of its members have lost their replicas (P54).
 """
 
 from __future__ import annotations
@@ -20,7 +16,7 @@ from sim.world.world import World
 
 
 def directory(cluster: list[Machine]) -> bool:
-    """Whether some node listens, and will never stop listening, whatever it receives."""
+    """Whether some node is syncing and can never finish, whatever it receives."""
     if not any(machine.lost_data for machine in cluster):
         return False
     states = [
@@ -40,7 +36,7 @@ def directory(cluster: list[Machine]) -> bool:
 
 
 def _can_finish_sync(state: NodeState, whole: set[Peer], fresh: set[Peer]) -> bool:
-    """Whether this node can stop listening, by the words of P61."""
+    """The rule of P61, restated independently of the engine."""
     others = {
         peer
         for peer, row in state.nodes.items()
@@ -68,9 +64,8 @@ def replicas(world: World, cluster: list[Machine], internal: str) -> bool:
 
 
 def _has(world: World, machine: Machine, incarnation: str, original: bool) -> bool:
-    """Whether the machine has the replica, or was there at the birth and has never lost anything,
-    and so must have it. Nothing comes back from a retired node, nor from the disk of a second
-    process under its peer id (P63)."""
+    """Whether the machine has the replica, or must have it as an original member that never lost
+    data. A retired node does not count, nor does the disk of a duplicate process (P63)."""
     twin = world.twins.get(machine.name)
     if machine.halted or (
         twin is not None

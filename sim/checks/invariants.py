@@ -1,11 +1,8 @@
-"""Invariants of the simulated world, checked while it runs.
+"""The invariants that involve processes, ports, gates and durable rows.
 
-``protocol.invariants`` has the laws that need only one node's state. The laws here also need
-processes, ports, doors and durable rows.
-
-Checking everything after every event would cost a hundred times the event (facts: 48 µs against
-0.33). So each law is checked where it could break, on the database that was touched. All laws are
-checked from time to time, and when the world is at rest.
+``protocol.invariants`` has those that need only one node's state. Checking everything after every
+event would cost a hundred times the event (48 µs against 0.33). So each invariant is checked where
+it could break, for the database concerned. All are checked periodically and at the end of a run.
 """
 
 from __future__ import annotations
@@ -49,19 +46,18 @@ ASLEEP: Final = "hibernating"
 
 
 def _promises(machine: Site, key: str) -> int:
-    """How many promises a store has made, by this row of the machine."""
+    """The number of promises that a store has made, according to row ``key`` on this machine."""
     row = machine.disk.rows.get(key)
     return 0 if row is None else wire.decode_row(row).promised
 
 
 class Checks:
-    """The invariants of all machines. Raises :class:`sim.violation.Violation` from within the event
-    that broke one."""
+    """The checks of one world. Each raises :class:`Violation` within the offending event."""
 
     def __init__(self) -> None:
         self.quorums = Quorums()
         self.asleep = False
-        """Everything sleeps, and nothing is left of any fault: now no node may do anything."""
+        """All databases hibernate and all faults are over, so any activity is a violation."""
         self._promised: dict[tuple[str, str], int] = {}
         """(machine, incarnation) → the highest epoch that was ever durable there."""
         self._named: dict[tuple[str, str], tuple[int, str]] = {}
@@ -99,14 +95,13 @@ class Checks:
     # After a step, and after its commit.
 
     def durable(self, machine: Site, writes: tuple[Write, ...]) -> None:
-        """Check rows that have just become durable: promises never go back. A promise that a crash
-        destroyed during its commit does not count, because no message about it has left the
-        node."""
+        """Check rows that have just become durable. A row lost in a crash during its commit does
+        not count, because no message about it has left the node."""
         for write in writes:
             kind, _, incarnation = write.key.partition("/")
             if kind == "promise" and write.value is None:
-                # It is a member no more. If it becomes one again, it has no say before it has
-                # joined, so what it promised before does not count (P54, P62).
+                # It has left the group. If it returns, it has no vote until it has joined, so its
+                # earlier promises do not count (P54, P62).
                 self._promised.pop((machine.name, incarnation), None)
             entry = self._row_checks.get(kind)
             if entry is not None and write.value is not None:
@@ -116,8 +111,7 @@ class Checks:
                 check(machine, row)
 
     def stepped(self, machine: Site, state: NodeState, output: Effects) -> None:
-        """After a step: the databases that it touched are sound, and each decision in its messages
-        has its majority."""
+        """Check the databases that a step touched, and the quorum behind each message."""
         for action in output.actions:
             if type(action) in OF_DATABASE:
                 for violation in invariants.of_database(state, cast("Any", action).incarnation):
@@ -154,13 +148,12 @@ class Checks:
             if first != incarnation:
                 raise Violation(
                     "P11",
-                    f"{row.stored} of {row.internal} stands for two births: {first}, {incarnation}",
+                    f"{row.stored} of {row.internal} has two creations: {first}, {incarnation}",
                 )
         self.quorums.name(machine.peer, row)
 
     def _record(self, machine: Site, row: Record) -> None:
-        """Each epoch has one writer, whichever node stores the record. Two writers would make
-        versions that nothing puts in order."""
+        """Each epoch has one writer. Two would produce versions that cannot be ordered (P5)."""
         self.quorums.record(machine.peer, row)
         version = row.version
         writer = self._writers.setdefault(
@@ -190,22 +183,20 @@ class Checks:
         unrevoked = evolve(row, revoked=False)
         first = self._keys.setdefault(row.digest, unrevoked)
         if first != unrevoked:
-            raise Violation("P23", f"{machine.name} knows a key {row} that was born as {first}")
+            raise Violation("P23", f"{machine.name} knows a key {row} that was created as {first}")
         if row.revoked:
             self._revoked.add((machine.name, row.digest))
         elif (machine.name, row.digest) in self._revoked:
             raise Violation(
-                "P23", f"the key {row.id} was revoked on {machine.name}, and is so no more"
+                "P23", f"the key {row.id} was revoked on {machine.name}, and is valid again"
             )
 
     def wiped(self, machine: Site) -> None:
-        """Forget what this machine had promised: it was lost with the disk, and the other nodes'
-        promises are enough (P61).
+        """Forget the promises that were lost with this disk. Those of the other nodes suffice
+        (P61).
 
-        Also forget each record that only this machine had ever stored, unless the new disk has it.
-        Nobody can tell the node that it has used that epoch (P62), so it may write another record
-        of the same version. If the lost record was under way and is stored after all, the two are
-        reported as two.
+        Also forget records that only this machine had stored, unless its new disk has them. No peer
+        can report that it has used those epochs (P62), so it may write the same versions again.
         """
         self._promised = {
             key: epoch for key, epoch in self._promised.items() if key[0] != machine.name
@@ -222,8 +213,8 @@ class Checks:
                 del self._versions[key]
 
     def roll_back(self, machine: Site) -> None:
-        """Forget the births that this machine coordinated. A store that went back to an earlier
-        state may repeat its last attempts, if no other node knew yet how far it had come (P62)."""
+        """Forget the creations that this machine coordinated. A rolled-back store may repeat its
+        last attempts if no peer knew how far it had got (P62)."""
         self._creations = {
             key: one for key, one in self._creations.items() if key[1].coordinator != machine.name
         }
@@ -242,7 +233,7 @@ class Checks:
         if start.mode == "found":
             if start.incarnation in self._founded:
                 raise Violation(
-                    "P12", f"{machine.name} founds {start.internal} once more ({start.incarnation})"
+                    "P12", f"{machine.name} bootstraps {start.internal} again ({start.incarnation})"
                 )
             self._founded.add(start.incarnation)
         promised = self._promised.get((machine.name, start.incarnation), 0)
@@ -254,7 +245,9 @@ class Checks:
                 "are not reserved",
             )
         if readers:
-            raise Violation("P34", f"{start.internal} starts while its copy has {readers} readers")
+            raise Violation(
+                "P34", f"{start.internal} starts while its sealed copy has {readers} readers"
+            )
         if runs:
             raise Violation(
                 "P41",
@@ -305,8 +298,7 @@ class Checks:
     # From time to time, and at rest.
 
     def scan(self, machine: Machine) -> None:
-        """Check everything on one machine whose node is up, if its node took a step since the last
-        scan. Without a step nothing new can break: only steps start processes."""
+        """Check everything on a running node that has stepped since the last scan."""
         node = machine.node
         if node is None or not node.alive or not node.booted or not node.stepped:
             return
@@ -366,8 +358,7 @@ class Checks:
             )
 
     def rest(self, machine: Machine, longest: int) -> None:
-        """The world is at rest: every question was answered, and no sleeping database has a
-        process."""
+        """Check a quiescent machine: no pending request, leaked port or leftover process."""
         self.scan(machine)
         node = machine.node
         if node is None or not node.alive:

@@ -1,7 +1,7 @@
-"""Decides when a simulated world has come to rest.
+"""Decides when a simulated world has become quiescent, so that the final checks can begin.
 
-Waiting ends when there is nothing left to wait for, so a healthy run is short. A world that never
-comes to rest is judged when its time is over.
+Waiting for a condition instead of a fixed time keeps healthy runs short. A world that never becomes
+quiescent is checked when its time limit expires.
 """
 
 from __future__ import annotations
@@ -24,13 +24,13 @@ LATE: Final = 1 * SECOND
 
 
 def settled(world: World) -> bool:
-    """Whether all nodes are up with their gateways and done listening, hear each other, know the
-    same, and have nothing under way."""
+    """Whether all nodes are up, synced, live to each other, in agreement, and have no operation in
+    progress."""
     return all(_settled(present(cluster)) for cluster in world.clusters.values())
 
 
 def asleep(world: World) -> bool:
-    """Whether no rqlited runs any more, and every node of a cluster knows that."""
+    """Whether no rqlited runs, and the nodes of each cluster have the same directory."""
     return all(
         _same(cluster) and not any(machine.processes for machine in cluster)
         for cluster in world.clusters.values()
@@ -38,13 +38,13 @@ def asleep(world: World) -> bool:
 
 
 def repairing(world: World) -> bool:
-    """Whether a database was woken because it has fewer copies than it should have (R44)."""
+    """Whether a database was woken because it is under-replicated (R44)."""
     return any(state.repairs for state in _states(list(world.machines.values())))
 
 
 def waiting_for_sleepers(world: World) -> set[tuple[str, str]]:
-    """The nodes and databases whose rqlited waits for a quorum, while enough members for one are
-    there, and all the others of these sleep on a copy that is in order (F352)."""
+    """The (node, database) pairs whose rqlited waits for a quorum that hibernating members with
+    intact replicas could provide (F352)."""
     found: set[tuple[str, str]] = set()
     states = _states(list(world.machines.values()))
     for state in states:
@@ -68,10 +68,11 @@ def _sleeps_intact(state: NodeState, incarnation: str) -> bool:
 
 
 def quiet(world: World) -> bool:
-    """Whether no fault has left a trace. Such traces are: a door that was closed for a sleep which
-    was then given up; data or a node that is gone for good; a copy that lacks a statement or is
-    rebuilt; a database on another port than its record says, or on a node that is taken out of
-    service. Where a range has hardly more ports than databases, this is never sure."""
+    """Whether the faults have left no lasting effect that would justify more work.
+
+    Examples are a gate closed for an aborted sleep, lost data, a replica being rebuilt, a changed
+    port, and a decommission in progress. With very few Raft ports the result is always False.
+    """
     machines = world.machines.values()
     if any(
         one.lost_data or one.halted or one.settings.raft_ports[1] - one.settings.raft_ports[0] < FEW
@@ -83,7 +84,7 @@ def quiet(world: World) -> bool:
         found = [machine.disk.directory(one) for one in replica]
         if any(one is None or one.marker is None or not one.complete for one in found):
             return False
-        if not machine.disk.synced():  # what it has decided is not told yet
+        if not machine.disk.synced():  # its latest decisions have not been sent yet
             return False
     replica = [one for state in _states(list(machines)) for one in state.replicas.values()]
     left = any(
@@ -98,7 +99,7 @@ def quiet(world: World) -> bool:
 
 
 def _moving(states: list[NodeState]) -> bool:
-    """Whether a node that is taken out of service still has a database that could move (R68)."""
+    """Whether a node being decommissioned still has a replica that could move (R68)."""
     staying = sum(not state.decommissioning for state in states)
     return any(
         min(len(replica.record.joined), replica.record.wanted) <= staying
@@ -109,7 +110,7 @@ def _moving(states: list[NodeState]) -> bool:
 
 
 def present(cluster: list[Machine]) -> list[Machine]:
-    """The machines whose nodes were not ended for good (P63, P64)."""
+    """The machines whose nodes have not halted permanently (P63, P64)."""
     return [machine for machine in cluster if not machine.halted]
 
 
@@ -140,15 +141,12 @@ def _settled(cluster: list[Machine]) -> bool:
 
 
 def _has_leaders(machine: Machine) -> bool:
-    """Whether each rqlited on the machine has a leader, or is one."""
     running = machine.processes.values()
     return all(one.group is not None and one.group.leader_of(one) is not None for one in running)
 
 
 def _sees_all_live(state: NodeState, now: int, names: frozenset[str]) -> bool:
-    """Whether each other node was heard within its interval, and reported that it is done listening
-    and hears everybody. When a newer heartbeat was overtaken by an older one, the next one
-    counts."""
+    """Whether each peer's last heartbeat is recent, and reports it synced and seeing all nodes."""
     if state.syncing:
         return False
     fresh = now - state.config.health_interval - LATE
@@ -173,7 +171,8 @@ def _idle(state: NodeState) -> bool:
 
 
 def check_dropped(world: World, cluster: list[Machine]) -> None:
-    """Raise Violation when a node still has something of a dropped database."""
+    """Raise Violation if a node still has a record, a process or data of a dropped database
+    (R8)."""
     name = cluster[0].settings.config.cluster
     dropped = {
         incarnation

@@ -1,7 +1,7 @@
-"""Finds needless work on a network where nothing goes wrong.
+"""Detects needless work while nothing fails.
 
-There, nothing is done twice, and nothing in vain. A second attempt, a restart or a veto without a
-client costs nobody an answer, so no other check sees the mistake behind it.
+A retry, a restart or a veto without a client makes no query fail, so no other check would see the
+bug behind it.
 """
 
 from __future__ import annotations
@@ -23,20 +23,16 @@ NEEDLESS: Final = frozenset(
 its members may then start and stop after each other."""
 ONCE: Final = frozenset(
     (
-        *(
-            "epoch lost",
-            "epoch not granted",
-            "port replaced",
-            "birth carried on",
-            "birth finished",
-            "birth abandoned",
-        ),
-        *(
-            "database dropped",
-            "creation tried again",
-            "creation superseded",
-            "creation asked again",
-        ),
+        "epoch lost",
+        "epoch not granted",
+        "port replaced",
+        "birth carried on",
+        "birth finished",
+        "birth abandoned",
+        "database dropped",
+        "creation tried again",
+        "creation superseded",
+        "creation asked again",
     )
 )
 """Decisions that may also follow an earlier fault."""
@@ -49,12 +45,11 @@ VALID_VETOES: Final = (
     COPYING,
     "since the leader was asked",
 )
-"""Good reasons to give up a sleep: a client came, on this node or another; its entry reached a
-member last; or a wake was still being recorded, or a repair began."""
+"""Valid reasons to abort a sleep: a query, a lagging member, a wake being recorded, or a repair."""
 
 
 def check_decision(node: str, decision: Decision) -> None:
-    """Raise Violation for a decision that is needless on a quiet network."""
+    """Raise Violation for a decision that only a fault would justify."""
     why = decision.because
     vetoed = decision.event == "sleep vetoed" and not any(one in why for one in VALID_VETOES)
     late = decision.event == "offer released" and why == "no confirm came in time"
@@ -66,8 +61,8 @@ def check_decision(node: str, decision: Decision) -> None:
 
 
 def check_idle(node: str, output: Effects) -> None:
-    """Raise Violation for whatever a node does while everything sleeps, heartbeats excepted. What a
-    peer says in them of its store is written down once."""
+    """Raise Violation for any activity while all databases hibernate. Heartbeats are allowed, and
+    so is storing what they report about a peer's store."""
     activity = [type(send.message).__name__ for send in output.sends]
     activity += [type(one).__name__ for one in output.broadcasts if not isinstance(one, Heartbeat)]
     activity += [type(one).__name__ for one in output.actions]

@@ -1,11 +1,8 @@
-"""Checks that every decision of several nodes has its majority behind it.
+"""Checks that every decision of several nodes has a majority of the right set, in the right epoch.
 
-The majority must be of the right set of nodes, and of this very epoch (P2, P6, P11, P12, P13, P31,
-P33). It is counted from what these nodes themselves have made durable or sent. What the deciding
-node has counted is not used.
-
-An engine may count a late answer, trust its own view, or count the wrong set. The decision then
-mostly does no harm in the same run. Here it is a violation all the same.
+This covers P2, P6, P11, P12, P13, P31 and P33. Majorities are counted from what each node has
+stored or sent, never from the deciding node's own tally. An engine that counts a late response or
+the wrong set rarely causes harm in the same run, but is still reported here.
 """
 
 from __future__ import annotations
@@ -46,7 +43,7 @@ from sim.world.site import Site
 
 MessageChecks = dict[type, Callable[[Site, NodeState, Any], None]]
 Owners = defaultdict[Any, set[str]]
-"""A promise, a stored row or a report → the peers that gave it."""
+"""A promise, a stored row or a report → the peers that it came from."""
 
 
 def _more_than_half(some: Collection[str], of: Collection[str]) -> bool:
@@ -54,13 +51,12 @@ def _more_than_half(some: Collection[str], of: Collection[str]) -> bool:
 
 
 def _decide(some: Collection[str], record: Record) -> bool:
-    """Whether these are a majority of the members that have joined. Newcomers have no say (R44)."""
+    """Whether these are a majority of the members that have joined. Candidates have no vote
+    (R44)."""
     return _more_than_half(some, [member.peer for member in record.joined])
 
 
 class Quorums:
-    """The majorities of one world."""
-
     def __init__(self) -> None:
         self._promised: Owners = defaultdict(set)
         """(incarnation, epoch, holder)."""
@@ -71,35 +67,35 @@ class Quorums:
         self._addresses: Owners = defaultdict(set)
         """(incarnation, peer, Raft port)."""
         self._complete: Owners = defaultdict(set)
-        """Incarnation → the members that reported to see all chosen voters."""
+        """Incarnation → the members that reported seeing all chosen voters."""
         self._votes: Owners = defaultdict(set)
         self._absent: Owners = defaultdict(set)
         self._stopped: Owners = defaultdict(set)
         self._seal_requested: Owners = defaultdict(set)
         """All four: (incarnation, epoch) of a sleep → peers."""
         self._live_at_proposal: dict[tuple[str, int], set[str]] = {}
-        """(incarnation, epoch) of a sleep → the members that its coordinator could hear when it
-        proposed it."""
+        """(incarnation, epoch) of a sleep → the members that its coordinator saw as live at
+        first."""
         self._stopped_for: dict[tuple[str, str, str], int] = {}
         """(peer, its store, incarnation) → the epoch of the last sleep for which this member
         stopped. Two processes may run under one peer id, each with a store of its own (P63)."""
         self._prepared: Owners = defaultdict(set)
-        """(incarnation, epoch) → the members that have withdrawn the database for a drop."""
+        """(incarnation, epoch) → the members that have prepared a drop."""
         self._drops = set[tuple[str, int, str]]()
         """Incarnation, epoch and holder of each drop that has begun."""
         self._prepared_under: Owners = defaultdict(set)
         """(incarnation, epoch, list of members) → those of them that had stored this list then."""
         self._written: set[tuple[str, Any]] = set()
         self._records: dict[str, Record] = {}
-        """The first record of each birth."""
+        """The first record of each incarnation."""
         self._newest: dict[str, Record] = {}
         """The record of each database with the newest list of members."""
         self._stored: dict[tuple[str, str], Record] = {}
         """(peer, incarnation) → the record that this node has stored last."""
         self._joined: dict[tuple[str, str, int], int] = {}
-        """(incarnation, peer, join stamp) → the epoch since which this member has a say."""
+        """(incarnation, peer, join stamp) → the epoch since which this member has a vote."""
         self._created: set[str] = set()
-        """Incarnations whose birth is finished, as some node knows."""
+        """Incarnations whose creation some node knows to be finished."""
         self._confirmed: Owners = defaultdict(set)
         """(cluster, internal name) → the incarnations that were confirmed and not dropped since."""
         self._dropped = set[str]()
@@ -126,10 +122,9 @@ class Quorums:
         }
         """The check for each kind of message. Messages to all announce decisions."""
         self._lost_data = False
-        """Some store was lost or put back. A clone may then create births with numbers that were
-        used already (P15)."""
+        """Some store was lost or rolled back, so creation numbers may be reused (P15)."""
         self._witnesses: dict[str, set[str]] = {}
-        """A peer whose store was put back → those who know that it had come further."""
+        """A peer whose store was rolled back → the peers that can detect it."""
 
     # What nodes have made durable.
 
@@ -164,8 +159,8 @@ class Quorums:
                 self._addresses[row.incarnation, member.peer, member.raft].add(peer)
 
     def wiped(self, peer: str) -> None:
-        """The node's store is lost or went back to an earlier state, so it knows of no sleep since.
-        Its earlier promises and reports stay: others have counted them."""
+        """Forget the sleeps of a lost or rolled-back store. Its promises and reports stay, because
+        others have counted them."""
         self._lost_data = True
         self._stopped_for = {
             key: epoch for key, epoch in self._stopped_for.items() if key[0] != peer
@@ -175,8 +170,8 @@ class Quorums:
         self._witnesses[peer] = witnesses
 
     def promised_twice_undetectably(self, incarnation: str, epoch: int) -> bool:
-        """Whether a store that was put back has promised this epoch again, in a majority of which
-        nobody could know that. No protocol can prevent it: it is the known gap of P62."""
+        """Whether a rolled-back store has promised this epoch again, in a majority without a
+        witness of the rollback. No protocol can prevent this: it is the known gap of P62."""
         given = [peers for key, peers in self._promised.items() if key[:2] == (incarnation, epoch)]
         for peer, witnesses in self._witnesses.items():
             with_it = [peers for peers in given if peer in peers]
@@ -198,11 +193,10 @@ class Quorums:
                 check(machine, state, message)
 
     def _require_epoch(self, state: NodeState, incarnation: str, epoch: int, what: str) -> None:
-        """Check that a majority of the members has promised this epoch to this node. The node
-        itself counts only if its own promise was durable before it asked."""
+        """Require that a majority of the members has durably promised this epoch to this node."""
         me, record = state.config.peer, self._record(state, incarnation)
         given = self._promised[incarnation, epoch, me]
-        # Whoever joins by this very epoch had no say when it was promised.
+        # A member that joins in this epoch had no vote when it was promised.
         voters = [
             one.peer
             for one in record.joined
@@ -228,7 +222,7 @@ class Quorums:
             if replica is not None and not replica.membership.lost:
                 raise Violation(
                     "P54",
-                    f"{me} says that it has nothing of {replica.internal}, which is "
+                    f"{me} reports no replica of {replica.internal}, which is "
                     f"{replica.state} there",
                 )
 
@@ -251,13 +245,12 @@ class Quorums:
         me = state.config.peer
         if me not in self._seal_requested[answer.incarnation, answer.epoch]:
             raise Violation(
-                "F334", f"{me} answers for the seal of epoch {answer.epoch}, and was not asked"
+                "F334", f"{me} answers for the seal of epoch {answer.epoch}, without a request"
             )
 
     def _commit(self, machine: Site, state: NodeState, commit: SleepCommit) -> None:
-        """A sleep is committed with the votes of a majority, and of all members that were heard
-        since the proposal (P31). When the commit has an index, all members have voted and have
-        applied it (P34)."""
+        """A commit needs the votes of a majority, and of all members that have been live since the
+        proposal (P31). If it has an index, all members have voted and applied that index (P34)."""
         me, key = state.config.peer, (commit.incarnation, commit.epoch)
         replica = state.replicas[commit.incarnation]
         voted = set(self._votes[key])
@@ -272,7 +265,7 @@ class Quorums:
             raise Violation(
                 "P31",
                 f"{me} commits a sleep for which {sorted(voted)} of {peers} voted; "
-                f"{missing} are heard",
+                f"{missing} are live",
             )
         if commit.index < 0:
             return
@@ -288,12 +281,14 @@ class Quorums:
                 )
 
     def _not_syncing(self, _machine: Site, state: NodeState, answer: Any) -> None:
-        """A listening node promises nothing, and stores nothing that others count (P61)."""
+        """A syncing node promises nothing, and stores nothing that others count (P61)."""
         given = getattr(answer, "stance", "") == "denied" or any(
             getattr(answer, one, False) for one in ("granted", "stored")
         )
         if state.syncing and given:
-            raise Violation("P61", f"{state.config.peer} listens, and gives its word: {answer}")
+            raise Violation(
+                "P61", f"{state.config.peer} is syncing, but grants a request: {answer}"
+            )
 
     def _report_ready(self, _machine: Site, state: NodeState, report: Report) -> None:
         if report.state == "ready":
@@ -309,12 +304,12 @@ class Quorums:
 
     def _decide(self, _machine: Site, state: NodeState, message: StoreOutcome) -> None:
         self._require_epoch(
-            state, message.outcome.incarnation, message.outcome.epoch, "decides on a birth"
+            state, message.outcome.incarnation, message.outcome.epoch, "decides a creation"
         )
 
     def _confirm(self, _machine: Site, state: NodeState, message: CreateConfirm) -> None:
-        """Check a birth that is confirmed. A majority of the known nodes has stored it under this
-        attempt (P11), and no other living database of its name was confirmed (P10)."""
+        """A majority of the known nodes has stored a confirmed creation under this attempt (P11),
+        and no other database of that name exists (P10)."""
         record, me = message.record, state.config.peer
         given = self._creations[record.incarnation, message.attempt]
         if not _more_than_half(given, state.known):
@@ -330,7 +325,8 @@ class Quorums:
 
     def _drop(self, machine: Site, state: NodeState, message: Dropped) -> None:
         record = self._records.get(message.incarnation)
-        # The birth may be confirmed and dropped in one step: then no record of it was ever durable.
+        # A creation may be confirmed and dropped in one step: then no record of it was ever
+        # durable.
         self._dropped.add(message.incarnation)
         if record is None or len(record.members) == 1:
             return
@@ -348,8 +344,8 @@ class Quorums:
             raise Violation("P12", f"{me} drops {internal}, and no majority has stored that")
 
     def _prepared_last(self, machine: Site, state: NodeState, record: Record) -> None:
-        """If the rqlited of the member that sees to a drop is the last one to end, that member
-        withdraws and drops the database in one step. It stores only the drop (F339)."""
+        """If the rqlited of a drop's coordinator exits last, the coordinator prepares and commits
+        in one step, and stores only the drop (F339)."""
         me, incarnation = state.config.peer, record.incarnation
         if machine.running(record.creation.internal) is None and incarnation not in state.records:
             for begun, epoch, holder in self._drops:
@@ -357,11 +353,11 @@ class Quorums:
                     self._prepared[incarnation, epoch].add(me)
 
     def _drop_created(self, state: NodeState, record: Record) -> None:
-        """An operator drops a database. A majority of its members has withdrawn it before, or can
-        never agree again (R8, F67). If a majority has withdrawn it without knowing the newest list
-        of members, that list has never counted (P6)."""
+        """A majority of the members has prepared the drop, or can never agree again (R8, F67). A
+        majority of an older list counts if it did not know the newer one, which then never took
+        effect (P6)."""
         prepared = [peers for key, peers in self._prepared.items() if key[0] == record.incarnation]
-        # An only member withdraws and drops it in one step.
+        # A sole member prepares and commits the drop in one step.
         alone = record.only(state.config.peer)
         agreed = alone or any(_decide(peers, record) for peers in prepared)
         agreed |= any(
@@ -369,7 +365,7 @@ class Quorums:
             for (incarnation, _, members), peers in self._prepared_under.items()
         )
         if not agreed and not known_nodes.beyond_agreement(state, record):
-            what = f"{record.creation.internal}, which only {prepared} of {record.peers} withdrew"
+            what = f"{record.creation.internal}, which only {prepared} of {record.peers} prepared"
             raise Violation("R8", f"{state.config.peer} drops {what}")
 
     def _prepare_drop(self, _machine: Site, state: NodeState, message: PrepareDrop) -> None:
@@ -404,7 +400,7 @@ class Quorums:
             if not _decide(stopped, record):
                 raise Violation(
                     "P33",
-                    f"{me} records a sleep of {record.creation.internal}; stopped have "
+                    f"{me} records a sleep of {record.creation.internal}; the stopped members are "
                     f"{sorted(stopped)}",
                 )
 
@@ -436,7 +432,7 @@ class Quorums:
             )
 
     def starts(self, peer: str, store: str, start: Start, promised: int) -> None:
-        """A start has spent the epoch of the sleep that it ends (P41). A new address was stored by
+        """A start has fenced the epoch of the sleep that it ends (P41). A new address was stored by
         a majority of the members (P6)."""
         slept = self._stopped_for.get((peer, store, start.incarnation), -1)
         if start.mode == "restart" and promised <= slept:

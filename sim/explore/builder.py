@@ -1,10 +1,7 @@
-"""Brings an explored world to the state in which a story begins.
+"""Drives an explored world to the state in which a story begins.
 
-It does so action by action, in the undisturbed course of things. Every state from which a search
-starts was reached by the real engine's own steps, so none is made up.
-
-All earlier messages have arrived when a story begins, unless the story keeps some of them. Those
-were really sent, and are still under way.
+It uses only the real engine's own steps, so every initial state is reachable. All earlier messages
+have been delivered, except those that the story chooses to keep in flight.
 """
 
 from __future__ import annotations
@@ -30,8 +27,7 @@ EVERYTHING: Final[Lost] = lambda _from, _to, _message: True  # noqa: E731
 
 
 class Builder:
-    """A world and its present state. ``under_way``: messages (bits) that were sent and have not
-    arrived."""
+    """A world and its current state. Nodes are numbered from 0; node 0 is the peer ``p1``."""
 
     def __init__(self, nodes: int, replication_factor: int, *, unknown_peers: bool = False) -> None:
         """``unknown_peers``: no node knows another one before it gets a message of it."""
@@ -60,7 +56,7 @@ class Builder:
         self.state = self.world.after(self.state, action)
 
     def found(self) -> None:
-        """The first node founds the cluster, and the others join it. All hear each other."""
+        """Let the first node bootstrap the cluster, and the others join it."""
         self.do(Action("boot", 0, FOUNDS))
         self.boot(*self.nodes[1:])
         self.exchange_heartbeats(*self.everyone())
@@ -70,7 +66,7 @@ class Builder:
             self.do(Action("boot", node))
 
     def query(self, node: int) -> None:
-        """A client asks at this node."""
+        """Send a client's query to this node."""
         self.state = self.world.bounded(self.state, evolve(ENOUGH, queries=(node,)))
         self.do(Action("query", node))
 
@@ -82,9 +78,8 @@ class Builder:
         )
 
     def exchange_heartbeats(self, *pairs: tuple[int, int], lost: tuple[int, ...] = ()) -> None:
-        """Let the heartbeats of these pairs (node, other) arrive, each twice, so that each node
-        also knows who hears whom. Messages that this causes do not arrive at the nodes in
-        ``lost``."""
+        """Deliver a heartbeat from each ``node`` to its ``other``, twice, so that each also learns
+        whom the other sees as live. Messages to the nodes in ``lost`` are dropped."""
         for _ in range(2):
             for node, other in pairs:
                 self.meet(node, other)
@@ -94,9 +89,8 @@ class Builder:
         return tuple((a, b) for a in self.nodes for b in self.nodes if a != b)
 
     def settle(self, lost: Lost = NOTHING_LOST) -> int:
-        """Let all messages under way arrive, oldest first, and all outcomes come that are due,
-        until nothing is left. Messages that are ``lost`` do not arrive. Returns all messages (bits)
-        that were under way meanwhile."""
+        """Deliver all messages that are not ``lost``, oldest first, and all due outcomes, until
+        none is left. Returns the bits of all messages that were in flight meanwhile."""
         table, passed = self.world.cache.messages, 0
         while True:
             outside = self.world.outsides[self.state.outside]
@@ -144,8 +138,7 @@ class Builder:
         raise AssertionError(f"{self.world.peers[node]} never comes to where the story begins")
 
     def pause(self, node: int, other: int) -> None:
-        """Pause a node for so long that it no longer hears any other, except ``other``, whose
-        heartbeat it finds when it goes on. The others did not notice the pause."""
+        """Pause a node until it sees no peer as live except ``other``. The peers do not notice."""
         self.drop()
         self.meet(other, node)
         table, later = (
@@ -179,12 +172,12 @@ class Builder:
         self.state = self.world.given(self.state, node, make, make)
 
     def request_drop(self, node: int, incarnation: str) -> None:
-        """An operator of this node wants the database dropped."""
+        """An operator requests the drop on this node."""
         self._remember("drop_requested", incarnation)
         self.order(node, lambda now: ip.DropDatabase(now, 0, incarnation))
 
     def _remember(self, field_name: str, incarnation: str) -> None:
-        """Tell the checks of it."""
+        """Add the incarnation to a set in the history."""
         outside = self.world.outsides[self.state.outside]
         history = outside.history._replace(
             **{field_name: getattr(outside.history, field_name) | {incarnation}}

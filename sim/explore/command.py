@@ -1,8 +1,7 @@
-"""Searches small stories and reports what was covered: ``python -m sim explore``.
+"""Runs the explorer and reports its coverage: ``python -m sim explore``.
 
-For a violation it tells the shortest story. A bounded search must not be taken for a proof, so each
-line says how many states were seen, how deep the search went, and whether nothing was left within
-the bounds.
+A bounded search is not a proof, so each line gives the number of states, the depth, and whether the
+bounds were exhausted. For a violation it prints the shortest counterexample.
 """
 
 from __future__ import annotations
@@ -21,13 +20,13 @@ from sim.explore.world import Bounds, State, World
 
 Echo = Callable[[str], None]
 STATES: Final = 40_000
-"""The most states of one search, unless the command says otherwise."""
+"""The default limit on the states of one search."""
 DEPTH: Final = 1_000
-"""The most actions of one path. The bound of states is reached earlier."""
+"""The default limit on the actions of one path. In practice ``STATES`` is reached first."""
 
 
 class UnknownName(ValueError):
-    """There is no such story or law. The text is fit for a terminal."""
+    """No story or invariant has this name. The message is meant for the user."""
 
 
 @frozen
@@ -41,8 +40,8 @@ class Searched:
 
 
 def chosen(names: Sequence[str], invariants: Sequence[str]) -> tuple[Story, ...]:
-    """The named stories; without names those that find a violation of the laws switched off, or
-    else all. Raises Unknown."""
+    """The named stories; by default those that cover ``invariants``, or else all. Raises
+    UnknownName."""
     known = {story.name: story for story in STORIES}
     for name in names:
         if name not in known:
@@ -51,7 +50,7 @@ def chosen(names: Sequence[str], invariants: Sequence[str]) -> tuple[Story, ...]
         if not ablations.of(invariant):
             there = dict.fromkeys(one.invariant for one in ablations.ABLATIONS)
             raise UnknownName(
-                f"no safeguard of {invariant!r} can be switched off: there are those of "
+                f"no guard of {invariant!r} can be switched off: there are those of "
                 f"{', '.join(there)}"
             )
     if names:
@@ -66,7 +65,11 @@ def explore(
     states: int = STATES,
     echo: Echo = lambda _text: None,
 ) -> tuple[bool, list[str]]:
-    """Search one story. Returns whether a law was broken, and the lines of the report."""
+    """Search one story with the guards of ``invariants`` disabled.
+
+    Returns:
+        Whether an invariant was violated, and the lines of the report.
+    """
     lines = [f"{story.name}: {story.title}"]
     disabled = [one for invariant in invariants for one in ablations.of(invariant)]
     lines += [f"  without {ablation}" for ablation in disabled]
@@ -82,7 +85,7 @@ def explore(
 def searches(
     story: Story, depth: int = DEPTH, states: int = STATES, echo: Echo = lambda _text: None
 ) -> Iterator[Searched]:
-    """Search one story within each of its bounds, with the engine as it is now."""
+    """Search one story once for each of its bounds."""
     for bounds in story.bounds:
         builder = story.begin()
         start = builder.world.bounded(builder.state, bounds)
@@ -108,7 +111,7 @@ def _bounds(bounds: Bounds) -> str:
     if bounds.queries:
         parts.append("queries at " + ", ".join(f"p{node + 1}" for node in bounds.queries))
     if bounds.down:
-        parts.append(", ".join(f"p{node + 1}" for node in bounds.down) + " silent")
+        parts.append(", ".join(f"p{node + 1}" for node in bounds.down) + " down")
     return "all orders and losses" + "".join(f", {one}" for one in parts)
 
 
@@ -119,7 +122,7 @@ def _covered(found: Found, depth: int) -> str:
         f"{found.steps:,} engine steps"
     )
     if found.violation is not None:
-        return f"{seen}; a law is broken after {len(found.path)} actions"
+        return f"{seen}; an invariant is violated after {len(found.path)} actions"
     if found.exhausted:
         return f"{seen}; exhausted: there is nothing more ({found.depth} actions at most)"
     if found.depth >= depth:
@@ -130,7 +133,7 @@ def _covered(found: Found, depth: int) -> str:
 def run(
     names: Sequence[str], invariants: Sequence[str], depth: int, states: int, jobs: int, echo: Echo
 ) -> bool:
-    """Search all chosen stories. Returns whether a law was broken. Raises Unknown."""
+    """Search the chosen stories. Returns whether an invariant was violated. Raises UnknownName."""
     stories = chosen(names, invariants)
     broken = False
     if jobs > 1 and len(stories) > 1:
@@ -147,7 +150,7 @@ def run(
             if broken:
                 break
     if not broken:
-        echo("no law is broken within these bounds")
+        echo("no invariant is violated within these bounds")
     return broken
 
 

@@ -1,7 +1,7 @@
-"""Tells a path of the explorer in numbered lines.
+"""Prints a path that the explorer found, as numbered lines.
 
-The engine's own reasons are in the lines. For that the path is played once more on the real engine,
-from the same beginning, and it must end in the same violation.
+The path is run again on the real engine to collect its decisions, and must end in the same
+violation.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from sim.violation import Violation
 
 
 def narration(world: World, start: State, found: Found) -> Iterator[str]:
-    """The numbered story, the messages that never arrived, and the broken law."""
+    """The numbered actions, the undelivered messages, and the violation."""
     state = start
     for number, action in enumerate(found.path, 1):
         yield f"{number:3}. {happened(world, action)}"
@@ -56,7 +56,7 @@ def _message(world: World, number: int) -> str:
     stance = getattr(message, "stance", None)
     record = getattr(message, "record", None)
     facts = [f"epoch {epoch}"] if epoch is not None else []
-    facts += [{True: "granted", False: "refused"}[granted]] if granted is not None else []
+    facts += [{True: "granted", False: "rejected"}[granted]] if granted is not None else []
     facts += [stance] if stance is not None else []
     facts += [f"{record.phase} in epoch {record.version.epoch}"] if record is not None else []
     detail = f" ({', '.join(facts)})" if facts else ""

@@ -1,11 +1,8 @@
-"""A small model of one incarnation's Raft group, as far as the protocol can see it.
+"""A minimal, immutable model of one incarnation's Raft group, small enough to enumerate.
 
-It behaves as rqlite does: a member that runs, and has a majority of the voters running, answers
-strong reads, and every acknowledged write is on the disks of a majority.
-
-A write adds one to the log, on every member that runs. A member that starts catches up when it is
-ready. The lowest running voter leads. Every value is frozen. A world has one group for each
-incarnation.
+As in rqlite, a running member serves strong reads while a majority of the voters runs. A write
+appends one entry on every running member. A starting member catches up when it becomes ready. The
+running voter with the lowest number leads.
 """
 
 from __future__ import annotations
@@ -38,7 +35,7 @@ class Group:
     applied: tuple[int, ...] = ()
     """The last entry of the log that its data has."""
     folded: tuple[int, ...] = ()
-    """The last entry that its database file has by itself, without the WAL."""
+    """The last entry that is checkpointed into its database file."""
     rested: tuple[int, ...] = ()
     """``folded`` at its last clean exit, NOTHING after another exit, AWAKE since its start."""
     counters: tuple[int, ...] = ()
@@ -109,7 +106,6 @@ class Group:
         return evolve(self, folded=_put(self.folded, node, self.applied[node]))
 
     def end(self, node: int, clean: bool) -> Group:
-        """The process has ended."""
         whole = clean and self.folded[node] == self.applied[node]
         rested = self.folded[node] if whole else NOTHING
         return evolve(self, runs=_put(self.runs, node, 0), rested=_put(self.rested, node, rested))

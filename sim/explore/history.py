@@ -1,16 +1,15 @@
-"""Checks the laws that several nodes can break together in an explored world.
+"""Checks the invariants that span several nodes in an explored world.
 
-- P1: only one node acts under an epoch.
-- P10, F14: a name has one birth; P11: so has an attempt.
-- P12: an acknowledged database is not dropped as if it had never existed.
+They depend on earlier events that no node has to remember, so the history is part of the state.
+
+- P1: only one node acts in an epoch.
+- P10, P11, F14: a name has one creation, and so has an attempt.
+- P12: an acknowledged creation is not aborted.
 - P31: there is no commit after a veto.
-- P34: a seal tells the truth about all copies.
-- P35: a copy that is called current has every write that was acknowledged before the question.
-- P51: a list of members leaves out no voter.
-- F164: once a node has told that a database is dropped, nothing is written to it.
-
-These laws need earlier events that no node has to remember. So the past is a part of an explored
-world's state.
+- P34: a seal describes all replicas correctly.
+- P35: a copy that is declared current has every write acknowledged before the read.
+- P51: a list of members omits no voter.
+- F164: no write is acknowledged after a drop was announced.
 """
 
 from __future__ import annotations
@@ -24,20 +23,17 @@ from sim.violation import Violation
 
 
 class History(NamedTuple):
-    """What the laws have to remember, although no node does."""
-
     operations: frozenset[tuple[str, int, int]] = frozenset()
     """(incarnation, epoch, the node that acted in it)."""
     vetoes: frozenset[tuple[int, str, int]] = frozenset()
     chosen: frozenset[tuple[str, str]] = frozenset()
-    """(name, incarnation): a majority of the known nodes had stored this birth."""
+    """(name, incarnation): a majority of the known nodes had stored this creation."""
     acknowledged: frozenset[tuple[str, str]] = frozenset()
     dropped: frozenset[str] = frozenset()
     drop_requested: frozenset[str] = frozenset()
-    """An operator has asked for their drop."""
     founded: frozenset[str] = frozenset()
     proposed: frozenset[tuple[str, Attempt, str]] = frozenset()
-    """(name, attempt, the incarnation that nodes were asked to store for it)."""
+    """(name, attempt, the incarnation that was proposed for it)."""
     wanted: frozenset[tuple[int, int]] = frozenset()
     """(node, the acknowledged writes that a client there has to see)."""
 
@@ -45,7 +41,7 @@ class History(NamedTuple):
 def record_event(
     history: History, node: int, peers: tuple[str, ...], event: Event, group: Group
 ) -> History:
-    """The past with one more event of ``node``. Raises Violation if the event may not happen."""
+    """Add an event of ``node`` to the history. Raises Violation if the event is not allowed."""
     me, incarnation, epoch = peers[node], event.incarnation, event.epoch
     match event.what:
         case "veto":
@@ -109,26 +105,26 @@ def written(history: History, peer: str, incarnation: str) -> None:
 
 
 def called_current(history: History, node: int, peers: tuple[str, ...], group: Group) -> None:
-    """A worker of this node may answer its client from the sealed copy."""
+    """Check a sealed copy that this node has declared current (P35)."""
     # During a start the copy is the one that the start began with (F392).
     has = group.applied[node] if group.rested[node] == AWAKE else group.rested[node]
     for one, log in history.wanted:
         if one == node and has < log:
             raise Violation(
-                "P35", f"{peers[node]} calls its copy current: it has {max(has, 0)} of {log} writes"
+                "P35",
+                f"{peers[node]} declares its copy current: it has {max(has, 0)} of {log} writes",
             )
 
 
 def _sealed(group: Group, peers: tuple[str, ...], event: Event) -> None:
-    """At a seal all copies that still rest are equal and whole, and have every acknowledged write
-    (P34)."""
+    """At a seal, all stopped replicas are equal, checkpointed, and have every write (P34)."""
     rested = {peers[node]: group.rested[node] for node in sorted(group.voters)}
     for peer, index in rested.items():
         if index not in (AWAKE, event.applied):
-            found = "is not whole without its WAL" if index == NOTHING else f"goes up to {index}"
+            found = "is incomplete without its WAL" if index == NOTHING else f"goes up to {index}"
             raise Violation(
                 "P34",
-                f"epoch {event.epoch} is sealed at {event.applied}, and the copy of {peer} {found}",
+                f"epoch {event.epoch} is sealed at {event.applied}, and {peer}'s replica {found}",
             )
     if AWAKE not in rested.values() and event.applied != group.log:
         raise Violation(

@@ -1,13 +1,10 @@
-"""Checks the laws that one node's step can break in an explored world.
+"""Checks the invariants that a single step can violate in an explored world.
 
-These are all of ``protocol.invariants``, P20 (a dropped incarnation never comes back), P31 (what a
-commit needs) and P32 (a member that stops has voted, in this very process, and has promised nothing
-newer). What several nodes break together is found by ``sim.explore.history``, from the events that
-are reported here.
+These are ``protocol.invariants``, P20 (a dropped incarnation never returns), P31 (the votes for a
+commit) and P32 (a member stops only after voting, in the same process, and promising nothing
+newer). Steps also yield events, which ``sim.explore.history`` checks across nodes.
 
-The laws are written again from their text, and only use what is visible before and after a step.
-They share no code with the safeguards that keep them in the engine, because the explorer switches
-those off.
+The checks share no code with the engine's guards, because the explorer disables those.
 """
 
 from __future__ import annotations
@@ -49,8 +46,6 @@ class Event(NamedTuple):
 
 
 class ReplicaBefore(NamedTuple):
-    """What a hosted database was like before a step."""
-
     state: str
     vote: int
     promised: int
@@ -60,7 +55,7 @@ class ReplicaBefore(NamedTuple):
 
 
 class NodeBefore(NamedTuple):
-    """What a node was like before a step."""
+    """What the checks need of a node's state before a step."""
 
     replicas: dict[str, ReplicaBefore]
     records: dict[str, Record]
@@ -83,7 +78,7 @@ def capture(state: NodeState) -> NodeBefore:
 
 
 def _dropped(state: NodeState) -> frozenset[Dot]:
-    """Births that this node has seen and has no record of."""
+    """The creations that this node has seen but has no record of."""
     living = {record.creation.dot for record in state.records.values()}
     seen = set[Dot]()
     for row in state.context.rows():
@@ -95,7 +90,7 @@ def _dropped(state: NodeState) -> frozenset[Dot]:
 def check_step(
     before: NodeBefore, given: ip.Input, state: NodeState, effects: fx.Effects
 ) -> list[Event]:
-    """The events of a step. Raises Violation if the step breaks a law by itself."""
+    """Return the events of a step. Raises Violation if the step alone violates an invariant."""
     me = state.config.peer
     for sentence in violations(state):
         raise Violation("invariant", f"{me}: {sentence}")
@@ -121,9 +116,8 @@ def check_step(
 
 
 def _creation_events(message: Message) -> list[Event]:
-    """The events in a broadcast about a birth. They are taken from the message, because any node
-    that carries the birth on writes the same records, so a stored record does not show its
-    writer."""
+    """The events in a broadcast about a creation. Stored records cannot be used: a node that takes
+    a creation over writes the same ones."""
     match message:
         case Dropped():
             return [Event("dropped", message.incarnation)]
@@ -196,7 +190,7 @@ def _sleep(was: ReplicaBefore, given: ip.Input, replica: Replica, state: NodeSta
 
 
 def _written(was: Record | None, record: Record, state: NodeState) -> list[Event]:
-    """The events of a record that this node itself has changed since its birth."""
+    """The events of a record that this node itself has changed after the creation."""
     if (
         was == record
         or record.version.writer != state.store

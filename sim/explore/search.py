@@ -1,10 +1,6 @@
-"""Searches all states within the bounds, breadth first.
+"""Breadth-first search of all states within the bounds, so that a counterexample is a shortest one.
 
-So the first violation that is found has a shortest story. A search that reports *exhausted* has
-taken every action in every state that its bounds allow.
-
-The remembered states are compared as a whole, not by a digest: two states are one only when they
-are equal.
+Visited states are compared in full, not by a digest, so no collision can hide a state.
 """
 
 from __future__ import annotations
@@ -37,7 +33,7 @@ class Found:
 def search(
     world: World, start: State, depth: int, states: int, echo: Callable[[str], None]
 ) -> Found:
-    """Search at most ``depth`` actions from ``start``, and at most ``states`` states."""
+    """Search from ``start`` until a violation, ``depth`` actions, or ``states`` states."""
     begun = shown = time.monotonic()
     parents: dict[State, tuple[State, Action] | None] = {start: None}
     level, transitions, reached = [start], 0, 0

@@ -1,19 +1,15 @@
-"""One node of an explored world: the real engine, whose steps are remembered.
+"""Memoizes the steps of the real engine for the explorer.
 
-The engine is pure: a step depends only on the state and the input. So ``protocol.node.Node`` runs
-once for each pair of (state of one node, input), and every later step of that pair is looked up. A
-world of a million states needs only as many real steps as there are different pairs.
+The engine is pure, so it runs only once for each pair of node state and input. A search of a
+million world states needs far fewer real steps.
 
-Two states of a node count as one when the engine cannot tell them apart. Times count from the
-node's own now, since the engine only ever compares times with each other. Sets and mappings have no
-order. Left out is what is derived (hashes, decisions kept to be shown), and the numbers of probes,
-door generations and port tickets, because their answers come within the step that asked. A field
-that is not named here is compared as it is: so a new field can only make states different that need
-not be, never the other way round.
+Two node states are equal if the engine cannot distinguish them. Times are relative to the node's
+clock, and sets and mappings are unordered. Derived fields are ignored, as are the numbers of
+probes, gate generations and port tickets, whose responses arrive within the same step. Any other
+field is compared as it is, so a new field can enlarge the search but never hide a state.
 
-A node's state includes its durable rows. So a crash means: forget the rest, and boot from the rows.
-A crash between the effects of a step needs no state of its own. Before the writes it equals a crash
-before the step; after them it equals a crash after the step whose messages never arrive.
+A node's state includes its durable rows, and a crash keeps only those. A crash within a step needs
+no state of its own: it equals a crash before the step, or one after it with its messages lost.
 """
 
 from __future__ import annotations
@@ -66,17 +62,16 @@ DERIVED: Final = frozenset(
     | {
         "voted_at",
         "current_at",
-    }  # sent to workers that ask for a sealed copy, and never compared
+    }  # sent to workers that request a sealed copy, and never compared
 )
 WORKER: Final = 1
 NEVER: Final = 10**13
-"""The health interval of an explored node, µs. It is so long that a node which was heard stays
-heard. Whether one was heard at all is decided by the story."""
+"""The health interval of an explored node, in µs: so long that a live peer stays live. The story
+decides which peers are live."""
 
 
 class NodeSnapshot(NamedTuple):
-    """A node between two steps. ``blob`` is the engine's state, pickled; it is empty while the node
-    is down."""
+    """A node between two steps. ``blob`` is the pickled engine state, or empty while it is down."""
 
     blob: bytes
     now: int
@@ -85,12 +80,12 @@ class NodeSnapshot(NamedTuple):
     deadline: int
     """When its next timer expires, on its own clock; 0: there is none within the bounds."""
     open: tuple[str, ...]
-    """The incarnations whose door is open here."""
+    """The incarnations whose gate is open here."""
 
 
 class Step(NamedTuple):
-    """The result of a step. ``sends``: the messages as bits. ``actions``: what the world has to
-    do."""
+    """The result of a step. ``after`` is a snapshot's number, and ``sends`` a bit set of
+    messages."""
 
     after: int
     sends: int
@@ -101,8 +96,7 @@ class Step(NamedTuple):
 
 
 class Messages:
-    """All messages that were ever sent, one bit for each. A message that is sent again has the same
-    bit."""
+    """Gives each distinct (sender, receiver, message) a bit, so that sets of them are integers."""
 
     def __init__(self, peers: tuple[str, ...]) -> None:
         self.peers = peers
@@ -133,14 +127,14 @@ class Messages:
 
 
 class StepCache:
-    """All states in which any node ever was, and all steps that were ever taken."""
+    """All node snapshots, by number, and all steps taken so far."""
 
     def __init__(self, configs: tuple[Config, ...]) -> None:
         self.configs = configs
         self.messages = Messages(tuple(config.peer for config in configs))
         self.all: list[NodeSnapshot] = []
         self.idle: list[int] = []
-        """For each life, the messages (bits) that are known to change nothing in it."""
+        """For each snapshot, the messages (bits) that are known to change nothing."""
         self.steps = 0
         self._numbers: dict[Any, int] = {}
         self._taken: dict[tuple[int, Any], Step] = {}
@@ -152,8 +146,7 @@ class StepCache:
         )
 
     def step(self, node: int, snapshot: int, key: Any, make: Callable[[int], ip.Input]) -> Step:
-        """Step this node with one input, ``make(now)``; ``key`` names it. Ports and doors answer at
-        once."""
+        """Step a snapshot with the input ``make(now)``, which ``key`` identifies in the cache."""
         known = self._taken.get((snapshot, key))
         if known is None:
             known = self._taken[snapshot, key] = self._run(node, self.all[snapshot], make)
@@ -173,7 +166,7 @@ class StepCache:
         return self.step(node, snapshot, "tick", lambda _now: ip.Tick(deadline))
 
     def engine(self, node: int, snapshot: int) -> Node:
-        """A copy of the engine, so that nothing done to it changes this life."""
+        """A private copy of the snapshot's engine."""
         return self._engine(node, self.all[snapshot])
 
     def _engine(self, node: int, snapshot: NodeSnapshot) -> Node:
@@ -247,8 +240,8 @@ class StepCache:
 
 
 def at_once(node: int, action: fx.Action, now: int) -> ip.Input | None:
-    """The answer to an action that is answered within the same step, or None. Ports are always
-    free, and a worker without queries acknowledges its door."""
+    """The immediate response to an action, or None. Ports are always free, and a worker always
+    acknowledges its gate."""
     match action:
         case fx.ReservePorts(ticket, http, raft, asked):
             return ip.PortsReserved(
@@ -261,8 +254,7 @@ def at_once(node: int, action: fx.Action, now: int) -> ip.Input | None:
 
 
 def canonical(state: NodeState, now: int) -> Any:
-    """A hashable value. It is equal for two states of a node exactly when the engine cannot tell
-    them apart."""
+    """A hashable value that is equal for two states only if the engine cannot distinguish them."""
     tickets = {
         ticket: rank for rank, ticket in enumerate(sorted({*state.leases, *state.by_ticket}))
     }

@@ -1,24 +1,19 @@
-"""The world that the explorer searches: nodes, messages, due outcomes and Raft groups.
+"""The state space of the explorer: nodes, messages in flight, pending outcomes and Raft groups.
 
-A state is a value. Every action makes a new state, or raises the law that it breaks.
+A state is an immutable value. An action returns a new state, or raises a violation. These actions
+may happen in any order, as often as the bounds allow:
 
-**What can happen.** Any message that was sent reaches its node: at once, late, or never. So a lost
-message is one that does not arrive, and nothing has to be chosen when it is sent. It arrives once
-more as often as the bounds say. Any outcome that is due comes (a start is ready, a snapshot is
-taken, a voter is removed, a stop is done), or fails, as often as the bounds say. Any node's next
-deadline passes: each node has a clock of its own, which moves only then, so a node may be ahead or
-behind by any time. A node that runs crashes, with its rqlited, and comes back from its rows. A
-client queries. These events can follow each other in every order.
+- A message is delivered, possibly twice. A lost message is one that is never delivered.
+- A pending start, snapshot, removal of voters or stop succeeds or fails.
+- A node's next timer fires. Its clock moves only then, so clocks may differ by any amount.
+- A node crashes with its rqlited, or boots from its rows.
+- A client sends a query.
 
-**What cannot happen** in this model: answers of ports, doors and probes come within the step that
-asked for them, and a worker has no query in flight. A write is on all members that run. The
-deadlines of one node pass in their order. The simulator (``sim.world.world``) covers what is
-missing here.
+Left to the simulator (``sim.world``): late responses from ports, gates and probes, queries in
+flight in a worker, and followers that lag.
 
-**No reduction** is made except three that lose nothing: (1) a message that changes nothing in a
-node is not delivered to it; (2) states that no law and no engine can tell apart are one
-(``sim.explore.steps``); (3) of two equal messages under way at once only one arrives, unless a
-bound lets it arrive again.
+There are three reductions, all lossless: a message that changes nothing is not delivered,
+indistinguishable states are merged (``sim.explore.steps``), and equal messages in flight are one.
 """
 
 from __future__ import annotations
@@ -39,7 +34,7 @@ from sim.violation import Violation
 APP: Final = "myapp"
 NAME: Final = "users"
 FOUNDS: Final = "founds"
-"""Marks a boot whose process founds the cluster (P60)."""
+"""Marks a boot whose process bootstraps the cluster (P60)."""
 _FAILED: Final[dict[str, ip.Cause]] = {
     "ready": "crashed",
     "exit": "killed",
@@ -61,15 +56,15 @@ class Bounds:
     direct: int = 0
     """Writes past every gateway."""
     queries: tuple[int, ...] = ()
-    """The nodes at which a client asks, once each."""
+    """The nodes that get one query each."""
     reads: tuple[int, ...] = ()
     """The nodes at which a client wants the newest rows, without waking the database, once each."""
     down: tuple[int, ...] = ()
-    """The nodes that do nothing at all."""
+    """The nodes that take no action at all."""
 
 
 class Due(NamedTuple):
-    """An outcome that the world owes a node."""
+    """The pending outcome of an effect."""
 
     node: int
     what: str
@@ -82,7 +77,7 @@ class Due(NamedTuple):
 
 
 class Outside(NamedTuple):
-    """The world without its nodes and its network."""
+    """Everything outside the nodes and the network. ``left``: the unused bounds."""
 
     groups: tuple[Group, ...] = ()
     due: tuple[Due, ...] = ()
@@ -91,8 +86,8 @@ class Outside(NamedTuple):
 
 
 class State(NamedTuple):
-    """``nodes``: for each node, the number of its state. ``sent``: the messages under way, a bit
-    each. ``outside``: the number of a Rest."""
+    """``nodes``: a snapshot's number for each node. ``sent``: the bits of the messages in flight.
+    ``outside``: the number of an :class:`Outside`."""
 
     nodes: tuple[int, ...]
     sent: int
@@ -115,7 +110,7 @@ class World:
         self.outsides: list[Outside] = []
         self._numbers: dict[Outside, int] = {}
         self.decisions: list[tuple[str, fx.Decision]] | None = None
-        """Decisions are noted here while a story is told; None during a search."""
+        """Collects decisions while a counterexample is printed; None during a search."""
 
     def new(self, bounds: Bounds) -> State:
         """The state in which no node has ever run."""
@@ -188,7 +183,7 @@ class World:
     # What happens.
 
     def after(self, state: State, action: Action) -> State:
-        """The next state. Raises Violation when the action breaks a law."""
+        """The next state. Raises Violation if the action violates an invariant."""
         node, snapshot = action.node, state.nodes[action.node]
         outside = self.outsides[state.outside]
         left = outside.left
@@ -347,7 +342,7 @@ class World:
         history = outside.history
         if start.incarnation in history.founded:
             raise Violation(
-                "P12", f"{self.peers[node]} founds the Raft group of {start.incarnation} once more"
+                "P12", f"{self.peers[node]} bootstraps the Raft group of {start.incarnation} again"
             )
         return outside._replace(
             history=history._replace(founded=history.founded | {start.incarnation})
@@ -410,13 +405,15 @@ class World:
     # Clients.
 
     def _queried(self, state: State, outside: Outside, node: int) -> State:
-        """A client's query passes an open door. If there is none, the gateway first asks the
-        engine."""
+        """Run a query through an open gate, or else request the database from the engine."""
         if self.cache.all[state.nodes[node]].open:
             state, outside = self._written(state, outside, node)
             return state._replace(outside=self.number(outside))
         step = self.cache.step(
-            node, state.nodes[node], "ask", lambda now: ip.DatabaseRequest(now, node + 1, APP, NAME)
+            node,
+            state.nodes[node],
+            "request",
+            lambda now: ip.DatabaseRequest(now, node + 1, APP, NAME),
         )
         return self._took(state, outside, node, step)
 
@@ -433,8 +430,7 @@ class World:
         return self._took(state, outside._replace(history=history), node, step)
 
     def _written(self, state: State, outside: Outside, node: int) -> tuple[State, Outside]:
-        """A client's write passes the open door, is acknowledged, and is reported as use of the
-        database."""
+        """Acknowledge a client's write, and report it to the engine as use."""
         for incarnation in self.cache.all[state.nodes[node]].open:
             group = self.group(outside, incarnation)
             if group.quorum and group.runs[node] and node in group.voters:

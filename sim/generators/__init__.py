@@ -1,4 +1,12 @@
-"""Scenarios made from a seed, one file for each kind of trouble.
+"""Scenario generators for ``python -m sim fuzz --profile NAME``. Read ``cluster`` first.
 
-Read ``cluster`` first.
+Each aims at situations that the others rarely reach. A seed must keep its meaning, so new choices
+draw from a random stream of their own.
+
+- ``basic``, ``cluster``: general faults, on one node or many. ``shared_ports`` varies these.
+- ``creations``, ``members``, ``replacements``, ``drops``, ``operators``: faults during an
+  operation.
+- ``durability``: the known ways to lose an acknowledged write.
+- ``apart``, ``late``: one-way partitions, and delayed messages.
+- ``lives``, ``healing``, ``calm``: soak runs, recovery without clients, and no faults at all.
 """

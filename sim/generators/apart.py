@@ -1,8 +1,7 @@
-"""Scenarios in which one node can only hear the others, or can only be heard, for long.
+"""Scenarios with long one-way partitions: one node can only send, or only receive.
 
-Either it hears everybody and nobody hears it, or the other way round. A node that still hears it
-must not wait for it as a coordinator (F75). The databases of the others are created, woken and put
-to sleep as ever.
+Peers that still receive its heartbeats must not wait for it as a coordinator (F75). Their databases
+must be created, woken and hibernated as usual.
 """
 
 from __future__ import annotations
@@ -19,13 +18,12 @@ LASTS: Final = 75 * SECOND
 
 
 def scenario(seed: int) -> Scenario:
-    """The scenario of a seed."""
     rng = Random(f"torpor/apart/{seed}")
     count = rng.choice((3, 4, 5))
     names = tuple(f"n{i}" for i in range(1, count + 1))
     victim, *others = names if rng.random() < 0.6 else rng.sample(names, count)
     side = (victim,)
-    if rng.random() < 0.5:  # one of the others still hears it, and must not wait for it
+    if rng.random() < 0.5:  # one peer still reaches it, and must not wait for it
         side = (victim, others[0])
     parted = [
         Fault(
@@ -42,7 +40,7 @@ def scenario(seed: int) -> Scenario:
         )
     ]
     return Scenario(
-        title=f"generated from seed {seed}: {' and '.join(side)} apart from "
+        title=f"generated from seed {seed}: {' and '.join(side)} cut off from "
         f"{count - len(side)} others",
         seed=seed,
         lasts=LASTS,

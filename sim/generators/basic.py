@@ -1,8 +1,6 @@
-"""Makes scenarios from a seed, for the fuzzer.
+"""The basic generators, for one node and for a few, and parts that the other generators share.
 
-A generated scenario is like any other: it can be written down, read and replayed. Its faults stay
-within what a machine may suffer, so a write that was acknowledged to a client must still be there,
-however bad things get.
+Faults stay within the failure model, so every acknowledged write must survive them.
 """
 
 from __future__ import annotations
@@ -17,65 +15,51 @@ from sim.scenario.scenario import Fault, Machines, Moment, Scenario, Traffic
 MS = limits.MILLISECOND
 DATABASES = ("shop/orders", "shop/users", "a_b/c", "a/b_c")
 MOMENTS = (
-    *(
-        "Write",
-        "ReservePorts",
-        "Start",
-        "Probe",
-        "Snapshot",
-        "Terminate",
-        "Gate",
-        "Forget",
-        "Answer",
-        "ReleasePorts",
-    ),
-    *(
-        "PortsReserved",
-        "ProcessReady",
-        "ProcessExited",
-        "Probed",
-        "Snapshotted",
-        "GateAck",
-        "Used",
-    ),
-    *(
-        "database created",
-        "database idle",
-        "falling asleep",
-        "hibernated",
-        "wakeup request received",
-        "woken",
-    ),
+    "Write",
+    "ReservePorts",
+    "Start",
+    "Probe",
+    "Snapshot",
+    "Terminate",
+    "Gate",
+    "Forget",
+    "Answer",
+    "ReleasePorts",
+    "PortsReserved",
+    "ProcessReady",
+    "ProcessExited",
+    "Probed",
+    "Snapshotted",
+    "GateAck",
+    "Used",
+    "database created",
+    "database idle",
+    "falling asleep",
+    "hibernated",
+    "wakeup request received",
+    "woken",
 )
 FAULTS = (
-    *(
-        ("kill", "rqlited"),
-        ("kill", "worker"),
-        ("kill", "node"),
-        ("kill", "node"),
-        ("pause", "rqlited"),
-    ),
-    *(
-        ("pause", "worker"),
-        ("pause", "node"),
-        ("crash", "machine"),
-        ("stop", "node"),
-        ("steal", "http"),
-    ),
-    *(
-        ("steal", "raft"),
-        ("fail", "start"),
-        ("hang", "start"),
-        ("slow", "disk"),
-        ("fill", "disk"),
-        ("remove", "binary"),
-    ),
-    *(
-        ("repeat", "ProcessExited"),
-        ("repeat", "GateAck"),
-        ("repeat", "Probed"),
-        ("repeat", "ProcessReady"),
-    ),
+    ("kill", "rqlited"),
+    ("kill", "worker"),
+    ("kill", "node"),
+    ("kill", "node"),
+    ("pause", "rqlited"),
+    ("pause", "worker"),
+    ("pause", "node"),
+    ("crash", "machine"),
+    ("stop", "node"),
+    ("steal", "http"),
+    ("steal", "raft"),
+    ("fail", "start"),
+    ("hang", "start"),
+    ("slow", "disk"),
+    ("fill", "disk"),
+    ("remove", "binary"),
+    ("repeat", "ProcessExited"),
+    ("repeat", "GateAck"),
+    ("repeat", "Probed"),
+    ("repeat", "ProcessReady"),
 )
 SLEEP = (
     "sleep sealed",
@@ -112,9 +96,8 @@ def traffic(rng: Random) -> Traffic:
 
 
 def readers(seed: str, machines: Machines, first: int, last: int) -> tuple[Traffic, ...]:
-    """Clients of databases that sleep, between the times ``first`` and ``last``: some accept an old
-    answer, the others want the newest rows. They draw from random streams of their own, so that the
-    rest of a seed is as it was before such clients existed."""
+    """Readers of hibernating databases between ``first`` and ``last`` µs. Some accept stale data,
+    and the others require current data."""
     rng, cold = Random(f"torpor/readers/{seed}"), Random(f"torpor/readers/cold/{seed}")
     found: list[Traffic] = []
     for _ in range(rng.choice((0, 0, 1, 2, 4))):
@@ -187,38 +170,31 @@ def scenario(seed: int, faults: int | None = None) -> Scenario:
 # --- many nodes -----------------------------------------------------------------------------------
 
 TOGETHER = (
-    *(
-        ("kill", "rqlited"),
-        ("kill", "node"),
-        ("pause", "rqlited"),
-        ("pause", "node"),
-        ("pause", "node"),
-    ),
-    *(
-        ("crash", "machine"),
-        ("crash", "machine"),
-        ("stop", "node"),
-        ("steal", "http"),
-        ("fail", "start"),
-    ),
-    *(
-        ("partition", "both"),
-        ("partition", "both"),
-        ("partition", "in"),
-        ("partition", "out"),
-        ("hold", "both"),
-    ),
+    ("kill", "rqlited"),
+    ("kill", "node"),
+    ("pause", "rqlited"),
+    ("pause", "node"),
+    ("pause", "node"),
+    ("crash", "machine"),
+    ("crash", "machine"),
+    ("stop", "node"),
+    ("steal", "http"),
+    ("fail", "start"),
+    ("partition", "both"),
+    ("partition", "both"),
+    ("partition", "in"),
+    ("partition", "out"),
+    ("hold", "both"),
     *(("hold", "out"), ("disturb", "network"), ("disturb", "network"), ("slow", "disk")),
 )
-"""The faults among several nodes. No disk is lost here, because a database does not sleep until the
-member that lost its disk is replaced."""
+"""The faults for several nodes. No disk is lost, because a database does not hibernate until that
+member is replaced."""
 FORMED = 4 * limits.SECOND
 """By now the nodes have found each other."""
 
 
 def together(seed: int, nodes: int = 0) -> Scenario:
-    """Three to five nodes of one cluster (or ``nodes``), with clients everywhere, and a network
-    that is as bad as everything else."""
+    """A cluster of three to five nodes (or ``nodes``), with clients anywhere and network faults."""
     rng = Random(f"torpor/together/{seed}")
     drawn = rng.choice((3, 3, 4, 5))
     count = nodes or drawn

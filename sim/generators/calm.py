@@ -1,8 +1,7 @@
-"""Scenarios in which nothing goes wrong at all.
+"""Scenarios without faults, in which no retry, restart or long wait is allowed.
 
-Then nothing may be done twice. No client waits long, and an unused database sleeps soon. No process
-is started again, no epoch is lost, and no sleep is given up except for a client
-(``sim.checks.quiet``). Every query is answered, even one that meets the commit of a sleep (F113).
+An unused database must hibernate soon, and only a client may abort a sleep (``sim.checks.quiet``).
+Every query must succeed, even one that races with the commit of a sleep (F113).
 """
 
 from __future__ import annotations
@@ -19,12 +18,10 @@ FORMED: Final = 8 * SECOND
 ENDS: Final = 60 * SECOND
 """The time of the last query."""
 SOON: Final = 2 * SECOND
-"""The time limit of a creation or a wake on machines that have nothing else to do. It is shorter
-than any deadline after which something is tried again."""
+"""The limit for a creation or a wake on idle machines. It is shorter than any retry timeout."""
 
 
 def scenario(seed: int) -> Scenario:
-    """The scenario of a seed."""
     rng = Random(f"torpor/calm/{seed}")
     count = rng.choice((1, 2, 3, 4, 5, 5, 7))
     names = tuple(f"n{i}" for i in range(1, count + 1))
@@ -52,8 +49,7 @@ def scenario(seed: int) -> Scenario:
 
 
 def _sessions(rng: Random, names: tuple[str, ...]) -> Traffic:
-    """A client that comes again and again: sometimes after the database has fallen asleep,
-    sometimes just while it does."""
+    """A client that returns periodically, sometimes during a sleep and sometimes after it."""
     at = FORMED + rng.randrange(0, 9_000) * limits.MILLISECOND
     every = rng.randrange(300, 9_000) * limits.MILLISECOND
     return Traffic(

@@ -1,12 +1,8 @@
-"""Scenarios of one cluster with many faults: a release has to survive thousands of them.
+"""Scenarios of one cluster with many faults. A release has to pass thousands of them.
 
-This is swarm testing (Groce et al., 2012). Each seed enables a random subset of the fault kinds,
-and gives each its own rate. A seed that does a little of everything would never reach the rare
-situations to which much of one thing leads.
-
-There are three to nine nodes, mostly five, with heartbeats every ten seconds as they are shipped.
-After the nodes have found each other, at least five faults strike in sixty simulated seconds. All
-nodes have clients.
+This is swarm testing (Groce et al., 2012): each seed enables a random subset of the fault kinds,
+each at its own rate. A little of everything would never reach the states that much of one fault
+leads to. There are three to nine nodes, all with clients, and the default heartbeat interval.
 """
 
 from __future__ import annotations
@@ -23,12 +19,10 @@ from sim.generators.operators import drops
 from sim.scenario.scenario import ALL, Fault, Machines, Moment, Scenario, Traffic
 
 FORMED: Final = 11 * limits.SECOND
-"""By now the nodes have heard each other, and know that they are heard: the second heartbeat has
-passed."""
+"""By now the second heartbeat has passed, so each node knows that its peers see it as live."""
 FAULTY: Final = 60 * limits.SECOND
 ENDS: Final = FORMED + FAULTY
 MIN_FAULTS: Final = 5
-"""The smallest number of faults in one scenario."""
 
 KINDS: Final[dict[str, tuple[tuple[str, str], ...]]] = {
     "rqlited dies": (("kill", "rqlited"), ("fail", "start"), ("hang", "start")),
@@ -46,12 +40,10 @@ KINDS: Final[dict[str, tuple[tuple[str, str], ...]]] = {
     "held": (("hold", "both"), ("hold", "in"), ("hold", "out")),
     "conditions": (("disturb", "network"),),
     "repeated": (
-        *(
-            ("repeat", "ProcessExited"),
-            ("repeat", "GateAck"),
-            ("repeat", "Probed"),
-            ("repeat", "ProcessReady"),
-        ),
+        ("repeat", "ProcessExited"),
+        ("repeat", "GateAck"),
+        ("repeat", "Probed"),
+        ("repeat", "ProcessReady"),
         *(("repeat", "Snapshotted"), ("repeat", "Used"), ("repeat", "PortsReserved")),
     ),
     "disk lost": (("wipe", "disk"),),
@@ -64,8 +56,8 @@ LOCAL: Final = ("birth confirmed", "commit ignored", "instance failed", *MOMENTS
 
 
 def scenario(seed: int, nodes: int = 0, kinds: tuple[str, ...] = ()) -> Scenario:
-    """The scenario of a seed. ``nodes``: how many, and ``kinds``: which of :data:`KINDS` are
-    enabled, instead of what the seed would choose."""
+    """The scenario of a seed. ``nodes`` and ``kinds`` (keys of :data:`KINDS`) override its
+    choices."""
     rng = Random(f"torpor/cluster/{seed}")
     drawn = rng.choice((5, 5, 5, 5, 5, 3, 4, 7, 9))
     count = nodes or drawn
@@ -116,8 +108,7 @@ def scenario(seed: int, nodes: int = 0, kinds: tuple[str, ...] = ()) -> Scenario
 
 
 def _operators(rng: Random, machines: Machines) -> list[Fault]:
-    """In every third scenario operators create and revoke API keys, on any node. These draw from a
-    random stream of their own, so that the rest of a seed stays as it was."""
+    """In a third of the scenarios, operators create and revoke API keys on any node."""
     if rng.random() > 1 / 3:
         return []
     names = [f"k{n}" for n in range(rng.choice((1, 2, 5)))]
@@ -143,10 +134,9 @@ def _enabled(rng: Random) -> dict[str, float]:
 def spare_a_majority(faults: list[Fault], replicas: int) -> list[Fault]:
     """Turn faults that would lose acknowledged writes into crashes.
 
-    A node that lost its disk has lost what it acknowledged, so this may happen only to a minority
-    of any database's members. A node whose store went back promises again only when *every* other
-    member has reported its promises (P62), so this may happen to one node, and only if no disk is
-    lost.
+    Only a minority of a database's members may lose their disks. A rolled-back node makes no
+    promise until *every* other member has reported its own (P62), so only one node may be rolled
+    back, and only if no disk is lost.
     """
     wiped = _nodes(faults, "wipe")[: (replicas - 1) // 2]
     rolled_back = [] if wiped else _nodes(faults, "rollback")[:1]
@@ -164,9 +154,7 @@ def _nodes(faults: list[Fault], verb: str) -> list[str]:
 
 
 def _clients(rng: Random, machines: Machines) -> list[Traffic]:
-    """Every node has clients. Most of them query one database, so that its members and all other
-    nodes have to deal with it. Some clients come again and again, with pauses in which it falls
-    asleep."""
+    """Clients on every node. They share few databases, so that non-members are involved too."""
     databases = DATABASES[: rng.choice((1, 1, 2, 2, 3))]
     return [
         _sessions(rng, node, rng.choice(databases))

@@ -1,9 +1,7 @@
-"""Scenarios in which databases are created all the time, and faults strike just then.
+"""Scenarios that create databases continually, with faults during the creations (P10–P13, P61).
 
-In other families one birth in a hundred meets a fault, and hardly any meets a node that joins. Here
-two clients on two nodes ask for each of fourteen names at about the same time. Meanwhile nodes that
-take part are cut off, killed, held up or lose their disk, single messages are lost, and nodes join
-on either side of a partition (P10–P13, P61).
+In other generators only one creation in a hundred meets a fault. Here two nodes race to create each
+name, while nodes fail, single messages are lost, and nodes join inside a partition.
 """
 
 from __future__ import annotations
@@ -18,52 +16,43 @@ from sim.scenario.scenario import Fault, Machines, Moment, Scenario, Traffic
 FORMED: Final = 4 * SECOND
 NAMES: Final = 14
 APART: Final = 3500 * MS
-"""The time from one name to the next. It is short, so that the consequences of a fault at one name
-meet the next one."""
+"""The time between two names: short, so that a fault at one creation affects the next."""
 ENDS: Final = FORMED + (NAMES + 5) * APART
 
 MOMENTS: Final = (
-    *(
-        "create request received",
-        "ReservePorts",
-        "PortsReserved",
-        "Write",
-        "birth confirmed",
-        "Start",
-        "ProcessReady",
-    ),
-    *(
-        "ProcessExited",
-        "database created",
-        "creation asked again",
-        "creation superseded",
-        "node joined",
-    ),
+    "create request received",
+    "ReservePorts",
+    "PortsReserved",
+    "Write",
+    "birth confirmed",
+    "Start",
+    "ProcessReady",
+    "ProcessExited",
+    "database created",
+    "creation asked again",
+    "creation superseded",
+    "node joined",
 )
 """Moments for which a fault may wait."""
 NTH: Final = 24
-"""A fault waits until its moment has come so many times, at most."""
+"""A fault waits for at most this many occurrences of its moment."""
 
 FAULTS: Final = (
-    *(
-        ("hold", "out"),
-        ("hold", "both"),
-        ("partition", "both"),
-        ("partition", "out"),
-        ("partition", "in"),
-    ),
-    *(
-        ("kill", "node"),
-        ("crash", "machine"),
-        ("kill", "rqlited"),
-        ("fail", "start"),
-        ("pause", "node"),
-    ),
+    ("hold", "out"),
+    ("hold", "both"),
+    ("partition", "both"),
+    ("partition", "out"),
+    ("partition", "in"),
+    ("kill", "node"),
+    ("crash", "machine"),
+    ("kill", "rqlited"),
+    ("fail", "start"),
+    ("pause", "node"),
 )
 
 
 def scenario(seed: int, nodes: int = 0) -> Scenario:
-    """The scenario of a seed. ``nodes``: how many, instead of what the seed would choose."""
+    """The scenario of a seed. ``nodes`` overrides its number of nodes."""
     rng = Random(f"torpor/births/{seed}")
     drawn = rng.choice((3, 5, 5, 5, 7))
     names = tuple(f"n{i}" for i in range(1, (nodes or drawn) + 1))
@@ -94,7 +83,7 @@ def scenario(seed: int, nodes: int = 0) -> Scenario:
         ]
     faults += lost_disk(rng, machines)
     return Scenario(
-        title=f"births from seed {seed}, {len(names)} nodes",
+        title=f"creations from seed {seed}, {len(names)} nodes",
         seed=seed,
         lasts=ENDS,
         machines=machines,
@@ -152,8 +141,8 @@ def lost_message(rng: Random, names: tuple[str, ...], nth: int = NTH) -> Fault:
 
 
 def lost_disk(rng: Random, machines: Machines, nth: int = NTH) -> list[Fault]:
-    """In half of the scenarios. With fewer than three replicas, never: the disk might be the only
-    one with acknowledged writes."""
+    """Wipe a disk in half of the scenarios, but never with fewer than three replicas: it might be
+    the only one with an acknowledged write."""
     if machines.replication_factor < 3 or rng.random() >= 0.5:
         return []
     at = _moment(rng, nth)
@@ -163,10 +152,11 @@ def lost_disk(rng: Random, machines: Machines, nth: int = NTH) -> list[Fault]:
 def _split_join(
     rng: Random, names: tuple[str, ...], late: tuple[str, ...], clients: list[list[str]]
 ) -> list[Fault]:
-    """Half of the nodes join while one of the others is away. It comes back at the moment when the
-    network is cut. On its side is a majority of the nodes that it knows, on the other side a
-    majority of all nodes. On either side a client asks for the same name. ``clients``: for each
-    name, the nodes with its clients."""
+    """Let half of the nodes join while another is away, and cut the network as it returns.
+
+    Its side has a majority of the nodes that it knows, the other side a majority of all nodes.
+    ``clients``, the nodes that query each name, is changed so that both sides create the same name.
+    """
     early = list(names[: -len(late)])
     side = tuple(sorted(rng.sample(early, len(early) // 2 + 1)))
     away, others = side[0], [name for name in names if name not in side]
@@ -178,8 +168,8 @@ def _split_join(
 def joining_apart(
     rng: Random, late: tuple[str, ...], side: tuple[str, ...], query_at: int
 ) -> list[Fault]:
-    """The late nodes join while the first one of ``side`` is away. That side is cut off just before
-    the time ``clients``."""
+    """Let the ``late`` nodes join while ``side[0]`` is away. Cut ``side`` off before
+    ``query_at``."""
     away = side[0]
     cut = query_at - rng.choice((1, 5, 20, 60)) * MS
     faults = [Fault("start", "node", cut - 1400 * MS, node=node) for node in late]

@@ -1,8 +1,7 @@
-"""Scenarios in which a drop is cut short, and clients go on writing long after it has failed.
+"""Scenarios in which a drop is interrupted, and clients keep writing long after it has failed.
 
-Faults strike in the few milliseconds of the drop, and last longer than the operator waits. What
-they have held up arrives when the database was written again. In other families a fault is over too
-soon for that (F165).
+Faults hit the few milliseconds of the drop and outlast the operator's timeout, so delayed messages
+arrive after new writes. In other generators faults end too soon for that (F165).
 """
 
 from __future__ import annotations
@@ -46,7 +45,7 @@ def scenario(seed: int) -> Scenario:
         for node in rng.sample(names, 2)
     ]
     return Scenario(
-        "a drop is cut short",
+        "a drop is interrupted",
         seed=seed,
         lasts=ENDS,
         machines=machines,
@@ -64,9 +63,9 @@ def _without_room(rng: Random, node: str) -> list[Fault]:
 
 
 def _isolation(rng: Random, names: tuple[str, ...]) -> Fault:
-    """One node falls silent, for all others or for one, around the first withdrawal."""
+    """Isolate one node, from all peers or from one, around the time the drop is first prepared."""
     node, other = rng.sample(names, 2)
-    node = rng.choice((node, names[0]))  # the first one mostly sees to the drop
+    node = rng.choice((node, names[0]))  # the first one usually coordinates the drop
     at = rng.choice((ORDERED - 100 * MS, *(Moment("Terminate", 1, n * MS) for n in (0, 0, 2))))
     lasts = rng.choice((8, 30, 35, 40)) * SECOND
     verb, way = rng.choice(("hold", "partition")), rng.choice(("both", "both", "out", "in"))

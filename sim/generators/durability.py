@@ -1,11 +1,11 @@
-"""Short scenarios of one database, aimed at the ways in which acknowledged writes were lost.
+"""Short scenarios of one database, aimed at the ways in which acknowledged writes were once lost.
 
-The database is born, written to, falls asleep and is woken. Each seed has one of these troubles:
+The database is created, written, hibernated and woken. Each seed has one of these problems:
 
-- Its birth meets faults, single lost messages, and a disk that is lost (P10–P13).
-- Nodes join inside a partition, and both sides ask for the name (F104).
-- Reports of every length run while snapshots are taken and processes end (F100).
-- SQLite refuses statements on one member (F103).
+- Faults, lost messages and a lost disk during the creation (P10–P13).
+- Nodes join inside a partition, and both sides create the name (F104).
+- Long reads overlap snapshots and process exits (F100).
+- Statements fail in SQLite on one member only (F103).
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ FIRST_QUERY: Final = 4 * SECOND
 CREATED: Final = FIRST_QUERY + 2 * SECOND
 ENDS: Final = 22 * SECOND
 NTH: Final = 3
-"""Most moments come only once in one birth, so no fault waits for more than this one."""
+"""Most moments occur only once in a creation, so no fault waits for more occurrences than this."""
 
 ENDINGS: Final = (("kill", "rqlited"), ("kill", "node"), ("stop", "node"), ("crash", "machine"))
 AROUND_A_SLEEP: Final = (
@@ -55,7 +55,7 @@ def _machines(rng: Random, count: int, replicas: int) -> Machines:
 
 
 def _clients(rng: Random, nodes: list[str]) -> tuple[Traffic, ...]:
-    """On each of these nodes a client asks for the name, and comes again later."""
+    """On each of these nodes, a client that queries at the start and once more later."""
     return tuple(
         Traffic(DATABASE, at, node, queries=4, writes=0.7, strong=True)
         for node in nodes
@@ -74,7 +74,7 @@ def _creation(rng: Random) -> Scenario:
     faults += [creations.lost_message(rng, names, NTH) for _ in range(rng.choice((0, 4, 12)))]
     faults += creations.lost_disk(rng, machines, NTH)
     return Scenario(
-        "faults strike at a birth",
+        "faults during a creation",
         machines=machines,
         workload=_clients(rng, rng.sample(names, 2)),
         faults=tuple(faults),
@@ -113,7 +113,7 @@ def _reports(rng: Random) -> Scenario:
         for _ in range(rng.choice((1, 3)))
     ]
     return Scenario(
-        "reports run across snapshots and sleeps",
+        "long reads run across snapshots and sleeps",
         machines=machines,
         workload=(
             _writer(rng, machines, rng.choice((40, 500)) * MS, _some_time(rng)),
@@ -135,8 +135,8 @@ def _ending(rng: Random, machines: Machines) -> Fault:
 
 
 def _failed_statements(rng: Random) -> Scenario:
-    """No process is ended here. If the odd copy came to lead before the copies are compared,
-    clients would read it: that is a known fault."""
+    """No process is killed here. If the diverged replica became the leader before the replicas are
+    compared, clients would read it: that is a known limitation."""
     machines = _machines(rng, 3, 3)
     at, node = FIRST_QUERY + rng.randrange(3000) * MS, rng.choice(machines.names)
     return Scenario(

@@ -1,7 +1,7 @@
-"""Scenarios after which the clients of only one node ask, or no clients at all.
+"""Cluster scenarios whose final reads come from only one node, or from none.
 
-A member that was left behind must be helped by its own node and the others, not by the next client
-(P33). When clients ask on every node, one wake repairs what another node does not.
+A member that was left behind must recover without a client (P33). If clients queried every node,
+their wakes would hide a failure to do so.
 """
 
 from __future__ import annotations
@@ -15,12 +15,11 @@ from sim.generators import cluster
 from sim.scenario.scenario import NOBODY, Scenario
 
 OTHERS: Final = 1_000_000
-"""Added to the seed, so that a search of both families plays no scenario twice."""
+"""Added to the seed, so that these scenarios differ from those of ``cluster``."""
 
 
 def scenario(seed: int) -> Scenario:
-    """A scenario of the family *cluster*, with another end."""
     rng = Random(f"torpor/healing/{seed}")
     base = cluster.scenario(seed + OTHERS)
     last = (NOBODY,) if rng.random() < 0.4 else (rng.choice(base.machines.names),)
-    return evolve(base, title=f"{base.title}; {last[0]} asks in the end", final_clients=last)
+    return evolve(base, title=f"{base.title}; {last[0]} queries at the end", final_clients=last)

@@ -1,8 +1,7 @@
-"""Scenarios in which messages come late, into the next round of the same database.
+"""Scenarios in which delayed messages arrive during a later operation on the same database.
 
-There are several short sleeps. From some decision on, the messages of one member are held for
-seconds, while Raft goes on. What belongs to an earlier epoch must not count in a later one (F22),
-and a seed in which the two never meet proves nothing about that.
+Between short sleeps, one member's messages are held for seconds while Raft continues. A message of
+an earlier epoch must not count in a later one (F22), and other generators rarely test that.
 """
 
 from __future__ import annotations
@@ -15,22 +14,19 @@ from sim.scenario.scenario import Fault, Machines, Moment, Scenario, Traffic
 
 MS: Final = limits.MILLISECOND
 DECISIONS: Final = (
-    *(
-        "database idle",
-        "falling asleep",
-        "hibernated",
-        "woken",
-        "Snapshot",
-        "wakeup request received",
-        "Terminate",
-    ),
+    "database idle",
+    "falling asleep",
+    "hibernated",
+    "woken",
+    "Snapshot",
+    "wakeup request received",
+    "Terminate",
     *("birth confirmed", "sleep vetoed", "epoch lost", "Start"),
 )
 LASTS: Final = 90 * limits.SECOND
 
 
 def scenario(seed: int) -> Scenario:
-    """The scenario of a seed."""
     rng = Random(f"torpor/late/{seed}")
     count = rng.choice((3, 3, 5))
     names = tuple(f"n{i}" for i in range(1, count + 1))

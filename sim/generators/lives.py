@@ -1,8 +1,7 @@
-"""Scenarios of a quarter of an hour in which one kind of fault strikes again and again.
+"""Soak scenarios: one kind of fault recurs for up to a quarter of an hour.
 
-Between the faults everything is well. What happened long ago must be forgotten: a run of one minute
-never reaches the limits of counters, backoffs and bounded memories. Where faults are rare, each of
-them must cost a client no more than the first one did.
+A one-minute run never reaches the limits of counters, backoffs and bounded histories. As long as
+faults are rare, the last one must delay a client no more than the first did.
 """
 
 from __future__ import annotations
@@ -23,14 +22,12 @@ FAULTS: Final = (
     ("stop", "node"),
 )
 TIMES: Final = 24
-"""How often the fault strikes: more often than a store remembers processes (``limits.TRAIL``)."""
+"""How often the fault occurs: more often than a store remembers processes (``limits.TRAIL``)."""
 MAX_WAIT: Final = 4 * SECOND
-"""No client waits longer than this, however often rqlited has died before. It is enough for a
-start, an election and a replay."""
+"""The longest wait for a client: enough for a start, an election and a replay."""
 
 
 def scenario(seed: int) -> Scenario:
-    """The scenario of a seed."""
     rng = Random(f"torpor/lives/{seed}")
     count = rng.choice((1, 3, 3))
     names = tuple(f"n{i}" for i in range(1, count + 1))

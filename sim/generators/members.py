@@ -1,8 +1,7 @@
-"""Short scenarios of one database whose members change, with faults at the steps of the change.
+"""Short scenarios of one database's reconfiguration, with faults at its steps (P50–P54).
 
-A machine dies, is retired or drained, loses its disk, or the database gets another number of
-replicas. A second such event, or a drop, may come in the middle. In other families a fault meets
-these few milliseconds only by luck (P50–P54).
+A node dies, is retired or decommissioned, or loses its disk, or the database is resized. A second
+such event, or a drop, may overlap. Other generators hit these few milliseconds only by luck.
 """
 
 from __future__ import annotations
@@ -63,8 +62,8 @@ def scenario(seed: int) -> Scenario:
 
 
 def _cold_readers(rng: Random, names: tuple[str, ...]) -> list[Traffic]:
-    """They want the newest rows, and do not wait for a wake (P35). A node that was cut off, or was
-    replaced, may still have a sealed copy."""
+    """Readers that need current data without a wake (P35). A node that was cut off or replaced may
+    still have a sealed copy."""
     after_a_sleep = [Moment("sleep sealed", n, rng.choice((0, 5, 900)) * MS) for n in (1, 4)]
     times = [*after_a_sleep, _step(rng), *(_some_time(rng) for _ in range(3))]
     return [Traffic(DATABASE, at, rng.choice(names), writes=0.0, cold=True) for at in times]
@@ -79,7 +78,7 @@ def _step(rng: Random) -> Moment:
 
 
 def _cut(rng: Random, names: tuple[str, ...]) -> Fault:
-    """Two machines lose each other, while all others hear both (P50)."""
+    """Cut the link between two machines, while all others still reach both (P50)."""
     one, other = rng.sample(names, 2)
     at, lasts = rng.choice((_step, _some_time))(rng), rng.choice((500, 4000, 12_000)) * MS
     return Fault("partition", rng.choice(("both", "out")), at, one, lasts=lasts, source=other)
@@ -105,7 +104,8 @@ def _change(rng: Random, names: tuple[str, ...], at: int) -> list[Fault]:
 
 
 def _order(rng: Random, names: tuple[str, ...], at: int | Moment) -> Fault:
-    """What an operator may want. Fewer replicas could not bear the machine that is lost."""
+    """An operator's command. It never reduces the replicas, which could not survive the lost
+    node."""
     node, named = rng.choice(names), rng.choice(names)
     replicas = rng.randint(REPLICAS, len(names))
     return rng.choice(

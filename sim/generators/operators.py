@@ -1,9 +1,7 @@
-"""Scenarios in which operators act while clients go on.
+"""Scenarios with operator commands under load.
 
-A machine is gone for good and is retired (P64), another one is taken out of service (R68), a
-database gets another number of replicas (R9), a second process is started under a node's peer id
-(P63), API keys are created and revoked (P23), and databases are dropped while clients use them
-(R8).
+Nodes are retired (P64), decommissioned (R68) or started twice under one peer id (P63). Databases
+are resized (R9) or dropped (R8), and API keys are created and revoked (P23).
 """
 
 from __future__ import annotations
@@ -21,7 +19,6 @@ DATABASES: Final = ("shop/d0", "shop/d1")
 
 
 def scenario(seed: int) -> Scenario:
-    """The scenario of a seed."""
     rng = Random(f"torpor/operators/{seed}")
     count = rng.choice((4, 5, 5))
     names = tuple(f"n{i}" for i in range(1, count + 1))
@@ -86,8 +83,7 @@ def _retirement(rng: Random, names: tuple[str, ...]) -> list[Fault]:
 
 
 def _maintenance(rng: Random, names: tuple[str, ...]) -> list[Fault]:
-    """One or two machines are taken out of service. One of them may stay after all, or be switched
-    off before its databases have moved."""
+    """Decommission one or two nodes. One may be recommissioned, or stopped before it is empty."""
     found: list[Fault] = []
     for leaver in rng.sample(names, rng.choice((1, 1, 2))):
         at = _when(rng)
@@ -129,10 +125,8 @@ CUTS: Final = (
 def drops(
     seed: str, names: tuple[str, ...], databases: tuple[str, ...], within: tuple[int, int]
 ) -> list[Fault]:
-    """In every second scenario operators drop databases, some of them twice, and on two nodes at
-    once. Something may happen to a member just then. ``within``: the first moment, and how many ms
-    after it the last one is. These draw from a random stream of their own, so that the rest of a
-    seed is as it was without them."""
+    """In half of the scenarios, drop databases, sometimes on two nodes at once or during a fault.
+    ``within``: the earliest time in µs, and the length of the window in ms."""
     rng = Random(f"torpor/drops/{seed}")
     found: list[Fault] = []
     for _ in range(rng.choice((0, 0, 0, 1, 2, 3))):

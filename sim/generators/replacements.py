@@ -1,8 +1,7 @@
-"""Scenarios in which machines are silent for longer than the others wait for them.
+"""Cluster scenarios in which machines stay down for longer than ``replace_after``.
 
-They are scenarios of the family *cluster* on more nodes than a database has members. A member that
-does not come back in time is replaced (R44), whatever else happens: its successor may die, the
-machine may return at any moment of the change, and a second member may fall silent meanwhile.
+The member must be replaced (R44) even if its successor dies, it returns during the replacement, or
+a second member goes down.
 """
 
 from __future__ import annotations
@@ -17,12 +16,11 @@ from sim.generators import cluster
 from sim.scenario.scenario import Fault, Scenario
 
 OTHERS: Final = 2_000_000
-"""Added to the seed, so that a search of both families plays no scenario twice."""
+"""Added to the seed, so that these scenarios differ from those of ``cluster``."""
 REPLICAS: Final = 3
 
 
 def scenario(seed: int) -> Scenario:
-    """A scenario of the family *cluster*, in which nobody waits long for a silent machine."""
     rng = Random(f"torpor/replacements/{seed}")
     base = cluster.scenario(seed + OTHERS, rng.choice((4, 5, 5, 7)))
     machines = evolve(
@@ -33,7 +31,7 @@ def scenario(seed: int) -> Scenario:
     )
     return evolve(
         base,
-        title=f"{base.title}; silent machines are replaced",
+        title=f"{base.title}; dead machines are replaced",
         machines=machines,
         faults=tuple(
             _long_outage(rng, fault)
@@ -43,7 +41,6 @@ def scenario(seed: int) -> Scenario:
 
 
 def _long_outage(rng: Random, fault: Fault) -> Fault:
-    """Some machines stay away for long, or for ever."""
     if fault.verb == "crash" and fault.node != "all" and rng.random() < 0.6:
         return evolve(fault, back=rng.choice((6, 15, 30)) * limits.SECOND)
     return fault

@@ -1,4 +1,4 @@
-"""The capacity planner: it plays a load on simulated machines, and says what they need (R64).
+"""The capacity planner: simulates a load and reports what each machine needs (R64).
 
-``trial`` plays it, ``needs`` turns what it saw into bytes and settings. Read ``trial`` first.
+``trial`` runs the load, ``needs`` derives memory, disk and settings, ``command`` prints them.
 """

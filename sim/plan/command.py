@@ -23,12 +23,12 @@ from sim.timings import IDLE_SHARE
 MEASURED: Final = (
     "This is a simulation. Its costs were measured with rqlited 8.26.8 on a Linux machine with two "
     "cores, over loopback, with small databases and simple statements. Large databases, slow disks "
-    "and long distances cost more, and Raft's log adds the last 10,000 writes to each copy. "
+    "and long distances cost more, and Raft's log adds the last 10,000 writes to each replica. "
     "`python -m tests.bench lifecycle --rf 3` measures your own machine."
 )
 MAX_AWAKE: Final = 2_000
 MAX_WAKES: Final = 50
-"""At one time, and each second. More would take the simulator too long."""
+"""Limits on awake databases and on wakes per second. More would take too long to simulate."""
 
 Units = dict[str, float]
 COUNT: Final[Units] = {"": 1}
@@ -44,7 +44,7 @@ OPTIONS: Final[dict[str, tuple[str, str, str, Units, str]]] = {
     "visit": ("1m", "1s", "1h", TIME, "how long a database is used once it was woken"),
     "sleep-after": ("1m", "1s", "1h", TIME, "the setting database.hibernation_timeout"),
     "nodes": ("3", "1", str(MAX_NODES), COUNT, "how many machines there are"),
-    "replicas": ("", "1", str(MAX_NODES), COUNT, "copies of a database (3, or 1 on fewer nodes)"),
+    "replicas": ("", "1", str(MAX_NODES), COUNT, "replicas of a database (3, or 1 on fewer nodes)"),
     "cores": ("2", "1", "256", COUNT, "of each machine"),
     "workers": ("1", "1", "64", COUNT, "the setting gateway.workers"),
 }
@@ -52,11 +52,11 @@ OPTIONS: Final[dict[str, tuple[str, str, str, Units, str]]] = {
 
 
 class PlanError(Exception):
-    """The text says why."""
+    """The options describe a load that cannot be simulated. The message is meant for the user."""
 
 
 def arguments(parser: argparse.ArgumentParser) -> None:
-    parser.description = "Play a load on simulated machines, and say what each of them needs."
+    parser.description = "Simulate a load, and report what each machine needs."
     for name, (default, *_, text) in OPTIONS.items():
         explained = f"{text} ({default})".replace("%", "%%") if default else text
         parser.add_argument(f"--{name}", dest=name, default=default, metavar="X", help=explained)
@@ -64,7 +64,7 @@ def arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def _number(text: str, units: Units) -> float:
-    """-1 if it is none."""
+    """The value of ``text`` in base units, or -1 if it is invalid."""
     found = re.fullmatch(r"([0-9]+(?:\.[0-9]+)?)(.*)", text)
     if found is None or found[2] not in units or (units is COUNT and "." in text):
         return -1
@@ -127,7 +127,7 @@ def _table(load: Load, found: dict[str, Needs]) -> Iterator[str]:
     wakes = 60 * SECOND / load.between_visits
     yield f"Databases: {load.databases:,} with {_bytes(load.size)} each, {load.awake:,} awake."
     yield f"Queries: {load.queries:,} a second. Wakes: {wakes:,.1f} a minute."
-    yield f"Nodes: {load.nodes}. Copies of each database: {load.replicas}."
+    yield f"Nodes: {load.nodes}. Replicas of each database: {load.replicas}."
     yield ""
     columns = [
         {
@@ -136,8 +136,8 @@ def _table(load: Load, found: dict[str, Needs]) -> Iterator[str]:
             "  memory": _bytes(one.memory_bytes),
             "  cores": f"{one.cores:.2f} of {load.cores}",
             "  disk": _bytes(one.disk_bytes),
-            "  awake copies": f"{one.awake_replicas:,}",
-            "  all copies": f"{one.replicas:,}",
+            "  awake replicas": f"{one.awake_replicas:,}",
+            "  all replicas": f"{one.replicas:,}",
             "Clients": "",
             "  wait for a wake, p50": _time(one.wake_p50_ms),
             "  wait for a wake, p99": _time(one.wake_p99_ms),

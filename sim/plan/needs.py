@@ -1,7 +1,7 @@
-"""What a load needs of each node, and what an operator has to change for it.
+"""Derives each node's requirements from a load, and the settings that an operator must change.
 
-Waits, processes and the use of the processor come from a trial. Memory and disk are sums of what
-was measured on real nodes (specs/guide/capacity.md).
+Latencies, process counts and CPU use come from a simulated trial. Memory and disk are sums of
+figures that were measured on real nodes (specs/guide/capacity.md).
 """
 
 from __future__ import annotations
@@ -20,14 +20,14 @@ from sim.scenario.scenario import Machines
 MIB: Final = 1 << 20
 NODE: Final = 107 * MIB
 WORKER: Final = 63 * MIB
-"""With the process that vets its statements."""
+"""Including the process that validates its statements."""
 PROGRAM: Final = 21 * MIB
 """The pages of the rqlited binary, which all its processes share."""
 RQLITED: Final = 8 * MIB
 RECORD: Final = 6 << 10
-"""Resident memory of a node, a gateway worker, an awake copy, and of knowing one database."""
+"""Resident memory of a node, a gateway worker, an awake replica, and a directory record."""
 EMPTY_REPLICA: Final = 160 << 10
-"""On the disk. The data comes on top of it twice: in its file, and in Raft's snapshot."""
+"""Disk space. The data adds to it twice: in the database file and in Raft's snapshot."""
 DISK_RESERVE: Final = (256 + 64) * MIB
 """What a node keeps free on its disk by default, and its flight recorder."""
 MAX_SIZE: Final = 10 << 30
@@ -35,7 +35,7 @@ MAX_SIZE: Final = 10 << 30
 BUSY: Final = 0.7
 """A node that uses more of its cores than this has too little left for a peak."""
 SLOW: Final = 250
-"""Milliseconds. If half of all queries take longer, they stand in a queue."""
+"""A median latency above this many milliseconds means that queries are queueing."""
 
 ALL: Final = "all nodes run"
 DEAD: Final = "one has just died"
@@ -44,7 +44,7 @@ REPLACED: Final = "it is replaced"
 
 @frozen
 class Needs:
-    """Of the busiest node. Waits are None where nobody got an answer."""
+    """The requirements of the busiest node. A latency is None if no such query succeeded."""
 
     memory_bytes: int
     cores: float
@@ -61,8 +61,8 @@ class Needs:
 
 
 def of(load: Load) -> dict[str, Needs]:
-    """With all nodes. If that fits: also in the first minute without one of them, and after the
-    others have taken its place, if they can."""
+    """The requirements in the case ``ALL``; if that fits, also in the first minute after a node has
+    died (``DEAD``) and after its replicas have moved (``REPLACED``), where these apply."""
     trial = Trial(load)
     seen = {ALL: trial.measure()}
     fits = not overloaded(load, _needs(load, seen[ALL]))
@@ -107,12 +107,12 @@ def overloaded(load: Load, needs: Needs) -> bool:
 
 
 def advice(load: Load, found: dict[str, Needs]) -> Iterator[str]:
-    """The verdict first."""
+    """Sentences for the operator, beginning with the verdict."""
     if overloaded(load, found[ALL]):
         if found[ALL].cores > BUSY * load.cores:
             yield "This does not fit: the cores are too busy. Try more --cores or --nodes."
         else:
-            yield "This does not fit: one process cannot follow, although cores are free."
+            yield "This does not fit: one process cannot keep up, although cores are free."
             yield "Try more --workers or --nodes, or a longer --sleep-after for fewer wakes."
         yield "Under overload the figures show what the nodes managed, not what they would need."
         return
@@ -124,11 +124,11 @@ def advice(load: Load, found: dict[str, Needs]) -> Iterator[str]:
         yield "This fits."
     if load.replicas < 3:
         still = f"{found[ALL].replicas:,} of {load.databases:,} databases"
-        yield f"If a node dies, {still} stand still. With 3 replicas they would go on."
+        yield f"If a node dies, {still} are unavailable. With 3 replicas none would be."
     elif load.nodes == load.replicas:
-        yield "If a node dies, all databases go on, but no other node can take its place."
+        yield "If a node dies, all databases stay available, but no other node can take its place."
     else:
-        yield "If a node dies, all databases go on, and the other nodes take its place."
+        yield "If a node dies, all databases stay available, and the other nodes take its place."
     awake = max(one.awake_replicas for one in found.values())
     if awake > Config("").max_databases:
         yield f"Set database.max_databases to more than {awake}."

@@ -1,8 +1,8 @@
-"""Plays one load on the real engine, with machines whose processors can be full.
+"""Runs one load on the real engine, on machines with a limited number of cores.
 
-Clients visit one sleeping database after the other. A visit begins with a write, which waits for
-the wake. All other queries go to the databases that are being visited, through any node that runs.
-The visits come so often that the wanted number of databases is awake.
+Clients visit one hibernating database after another, at the rate that keeps the requested number
+awake. A visit begins with a write, which waits for the wake. All other queries go to the databases
+being visited, through any running node.
 """
 
 from __future__ import annotations
@@ -25,16 +25,16 @@ from sim.world.query import Query, QueryClient
 from sim.world.world import World
 
 FORMING: Final = 25 * SECOND
-"""By then the nodes have heard each other twice."""
+"""By then the nodes have exchanged two heartbeats."""
 WAKES: Final = 100
 QUERIES: Final = 40_000
 MEASURED_FOR: Final = (10 * SECOND, 600 * SECOND)
-"""A load is watched until it has had so many wakes or so many queries, within these times."""
+"""A load is measured for ``WAKES`` wakes or ``QUERIES`` queries, within these limits."""
 
 
 @frozen
 class Load:
-    """What is asked of the whole cluster, and what it consists of. Times are in µs."""
+    """The load on the whole cluster, and its machines. Times are in µs."""
 
     databases: int
     awake: int
@@ -58,7 +58,7 @@ class Load:
 
 @define
 class Seen:
-    """What happened while a load was watched. A query counts when it ends. Waits are in µs."""
+    """The measurements of one period. A query counts when it ends. Latencies are in µs."""
 
     cores: float = 0.0
     """The mean use on the busiest node."""
@@ -71,7 +71,7 @@ class Seen:
 
 @define
 class _Stopwatch:
-    """Stands between a query and its client."""
+    """Intercepts the end of a query to record its latency."""
 
     client: QueryClient
     database: tuple[str, str]
@@ -108,7 +108,7 @@ class Trial:
         self._visited: list[tuple[int, Query]] = []
         """Each with the first query of its visit."""
         self._last = 0
-        """The database that was used last. Between two visits the queries go on there."""
+        """The database that was used last. Between two visits queries go to it."""
         self._seen = Seen()
         self._over = False
         preload.put(world, self._running, load.databases)
@@ -132,12 +132,12 @@ class Trial:
         return seen
 
     def lose_a_node(self) -> None:
-        """The one that coordinates most often loses power, at the start of the next ``measure``. So
-        the queries that fail with it count there."""
+        """Crash the usual coordinator at the start of the next ``measure``, so that the queries
+        that fail with it count there."""
         self._schedule.after(0, self._running.pop(0).crash)
 
     def finish(self) -> None:
-        """Ask nothing more. Queries that still wait count for what was watched last."""
+        """Stop the load. Pending queries count towards the last measurement."""
         self._over = True
         self._schedule.run(self._schedule.now + timings.QUERY_TIMEOUT)
 

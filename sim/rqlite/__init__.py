@@ -1,6 +1,6 @@
-"""A model of rqlited.
+"""A model of rqlited. The scripts in ``tests/scripts`` run on it and on the real one, and must
+agree.
 
-The scripts of ``tests/scripts`` play the same on the model and on the real rqlited, and compare
-them. Read from the ground up: ``entries``, ``disk``, ``host``, ``member``, ``raft``, ``forward``,
-``rqlited``, ``snapshots``.
+From the bottom up: ``entries`` (the log), ``disk``, ``host`` (pids and ports), ``member`` (requests
+and timers of a process), ``raft`` (the group), ``rqlited`` (start, queries, snapshot, exit).
 """

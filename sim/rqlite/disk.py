@@ -1,8 +1,7 @@
 """A machine's disk: the node's durable store, and a directory for each incarnation.
 
-*Written* data is not yet *synced* data. When a process crashes, the system keeps all that the
-process had written. When the machine crashes, everything synced survives, and a random prefix of
-the rest.
+It distinguishes written from synced data, because crash recovery depends on that. A crash keeps
+everything that was synced, and a random prefix of the rest.
 """
 
 from __future__ import annotations
@@ -19,7 +18,7 @@ from protocol.wire.records import Seal
 from sim.rqlite.entries import Entry, StateRow
 
 NOTHING: Final = 0
-"""Stands in the table for a row that a copy lacks. No client ever writes this number."""
+"""The placeholder for a row that a replica lacks. No client writes this value."""
 
 
 @define(eq=False)
@@ -50,11 +49,10 @@ class Directory:
     """How many rows the last Raft snapshot has. A restarted process has only these until it has
     replayed the log."""
     folded: int = 0
-    """How many rows ``db.sqlite`` has without its write-ahead log: an immutable reader sees only
-    these."""
+    """How many rows are checkpointed into ``db.sqlite``. An immutable reader sees only these."""
     skipped: dict[int, int] = Factory(dict[int, int])
-    """Row → its value, where SQLite refused the statement on this copy alone. The log has the
-    value, the table has :data:`NOTHING` there."""
+    """Row → its value in the log, for statements that failed in SQLite on this replica only. The
+    table has :data:`NOTHING` there."""
     moved: int = 0
     """A snapshot failed when the table had so many rows; 0: none did. These rows are in the
     database file, and the next write begins a new write-ahead log."""
@@ -63,11 +61,11 @@ class Directory:
     lacking: set[int] = Factory(set[int])
     """Rows that are missing in the last snapshot and in the log too: the next start loses them."""
     dirty: bool = False
-    """Something was written after the last snapshot, so the write-ahead log may be left unfolded at
-    exit."""
+    """There were writes after the last snapshot, so an exit may leave the WAL without a
+    checkpoint."""
     opens: int = 0
-    """How often an rqlited has opened the directory. From this a reader of the copy sees whether
-    one did so meanwhile. This is the model of the file's stamp, so other writers raise it too."""
+    """How often the files were opened for writing. This models the file's stamp, from which a
+    reader of the sealed copy detects a change."""
     kept: tuple[Seal, int] | None = None
     """``seal.json``: the seal of the last clean stop, and the value of ``opens`` then."""
     retained: list[int] | None = None
@@ -85,19 +83,20 @@ class Directory:
 
     @property
     def complete(self) -> bool:
-        """Whether this copy has missed no entry that it should have applied."""
+        """Whether this replica has skipped no entry."""
         return NOTHING not in self.values
 
     def commit(self, entry: Entry) -> None:
-        """Apply an entry on the leader's copy. Followers copy the result (:meth:`apply`)."""
+        """Apply an entry on the leader's replica. Followers copy the result
+        (:meth:`Directory.apply`)."""
         self.state, rows = entry.apply(self.state)
         entry.result = self.state
         self.values.extend(rows)
         self.dirty = True
 
     def apply(self, rows: list[int], *, failed: bool = False) -> None:
-        """Apply entries of the log. ``failed``: SQLite refuses them for a moment, and rqlited goes
-        on as if nothing had happened."""
+        """Apply log entries. ``failed``: SQLite fails transiently, and rqlited ignores the
+        error."""
         if failed:
             self.skipped |= dict(enumerate(rows, len(self.values)))
             rows = [NOTHING] * len(rows)
@@ -105,8 +104,7 @@ class Directory:
         self.dirty = True
 
     def logged(self, first: int) -> list[int]:
-        """The entries from row ``first`` on, as they are in the log, even where SQLite refused them
-        here."""
+        """The values in the log from row ``first`` on, including skipped ones."""
         return [
             self.skipped.get(row, value) for row, value in enumerate(self.values[first:], first)
         ]
@@ -132,11 +130,11 @@ class Directory:
         self.moved, self.synced, self.torn = 0, False, False
 
     def contents(self) -> bytes:
-        """A digest of the database: it is equal on two copies when all their rows are."""
+        """A digest of the rows, for comparing replicas."""
         return hashlib.blake2b(repr(self.values).encode(), digest_size=16).digest()
 
     def copy(self) -> Directory:
-        """A copy of the directory as it is now, with lists of its own."""
+        """A deep copy."""
         own = {
             name: getattr(self, name).copy()
             for name in ("values", "unsynced", "skipped", "lacking")
@@ -157,7 +155,7 @@ class Directory:
 
 @frozen
 class Backup:
-    """What a disk contained at one moment: a backup, or a snapshot of the machine."""
+    """The contents of a disk at one moment, as in a snapshot of the machine."""
 
     rows: dict[str, bytes]
     directories: dict[str, Directory]
@@ -245,16 +243,15 @@ class Disk:
         self.trash = []
 
     def backup(self) -> Backup:
-        """A snapshot of the whole disk: everything synced, as after a crash at this moment."""
+        """Copy everything that is synced."""
         return Backup(
             self.rows.copy(), {name: one.copy() for name, one in self.directories.items()}
         )
 
     def restore(self, backup: Backup, whole: bool) -> None:
-        """Put the node's store back to an earlier copy; if ``whole``, the replicas' directories
-        too."""
+        """Roll the node's store back to a backup; if ``whole``, the replicas' directories too."""
         assert all(not directory.pid for directory in self.directories.values()), (
-            "a disk that is put back has no readers"
+            "a restored disk has no readers"
         )
         self.rows = backup.rows.copy()
         self._unsynced.clear()

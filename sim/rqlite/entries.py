@@ -1,8 +1,8 @@
 """The log entries that change a database, and the state row that fences its writers.
 
-A writer computes a batch from its local copy, so the batch is only right on top of exactly the
-batches that this copy had. Applying it anywhere else would overwrite newer rows. The model does not
-overwrite them and wait for a read to notice: it reports the lost update when the batch is applied.
+A writer computes a batch from its local replica, so the batch is valid only on top of exactly the
+batches that this replica had. The model reports a lost update as soon as a batch is applied
+anywhere else, without waiting for a read to notice.
 """
 
 from __future__ import annotations
@@ -55,7 +55,7 @@ class Batch(Entry):
 
     epoch: int
     base: int
-    """How many batches the copy had from which it was computed. Only the check reads this."""
+    """How many batches the replica had when this one was computed. Only the check reads it."""
 
     def fenced(self, state: StateRow) -> bool:
         return state.epoch > self.epoch
@@ -66,7 +66,7 @@ class Batch(Entry):
         if self.base != state.batches:
             raise Violation(
                 "F86",
-                f"lost update: writes {list(self.rows)} were computed from a copy with "
+                f"lost update: writes {list(self.rows)} were computed from a replica with "
                 f"{self.base} batches, and are applied after {state.batches}",
             )
         return StateRow(state.epoch, state.batches + 1, state.began), self.rows

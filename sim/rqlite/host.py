@@ -1,7 +1,6 @@
-"""A machine's operating system, as processes see it: pids, bound ports, the disk, one clock.
+"""A machine's operating system as its processes see it: pids, ports, disk and CPU.
 
-Two processes never have the same port: the system refuses the second bind, even when a foreign
-process has the port.
+A second bind of a port fails, as on a real system, so that port conflicts can be simulated.
 """
 
 from __future__ import annotations
@@ -21,28 +20,29 @@ from sim.schedule import Call, Schedule
 FOREIGN: Final = -1
 """The pid of every foreign process."""
 RELAY: Final = -2
-"""Stands for the node, where it listens on a Raft port that several databases share."""
+"""The pid of the node's listener on a shared Raft port."""
 
 StartFaultKind = Literal["http", "raft", "fail", "hang", "slow"]
 
 
 @frozen
 class StartFault:
-    """A fault that awaits the next start of an rqlited. Either a foreign process binds one of its
-    ports just before it (for ``lasts`` µs), or the process fails at once with ``cause``, or it
-    never comes up, or it needs ``lasts`` µs to restore its snapshot."""
+    """A fault for the next start of an rqlited.
+
+    ``http``, ``raft``: a foreign process binds that port for ``lasts`` µs. ``fail``: the process
+    exits with ``cause``. ``hang``: it never comes up. ``slow``: restoring its snapshot takes
+    ``lasts`` µs.
+    """
 
     kind: StartFaultKind
     internal: str | None = None
-    """Only a start of this database is struck; None: a start of any."""
+    """The database that it applies to, or None for any."""
     cause: Cause = "crashed"
     lasts: int = 0
 
 
 @define(eq=False)
 class Host:
-    """One machine's system, without any process yet."""
-
     schedule: Schedule
     rng: Random
     disk: Disk
@@ -56,30 +56,29 @@ class Host:
     start_faults: list[StartFault] = Factory(list[StartFault])
     pids: int = 100
     failing_statements: int = 0
-    """SQLite will refuse so many more statements on this machine, as if memory were short for a
-    moment."""
+    """How many more statements will fail in SQLite here, as if memory were short."""
     name: str = ""
     """The machine's name for the others: the host of its Raft addresses."""
     cpu: Cpu | None = None
-    """None: there are as many cores as anybody needs, so nothing is late."""
+    """None: unlimited cores."""
 
     def run(self, process: object, needs: int, call: Call, *arguments: object) -> None:
-        """Call ``call(*arguments)`` once the process has had the processor for ``needs`` µs.
-        Where there are enough cores, this time is part of others, so it happens now."""
+        """Call ``call(*arguments)`` after ``needs`` µs of CPU time. With unlimited cores, call it
+        now: other latencies include that time."""
         if self.cpu is None:
             call(*arguments)
         else:
             self.cpu.do(process, needs, call, *arguments)
 
     def forget(self, process: object) -> list[tuple[Call, tuple[Any, ...]]]:
-        """The process is gone. Returns what it had to do and never will."""
+        """Remove a process that has exited. Returns its unfinished calls."""
         return [] if self.cpu is None else self.cpu.ended(process)
 
     def after(
         self, process: object, delay: int, needs: int, call: Call, *arguments: object
     ) -> None:
-        """Call ``call(*arguments)`` in ``delay`` µs. For the last ``needs`` µs of them the process
-        needs the processor, so it may be later."""
+        """Call ``call(*arguments)`` in ``delay`` µs, or later under load: the last ``needs`` µs are
+        CPU time."""
         if self.cpu is None:
             self.schedule.after(delay, call, *arguments)
         elif needs >= delay:
@@ -92,7 +91,7 @@ class Host:
         return self.pids
 
     def fails_statements(self, statements: int) -> bool:
-        """Whether SQLite refuses the statements that a follower has to apply now."""
+        """Whether the statements that a follower applies now fail in SQLite."""
         failed = min(self.failing_statements, statements)
         self.failing_statements -= failed
         return bool(failed) or self.disk.full
@@ -114,7 +113,7 @@ class Host:
             del self.bound[port]
 
     def release(self, pid: int) -> None:
-        """A process is gone, so its sockets are closed."""
+        """Close the sockets of a process that has exited."""
         self.end_relay(pid)
         for port in [port for port, owner in self.bound.items() if owner == pid]:
             del self.bound[port]
@@ -133,7 +132,6 @@ class Host:
             del self.bound[port]
 
     def take_start_fault(self, internal: str) -> StartFault | None:
-        """Take the fault that awaits this start, if there is one."""
         for fault in self.start_faults:
             if fault.internal in (None, internal):
                 self.start_faults.remove(fault)
@@ -167,8 +165,8 @@ class Ports:
         """Port → the ticket whose rqlited binds it."""
 
     def reserve(self, ticket: int, http: int, raft: int) -> tuple[int, int] | Full:
-        """Reserve two ports for a ticket, the preferred ones if they can be used. When a range is
-        full, return which, and change nothing."""
+        """Reserve (HTTP port, Raft port) for a ticket, preferring ``http`` and ``raft`` unless they
+        are 0 or unusable. If a range is exhausted, return :class:`Full` and change nothing."""
         before, bound = self.held.get(ticket, (0, 0)), self._host.bound
 
         def unused(port: int) -> bool:

@@ -1,7 +1,7 @@
-"""One rqlited as the others of its group see it: open requests, order of its log, its time.
+"""The part of an rqlited process that its Raft group uses: pending requests, log order and timers.
 
-Events that are due while the process is paused happen when it goes on, in their order. After its
-end they never happen.
+It is a base class so that ``raft`` need not import ``rqlited``. Events that fall due during a pause
+run in order when the process resumes, and never after its exit.
 """
 
 from __future__ import annotations
@@ -21,8 +21,8 @@ Outcome = Literal["ok", "refused", "reset", "error"]
 """``refused``: nothing was sent. ``reset``: the process ended meanwhile, and a write may have
 happened. ``error``: rqlited answered that nothing happened, and why."""
 Reply = Callable[[Any, Outcome, list[int], int], None]
-"""Called with the value that the asker passed, the outcome, and for a read the table's rows (an
-append-only list) and how many of them count."""
+"""Called with the caller's context, the outcome, and for a read the table's rows (an append-only
+list) and how many of them it saw."""
 
 NO_ROWS: Final[list[int]] = []
 
@@ -58,8 +58,7 @@ class Member(ABC):
         """It was relayed, and its node has died. It can still connect to the others."""
         self.paused = False
         self.stop_reason = ""
-        """The reason for its SIGTERM, or empty if there was none. The sender gives it, and the
-        checks read it."""
+        """Why it was sent SIGTERM, or empty. Only the checks interpret this."""
         self.pending: dict[int, tuple[Reply, Any]] = {}
         self.reading_until = 0
         """When the longest read that runs here now ends."""
@@ -92,7 +91,7 @@ class Member(ABC):
     def answer_later(
         self, number: int, outcome: Outcome, rows: list[int] = NO_ROWS, count: int = 0
     ) -> None:
-        """Answer request ``number`` now, or when this paused process goes on."""
+        """Answer request ``number`` now, or when this paused process resumes."""
         if not self.alive:
             return
         if self.paused:
@@ -133,7 +132,7 @@ class Member(ABC):
         self.host.after(self, delay, timings.TIMER_WORK, self._happen, call, arguments)
 
     def work(self, bounds: timings.Range, call: Callable[..., None], *arguments: object) -> None:
-        """Work for a random time within ``bounds``, then go on with ``call``."""
+        """Work for a random time within ``bounds``, then continue with ``call``."""
         delay = between(self.host.rng, bounds) * self.host.disk.slowness
         self.host.after(self, delay, delay, self._happen, call, arguments)
 

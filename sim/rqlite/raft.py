@@ -1,13 +1,11 @@
-"""A model of the Raft group of one incarnation: who votes, who leads, what a majority has.
+"""A model of one incarnation's Raft group, at the level that clients and nodes can observe.
 
-It keeps Raft's own laws, as far as a client or a node can see them. An entry is acknowledged once a
-majority of the voters has synced it. Only a member that has every acknowledged entry is elected,
-and only while a majority runs and is connected. A leader that cannot reach a majority steps down.
+An entry is acknowledged once a majority of the voters has synced it. A member is elected only if it
+has every acknowledged entry and reaches a majority. A leader without a majority steps down.
 
-A group of one voter needs none of this: :mod:`sim.rqlite.rqlited` is that group by itself, until a
-second voter joins. The model sends no messages of its own: it looks at the links when something is
-committed, and again when a process, a pause or the network changes. In one thing it is better than
-the real one: a new leader answers weak reads only when it has everything acknowledged.
+For speed the model sends no messages: it checks the links at each commit, and whenever a process or
+the network changes. :mod:`sim.rqlite.rqlited` handles a group of one voter by itself. In one
+respect the model is better than rqlite: a new leader serves weak reads only once it has caught up.
 """
 
 from __future__ import annotations
@@ -80,7 +78,7 @@ class Group:
     voters: dict[str, str] = Factory(dict[str, str])
     """Node id → Raft address, in the newest configuration."""
     copying: dict[str, str] = Factory(dict[str, str])
-    """The same for members that copy without a vote."""
+    """The same for non-voters."""
     running: dict[str, Member] = Factory(dict[str, Member])
     leader: Member | None = None
     term: int = 0
@@ -92,8 +90,7 @@ class Group:
     survive the leader."""
     _moved_at: int = 0
     _moves: deque[tuple[int, int]] = Factory(lambda: deque(maxlen=1000))
-    """(When the index changed, its new value), for recent changes. Under steady writes a follower
-    is always a little behind, but never stands still."""
+    """(time, index) of recent changes. Under steady writes a follower lags but keeps advancing."""
     _before: int = 0
     """The value of the index ``LAG`` ago."""
     _catching_up: bool = False
@@ -142,8 +139,8 @@ class Group:
         return reachable if 2 * len(reachable) > len(self.voters) else []
 
     def leader_of(self, member: Member) -> Member | None:
-        """The leader to which ``member`` can pass on requests, or None. No leader tells a process
-        that is no voter who leads."""
+        """The leader to which ``member`` can forward requests, or None. A process outside the
+        configuration never learns of a leader."""
         leader = self.leader
         if (
             leader is None
@@ -156,7 +153,7 @@ class Group:
         return leader
 
     def applied(self, member: Member) -> int:
-        """The applied index of a member's own copy."""
+        """The applied index of a member's own replica."""
         leader, directory = self.leader, member.directory
         if self.replicated and leader is not None and self.groups.linked(member.host, leader.host):
             now = member.host.schedule.now
@@ -179,9 +176,8 @@ class Group:
         self._contact_soon(member)
 
     def admit(self, joiner: Member) -> bool:
-        """A ``-join`` has reached this group's leader. If a majority of the new configuration can
-        be reached, the joiner becomes a voter, or its new address replaces the old one. One that
-        only copies needs no majority with it."""
+        """Handle a ``-join``: add the joiner, or update its address. Returns False unless the
+        leader reaches a majority of the resulting voters."""
         leader, node_id = self.leader, joiner.start.node_id
         if leader is None or leader.paused or not self.groups.linked(leader.host, joiner.host):
             return False
@@ -192,7 +188,7 @@ class Group:
         if 2 * len(voters & {*reachable, node_id}) <= len(voters):
             return False
         if joiner.start.votes and node_id in self.copying:
-            raise Violation("P51", f"{node_id} asks for a vote, and its group knows it without one")
+            raise Violation("P51", f"{node_id} joins as a voter, but is a non-voter in its group")
         former = [
             one
             for one in self.voters
@@ -241,7 +237,6 @@ class Group:
         return self.leader is leader
 
     def exited(self, member: Member) -> None:
-        """A member's process has ended."""
         if self.running.get(member.start.node_id) is not member:
             return
         del self.running[member.start.node_id]
@@ -251,8 +246,8 @@ class Group:
             self.disturbed()
 
     def disturbed(self) -> None:
-        """Something changed between the members. Each looks for a leader when it misses
-        heartbeats."""
+        """A process or a link has changed. Members that lose the leader campaign after a
+        timeout."""
         if not self.replicated:
             return
         self._note_quorum()
@@ -341,9 +336,8 @@ class Group:
         votes = self.voters.get(member.start.node_id) == member.address
         electors = self.quorum(member) if votes and self.is_live(member, member) else []
         if leader is not None and self.is_live(leader, leader):
-            electors = [
-                one for one in electors if not self.is_live(one, leader)
-            ]  # members that reach the leader do not vote
+            # Members that reach the leader do not vote.
+            electors = [one for one in electors if not self.is_live(one, leader)]
         if 2 * len(electors) > len(self.voters):
             self._elect(max((member, *electors), key=_log_length), electors)
         else:
@@ -449,9 +443,14 @@ _READ: Final = timings.WEAK_READ
 def forward(
     group: Group | None, member: Member, number: int, ordered: bool, lasts: int, entry: Entry | None
 ) -> None:
-    """Pass request ``number`` of ``member`` on to the leader, which may be ``member`` itself.
-    ``ordered`` requests go through the log. ``entry`` is what to write, or None for a read. The
-    statement takes ``lasts`` µs."""
+    """Forward request ``number`` of ``member`` to the leader, which may be ``member`` itself. If
+    the leader is lost during a write, its outcome is unknown, never a failure (F86).
+
+    Args:
+        ordered: The request goes through the log.
+        lasts: The duration of the statement, in µs.
+        entry: What to write, or None for a read.
+    """
     leader = group.leader_of(member) if group is not None else None
     if group is None or leader is None or (entry and leader.host.disk.full):
         member.answer_after(_READ, number, "error")
@@ -487,7 +486,7 @@ def _forwarded(
     if leader is None or group.term != term:
         member.answer_later(number, unknown)
     elif leader.paused or (ordered and not (reachable := group.quorum(leader))):
-        # The leader keeps the request until it can go on, or until it is no longer the leader.
+        # The leader keeps the request until it can proceed, or until it is no longer the leader.
         member.host.schedule.after(
             timings.RAFT_RETRY, _forwarded, group, member, number, term, ordered, entry
         )
@@ -504,8 +503,8 @@ def _forwarded(
 
 
 def join(groups: Groups, joiner: Member, attempt: int) -> None:
-    """-join: ask each of the addresses until a leader admits this process. It ends when it has used
-    up its attempts."""
+    """``-join``: try each address until a leader admits the process. It exits after the last
+    attempt."""
     start = joiner.start
     for address in start.join:
         peer = groups.bound.get((address, start.incarnation))

@@ -1,17 +1,10 @@
-"""A model of rqlited 8.26.8 as seen from outside: how it starts, answers, stops and dies.
+"""A model of one rqlited 8.26.8 process, as seen from outside.
 
-The model is never better than the real one: what was measured to be late, lost or left unfinished
-is so here as well. The same scripts run on this model and on real processes (tests/scripts), and a
-client must get the same answers from both.
-
-With more than one voter, :mod:`sim.rqlite.raft` keeps log and leadership for the whole group, and a
-follower passes requests on to the leader.
-
-Modelled: start latency, bind, election within one to two heartbeats or at ``TimeoutNow``, replay of
-the log, weak and strong reads, group commit with fsync, request counters, /snapshot, SIGTERM that
-drains HTTP without a deadline and may leave the WAL unfolded unless a snapshot followed the last
-write, SIGKILL, SIGSTOP, ports taken, binary and data missing, full and slow disk. SQL is one table
-of unique numbers: enough to tell which acknowledged write is there.
+What was measured to be late, lost or left unfinished in the real one is so here too. The model
+covers start latency, bind, elections, log replay, weak and strong reads, group commit, request
+counters, snapshots, signals, missing files, and full or slow disks. SQL is one table of unique
+numbers, which is enough to detect a lost write. With several voters, :mod:`sim.rqlite.raft` holds
+the log and the leadership.
 """
 
 from __future__ import annotations
@@ -36,9 +29,13 @@ _READ_SPAN: Final = timings.WEAK_READ[1] - timings.WEAK_READ[0]
 
 
 class Rqlited(Member):
-    """One process. ``ready(self)`` is called once its supervisor has seen a strong read pass.
-    ``gone(self, code, cause, detail)`` is called exactly once: when the process has ended, or could
-    not be started at all."""
+    """One process.
+
+    Args:
+        ready: Called once its supervisor has seen a strong read succeed.
+        on_exit: Called exactly once with (process, exit code, cause, detail), even if it never
+            starts.
+    """
 
     def __init__(
         self,
@@ -84,9 +81,8 @@ class Rqlited(Member):
                 and not found.pid
                 and (not found.raft or found.marker != start.node_id)
             ):
-                host.disk.move_to_trash(
-                    start.incarnation
-                )  # the remains of a start that never had any data
+                # The remains of a start that never had any data.
+                host.disk.move_to_trash(start.incarnation)
             directory = host.disk.make(start.internal, start.incarnation)
             if directory.pid:
                 raise Violation(
@@ -113,7 +109,7 @@ class Rqlited(Member):
         if fault is not None and fault.kind == "hang":
             return
         if fault is not None and fault.kind == "fail":
-            self._later(self.end, 1, fault.cause, "as the scenario wants it")
+            self._later(self.end, 1, fault.cause, "injected by the scenario")
             return
         if fault is not None and fault.kind == "slow":
             self.restores_until = self._schedule.now + fault.lasts
@@ -137,7 +133,7 @@ class Rqlited(Member):
         directory.raft = True
         if directory.group is None and not start.join:
             if start.incomplete:
-                return  # no leader knows it, so it waits in vain
+                return  # no leader knows it, so it waits for ever
             directory.group = groups.found(self).number
         self.group = group = groups.of(directory)
         moved = group is not None and group.voters.get(start.node_id) != self.address
@@ -212,7 +208,7 @@ class Rqlited(Member):
 
     @property
     def applied(self) -> int:
-        """The applied index of this process's own copy."""
+        """The applied index of this process's own replica."""
         return (
             self.group.applied(self)
             if self.replicated and self.group is not None
@@ -339,7 +335,11 @@ class Rqlited(Member):
                 self._drain()
 
     def snapshot(self, taken: Callable[[bool, int], None]) -> None:
-        """Take a snapshot of this process's own copy."""
+        """``POST /snapshot``. Calls ``taken`` with whether it succeeded, and the applied index.
+
+        It waits a limited time for running reads, and blocks writes meanwhile. A failed snapshot
+        may have moved rows out of the WAL, which the next one then lacks (P36).
+        """
         if not (self.listening and (self.leader or (self.replicated and self.replayed))):
             taken(False, 0)
             return
@@ -360,8 +360,7 @@ class Rqlited(Member):
     # Ending.
 
     def terminate(self, why: str) -> None:
-        """SIGTERM: HTTP drains without a deadline, then the process exits. A second SIGTERM does
-        nothing."""
+        """SIGTERM: drain HTTP without a deadline, then exit. A second signal does nothing."""
         if not self.alive or self.stop_reason:
             return
         self.stop_reason = why

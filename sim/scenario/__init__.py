@@ -1,4 +1,6 @@
-"""Scenarios: stories that are read from YAML, played, judged and told.
+"""Scenarios: complete descriptions of a run, stored as YAML. Read ``scenario``, then ``play``.
 
-Read ``scenario`` first, then ``play``.
+- ``scenario``, ``loader``, ``writer``: the data, and its YAML form.
+- ``play``: runs one, using ``preload``, ``workload``, ``faults`` and ``expect``.
+- ``report``: prints the outcome.
 """

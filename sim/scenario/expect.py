@@ -1,7 +1,7 @@
-"""Checks whether a scenario ended as it expects.
+"""Evaluates the ``expect`` section of a scenario.
 
-An expectation only uses what an operator or a client could have seen: decisions, answers,
-processes, states. It also reports what was found instead, not only that it failed.
+Expectations use only what an operator or a client could observe, so they survive changes to the
+engine's internals. One that fails reports what was found instead.
 """
 
 from __future__ import annotations
@@ -66,7 +66,7 @@ class Expectations:
             for number, expect in enumerate(self.scenario.expect)
         ]
 
-    # What the expectations look at.
+    # Selection.
 
     def _machines(self, expect: Expect) -> list[Machine]:
         machines = self.world.machines
@@ -106,9 +106,8 @@ class Expectations:
         internal = internal_of(expect.database)
         found = sorted({machine.state_of_name(internal) for machine in self._machines(expect)})
         if len(found) > 1 and expect.text != "absent":
-            found = [
-                state for state in found if state != "absent"
-            ]  # a node that is no member has no state
+            # A node that is no member has no state.
+            found = [state for state in found if state != "absent"]
         at = f" at {duration(expect.at)}" if expect.at is not None else " at the end"
         held = found == [expect.text]
         return Finding(
@@ -138,8 +137,7 @@ class Expectations:
 
     def acknowledged(self, expect: Expect) -> Finding:
         count = sum(history.acknowledged for history in self._histories(expect))
-        # Whether each write is still there is no expectation but a law: the history raises when one
-        # is missing.
+        # The client history checks that every write is still there.
         text = (
             f"at least {expect.times} writes{self._whose(expect)} were acknowledged, and "
             "every one is there"
@@ -199,9 +197,9 @@ class Expectations:
         )
         held = any(expect.text in detail for detail in details)
         return Finding(
-            f"a client{self._whose(expect)} was told “{expect.text}”",
+            f"a client{self._whose(expect)} got the error “{expect.text}”",
             held,
-            "" if held else f"told: {details}",
+            "" if held else f"errors: {details}",
         )
 
     def slowest(self, expect: Expect) -> Finding:

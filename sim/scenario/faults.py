@@ -1,7 +1,7 @@
-"""Carries out the faults of a scenario.
+"""Injects the faults and operator commands of a scenario.
 
-A fault does to the modelled world what it does to a real one. It strikes only the process or disk
-that it names. Every fault is over when the world is healed.
+A fault affects only the process, disk or link that it names. ``heal`` ends them all, so that
+liveness can be checked afterwards.
 """
 
 from __future__ import annotations
@@ -35,9 +35,9 @@ from sim.world.node import NodeProcess
 from sim.world.world import World
 
 GOODBYE: Final = 50 * MILLISECOND
-"""The least time that a real node takes for its end, and so has for a goodbye."""
-NO_TARGET: Final = "but there is none"
-"""The fault found nothing to strike."""
+"""The minimum time that a real node takes to shut down, in which it can announce that."""
+NO_TARGET: Final = "no target"
+"""The reason shown for a fault that found no target."""
 
 
 def internal_of(database: str) -> str:
@@ -111,8 +111,8 @@ class Faults:
         self._after(fault.lasts, then)
 
     def heal(self) -> None:
-        """End all faults: paused processes go on, disks work, foreign processes are gone, nodes are
-        up."""
+        """End all faults: resume processes, repair disks and links, free ports, and start all
+        nodes."""
         self._healed = True
         self._world.network.heal()
         for twin in self._world.twins.values():
@@ -134,7 +134,7 @@ class Faults:
             if machine.node is None or not machine.node.alive:
                 machine.start_node()
 
-    # Strikes.
+    # One method for each verb.
 
     def _victim(self, machine: Machine, fault: Fault) -> Rqlited | None:
         if fault.database:
@@ -199,15 +199,15 @@ class Faults:
         self._come_back(machine, fault)
 
     def backup(self, machine: Machine, fault: Fault) -> None:
-        self._note(machine, fault, "somebody takes a snapshot of its disk")
+        self._note(machine, fault, "its disk is backed up")
         machine.backup = machine.disk.backup()
 
     def rollback(self, machine: Machine, fault: Fault) -> None:
         whole = fault.target == "disk"
-        what = f"its {fault.target} is that of the snapshot"
+        what = f"its {fault.target} is restored from the backup"
         if fault.target == "databases":
-            what = "its databases are those of the snapshot"
-        event = "the machine loses power and goes back in time"
+            what = "its databases are restored from the backup"
+        event = "the machine loses power and is rolled back"
         self._note(machine, fault, event, NO_TARGET if machine.backup is None else what)
         if machine.backup is None:
             return
@@ -254,7 +254,7 @@ class Faults:
         self._note(
             machine,
             fault,
-            f"SQLite refuses the next {fault.times} statements that a follower applies here",
+            f"the next {fault.times} statements that a follower applies here fail in SQLite",
         )
         machine.host.failing_statements += fault.times
 
@@ -333,7 +333,7 @@ class Faults:
 
     def disturb(self, machine: Machine, fault: Fault) -> None:
         lost = (
-            f"loses {fault.loss:.0%}, doubles {fault.twice:.0%}, delays up to "
+            f"loses {fault.loss:.0%}, duplicates {fault.twice:.0%}, delays up to "
             f"{duration(fault.slowest)}"
         )
         self._note(machine, fault, f"the network {lost} for {duration(fault.lasts)}")
@@ -366,16 +366,14 @@ class Faults:
             node.feed(kind, -self._commands, *fields)
 
     def retire(self, machine: Machine, fault: Fault) -> None:
-        """An operator declares that another node never comes back."""
         self._command(machine, fault, f"retires {fault.source}", Retire, fault.source)
 
     def decommission(self, machine: Machine, fault: Fault) -> None:
         begin, peer = fault.verb == "decommission", fault.source or machine.name
-        wants = f"takes {peer} out of service" if begin else f"wants {peer} to stay"
+        wants = f"decommissions {peer}" if begin else f"recommissions {peer}"
         self._command(machine, fault, wants, Decommission, peer, begin)
 
     def resize(self, machine: Machine, fault: Fault) -> None:
-        """An operator wants another number of replicas of a database that this node knows."""
         node = _up(machine)
         known = node.engine.incarnation(*fault.database.split("/", 1)) if node is not None else None
         if known is None:
@@ -385,7 +383,7 @@ class Faults:
         self._command(machine, fault, wants, SetPreference, known, -1, fault.replicas)
 
     def drop(self, machine: Machine, fault: Fault) -> None:
-        """An operator drops the database that the name stands for, as far as this node knows."""
+        """Drop the incarnation that this node knows under the name."""
         node, world = _up(machine), self._world
         known = node.engine.incarnation(*fault.database.split("/", 1)) if node is not None else None
         if known is None:

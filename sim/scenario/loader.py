@@ -1,7 +1,7 @@
 """Reads a scenario from YAML.
 
-A mistake in a file gives one line that names the file, the line and what would be right. Nothing is
-guessed: an unknown key is an error.
+It works on YAML nodes, so that each error gives the file, the line and what was expected. Unknown
+keys are errors, because a misspelled expectation would otherwise always pass.
 """
 
 from __future__ import annotations
@@ -32,8 +32,7 @@ from sim.world import moments
 
 SCENARIOS: Final = Path(__file__).resolve().parents[2] / "configs" / "scenarios"
 CORPUS: Final = SCENARIOS.parent / "corpus"
-"""Scenarios that searches have found. A bare name is looked up in these two folders, wherever the
-command is run."""
+"""Regression scenarios that the fuzzer has found."""
 
 _DURATION = re.compile(r"(\d+(?:\.\d+)?)(us|ms|s|m)")
 _UNITS: Final = {"us": 1, "ms": MILLISECOND, "s": SECOND, "m": 60 * SECOND}
@@ -52,8 +51,7 @@ class _Bad(Exception):
 
 
 def find(name: str) -> Path:
-    """Find the file of a scenario. A path is used as it is; a bare name is looked up in
-    ``configs/scenarios`` and ``configs/corpus``. Raises ScenarioError."""
+    """Resolve a path, or a bare name in ``SCENARIOS`` or ``CORPUS``. Raises ScenarioError."""
     given = Path(name)
     for path in (given, SCENARIOS / name, SCENARIOS / f"{name}.yaml", CORPUS / f"{name}.yaml"):
         if path.is_file():
@@ -71,7 +69,7 @@ def load(path: Path) -> Scenario:
 
 
 def loads(text: str, name: str = "scenario") -> Scenario:
-    """The scenario of a YAML text. Raises ScenarioError."""
+    """Parse a YAML text. ``name`` is the file name for errors. Raises ScenarioError."""
     try:
         root = yaml.compose(text, Loader=yaml.SafeLoader)
     except yaml.MarkedYAMLError as error:
@@ -177,7 +175,7 @@ def _mapping(node: yaml.Node, keys: Mapping[str, Parse]) -> dict[str, Any]:
         if key not in keys:
             raise _Bad(key_node, f"unknown key {key!r}; there are {', '.join(sorted(keys))}")
         if key in found:
-            raise _Bad(key_node, f"key {key!r} stands here twice")
+            raise _Bad(key_node, f"key {key!r} appears twice")
         found[key] = keys[key](value)
     return found
 

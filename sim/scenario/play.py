@@ -1,8 +1,8 @@
-"""Plays a scenario with all its faults, then proves that everything works again.
+"""Runs a scenario with its faults, then checks that everything recovers.
 
-Safety is checked while the story runs, liveness on a healed world (TigerBeetle's order). After the
-last fault every database must answer a strong read within the bound, fall asleep when it is idle,
-and then have no process and no HTTP port.
+As in TigerBeetle, safety is checked during the faults, and liveness after they are healed. Every
+database must then answer a strong read within a bound, hibernate when idle, and release its process
+and its HTTP port.
 """
 
 from __future__ import annotations
@@ -52,9 +52,9 @@ one."""
 FULL: Final = ("max-databases", "no-ports")
 """Problems of a machine that is full by its settings. They count as an answer."""
 STAYS: Final = 2 * SECOND
-"""A world at rest is watched for so much longer, because it has to stay at rest."""
+"""How long a quiescent world is observed, to check that it stays so."""
 IDLE_PERIOD: Final = 10 * SECOND
-"""A world in which everything sleeps is watched for so much longer: nothing may happen there."""
+"""How long a world of hibernating databases is checked for any activity."""
 STARTS_PER_CORE: Final = 2
 """As on a real node (``runtime.node.assembly``)."""
 SCAN_EVERY: Final = 1 * SECOND
@@ -77,13 +77,12 @@ class Outcome:
 
     @property
     def held(self) -> bool:
-        """Every expectation held, and no law was broken."""
+        """Whether all expectations and invariants held."""
         return not self.failure
 
     @property
     def failure(self) -> str:
-        """The law that was broken, or the first expectation that did not hold; empty when
-        everything held."""
+        """The violation, or else the first failed expectation, or an empty string."""
         return self.broken or next(
             (str(finding) for finding in self.findings if not finding.held), ""
         )
@@ -102,12 +101,11 @@ def twin(one: Settings) -> Settings:
 
 
 def settings(machines: Machines, name: str, rng: Random | None = None) -> Settings:
-    """One machine's settings. ``rng`` decides how far its clock is off."""
+    """One machine's settings. ``rng`` draws its clock's offset and drift; without it both are 0."""
     number = machines.names.index(name) if machines.count else 0
     founder = number % machines.founders
-    cluster = (
-        f"c{founder + 1}" if machines.count else name
-    )  # without a count each machine is a cluster of its own
+    # Without a count each machine is a cluster of its own.
+    cluster = f"c{founder + 1}" if machines.count else name
     config = Config(
         peer=name,
         known=tuple(
@@ -159,8 +157,17 @@ def play(
     paths: Counter[str] | None = None,
     on_step: OnStep | None = None,
 ) -> Outcome:
-    """Play a scenario to its end, or stop at ``until`` µs to look around; then nothing is judged.
-    ``paths``: count in it the rare paths that were taken (``sim.world.paths``)."""
+    """Run a scenario, heal its faults, and check liveness.
+
+    Args:
+        trace: Receives every input and effect. By default only a digest is kept.
+        until: Stop at this time, in µs, without checking expectations or liveness.
+        paths: Counts the rare paths taken (``sim.world.paths``).
+        on_step: Called after each step of any engine.
+
+    Returns:
+        The outcome. Violations and exceptions of the engine are reported in it, not raised.
+    """
     clocks = Streams(scenario.seed)["clocks"]
     machines = {name: settings(scenario.machines, name, clocks) for name in scenario.machines.names}
     doubled = sorted({fault.node for fault in scenario.faults if fault.verb == "duplicate"})
@@ -234,9 +241,8 @@ def _run(world: World, until: int, over: Callable[[World], bool] | None = None) 
 def _heal(world: World, scenario: Scenario, faults: Faults) -> None:
     world.note("", "", "all faults are over")
     faults.heal()
-    _run(
-        world, world.schedule.now + SCAN_EVERY
-    )  # paused processes go on, and first get the messages that they had missed
+    # Paused processes resume, and first get the messages that they had missed.
+    _run(world, world.schedule.now + SCAN_EVERY)
     bound = RECOVERY + (_convergence_time(scenario) if scenario.machines.count else 0)
     _run(world, world.schedule.now + bound, quiescence.settled)
     _check_no_waiters(world)
@@ -255,8 +261,8 @@ def _check_no_waiters(world: World) -> None:
 
 
 def _convergence_time(scenario: Scenario) -> int:
-    """The time that several nodes need to hear each other again, to exchange their directories, and
-    to let old operations reach their deadlines."""
+    """The time that nodes need to see each other as live, sync their directories, and let old
+    operations time out."""
     return (HEALTH_MISSES + 2) * scenario.machines.health_interval + 2 * VOTE_WINDOW
 
 
@@ -285,9 +291,8 @@ def _check_liveness(world: World, checks: Checks, scenario: Scenario) -> None:
             )
     timeout = scenario.machines.hibernation_timeout
     if timeout:
-        rounds = (
-            3 if scenario.machines.count else 1
-        )  # a sleep that a late message vetoed is tried again
+        # A sleep that a late message vetoed is tried again.
+        rounds = 3 if scenario.machines.count else 1
         _run(
             world,
             world.schedule.now + rounds * (2 * timeout + DRAIN_WINDOW + SNAPSHOT_WINDOW),
@@ -334,8 +339,7 @@ def _check_liveness(world: World, checks: Checks, scenario: Scenario) -> None:
 
 
 def _check_eligible(world: World) -> None:
-    """All nodes hear each other and have reported it. So each node must consider all others able to
-    coordinate (F75, P2)."""
+    """In a healthy cluster, each node must consider all peers eligible to coordinate (F75, P2)."""
     for machine in world.machines.values():
         assert machine.node is not None
         state = machine.node.engine.state
@@ -346,14 +350,14 @@ def _check_eligible(world: World) -> None:
         ]
         if ineligible:
             raise Violation(
-                "F75", f"{machine.name} waits for nobody of {ineligible}, whom all hear"
+                "F75", f"{machine.name} considers the live nodes {ineligible} ineligible"
             )
 
 
 def _check_idle(world: World, checks: Checks, health_interval: int) -> None:
-    """Check that nodes do nothing while everything sleeps. What is done again and again for no
-    reason changes no answer, so nothing else would notice it. Begin after one more heartbeat of
-    each node: late heartbeats of earlier processes may have an answer in it (P63)."""
+    """Check that nodes do nothing while all databases hibernate. No client would notice such work.
+    It begins one heartbeat later, because late heartbeats of dead processes may get a response
+    (P63)."""
     if quiescence.asleep(world):
         _run(world, world.schedule.now + health_interval)
         checks.asleep = True
@@ -401,6 +405,6 @@ def _check_voters(world: World, cluster: list[Machine], queried: set[str]) -> No
 
 
 def _lost(world: World, client: Client) -> bool:
-    """Whether the client's database cannot answer any more, and no law promises that it does."""
+    """Whether the faults have destroyed the client's database (``sim.checks.data_loss``)."""
     cluster = world.clusters[client.machine.settings.config.cluster]
     return data_loss.directory(cluster) or data_loss.replicas(world, cluster, client.internal)

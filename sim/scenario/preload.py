@@ -1,8 +1,7 @@
-"""Databases that exist before a scenario begins, and sleep.
+"""Puts hibernating databases on the disks before a scenario begins.
 
-The simulated clients would need many minutes to create thousands of databases. So the disks of the
-machines already have what such a cluster leaves there: the rows of each node's store, and the
-directories of rqlited.
+Creating thousands through clients would take minutes, so this writes the stored rows and rqlited
+directories that such a cluster would have.
 """
 
 from __future__ import annotations
@@ -21,9 +20,9 @@ from sim.world.world import World
 APP: Final = "old"
 """Their names are ``old/d0``, ``old/d1``, …"""
 STORE: Final = "0" * 16
-"""The store under which they were born. No node has it any more."""
+"""The id of the store that created them. No node has it any more."""
 SLEPT: Final = 2
-"""The epoch of their sleep: the first one after the birth."""
+"""The epoch of their sleep: the first one after the creation."""
 LOGGED: Final = 3
 """Entries in their logs. They have no rows."""
 

@@ -1,8 +1,7 @@
-"""Tells a run in lines that a person can read.
+"""Formats the outcome of a scenario for the terminal.
 
-A line says when, who, which database, what, *because* why, and by which law. Nothing is made up for
-the reader: each line is one decision of an engine with its own reason, one fault, or something that
-clients noticed. The same decision reads the same in the real node's log.
+Each line is an engine's decision with its reason and invariant, a fault, or something that clients
+noticed. Decisions read exactly as in a real node's log.
 """
 
 from __future__ import annotations
@@ -72,10 +71,10 @@ def lines(outcome: Outcome) -> Iterator[str]:
         yield line(entry, count, node_width, database_width).rstrip()
     yield ""
     if outcome.stopped_early:
-        yield f"stopped at {outcome.now / 1e6:.3f} s, as asked: nothing is judged"
+        yield f"stopped at {outcome.now / 1e6:.3f} s, as requested, without final checks"
     else:
         yield from (f"  {finding}" for finding in outcome.findings)
-        invariant = "no law was broken; every database answered and slept again after the faults"
-        yield f"  ✗ {outcome.broken}" if outcome.broken else f"  ✓ {invariant}"
+        passed = "no invariant was violated; every database recovered and hibernated"
+        yield f"  ✗ {outcome.broken}" if outcome.broken else f"  ✓ {passed}"
         yield f"verdict: {'held' if outcome.held else 'FAILED'}"
     yield f"digest:  {outcome.digest}  ({outcome.events} events)"

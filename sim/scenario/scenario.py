@@ -1,10 +1,7 @@
-"""A scenario as data: a story that a person can read aloud.
+"""A scenario as data: seed, machines, clients, faults and expectations.
 
-A scenario is complete: it contains seed, machines, settings, clients, faults and expectations. So
-the file alone replays the run, byte for byte (``digest``).
-
-Times are integer microseconds here; in YAML they read ``250ms``, ``3s``, ``1m``.
-``sim.scenario.loader`` reads the YAML, ``sim.scenario.writer`` writes it.
+Nothing else influences a run, so the file alone replays it byte for byte. Times are integer
+microseconds here, and ``250ms``, ``3s`` or ``1m`` in YAML.
 """
 
 from __future__ import annotations
@@ -19,7 +16,6 @@ from sim import timings
 
 DIRECTIONS: Final = ("both", "in", "out")
 MAX_NODES: Final = 9
-"""The most nodes that one scenario can have."""
 NARROW: Final = 2
 """How many Raft ports a node has that the scenario calls narrow."""
 ALL: Final = "all"
@@ -65,31 +61,8 @@ VERBS: Final[dict[str, tuple[str, ...]]] = {
         "Used",
     ),
 }
-"""What a fault may do, and to what. The less obvious ones:
-
-- ``steal``: a foreign process binds the port just before the database's next start.
-- ``fail``, ``hang``: the database's next start fails or hangs.
-- ``slow: start``: its next start restores its snapshot for ``lasts``, as a large database does.
-- ``repeat``: the last such input arrives once more, late.
-- ``wipe``: the machine loses power and its disk, and comes back under its old identity.
-- ``backup``: somebody takes a snapshot of the disk.
-- ``rollback``: the machine loses power and comes back with that snapshot, of its store, of its
-  databases, or of both.
-- ``damage``: somebody overwrites the files of the databases that do not run.
-- ``clone``: it comes back with the store that ``source`` has now.
-- ``start``: a node that is not up is started.
-- ``partition``, ``hold``: messages between ``side`` (or ``node``) and all other machines (or only
-  ``source``) are lost, or kept until the fault is over.
-- ``disturb``: messages are lost, doubled or delayed.
-- ``retire``: an operator declares on this node that ``source`` is gone for good.
-- ``decommission``, ``recommission``: an operator takes ``source`` out of service, or wants it to
-  stay.
-- ``resize``: an operator wants ``replicas`` of this database.
-- ``drop``: an operator drops ``database`` on this node.
-- ``duplicate``: somebody starts a second process under this node's peer id, on an empty store.
-- ``create``, ``revoke``: no faults. An operator creates or revokes, on this node, the API key that
-  the scenario calls ``key``.
-"""
+"""Each kind of fault or operator command → its possible targets. They are described in
+specs/design/simulator.md, and a test checks that none is missing there."""
 
 
 @frozen
@@ -104,15 +77,15 @@ class Moment:
 
 @frozen
 class Fault:
-    """One fault of a scenario."""
+    """One fault or operator command. ``verb`` and ``target`` are from :data:`VERBS`."""
 
     verb: str
     target: str
     at: int | Moment
     node: str = ""
-    """The node that it strikes; empty: the first one; ``all``: every node."""
+    """The node that it applies to. Empty: the first one. ``all``: every node."""
     database: str = ""
-    """``app/name``: whose rqlited it strikes; empty: that of any database."""
+    """``app/name`` of the affected database. Empty: any."""
     lasts: int = 1 * limits.SECOND
     """How long a pause, a stolen port or a bad disk lasts."""
     back: int | None = 500 * limits.MILLISECOND
@@ -124,8 +97,7 @@ class Fault:
     side: tuple[str, ...] = ()
     key: str = ""
     source: str = ""
-    """For a clone: the node whose store is copied. For ``retire``, ``decommission`` and
-    ``recommission``: the node that the operator names."""
+    """The other node: whose store is cloned, whose link is cut, or that an operator names."""
     replicas: int = 0
     loss: float = 0.0
     twice: float = 0.0
@@ -172,8 +144,8 @@ class Machines:
     replication_factor: int = 1
     health_interval: int = 10 * limits.SECOND
     founders: int = 1
-    """The nodes belong in turn to so many clusters that hear each other. The first node of each
-    founds it."""
+    """The nodes are assigned round-robin to this many clusters on one network. The first node of
+    each bootstraps it."""
     late: tuple[str, ...] = ()
     """The nodes that the scenario itself starts."""
     skew: int = 0
@@ -196,9 +168,9 @@ class Machines:
     """The nodes are in these zones, in turn."""
     heartbeat: int = timings.HEARTBEAT
     cores: int = 0
-    """Each machine's processor has so many cores; 0: as many as anybody needs."""
+    """The CPU cores of each machine. 0: unlimited."""
     asleep: int = 0
-    """So many databases exist from the beginning, and sleep (``sim.scenario.preload``)."""
+    """The number of hibernating databases that exist from the start (``sim.scenario.preload``)."""
 
 
 Kind = Literal[
@@ -230,7 +202,7 @@ class Expect:
     - ``acknowledged``: at least ``times`` writes were, and all are there.
     - ``answered``: at least ``times`` queries were (-1: all of them).
     - ``failed``: exactly ``times`` queries were not answered.
-    - ``error``: some client got ``text`` as an answer.
+    - ``error``: some client got an error that contains ``text``.
     - ``slowest``: no answer took longer than ``within``.
     - ``max_wait``: no client waited longer than ``within``, whether it got an answer or not.
     - ``processes``: exactly ``times`` rqlited run ``at`` that time.
@@ -265,7 +237,7 @@ class Scenario:
     faults: tuple[Fault, ...] = ()
     expect: tuple[Expect, ...] = ()
     final_clients: tuple[str, ...] = ()
-    """The nodes whose clients ask once the world is healed; empty: all nodes; ``nobody``: none."""
+    """The nodes that get the final reads after healing. Empty: all. ``nobody``: none."""
     digest: str = ""
     """The digest that the trace must have, or empty."""
 

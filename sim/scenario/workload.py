@@ -1,7 +1,6 @@
 """Sends the queries that a scenario describes.
 
-What a client does depends only on its own random stream and on the answers that it got, never on
-what the world knows.
+A client uses only its own random stream and its responses, never the state of the world.
 """
 
 from __future__ import annotations

@@ -1,7 +1,6 @@
-"""Writes a scenario as YAML.
+"""Writes a scenario as YAML that ``sim.scenario.loader`` reads back to an equal value.
 
-``sim.scenario.loader`` reads it back to the same value. A failing seed leaves such a file behind,
-so that the failure can be read, shortened by hand, and kept.
+A failing seed is saved this way, so that it can be read, shrunk, and kept as a regression test.
 """
 
 from __future__ import annotations

@@ -1,5 +1,8 @@
-"""Searches for trouble in thousands of seeds.
+"""Searches for failures in many runs. Read ``fuzz`` first.
 
-This folder also makes failing scenarios smaller, and finds safeguards that no scenario would miss.
-Read ``fuzz`` first.
+- ``fuzz``, ``coverage``, ``shrink``: run generated seeds, count rare paths, minimize a failure.
+- ``sweep``: kills a process at every effect of one scenario.
+- ``ablate``: disables each guard, and finds the check that notices.
+- ``determinism``: compares one scenario in two processes.
+- ``workers``: the process pool.
 """

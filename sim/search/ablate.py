@@ -1,7 +1,8 @@
-"""Switches each safeguard off in turn, and reports what noticed: ``python -m sim ablate``.
+"""Disables each guard in turn and reports what detects it: ``python -m sim ablate``.
 
-If nothing notices that a safeguard is off, a line at the end and the exit code say so. Such a
-safeguard is kept twice, or for nothing.
+A guard that nothing misses is redundant or untested, so the command then fails. It tries the
+scenarios named in the ablation, the explorer's stories for its invariant, and generated seeds, in
+that order. A failure counts only if the same run passes with the guard enabled.
 """
 
 from __future__ import annotations
@@ -25,21 +26,20 @@ from sim.search import fuzz, workers
 from sim.search.workers import Verdict
 
 SEEDS: Final = 200
-"""How many generated seeds are played for a safeguard that no scenario and no story needs, unless
-the command says otherwise."""
+"""The default number of seeds to try when no scenario or story detects an ablation."""
 
 Echo = Callable[[str], None]
 
 
 SWITCHES: Final = "switches.py"
-"""An exception that was raised in this file is a mistake of the switch, not of the engine."""
+"""An exception raised in this file is a bug in the switch, not in the engine."""
 
 
 @frozen(kw_only=True)
 class AblationResult(Verdict):
-    """What noticed that one safeguard was off. ``seed`` is its number in the table. ``why`` is the
-    law or the check that noticed, or empty. ``how`` is scenario, story or seeds, ``name`` is which
-    one, and ``count`` is the number of states or seeds that it took."""
+    """What detected an ablation. ``seed`` is its index, and ``why`` the failure, or empty. ``how``
+    is scenario, story or seeds, ``name`` says which, and ``count`` is the states or seeds
+    needed."""
 
     how: str = ""
     name: str = ""
@@ -60,13 +60,12 @@ class AblationResult(Verdict):
 
 
 class InvalidAblation(ValueError):
-    """A scenario that is named for a safeguard does not hold with all of them on, or a switch
-    breaks more than it should take away."""
+    """An ablation's scenario fails even with all guards enabled, or its switch raises an error."""
 
 
 def caught(number: int, ablation: Ablation, seeds: int) -> AblationResult:
-    """Switch one safeguard off until something notices, with at most ``seeds`` seeds. Raises
-    Unsound and loader.ScenarioError."""
+    """Run with one guard disabled until something fails, using at most ``seeds`` seeds. Raises
+    InvalidAblation and ScenarioError."""
     begun = process_time()
     for how, name, count, why in _tries(ablation, seeds):
         if f"[{SWITCHES}:" in why:
@@ -103,7 +102,7 @@ def _tries(ablation: Ablation, seeds: int) -> Iterator[tuple[str, str, int, str]
         with without(ablation):
             why = play(fuzz.scenario(seed)).failure
         if why and play(fuzz.scenario(seed)).failure:
-            why = ""  # it also fails with the safeguard on, so it says nothing
+            why = ""  # it also fails with the guard enabled, so it proves nothing
         yield "seeds", str(seed), seed, why
 
 
@@ -113,7 +112,7 @@ def _must_hold(name: str, off: str = "") -> None:
     meanwhile, if any."""
     failure = play(loader.load(loader.find(name))).failure
     if failure:
-        condition = f"with “{off}” alone" if off else "with all safeguards on"
+        condition = f"with “{off}” alone" if off else "with all guards enabled"
         raise InvalidAblation(f"{name} does not hold {condition}: {failure}")
 
 
@@ -132,7 +131,7 @@ def arguments(parser: argparse.ArgumentParser, positive: Callable[[str], int]) -
         metavar="N",
         help=f"at most so many for each; 0: no seeds ({SEEDS})",
     )
-    parser.add_argument("--jobs", type=positive, default=1, help="processes, a safeguard each (1)")
+    parser.add_argument("--jobs", type=positive, default=1, help="processes, one ablation each (1)")
     parser.add_argument("--json", action="store_true", help="one JSON object instead of lines")
 
 
@@ -143,17 +142,17 @@ def _count(text: str) -> int:
 
 
 class NoMatch(ValueError):
-    """No safeguard is chosen. The text is fit for a terminal."""
+    """``--only`` matches no ablation. The message is meant for the user."""
 
 
 def run(given: argparse.Namespace, echo: Echo) -> bool:
-    """Run the command. Returns whether all chosen safeguards were noticed. Raises Unknown."""
+    """Run the command. Returns whether all chosen ablations were detected. Raises NoMatch."""
     chosen = tuple(
         ablation for ablation in ABLATIONS if given.only.lower() in str(ablation).lower()
     )
     if not chosen:
         raise NoMatch(
-            f"no safeguard has {given.only!r} in its name; `python -m sim ablate "
+            f"no ablation has {given.only!r} in its name; `python -m sim ablate "
             "--seeds 0` names all"
         )
     if given.json:
@@ -167,8 +166,7 @@ def run(given: argparse.Namespace, echo: Echo) -> bool:
 def ablate(
     chosen: tuple[Ablation, ...], seeds: int, jobs: int, echo: Echo = lambda _text: None
 ) -> list[Verdict]:
-    """Switch each of them off in turn, in ``jobs`` processes. Returns the verdicts in the order of
-    the table."""
+    """Try each ablation, in ``jobs`` processes. Returns the verdicts in the order of ``chosen``."""
     run_seed = partial(_run_one, chosen=chosen, seeds=seeds)
     done: list[Verdict] = []
     for verdict in workers.run_all(run_seed, range(len(chosen)), jobs):
@@ -187,8 +185,7 @@ def _run_one(number: int, chosen: tuple[Ablation, ...], seeds: int) -> Verdict:
 
 
 def _caught(verdict: Verdict) -> bool:
-    """Whether something noticed. It is False when the process of the search died or the search
-    itself failed, because that says nothing about the safeguard."""
+    """Whether the ablation was detected. A crash of the search itself does not count."""
     return isinstance(verdict, AblationResult) and bool(verdict.why)
 
 
@@ -196,7 +193,7 @@ def _line(ablation: Ablation, verdict: Verdict) -> str:
     if not isinstance(verdict, AblationResult):
         return f"{ablation}\n    {verdict.why}"
     twice = (
-        f", and kept twice: “{ablation.twin.off}” was off too"
+        f", with redundant guards: “{ablation.twin.off}” was off too"
         if ablation.twin and verdict.why
         else ""
     )
@@ -208,7 +205,7 @@ def _summary(done: list[Verdict]) -> str:
     ways = [one.how for one in done if isinstance(one, AblationResult) and one.why]
     seconds = sum(one.seconds for one in done if isinstance(one, AblationResult))
     return (
-        f"{len(done)} safeguards, {len(ways)} caught: {ways.count('scenario')} by a "
+        f"{len(done)} ablations, {len(ways)} caught: {ways.count('scenario')} by a "
         f"scenario, {ways.count('story')} by the explorer, "
         f"{ways.count('seeds')} by seeds; {len(done) - len(ways)} not caught; "
         f"{seconds:.0f} s of CPU time"

@@ -1,9 +1,7 @@
-"""Reports which rare paths the runs took, and which they never took.
+"""Reports which rare paths (``sim.world.paths``) the runs took, and which they never took.
 
-TigerBeetle and FoundationDB call these *sometimes* assertions. A safeguard that no seed ever comes
-near proves nothing, so a path that was never taken is reported as clearly as a failure.
-
-The names of the paths are in ``sim.world.paths``.
+These are the *sometimes* assertions of FoundationDB and TigerBeetle: seeds prove nothing about a
+guard that they never reach.
 """
 
 from __future__ import annotations
@@ -36,7 +34,7 @@ def possible() -> frozenset[str]:
 
 
 def _decisions(file: Path) -> set[str]:
-    """The decisions that a file's ``turn.decide(event, hosted, because, law)`` calls can make."""
+    """The decisions in a file's ``turn.decide(event, replica, because, invariant)`` calls."""
     found: set[str] = set()
     for node in ast.walk(ast.parse(file.read_text(encoding="utf-8"))):
         if not (
@@ -64,8 +62,8 @@ def lines(paths: Counter[str]) -> list[str]:
         for path, count in sorted(paths.items(), key=lambda item: (item[1], item[0]))
     ]
     return [
-        f"{len(paths)} paths were gone, the rarest first:",
+        f"{len(paths)} paths were taken, the rarest first:",
         *taken,
-        f"{len(never)} were never gone:",
+        f"{len(never)} were never taken:",
         *(f"  {'–':>10}  {path}" for path in never),
     ]

@@ -1,7 +1,6 @@
-"""Plays one scenario in two processes with different hash seeds, and compares them.
+"""Runs one scenario in two processes with different hash seeds, and compares the traces.
 
-A seed must mean the same in every process. Where it does not, the first event that differs is
-shown. The cause is then, for example, a set whose order had an influence, or a clock that was read.
+A difference usually means that the order of a set, or a real clock, has influenced the run.
 """
 
 from __future__ import annotations
@@ -40,6 +39,5 @@ def _play(scenario: Path, hash_seed: str, trace: Path) -> None:
         str(trace),
     ]
     environment = os.environ | {"PYTHONHASHSEED": hash_seed}
-    subprocess.run(
-        command, cwd=ROOT, env=environment, stdout=subprocess.DEVNULL, check=False
-    )  # it may fail: then both do
+    # It may fail: then both do.
+    subprocess.run(command, cwd=ROOT, env=environment, stdout=subprocess.DEVNULL, check=False)

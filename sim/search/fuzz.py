@@ -1,7 +1,6 @@
-"""Looks for seeds that break something.
+"""Runs generated scenarios in search of failures.
 
-Each failure comes with the command that replays it, and with its scenario as a file. So it outlives
-the generator that found it.
+Each failing scenario is saved as a file, so that it can be replayed after its generator changes.
 """
 
 from __future__ import annotations
@@ -54,8 +53,7 @@ GENERATORS: Final[dict[str, Callable[[int], Scenario]]] = {
     "apart": apart.scenario,
     "replacements": replacements.scenario,
 }
-"""Each family reaches situations that the others do not, with as many nodes as it needs. ``make
-seeds`` plays a share of each."""
+"""The profiles that choose their own number of nodes. ``make seeds`` runs a share of each."""
 SIZED: Final = ("mixed", "cluster", "creations")
 """Profiles for which the command can choose the number of nodes."""
 PROFILES: Final = ("one", *SIZED, *GENERATORS)
@@ -64,10 +62,14 @@ PROFILES: Final = ("one", *SIZED, *GENERATORS)
 def scenario(
     seed: int, profile: str = "mixed", nodes: int = 0, kinds: tuple[str, ...] = ()
 ) -> Scenario:
-    """The scenario of this seed. ``nodes`` and ``kinds`` (which faults a cluster suffers) replace
-    what the seed would choose. *mixed*: of each four seeds one has a single node, two have several
-    nodes with fast heartbeats, and one is a cluster as it is shipped. *creations*:
-    :mod:`sim.generators.creations`."""
+    """The scenario of a seed.
+
+    Args:
+        profile: One of :data:`PROFILES`. Of four ``mixed`` seeds, one has a single node, two have
+            several nodes with fast heartbeats, and one is a ``cluster``.
+        nodes: Overrides the number of nodes, for the profiles in :data:`SIZED`.
+        kinds: Overrides the kinds of faults of a ``cluster``.
+    """
     if profile == "one" or (profile == "mixed" and seed % 4 == 0):
         return basic.scenario(seed)
     if profile == "mixed" and seed % 4 != 3:
@@ -84,7 +86,7 @@ Chosen = Callable[[int], Scenario]
 
 
 def run_seed(seed: int, chosen: Chosen = scenario, covering: bool = False) -> Verdict:
-    """Play one seed."""
+    """Run one seed. ``covering``: also count its rare paths."""
     paths: Counter[str] | None = Counter() if covering else None
     outcome = play(chosen(seed), trace=NoTrace(), paths=paths)
     return Verdict(seed, outcome.failure, outcome.events, dict(paths or {}))
@@ -143,8 +145,8 @@ def run(
     chosen: Chosen = scenario,
     covering: bool = False,
 ) -> Found:
-    """Play all seeds in ``jobs`` processes, and report the progress. Failing scenarios are saved in
-    the folder ``save``, which is made if there is none."""
+    """Run all seeds in ``jobs`` processes, and save failing scenarios in the folder ``save``.
+    Ctrl-C returns the result so far."""
     found = Found(len(seeds))
     shown = found.begun
     verdicts = workers.run_all(partial(run_seed, chosen=chosen, covering=covering), seeds, jobs)

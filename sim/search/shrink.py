@@ -1,8 +1,8 @@
-"""Makes a failing scenario as small as possible.
+"""Minimizes a failing scenario.
 
-Delta debugging (Zeller and Hildebrandt, 2002) leaves out faults and clients; then everything that
-is left is made plainer. The result fails as the original did, with the same law or the same
-exception, so that nobody hunts a bug that only the shrinking has found.
+Delta debugging (Zeller and Hildebrandt, 2002) removes faults and clients, and the rest is then
+reset to defaults where possible. The result must fail with the same invariant or exception, so that
+shrinking cannot drift to another bug.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from sim.scenario.play import Outcome, play
 from sim.scenario.scenario import Fault, Machines, Scenario, Traffic
 
 PLAYS: Final = 500
-"""So many runs one shrinking may take: a minute or two."""
+"""The default budget of runs: a minute or two."""
 
 Echo = Callable[[str], None]
 
@@ -29,8 +29,7 @@ one that does not answer."""
 
 
 def kind_of(outcome: Outcome) -> str:
-    """What failed, without the facts of the case: a law, an exception, or an expectation's text.
-    Empty when the scenario held."""
+    """The invariant, exception or expectation that failed, without details. Empty if none did."""
     if outcome.broken:
         invariant, _, what = outcome.broken.partition(":")
         return " ".join([invariant, *(end for end in ENDS if end in what)])

@@ -1,9 +1,7 @@
-"""Kills a process at every effect of a scenario, one run for each.
+"""A crash sweep: kills a process just before each effect of a scenario, in one run each.
 
-The scenario is played once to count its effects. Then it is played again for each effect and each
-victim, which is killed just before that effect is carried out. Whatever dies, and whenever, the
-acknowledged writes must be there afterwards, nothing may be doubled, and everything must work again
-(the laws by which every run is judged).
+Random faults rarely hit the gap between two particular effects. Every run must keep all
+acknowledged writes, duplicate none, and recover.
 """
 
 from __future__ import annotations
@@ -44,7 +42,7 @@ def effects(scenario: Scenario) -> list[str]:
 def with_kill(scenario: Scenario, victim: str, number: int) -> Scenario:
     """The same scenario, with ``victim`` killed at the ``number``-th effect (from 1)."""
     fault = Fault("kill", victim, Moment("", number), back=200 * MILLISECOND)
-    # The expectations of the undisturbed run need not hold; the laws must.
+    # The expectations of the undisturbed run need not hold; the invariants must.
     title = f"{scenario.title}: {victim} killed at effect {number}"
     return evolve(
         scenario,

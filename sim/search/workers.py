@@ -1,8 +1,7 @@
-"""Judges seeds in several processes.
+"""A process pool for seeds that never loses one silently.
 
-No seed is lost silently. When a process dies or gives no verdict for too long, that is the failure
-of the very seed that it was playing, and another process takes the seeds after it. After Ctrl-C,
-all verdicts until then still count.
+If a process dies or hangs, the seed that it was running fails, and a new process takes over the
+rest. After Ctrl-C the verdicts so far still count. The standard pools offer neither.
 """
 
 from __future__ import annotations
@@ -22,7 +21,7 @@ from attrs import Factory, define, frozen
 from sim.violation import place
 
 TIMEOUT: Final = 300.0
-"""A process is killed after so many seconds without a verdict; a seed takes a tenth of a second."""
+"""Seconds without a verdict after which a process is killed. A seed takes about 0.1 s."""
 BATCH: Final = 4
 """How many seeds a process gets at once: enough to keep it busy, few enough for all to end
 together."""
@@ -43,9 +42,8 @@ Runner = Callable[[int], Verdict]
 
 
 def tune_gc() -> None:
-    """Let Python's garbage collector run rarely. A run allocates millions of small values and
-    hardly any cycles, and looking for cycles after every 700 values costs a tenth of the time. The
-    modules and classes that exist by now stay."""
+    """Make garbage collection rare. A run allocates millions of small objects but few cycles, and
+    the default threshold costs a tenth of its time."""
     gc.freeze()
     gc.set_threshold(200_000, 20, 50)
 
@@ -60,9 +58,8 @@ def _run_guarded(run_seed: Runner, seed: int) -> Verdict:
 
 
 def _work(pipe: Connection, run_seed: Runner, inherited: list[Connection]) -> None:
-    """The loop of one process: judge seeds until no more arrive. ``inherited`` are the parent's
-    ends of all pipes, which a fork has copied. They are closed here, because otherwise this process
-    would not notice the end of the parent."""
+    """Run seeds until the pipe closes. ``inherited`` are the parent's pipe ends, copied by the
+    fork. They must be closed, or this process would never see EOF."""
     for other in inherited:
         other.close()
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C reaches all processes; the parent decides
@@ -80,15 +77,15 @@ class _Worker:
     process: BaseProcess
     pipe: Connection
     todo: deque[int] = Factory(deque[int])
-    """Seeds that it has got and not judged yet. The first one is the one that it plays."""
+    """The seeds that it has not finished. It is running the first."""
     last_result_at: float = Factory(time.monotonic)
 
 
 def run_all(
     run_seed: Runner, seeds: range, jobs: int, timeout: float = TIMEOUT
 ) -> Generator[Verdict]:
-    """The verdicts of all seeds, in the order in which they are made. Closing the iterator ends the
-    processes."""
+    """Yield ``run_seed(seed)`` for all seeds, from ``jobs`` processes, in order of completion.
+    ``timeout`` is in seconds for each seed. Closing the generator ends the processes."""
     context = multiprocessing.get_context("fork")
     waiting = deque(seeds)
     workers: list[_Worker] = []
@@ -137,7 +134,7 @@ def _feed(worker: _Worker, waiting: deque[int]) -> None:
 
 
 def _receive(worker: _Worker, waiting: deque[int]) -> Verdict | None:
-    """The next verdict of a process; None when it is gone."""
+    """The next verdict of a process, or None if it has exited."""
     try:
         verdict = cast("Verdict", worker.pipe.recv())
     except (EOFError, ConnectionResetError):

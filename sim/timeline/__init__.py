@@ -1,5 +1,5 @@
-"""Shows recordings or a scenario as one page, for somebody who was not there.
+"""Renders flight recordings or a scenario as one HTML page. Read ``command`` first.
 
-``story`` collects what the engines did, and ``arrows`` follows their messages. The browser draws it
-with ``page.js``. Read ``command`` first.
+``recordings`` reads files, ``story`` turns steps into rows, ``arrows`` matches sent and received
+messages, and ``page`` writes the file, which ``page.js`` draws.
 """

@@ -1,8 +1,7 @@
-"""Finds out which message arrived where, and when.
+"""Matches received messages to sent ones, across the recordings of several nodes.
 
-A message has no number. So an arrival belongs to the latest equal message that its sender had sent
-to this node by then. For that the clocks have to agree, at least so far that nothing arrives before
-it was sent.
+Messages have no ids, so an arrival is matched to the latest equal message sent to that node. This
+requires clocks that are aligned well enough for nothing to arrive before it was sent.
 """
 
 from __future__ import annotations
@@ -44,9 +43,8 @@ class Arrows:
         return [one for one in equal if not one.to or receiver in one.to]
 
     def shifts(self, nodes: list[str]) -> dict[str, int]:
-        """By how many µs the times of each node have to be moved. Only messages that were sent once
-        and arrived once are believed. If they contradict each other, a clock has jumped, and
-        nothing is moved."""
+        """The offset in µs to add to each node's times. Only messages sent and received exactly
+        once are used. If they contradict each other, a clock has jumped, and all offsets are 0."""
         fastest: dict[tuple[str, str], int] = {}
         for (sender, message, receiver), times in self._arrived.items():
             arrows = self._towards(sender, message, receiver)

@@ -18,7 +18,7 @@ SHORT: Final = 8
 
 
 class TimelineError(Exception):
-    """The text says why."""
+    """The page cannot be built or written. The message is meant for the user."""
 
 
 def arguments(parser: argparse.ArgumentParser) -> None:
@@ -38,7 +38,8 @@ def arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def of_recordings(places: list[Path], database: str, names: dict[str, str]) -> Page:
-    """Raises :class:`TimelineError`."""
+    """The page for the recordings in ``places``, limited to ``database`` unless that is empty.
+    ``names`` maps peer ids to display names. Raises :class:`TimelineError`."""
     try:
         story = recordings.read(places)
     except (RecordingError, OSError) as error:
@@ -77,12 +78,12 @@ def of_scenario(story: Story, outcome: Outcome) -> Page:
         if line.kind == "fault" and story.no_step_since(line.node, line.at):
             story.end(line.node)
     if outcome.broken:
-        story.add(Row(outcome.now, "", "fault", "a law is broken", because=outcome.broken))
+        story.add(Row(outcome.now, "", "fault", "an invariant is violated", because=outcome.broken))
     story.spans = {node: [[0, outcome.now]] for node in sorted(story.spans)}
     rows = [row for row in story.rows({}) if outcome.broken or row.at <= scenario.end]
     verdict = "Everything held." if outcome.held else f"It failed: {outcome.failure}"
     if outcome.stopped_early and outcome.held:
-        verdict = "It was stopped early, so nothing is judged."
+        verdict = "It was stopped early, so the final checks did not run."
     notes = [f"Simulated with the seed {scenario.seed}. {verdict}"]
     return Page(
         scenario.title, scenario.story, {node: node for node in story.spans}, rows, notes=notes
@@ -90,7 +91,8 @@ def of_scenario(story: Story, outcome: Outcome) -> Page:
 
 
 def write(page: Page, path: Path) -> None:
-    """Raises :class:`TimelineError`. Whoever names a recording here by mistake does not lose it."""
+    """Write the page, but only to an HTML file name, so that a recording is never overwritten by
+    mistake. Raises :class:`TimelineError`."""
     if path.suffix not in (".html", ".htm"):
         raise TimelineError(
             f"--html names the page to write, which has to end in .html; {path} does not"

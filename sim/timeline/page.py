@@ -1,7 +1,6 @@
-"""Writes the rows of a timeline into one file of HTML.
+"""Writes a timeline as one self-contained HTML file.
 
-The file needs nothing else, and asks no server for anything. A recording may come from a stranger,
-so its texts reach the page as data alone, never as markup.
+Recordings are untrusted, so their texts reach the page only as data, never as markup.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Reads the recordings of real nodes into one story.
+"""Reads the recordings of real nodes into one timeline.
 
-No engine is stepped, so the page shows what was decided then. A file that cannot be read is left
-out with a note, since the others may be all that is left of an accident.
+No engine runs, so the page shows what was decided at the time. An unreadable file is skipped with a
+note, because the others may be all that is left of an incident.
 """
 
 from __future__ import annotations

@@ -1,8 +1,7 @@
 """Collects the steps of several engines as the rows of a timeline.
 
-Nothing is made up. A row is a decision with its own reason, a message, the start or end of a
-process, or what the simulator did. A message is only called lost if its receiver was recorded at
-that time. Heartbeats are left out.
+A row is a decision, a message other than a heartbeat, the start or exit of a process, or a fault. A
+message is shown as lost only if its receiver was being recorded at the time.
 """
 
 from __future__ import annotations
@@ -46,7 +45,7 @@ class Story:
         self.spans: dict[str, list[list[int]]] = {}
         """Node → from when until when it was recorded. Others are known from messages alone."""
         self.notes: list[str] = []
-        """What a reader has to know before believing the picture."""
+        """Caveats for the reader, such as missing recordings or shifted clocks."""
         self._entries: list[Row | Arrow] = []
         self._arrows = Arrows()
         self._last: dict[str, int] = {}

@@ -1,6 +1,10 @@
 """The simulated machines, their nodes, gateways and clients, and the network between them.
 
-Read from the ground up: ``environment`` (clock, chance, story), ``site`` (a machine as its parts
-know it), the parts, ``machine``, ``client``, ``world``. Nothing here depends on the checks that
-watch it.
+Nothing here imports ``sim.checks``. From the bottom up:
+
+- ``environment``, ``trace``, ``moments``, ``paths``, ``wire``: what all machines share.
+- ``site``, ``gateway``, ``answers``: base classes that keep the imports acyclic.
+- ``query``, ``worker``, ``sessions``, ``forwarding``, ``sealed_reads``: the gateway.
+- ``node``, ``execute``, ``sealed_files``: the node process around the engine.
+- ``network``, ``machine``, ``client``, ``world``: the whole.
 """

@@ -1,6 +1,6 @@
-"""The answers that the clients of one database got, in numbers.
+"""The interface through which clients report responses, and statistics for expectations.
 
-Each answer is also passed to ``sim.checks.client_history``, which checks that it stays true.
+``sim.checks.client_history`` implements the checks, so the world need not import them.
 """
 
 from __future__ import annotations
@@ -11,8 +11,8 @@ from sim.world.query import Query
 
 
 class Answers(ABC):
-    """All answers about one database, over its sleeps, crashes and restarts, whichever machine the
-    clients used."""
+    """All responses for one database name, from any machine. Times are in µs, and ``source`` is the
+    incarnation that responded. The methods raise Violation for an impossible response."""
 
     def __init__(self, database: str) -> None:
         self.database = database
@@ -30,8 +30,6 @@ class Answers(ABC):
         self.slowest = 0
         """The longest wait for an answer, µs."""
 
-    # ``source``: the incarnation that has answered.
-
     @abstractmethod
     def acknowledge(self, value: int, now: int, source: str = "", begun: int = 0) -> None:
         """A write that began at ``begun`` was acknowledged to its client: from now on the value has
@@ -46,27 +44,27 @@ class Answers(ABC):
 
     @abstractmethod
     def saw_sealed(self, rows: list[int], as_of: int, source: str = "") -> None:
-        """A read was answered from the copy of a sleeping database. The copy lacks nothing that was
-        written before ``as_of``."""
+        """A read saw a sealed copy, which claims to have every write acknowledged before
+        ``as_of``."""
 
     @abstractmethod
     def saw_newest(self, count: int, begun: int, ended: int, source: str = "") -> None:
-        """A sleeping database has answered a client that wanted its newest rows, with so many."""
+        """A read that required current data saw ``count`` rows of a sealed copy."""
 
     # Operators.
 
     @abstractmethod
     def dropping(self, incarnation: str) -> None:
-        """An operator wants to drop this database."""
+        """An operator has requested the drop of this incarnation."""
 
     @abstractmethod
     def dropped(self, incarnation: str, now: int, done: bool) -> None:
-        """The operator was told that it is dropped, or that it is not."""
+        """The operator got the result of the drop: success if ``done``."""
 
     @property
     @abstractmethod
     def exists(self) -> bool:
-        """Whether clients have got answers since the last drop: so the name has a database."""
+        """Whether a query has succeeded since the last drop, so that the name has a database."""
 
     @property
     @abstractmethod

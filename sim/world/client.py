@@ -1,8 +1,7 @@
-"""The clients of one database that come from one machine.
+"""The clients of one database on one machine.
 
-A query that was never sent is tried again: when a gateway refuses the connection, the client tries
-it once more there, or goes to another node of the cluster. A query that may have been carried out
-is never repeated (F86).
+Like the real client, they retry a query that was never sent, on the same node or the next. A query
+that may have run is never repeated (F86).
 """
 
 from __future__ import annotations
@@ -19,7 +18,7 @@ from sim.world.machine import Machine
 from sim.world.query import Query, Verdict
 
 NOTABLE: Final = 100_000
-"""The story tells of queries that waited longer than this, µs."""
+"""Queries slower than this, in µs, appear in a scenario's output."""
 _WAY_FROM: Final = timings.TO_GATEWAY[0]
 _WAY_SPAN: Final = timings.TO_GATEWAY[1] - timings.TO_GATEWAY[0]
 
@@ -59,15 +58,15 @@ class Client:
         max_stale: int = 0,
         cold: bool = False,
     ) -> Query:
-        """One query through the gateway."""
+        """Send one query through the gateway. See :class:`Query` for the arguments."""
         query = self._query(writes, strong, lasts, 0 if writes else max_stale, cold and not writes)
         self._after(_WAY_FROM + int(self._random() * _WAY_SPAN), self._connect, query)
         return query
 
     def send_directly(self, writes: bool) -> Query:
-        """Send one query straight to the rqlited's HTTP port, past every door (F40). Nobody can
-        know that port before the database was acknowledged to somebody, because until then its
-        birth may still be given up (P12)."""
+        """Send one query straight to rqlited's HTTP port, bypassing the gate (F40). This fails
+        until the creation is acknowledged: nobody can know the port while it may still be aborted
+        (P12)."""
         query = self._query(writes, False, 0)
         rqlited = self.gateway.running(self.internal)
         if rqlited is None or not self._created(rqlited.start.incarnation):
@@ -81,8 +80,8 @@ class Client:
         return query
 
     def _created(self, incarnation: str) -> bool:
-        """Whether some node knows that this very birth was acknowledged. When a name was born
-        twice, the birth that was given up may still run on a member that is cut off."""
+        """Whether some node knows that this incarnation's creation was acknowledged. An aborted one
+        may still run on a member that is cut off."""
         states = [
             one.node.engine.state
             for one in self._cluster
@@ -131,7 +130,6 @@ class Client:
             workers[between(self._rng, (0, len(workers) - 1))].receive(query)
 
     def _next_gateway(self) -> None:
-        """No gateway listens there: try the next node of the cluster."""
         cluster = self._cluster
         self.gateway = cluster[(cluster.index(self.gateway) + 1) % len(cluster)]
 

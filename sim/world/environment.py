@@ -1,7 +1,6 @@
-"""What all machines of a world share: one clock, one seed, the trace and the story.
+"""What all machines of a world share: the clock, the random streams, the trace and the story.
 
-Everything happens through the schedule, and everything random comes from the streams. So one seed
-gives one run.
+The story is the readable log of a run: decisions, faults, and what clients noticed.
 """
 
 from __future__ import annotations
@@ -27,7 +26,7 @@ OnStep = Callable[[int, str, Input, Effects], None]
 
 @frozen
 class StoryLine:
-    """One line of the story: what happened, when, on which node, why, and by which law."""
+    """One line of the story: what happened, when (µs), where, why, and under which invariant."""
 
     at: int
     node: str
@@ -40,7 +39,7 @@ class StoryLine:
 
 
 class Environment:
-    """``keep_story``: keep the story. A long benchmark keeps none."""
+    """``keep_story`` is False in long benchmarks, to save memory."""
 
     def __init__(
         self, seed: int, trace: Trace, keep_story: bool, paths: Counter[str] | None
@@ -51,7 +50,6 @@ class Environment:
         self.moments = Moments()
         self.groups = Groups()
         self.story: list[StoryLine] = []
-        self.decisions = 0
         self.on_decision: Callable[[str, Decision], None] | None = None
         """When set, it is called with each decision and the name of the node that made it."""
         self.on_step: OnStep | None = None
@@ -61,11 +59,11 @@ class Environment:
         self.values = 0
         """How many queries were sent, and how many unique values were written."""
         self.on_command_done: dict[int, Callable[[bool], None]] = {}
-        """The number of an operator's request → who waits to hear whether it was carried out."""
+        """The request number of an operator's command → a callback that gets whether it
+        succeeded."""
         self._keep_story = keep_story
 
     def decided(self, node: str, decision: Decision) -> None:
-        self.decisions += 1
         if self.on_decision is not None:
             self.on_decision(node, decision)
         if self.paths is not None:
@@ -83,7 +81,7 @@ class Environment:
             self.story.append(entry)
 
     def note(self, node: str, database: str, event: str, because: str = "") -> None:
-        """Add to the story what the world itself did: a fault, or its end."""
+        """Add a fault, or another event outside the engine, to the trace and the story."""
         self.trace.note(f"{node} * {self.schedule.now} {database} {event} {because}")
         if self._keep_story:
             self.story.append(

@@ -1,8 +1,7 @@
-"""Carries out an engine's effects in the modelled world.
+"""Executes an engine's effects in the modelled world, as the real node's executor does.
 
-``runtime.node.execute`` does the same in the real one. An effect that promises an outcome gets
-exactly one, whatever happens to the process that it concerns. When an effect has timed out, its
-late outcome is dropped.
+An effect that promises an outcome gets exactly one, whatever happens to the process concerned. An
+outcome that arrives after its timeout is discarded.
 """
 
 from __future__ import annotations
@@ -28,17 +27,17 @@ SNAPSHOT_TIMEOUT: Final = 10_000_000
 
 
 LOG_POLL: Final = 5_000_000
-"""The time between two looks at the log of an awake database, µs."""
+"""The interval at which the length of an awake database's log is checked, in µs."""
 LONG_LOG: Final = 20
 """With so many new rows in its log, a database is due for a snapshot. The number is small, so that
 a scenario reaches it."""
 LONGER: Final = 4
-"""After so many times ``LONG_LOG`` rows, a snapshot is taken even where SQLite has refused a
-statement. Until then it waits, because after a snapshot the copy lacks that statement for good."""
+"""A replica that has skipped a statement delays its snapshot by this factor, because the snapshot
+makes the loss permanent."""
 
 
 class Executor:
-    """Carries out the effects of one node process, and ends with it."""
+    """Executes the effects of one node process, with one method for each, and ends with it."""
 
     def __init__(self, machine: Site, node: NodeHandle) -> None:
         self.machine = machine
@@ -52,7 +51,7 @@ class Executor:
         """Incarnation → its current run. It stays here until the exit of its process was
         observed."""
         self.requests: dict[int, tuple[int, int]] = {}
-        """Request that is not answered yet → (the worker that asked, when the request came)."""
+        """Pending request → (its worker, or 0 for an operator; when it arrived)."""
         self._node = node
         self._feed = node.feed
         self._schedule = machine.schedule
@@ -274,14 +273,13 @@ class Executor:
             directory.whole = True
 
     def _shorten(self, rqlited: Rqlited) -> None:
-        """Look at the log at regular intervals, and take a snapshot once the log is long, even
-        while clients read. The real node waits for a better moment."""
+        """Poll the log, and take a snapshot once it is long, even during reads. The real node waits
+        for a better moment."""
         if not (self._node.alive and rqlited.alive):
             return
         directory = rqlited.directory
-        long = (
-            LONGER * LONG_LOG if directory.skipped else LONG_LOG
-        )  # the log still has what SQLite refused (P38)
+        # The log still has the skipped statements (P38).
+        long = LONGER * LONG_LOG if directory.skipped else LONG_LOG
         if len(directory.values) - directory.snapshot >= long and not rqlited.stop_reason:
             rqlited.snapshot(
                 lambda ok, _applied: None if ok else self.distrust(rqlited.start.incarnation),
@@ -407,10 +405,10 @@ class Executor:
             worker.die()
 
     def _take_request(self, request: int) -> int:
-        """The worker that made a request. The request is answered now, so it is no longer open."""
+        """Remove a pending request, and return its worker."""
         entry = self.requests.pop(request, None)
         if entry is None:
-            raise Violation("F3", f"request {request} was answered twice, or never asked")
+            raise Violation("F3", f"request {request} was answered twice, or never made")
         return entry[0]
 
     def _arrival(self, worker: Worker, rng: Random | None = None) -> int:

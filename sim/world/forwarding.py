@@ -1,13 +1,12 @@
 """Forwards queries to the gateway of the member whose rqlited leads.
 
-A gateway tries the members in turn, the remembered leader first, and goes round again after a
-backoff. If none answers as the leader for ``STAND_IN_AFTER``, the follower with the lowest peer id
-stands in: the leader's rqlited may be well while its gateway is not.
+A gateway tries the members in turn, the last known leader first, and repeats after a backoff. If
+none responds as the leader for ``STAND_IN_AFTER``, the follower with the lowest peer id stands in,
+because the leader's rqlited may be healthy while its gateway is not.
 
-A query that came from a gateway is never sent on, and a gateway only accepts queries from gateways
-that it believes (F93). A query goes to the next member only when it has not run; when it was
-sent and its connection ends, its outcome is unknown (F86). When a query was sent to a node that
-hosts nothing, the worker asks its own node once more (F14).
+A query is forwarded at most once, and only between gateways that trust each other (F93). It goes to
+the next member only if it has not run; after a broken connection its outcome is unknown (F86). If
+it reaches a node without a replica, the worker requests the route once more (F14).
 """
 
 from __future__ import annotations
@@ -29,12 +28,11 @@ NOT_ENTERED: Final = ("not-a-member", "stopping")
 """A member's gateway answers with one of these problems when it cannot serve the database."""
 UNREACHABLE: Final = "no gateway of a member can be reached"
 NOT_LEADING: Final = "not-leading"
-"""Its answer when the query has passed the door, but this member cannot run it."""
+"""Its response when the query has passed the gate, but this member cannot run it."""
 
 
 class ForwardedQuery(Query):
-    """A query at a member's gateway. It stands for the query whose client waits at another node's
-    gateway."""
+    """A query at a member's gateway, on behalf of ``original``, which waits at another node."""
 
     __slots__ = ("member", "origin", "original", "others")
 
@@ -58,15 +56,14 @@ class ForwardedQuery(Query):
 
     def end(self, verdict: Verdict, detail: str, rows: list[int], count: int) -> None:
         """Send the answer back. When the link is cut, it never arrives."""
-        assert self.verdict is None, f"errand of query {self.number} ended twice"
+        assert self.verdict is None, f"forwarded query {self.number} ended twice"
         self.verdict = verdict
         self.origin.back(self, verdict, detail, rows, count)
 
 
 @frozen
 class Known:
-    """The members that serve a database, as the node reported them. The worker keeps this for a
-    while, so that not every query has to ask the node."""
+    """A cached route: the members that serve a database, and when the entry expires."""
 
     hops: tuple[effects.Hop, ...]
     until: int
@@ -82,10 +79,10 @@ class Hops:
         self._rng = machine.streams["hops"]
         self._known: dict[Database, Known] = {}
         self._members: dict[Database, Known] = {}
-        """The same for databases that this node hosts. Only queries that have passed its own door
-        use these."""
+        """The same for databases with a replica here, for queries that have passed the local
+        gate."""
         self._waiting: dict[Database, list[Query]] = {}
-        """Such queries, while the node is asked for the members."""
+        """Such queries, while the request for the members is pending."""
         self._leaders: dict[Database, str] = {}
         self._stand_ins: dict[Database, tuple[str, int]] = {}
         """The follower that runs a database's queries, and until when."""
@@ -104,8 +101,8 @@ class Hops:
         self._known[database] = Known(hops, self._schedule.now + timings.ROUTE_TTL)
 
     def take(self, query: Query) -> bool:
-        """Send a query on if the members are known. Otherwise return False: the node has to be
-        asked."""
+        """Forward a query if its route is cached. Returns False if it must be requested from the
+        node."""
         known = self._known.get(query.database)
         if known is None or known.until <= self._schedule.now or query.forwarded:
             return False
@@ -114,8 +111,8 @@ class Hops:
         return True
 
     def search(self, query: Query, follows: bool) -> None:
-        """The query has passed this node's door, but cannot run here. ``follows``: this member
-        could stand in."""
+        """Find the leader for a query that has passed the local gate but cannot run here.
+        ``follows``: this member could stand in."""
         if query.stand_in:
             self._round_over(query)
             return
@@ -133,7 +130,7 @@ class Hops:
             query.searching_since = self._schedule.now
 
     def learn_members(self, database: Database, hops: tuple[effects.Hop, ...]) -> None:
-        """The node has reported the other members that it hears."""
+        """The node has reported the other live members."""
         if hops:
             self._members[database] = Known(hops, self._schedule.now + timings.ROUTE_TTL)
         for query in self._waiting.pop(database):
@@ -229,7 +226,7 @@ class Hops:
         return self._machine.world.groups.linked(self._machine.host, member.host)
 
     def _nowhere(self, query: Query, because: str) -> None:
-        """Nothing was sent: ask the node once more which members serve the database."""
+        """Nothing was sent: request the route once more, or fail."""
         self._known.pop(query.database, None)
         if query.rerouted or self._schedule.now >= query.begun + timings.QUERY_TIMEOUT:
             self._worker.reject(query, "problem", f"unavailable: {because}")
@@ -274,7 +271,7 @@ class Hops:
             )
 
     def expire(self, oldest: int) -> None:
-        """End the queries that began at ``oldest`` or before, and watch the others."""
+        """Time out the queries that began by ``oldest``, and rearm the timeout for the others."""
         for query in list(self._away):
             if query.begun > oldest:
                 self._worker.arm_timeout(query)
@@ -283,7 +280,7 @@ class Hops:
                 self._worker.reject(query, "timeout", "the member did not answer in time")
 
     def die(self) -> list[Query]:
-        """The worker is gone. Returns the queries that were sent on and now get no answer."""
+        """The worker has exited. Returns the forwarded queries, which will get no response."""
         away = [*self._away, *(query for queries in self._waiting.values() for query in queries)]
         self._waiting.clear()
         self._away.clear()

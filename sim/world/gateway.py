@@ -1,7 +1,7 @@
-"""A gateway worker as a process: its channel to the node, and what waits while it is paused.
+"""The process of a gateway worker: its channel to the node, pauses and retries.
 
-Each direction of the channel keeps its order. Whatever arrives while the process is paused is
-handled when it goes on, or never. What a worker does with queries is in ``sim.world.worker``.
+This is the base class of ``sim.world.worker``, so that the worker's parts can call back into it.
+The channel is FIFO in each direction. Whatever arrives during a pause is handled on resume.
 """
 
 from __future__ import annotations
@@ -19,9 +19,8 @@ from sim.world.query import Query, Verdict
 
 _FIRST_PAUSE: Final = 20_000
 _LONGEST_PAUSE: Final = 250_000
-"""Backoff in microseconds before a query that has not run is retried. By then the node may have
-changed the door, or rqlited may have a leader. Each pause is twice the last one, as in the real
-gateway."""
+"""The exponential backoff, in µs, before a query that has not run is retried, as in the real
+gateway. Meanwhile the gate may change, or rqlited may elect a leader."""
 
 
 class Gateway(ABC):
@@ -34,7 +33,7 @@ class Gateway(ABC):
         self.paused = False
         self.leased = True
         """A message of the node arrived within the lease. Without a lease no query enters: nobody
-        could close the open door."""
+        could close an open gate."""
         self.keys: dict[bytes, bool] = {}
         """SHA-256 of each API key that the worker knows → whether the key is still valid."""
         self.trusted: tuple[bytes, ...] = ()
@@ -79,7 +78,7 @@ class Gateway(ABC):
 
     @abstractmethod
     def request_members(self, database: tuple[str, str]) -> None:
-        """Ask the node for the gateways of the other members of a database that it hosts."""
+        """Request the gateways of the other members of a database that has a replica here."""
 
     def retry(self, query: Query, deadline: int) -> bool:
         """Submit a query again after a backoff. False: that would be after ``deadline``."""
@@ -97,7 +96,7 @@ class Gateway(ABC):
             query.end("unknown", "the worker died", NO_ROWS, 0)
 
     def reject(self, query: Query, verdict: Verdict, detail: str) -> None:
-        """Answer a client that its query was not carried out, or that this is unknown."""
+        """Send the client an error: its query has not run, or its outcome is unknown."""
         self._schedule.after(
             between(self._rng, timings.TO_GATEWAY), query.end, verdict, detail, NO_ROWS, 0
         )

@@ -1,8 +1,7 @@
-"""A simulated machine with its node, gateway workers and rqlited processes.
+"""A simulated machine: decides which of its processes fail together.
 
-This file decides which processes end together. When the machine loses power, everything on it ends.
-When a node is killed, its workers end too, because their channel closes, but its rqlited processes
-live on (F61). A worker or an rqlited that ends takes nothing else with it.
+A power loss ends everything. A killed node takes its workers with it, because their channel closes,
+but its rqlited processes survive (F61). A worker or an rqlited fails alone.
 """
 
 from __future__ import annotations
@@ -36,7 +35,7 @@ class Machine(Site):
         """Number → every worker process that lives, whether it has joined its node or not."""
         self.node: NodeProcess | None = None
         self.backup: Backup | None = None
-        """The last snapshot that a scenario took of its disk."""
+        """The last backup that a scenario took of its disk."""
         self.halted = False
         """Its engine ended the node for good; nothing starts it again."""
         self._network = network
@@ -57,7 +56,7 @@ class Machine(Site):
         self.host.after(self.node, took, took, self._sweep, self.node)
 
     def _sweep(self, node: NodeProcess) -> None:
-        """Kill what an earlier process left, and boot as soon as it is gone."""
+        """Kill the rqlited processes of an earlier node process, and boot once they have exited."""
         if not node.alive:
             return
         for rqlited in list(self.processes.values()):
@@ -125,8 +124,7 @@ class Machine(Site):
         self.checks.wiped(self)
 
     def roll_back(self, backup: Backup, whole: bool) -> None:
-        """The machine loses power, and comes back with an earlier copy of its store, or of its
-        whole disk (P62)."""
+        """Lose power, and restore the store from a backup; if ``whole``, the replicas too (P62)."""
         self.crash()
         self.lost_data = True
         self.disk.restore(backup, whole)
@@ -147,8 +145,8 @@ class Machine(Site):
         self._stop_rqlited()
 
     def halt_node(self, node: NodeHandle) -> None:
-        """The engine decided that this process ends (P63, P64). The node stays down, even if a
-        fault or a supervisor would start it again."""
+        """Stop the node permanently, even if a fault or a supervisor would restart it (P63,
+        P64)."""
         if node.alive and node is self.node:
             self.halted = True
             self.stop_node()
@@ -168,7 +166,7 @@ class Machine(Site):
         self.workers[self._workers] = Worker(self, node, self._workers)
 
     def worker_exited(self, number: int) -> None:
-        """A worker's process has ended: its node reaps it and starts another one."""
+        """Let the node reap the worker and start another."""
         worker = self.workers.pop(number)
         self.count_accepting()
         took = between(self.streams["gateway"], timings.EXIT_SEEN)
@@ -191,15 +189,13 @@ class Machine(Site):
             worker.die()
 
     def count_accepting(self) -> None:
-        """Count the workers that accept connections: one of them has begun or stopped to accept
-        them."""
         self.accepting = [
             worker for worker in self.workers.values() if worker.serving and not worker.paused
         ]
 
     def check_disk(self) -> None:
-        """When the disk is full, the node ends its members of replicated databases, because SQLite
-        may have refused them a statement (P37)."""
+        """Report the disk's state. If it is full, kill the members of replicated databases, because
+        a statement may have failed on them (P37)."""
         if self.node is not None and self.node.alive:
             self.node.feed(DiskChanged, self.disk.full)
             for rqlited in list(self.processes.values()):

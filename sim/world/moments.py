@@ -1,8 +1,7 @@
-"""Moments in a run of the protocol for which a fault or a client can wait.
+"""Lets a fault or a client wait for a *moment*: a named event of the protocol.
 
-A moment is the name of an input (``ProcessReady``), of an effect (``Start``, or ``Write`` for a
-step's durable rows), or of a decision (``hibernated``). It never names a line of code, so a
-scenario stays true when the code changes. An effect's moment is just before it is carried out.
+A moment is an input (``ProcessReady``), an effect just before it runs (``Start``, or ``Write`` for
+a step's rows), or a decision (``hibernated``). So a scenario hits the same gap when timings change.
 """
 
 from __future__ import annotations

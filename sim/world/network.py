@@ -1,11 +1,9 @@
 """The simulated network between machines.
 
-Only bytes travel, never objects: every message passes ``protocol.wire.codec``. A direct stream
-keeps its order, gossip may not. A link that is cut is cut for the nodes and for their rqlited
-processes alike. Messages that are held are not lost: they arrive when the hold ends, however late
-(F30, F52).
-
-Nodes receive nothing from a machine with another private key; ``Settings.swarm`` names the key.
+Every message passes through ``protocol.wire.codec``, so the codec is tested too. A direct stream is
+FIFO, but gossip may be reordered. A cut link affects both the nodes and their rqlited processes.
+Held messages arrive when the hold ends, however late (F30, F52). Machines with different swarm keys
+never reach each other.
 """
 
 from __future__ import annotations
@@ -29,8 +27,8 @@ Link = tuple[str, str]
 
 @frozen
 class Conditions:
-    """How bad the network is for messages between nodes: the shares that are lost or arrive twice,
-    and the longest delay in µs (0: the usual one)."""
+    """The fractions of messages that are lost and duplicated, and the maximum delay in µs (0: the
+    usual one)."""
 
     loss: float = 0.0
     twice: float = 0.0
@@ -160,8 +158,8 @@ class Network:
     # Faults.
 
     def cut(self, links: Iterable[Link]) -> None:
-        """Let nothing pass these links until :meth:`reconnect` was called as often. Messages under
-        way are lost."""
+        """Drop all traffic on these links, including messages in flight, until :meth:`reconnect`.
+        Cuts nest."""
         self._count(self._cuts, links, 1)
 
     def reconnect(self, links: Iterable[Link]) -> None:
@@ -173,7 +171,7 @@ class Network:
                 self._connect_soon(machines[one], machines[other])
 
     def hold(self, links: Iterable[Link]) -> None:
-        """Keep the messages on these links until :meth:`release` was called as often."""
+        """Delay the messages on these links until :meth:`release`. Holds nest."""
         self._count(self._holds, links, 1)
 
     def release(self, links: Iterable[Link]) -> None:

@@ -1,11 +1,8 @@
-"""The node's process: an engine, and the loop that feeds it and carries out its effects.
+"""The node process: an engine, and the loop that feeds it inputs and runs its effects.
 
-The order of effects is the law here (``protocol.effects``): a message leaves only after the rows of
-its step are durable, and a crash may happen between any two effects.
-
-Like the real driver, the loop steps all waiting inputs, writes their rows in one transaction, and
-only then carries out the other effects, in order. Inputs that come during a commit share the next
-one. Everything here ends with the process.
+Like the real driver, the loop steps all waiting inputs, commits their rows in one transaction, and
+only then runs the other effects, in order (``protocol.effects``). So no message leaves before its
+rows are durable. A crash may happen between any two effects.
 """
 
 from __future__ import annotations
@@ -54,7 +51,7 @@ class NodeProcess:
         self.booted = False
         self.paused = False
         self.stepped = False
-        """The engine took a step since the last full scan looked at it."""
+        """The engine has stepped since the last full scan."""
         self.executor = Executor(machine, self)
         self._network = network
         self._workers = workers
@@ -66,11 +63,10 @@ class NodeProcess:
         self._own_clock = bool(machine.settings.offset or machine.settings.drift)
         self._tick_at: int | None = None
         self._held: list[Effects] | None = None
-        """Steps whose rows were durable when the process was paused. Their effects are carried out
-        when it goes on."""
+        """Steps that were durable when the process was paused. Their effects run when it
+        resumes."""
         self._fell_asleep: list[str] = []
-        """Databases that may be asleep here, by a decision in the batch whose effects are carried
-        out now."""
+        """The databases that may have hibernated here in the current batch."""
 
     # Inputs.
 
@@ -96,15 +92,13 @@ class NodeProcess:
                 return False
             self.executor.workers[worker.number] = worker
         else:
-            requester = (
-                fields[0] >> 32 if kind is inputs.DatabaseRequest else 0
-            )  # 0 is an operator: no worker has this number
+            # 0 is an operator: no worker has this number.
+            requester = fields[0] >> 32 if kind is inputs.DatabaseRequest else 0
             self.executor.requests[fields[0]] = (requester, self._schedule.now)
         return True
 
     def boot(self) -> None:
-        """The process is up: the rqlited processes of an earlier one are gone, and the store is
-        open."""
+        """Boot the engine. Orphaned rqlited processes have been killed, and the store is open."""
         self.booted = True
         entropy = self.machine.streams["entropy"].randbytes(32)
         rows = tuple(sorted(self.machine.disk.rows.items()))
@@ -114,7 +108,7 @@ class NodeProcess:
         self._scan_data()
 
     def _scan_data(self) -> None:
-        """Tell the engine which databases have data here, now and every hour."""
+        """Report to the engine which databases have data here, now and every hour."""
         if self.alive:
             found = [one for one in self.machine.disk.directories.values() if one.marker]
             if found or self.machine.lost_data:  # else there is nothing to find, or to miss
@@ -122,8 +116,8 @@ class NodeProcess:
             self._schedule.after(timings.HOUR, self._scan_data)
 
     def _pump(self) -> None:
-        """Step all waiting inputs, make their rows durable, carry out the effects; repeat while
-        that makes new inputs."""
+        """Step all waiting inputs, commit their rows, and run their effects, until no input is
+        left."""
         queue, timers = self._queue, self._timers
         while self.alive and self.booted and not self.paused and not self._committing:
             batch: list[Effects] = []
@@ -235,7 +229,7 @@ class NodeProcess:
                     return
                 HANDLERS[type(action)](self.executor, action)
             # The process was paused after its actions and before its messages. These leave when it
-            # goes on, however late that is (F30).
+            # resumes, however late that is (F30).
             if self.paused:
                 self._held = [evolve(step, actions=()), *batch[number + 1 :]]
                 return

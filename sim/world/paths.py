@@ -1,10 +1,6 @@
-"""The names of the rare paths that a run can take.
+"""Names the rare paths of a run, for both counting them and listing them (``sim.search.coverage``).
 
-Two places use these names: one counts the paths of a run, the other lists all paths that exist
-(``sim.search.coverage``). Both take the name from here, so they always agree.
-
-A path is a transition of the lifecycle, a decision with its law, an input, a message, or a fault
-that found its target.
+A path is a chart transition, a decision, an input, a message, or a fault that found its target.
 """
 
 from __future__ import annotations

@@ -1,14 +1,12 @@
-"""One client's query, from its beginning to its end.
-
-A query ends exactly once. A write counts as acknowledged only if its client got that answer.
-"""
+"""One client's query. It ends exactly once, and a write is acknowledged only if the client saw
+that."""
 
 from __future__ import annotations
 
 from typing import Literal, Protocol
 
 Verdict = Literal["ok", "problem", "unknown", "timeout"]
-"""``ok``: answered; a write is acknowledged. ``problem``: refused, nothing happened. ``unknown``:
+"""``ok``: answered; a write is acknowledged. ``problem``: rejected, nothing happened. ``unknown``:
 the connection broke, and a write may have happened (F86). ``timeout``: no answer came within the 30
 s of R37, and a write may have happened."""
 
@@ -88,13 +86,13 @@ class Query:
         self.searching_since = -1
         """When its gateway began to search for the leader. -1: it has not."""
         self.at_member = False
-        """In this round of the search it has passed the door of its own node."""
+        """In this round of the search it has passed the gate of its own node."""
         self.followers: tuple[str, ...] = ()
         """The members that have answered ``not-leading`` in this round of the search."""
         self.stand_in = False
         """The member that gets it runs it even as a follower."""
         self.rerouted = False
-        """Its gateway has asked its node a second time where to send it."""
+        """Its gateway has requested its route a second time."""
         self.incarnation = ""
         """The database that has answered it."""
         self.verdict: Verdict | None = None

@@ -1,8 +1,8 @@
-"""Which file each hibernating database left at its clean stop (``runtime.node.sealed_files``).
+"""Tracks which file each hibernating database left at its clean stop, as the real node does.
 
-The node remembers the seal and the stamp of the file. It stores them beside the file once that is
-synced, and a later process loads them from there (F390). The first start after that keeps the
-file readable under another name (F392); the real node does so only for a large database.
+The node remembers the seal and the file's stamp, and stores them beside the file once it is synced,
+for later processes (F390). The next start keeps the file readable under another name (F392); the
+real node does so only for large databases.
 """
 
 from __future__ import annotations
@@ -62,7 +62,7 @@ class SealedFiles:
         return same_seal(kept[0], copy.seal) and same_stamp(kept[1], directory)
 
 
-# Each of these is a safeguard that ``sim.ablations.sealing`` switches off.
+# Each of these is a guard that ``sim.ablations.sealing`` switches off.
 
 
 def sync(directory: Directory) -> None:

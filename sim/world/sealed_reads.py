@@ -1,9 +1,8 @@
-"""Reads of sleeping databases from their sealed copies, as a gateway worker does them.
+"""Serves reads of hibernating databases from their sealed copies, as a gateway worker does.
 
-A worker reads a copy only between the node's permission and its withdrawal. When the node withdraws
-it, the worker ends every reader, and acknowledges once none is left (P34). A copy gives no answer
-if an rqlited has opened it since, or if it is too old: the query then goes the ordinary way (F53).
-Where the node hosts nothing, that way leads to a member, which answers from its own copy.
+A worker reads a copy only while it has the node's permit. When that is revoked, it interrupts all
+readers and acknowledges once none is left (P34). If the copy has changed or is too stale, the query
+takes the ordinary path (F53). On a node without a replica, that path leads to a member's copy.
 """
 
 from __future__ import annotations
@@ -36,7 +35,7 @@ class Reader:
 
 
 class SealedReads:
-    """The copies of sleeping databases that one worker may read."""
+    """One worker's permits and readers."""
 
     def __init__(self, worker: Gateway, machine: Site, hops: Hops) -> None:
         self._worker = worker
@@ -49,20 +48,20 @@ class SealedReads:
         """Incarnation → the generation under which its copy was closed last."""
         self._waiting: dict[Database, list[Query]] = {}
         self._proving: dict[Database, list[Query]] = {}
-        """Queries that want the newest rows. The node has been asked whether the copy has them."""
+        """Queries that need current data, while the node checks whether the copy is current."""
         self._later: dict[Database, list[Query]] = {}
-        """The same, but the question to the node was sent before they came."""
+        """The same, but they arrived after that check began, so they need the next one."""
         self._retrying: list[Query] = []
         self._readers: list[Reader] = []
 
     def take(self, query: Query) -> None:
-        """Answer a query whose client accepts an old answer while the door is closed."""
+        """Serve a query that accepts a sealed copy, while the gate is closed."""
         permit = self._open.get(query.database)
         if permit is not None and not query.cold:
             self._read(query, permit)
             return
         if self._hops.take(query):
-            # if no member can be reached, its own node is asked for members, not for a copy again
+            # if no member is reachable, the retry requests a route, not a sealed copy
             query.current = True
             return
         if query.cold:
@@ -85,7 +84,7 @@ class SealedReads:
             self._ordinary(query)
 
     def _prove(self, database: Database) -> None:
-        """Ask the node for all that wait, unless it is considering an earlier question."""
+        """Request a check for all waiting queries, unless one is in progress."""
         if database in self._later and database not in self._proving:
             self._proving[database] = self._later.pop(database)
             self._worker.notify_node(ReadSealed, self._worker.number, *database, True)
@@ -141,7 +140,7 @@ class SealedReads:
                 self._retry(query, permit)
 
     def _retry(self, query: Query, closed: SealedCopy) -> None:
-        """A query for the newest rows asks again while a start is about to begin (F392)."""
+        """Retry a query for current data while a start is imminent (F392)."""
         waited = self._schedule.now - query.begun
         if closed.retry and query.cold and waited < timings.SEALED_RETRY[1]:
             self._retrying.append(query)
@@ -162,7 +161,7 @@ class SealedReads:
         return sum(reader.permit.incarnation == incarnation for reader in self._readers)
 
     def closed(self, permit: SealedCopy) -> bool:
-        """Whether the worker has closed this copy as the node asked, and no reader is left."""
+        """Whether the worker has processed this revocation, and no reader is left."""
         return self._closed.get(permit.incarnation, -1) >= permit.generation and not self.reading(
             permit.incarnation
         )
@@ -207,7 +206,7 @@ class SealedReads:
             self._schedule.after(at, query.end, "ok", "", reader.rows, len(reader.rows))
 
     def die(self) -> list[Query]:
-        """The worker and all its connections are gone. Returns the queries that waited for it."""
+        """The worker has exited. Returns the queries that waited for it."""
         queues = (
             *self._waiting.values(),
             *self._proving.values(),

@@ -1,12 +1,11 @@
-"""How a node runs queries on its own copy of a database: reads, and the one writer.
+"""Runs queries on a node's own replica: reads, and the single writer.
 
-A query runs only if the local rqlited leads, or if the query asks this member to stand in for a
-leader whose gateway does not answer (``sim.world.forwarding``). Reads come from the local copy, and
-rqlited does not count them. Writes are computed from the local copy, and sent to the log as fenced
-batches (``sim.rqlite.entries``).
+A query runs only if the local rqlited leads, or if this member stands in for a leader whose gateway
+does not respond (``sim.world.forwarding``). Reads use the local files, so rqlited does not count
+them. Writes are computed locally and appended to the log as fenced batches.
 
-Two things are simplified. The number of rows stands for the batch count that a stand-in waits for.
-And a copy knows whether it has missed a batch, where the real writer asks another member.
+There are two simplifications. A stand-in waits for a row count instead of a batch count, and a
+replica knows whether it has missed a batch, where the real writer checks with another member.
 """
 
 from __future__ import annotations
@@ -29,7 +28,7 @@ Call = tuple[Respond, Query]
 _E = TypeVar("_E", bound=Entry)
 
 _POLLS: Final = timings.APPLY_TIMEOUT // LAG
-"""How often a member polls its copy for an entry before it gives up."""
+"""How often a member polls its replica for an entry before it gives up."""
 
 
 class Sessions:
@@ -44,7 +43,7 @@ class Sessions:
         self._stalled_at: int | None = None
 
     def run(self, worker: Gateway, respond: Respond, query: Query) -> None:
-        """Run a query that has passed the door of ``worker``. ``respond`` is called at most once.
+        """Run a query that has passed the gate of ``worker``. ``respond`` is called at most once.
         If it is not, the query times out."""
         rqlited, now = self._rqlited, self._schedule.now
         if rqlited.paused and rqlited.replicated and rqlited.alive:
@@ -82,7 +81,7 @@ class Sessions:
             respond(query, outcome, NO_ROWS, 0)
 
     def _read(self, respond: Respond, query: Query, count: int, polls: int) -> None:
-        """Read the local copy once it has the ``count`` rows that the leader had."""
+        """Read the local replica once it has the ``count`` rows that the leader had."""
         rqlited = self._rqlited
         directory = rqlited.directory
         if rqlited.leader or (len(directory.values) >= count and directory.complete):
@@ -135,8 +134,8 @@ class Writer:
             self.reject("error")
 
     def _copy_shows(self, own: StateRow) -> bool:
-        """Whether the local copy has everything up to this writer's last entry. A follower's copy
-        lags, and writes computed from it would overwrite newer rows."""
+        """Whether the local replica has applied this writer's last entry. A follower lags, and
+        writes computed from its data would overwrite newer rows."""
         directory = self._rqlited.directory
         return directory.state == own and directory.complete
 
@@ -208,7 +207,7 @@ class Writer:
         self._next()
 
     def die(self) -> None:
-        """Its worker is gone. Other workers cannot know what became of their writes."""
+        """Its worker has exited, so the outcome of all its writes is unknown."""
         for respond, query in (*self._running, *self._queue):
             respond(query, "reset", NO_ROWS, 0)
         self._running, self._queue = [], []

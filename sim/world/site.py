@@ -1,7 +1,6 @@
-"""A machine as its parts see it: disk, clock, rqlited processes, observer.
+"""A machine as its parts see it: disk, clock, rqlited processes and checks.
 
-A part of the modelled world uses only what is below it, and does not know the world as a whole. The
-machine itself, with its node and its workers, is in ``sim.world.machine``.
+This is the base class of ``sim.world.machine``, so that workers and the node need not import it.
 """
 
 from __future__ import annotations
@@ -42,10 +41,9 @@ class Settings:
     """The private network's key. Machines with different keys never receive each other's
     messages."""
     founds: bool = True
-    """Its first boot founds the cluster (P60). Machines without this flag listen at their first
-    boot."""
+    """Its first boot bootstraps the cluster (P60). Other machines sync at their first boot."""
     cores: int = 0
-    """0: as many as anybody needs."""
+    """0: unlimited."""
     late: bool = False
     """This machine is not started at the beginning; the scenario starts it later."""
     offset: int = 0
@@ -69,8 +67,8 @@ class NodeHandle(Protocol):
 
 
 class Observer(Protocol):
-    """The checks that watch a machine while it works (``sim.checks``). Each of them raises
-    :class:`sim.violation.Violation` from within the event that broke a law."""
+    """The checks of a machine (``sim.checks``). Each raises Violation within the offending
+    event."""
 
     def durable(self, machine: Site, writes: tuple[Write, ...]) -> None:
         """These rows are durable now."""
@@ -79,8 +77,7 @@ class Observer(Protocol):
         """Its engine has taken a step."""
 
     def slept(self, machine: Site, state: NodeState, ports: Ports, internal: str) -> None:
-        """Its engine has decided that a database sleeps, and all effects of that decision are
-        carried out."""
+        """A database has hibernated, and all effects of that decision have run."""
 
     def starts(
         self, machine: Site, store: str, start: Start, ports: Ports, readers: int, runs: bool
@@ -90,7 +87,7 @@ class Observer(Protocol):
         predecessor was not observed yet."""
 
     def stops(self, state: NodeState, rqlited: Rqlited, inside: int) -> None:
-        """An rqlited is about to get SIGTERM, while ``inside`` queries are behind its doors."""
+        """An rqlited is about to get SIGTERM, with ``inside`` queries in flight."""
 
     def passes(self, rqlited: Rqlited, incarnation: str) -> None:
         """A query for this incarnation reaches an rqlited."""
@@ -99,7 +96,7 @@ class Observer(Protocol):
         """Everything on its disk is lost."""
 
     def roll_back(self, machine: Site) -> None:
-        """Its disk was put back to an earlier state."""
+        """Its disk was restored from a backup."""
 
 
 class Site(ABC):
@@ -137,8 +134,7 @@ class Site(ABC):
         self.founds = settings.founds
         """The next boot founds the cluster: nothing of it is durable yet."""
         self.lost_data = False
-        """Its disk was lost or put back to an earlier state, so data may be gone for good
-        (``sim.checks.data_loss``)."""
+        """Its disk was wiped or rolled back (``sim.checks.data_loss``)."""
         self.processes: dict[int, Rqlited] = {}
         """Pid → every rqlited that runs on this machine, whichever node process started it."""
         self.sessions: dict[int, Sessions] = {}
@@ -167,8 +163,7 @@ class Site(ABC):
 
     @abstractmethod
     def count_accepting(self) -> None:
-        """Count the workers that accept connections: one of them has begun or stopped to accept
-        them."""
+        """Update ``accepting``, after a worker has started or stopped accepting connections."""
 
     @abstractmethod
     def worker_exited(self, number: int) -> None:

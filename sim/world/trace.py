@@ -1,12 +1,9 @@
-"""The trace of a run, and its digest.
+"""The trace of a run and its digest: two runs are identical exactly when their digests are.
 
-Every input of an engine and every effect goes into the digest, in one canonical text. So two runs
-are the same exactly when their digests are.
-
-One line is one fact: ``<node> > Input(fields)``, ``<node> = Write(key, bytes)``, ``<node> !
-Effect(fields)``, and what the world did (``* fault``, ``? client``). Fields are Python literals of
-numbers, texts, bytes and tuples; a message is written as its encoded bytes. The text never contains
-an address, a set or a hash, so PYTHONHASHSEED cannot change it.
+Each line begins with a node and a mark: ``>`` input, ``=`` write, ``!`` action, ``@`` message,
+``:`` decision, ``*`` fault. A line with ``?`` is the end of a query. Fields are Python literals,
+and messages are their encoded bytes. No line contains an address, a set or a hash, so
+PYTHONHASHSEED cannot change it.
 """
 
 from __future__ import annotations
@@ -22,16 +19,15 @@ from protocol import effects, inputs
 from sim.world import wire
 
 BATCH: Final = 512
-"""So many lines are hashed in one call, because each call has a fixed cost."""
+"""Lines hashed per call, because each call has a fixed cost."""
 
 
 def _text(kind: type, name: str) -> Callable[[Any], str]:
     """A function that returns a value's canonical text. It is compiled once to a single expression,
     because it runs for every fact of a run."""
     fields = ", ".join(f"{{v.{field.name}!r}}" for field in attrs.fields(kind))
-    return cast(
-        "Callable[[Any], str]", eval(f"lambda v: f'{name}({fields})'")
-    )  # names come from our own classes only
+    # Names come from our own classes only.
+    return cast("Callable[[Any], str]", eval(f"lambda v: f'{name}({fields})'"))
 
 
 def _texts(kinds: Iterable[type]) -> dict[type, Callable[[Any], str]]:
@@ -96,7 +92,7 @@ class Trace:
 
 
 class NoTrace(Trace):
-    """For a search, which only asks whether a seed holds. It saves a tenth of the time."""
+    """Records nothing. This saves a tenth of the time when only the verdict matters."""
 
     def step(self, node: str, given: inputs.Input, output: effects.Effects) -> None:
         del node, given, output
@@ -116,7 +112,7 @@ def first_divergence(left: Iterable[str], right: Iterable[str], context: int = 3
             ended = "(the trace ends here)"
             first, second = (ended if line is None else line for line in (one, other))
             return "\n".join(
-                [f"the traces part at line {number}:", *shown, f"- {first}", f"+ {second}"]
+                [f"the traces diverge at line {number}:", *shown, f"- {first}", f"+ {second}"]
             )
         assert one is not None
         common.append(one)

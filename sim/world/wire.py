@@ -1,11 +1,7 @@
-"""Encodes and decodes each message and row only once, and remembers the result.
+"""A cache in front of the codec. Messages and rows are immutable, so it changes only the speed.
 
-Simulated nodes exchange bytes, never objects. Remembering the result only saves time: messages are
-frozen, so the same bytes always mean the same message.
-
-A heartbeat appears in the trace of its sender, in four packets and in the traces of four receivers.
-Without this memory it would be encoded nine times and decoded four times, which was half the cost
-of a simulated cluster.
+Without it, a heartbeat among five nodes is encoded nine times and decoded four times, for packets
+and traces. That was half the cost of a simulated cluster.
 """
 
 from __future__ import annotations
@@ -16,8 +12,7 @@ from protocol.wire import codec
 from protocol.wire.messages import Message
 
 KEPT: Final = 2048
-"""So many messages are remembered for each direction. Then all are forgotten, which is cheaper than
-choosing."""
+"""The capacity for messages. A full cache is cleared, which is cheaper than evicting."""
 KEPT_ROWS: Final = 32_768
 """The same for rows. The checks read all rows of all nodes again and again."""
 

@@ -1,12 +1,11 @@
-"""Gateway workers: they keep the doors, and run or forward queries as the real ones do.
+"""A gateway worker: keeps the gates, and runs or forwards queries as the real one does.
 
-A closed door lets nothing in, and the worker's acknowledgement says how many queries are still
-inside (P30, F56). All queries that wait for one database share one Ask (F51). A worker reports
-queries at most once a second (R41). It never sends a statement again that may have been carried out
-(F86).
+A closed gate admits nothing, and its acknowledgement gives the number of queries still in flight
+(P30, F56). All queries that wait for one database share one request (F51). Use is reported at most
+once a second (R41). A statement that may have run is never sent again (F86).
 
-Behind the door a query runs in ``sim.world.sessions`` if the local rqlited leads. Otherwise it
-leaves the door again, which has counted it, and ``sim.world.forwarding`` searches for the leader.
+Past the gate, a query runs in ``sim.world.sessions`` if the local rqlited leads. Otherwise it
+leaves the gate again, and ``sim.world.forwarding`` searches for the leader.
 """
 
 from __future__ import annotations
@@ -39,7 +38,7 @@ _CLIENT_SPAN: Final = timings.TO_GATEWAY[1] - timings.TO_GATEWAY[0]
 
 
 class WorkerGate:
-    """The door of one incarnation in one worker, and the queries behind it."""
+    """The gate of one incarnation in one worker, and the queries behind it."""
 
     __slots__ = (
         "database",
@@ -102,8 +101,7 @@ class Worker(Gateway):
     # Messages from the node.
 
     def on_gate(self, order: Gate) -> None:
-        """Open or close a door as the node says, and acknowledge it. A newer generation has
-        overtaken an older one, which is ignored."""
+        """Open or close a gate, and acknowledge that. An older generation is ignored."""
         gate = self._gates.get(order.incarnation)
         if gate is None:
             gate = self._gates[order.incarnation] = WorkerGate(
@@ -180,12 +178,12 @@ class Worker(Gateway):
         elif query.forwarded and not self.leased:
             self.reject(query, "problem", "stopping: this gateway has lost its node")
         elif not self._may_wait(query):
-            self.reject(query, "problem", "not-a-member: its door is closed")
+            self.reject(query, "problem", "not-a-member: its gate is closed")
         elif not self.leased or not self.hops.take(query):
             self._wait(query)
 
     def _may_wait(self, query: Query) -> bool:
-        """A forwarded query does not wait at a closed door once another member has answered
+        """A forwarded query does not wait at a closed gate once another member has answered
         ``not-leading``. The database is awake then, and a member whose rqlited does not start would
         hold up the search for the leader."""
         return not (query.forwarded and query.followers)
@@ -222,7 +220,7 @@ class Worker(Gateway):
             self._schedule.at(until, self.do, self._waited, query)
         elif query in waiting:
             waiting.remove(query)
-            self.reject(query, "timeout", "no door opened in time")
+            self.reject(query, "timeout", "no gate opened in time")
 
     def _let_in(self, database: Database) -> None:
         gate = self._named.get(database)
@@ -240,7 +238,7 @@ class Worker(Gateway):
         self._after(_LOOP_FROM + int(self._random() * _LOOP_SPAN), self._send, query)
 
     def _send(self, query: Query) -> None:
-        """The query reaches the rqlited at the door's port, or its files."""
+        """The query reaches the rqlited at the gate's port, or its files."""
         if self.paused:
             self._held.append((self._send, (query,)))
             return
@@ -314,7 +312,7 @@ class Worker(Gateway):
         elif self.retry(query, query.begun + timings.QUERY_TIMEOUT):
             pass  # it has not run, and the next try may find another leader (F50)
         elif outcome == "error":
-            self.reject(query, "problem", "rqlited refused")
+            self.reject(query, "problem", "rqlited returned an error")
         else:
             self.reject(query, "timeout", "no connection")
 
@@ -354,15 +352,14 @@ class Worker(Gateway):
         gate.unreported = 0
 
     def inside(self, incarnation: str) -> int:
-        """How many queries are behind a door now. The checks use this true number, not the reported
-        one."""
+        """The true number of queries in flight, for the checks. The reported one may be stale."""
         gate = self._gates.get(incarnation)
         return gate.in_flight if gate is not None else 0
 
     # Ending.
 
     def lapse(self) -> None:
-        """The node was silent for the time of a lease."""
+        """The node has sent nothing for the duration of the lease."""
         self.leased = False
 
     def renew(self) -> None:
@@ -397,7 +394,7 @@ class Worker(Gateway):
             self.die()
 
     def die(self) -> None:
-        """The process and all its connections are gone. Its clients and its rqlited notice that."""
+        """Exit: the outcome of every pending query becomes unknown."""
         if not self.alive:
             return
         self.alive = self.serving = False

@@ -1,6 +1,6 @@
 """The simulated world: its machines, the network between them, and their clients.
 
-The checks are passed in as an argument. So a world runs in the same way, whoever judges it.
+The checks are passed in, so a world runs the same way whatever observes it.
 """
 
 from __future__ import annotations
@@ -18,11 +18,11 @@ from sim.world.site import Observer, Settings
 from sim.world.trace import Trace
 
 SCAN_PAUSE: Final = 5 * MILLISECOND
-"""After a full scan the next one waits for so long for each replica that there is."""
+"""The minimum time between two full scans, for each replica."""
 
 
 class WorldObserver(Observer, Protocol):
-    """The checks that watch a whole world."""
+    """The checks of a whole world."""
 
     def scan(self, machine: Machine) -> None:
         """Check everything on one machine. This is done from time to time, not after each step."""

@@ -127,7 +127,7 @@ async def test_R65_the_ring_keeps_its_bound_and_each_of_its_segments_replays(
     assert {path.stat().st_mode & 0o777 for path in fed.files} == {0o600}
     assert fed.directory.stat().st_mode & 0o777 == 0o700
     said = replay(fed.directory)
-    assert f"goes on from {int(fed.files[0].stem) - 1:06d}.rec, which is not here" in said
+    assert f"continues {int(fed.files[0].stem) - 1:06d}.rec, which is not here" in said
     assert f"segments: {len(names)}," in said
     for path in fed.files:
         replay(path)
@@ -273,7 +273,7 @@ async def test_a_disk_that_fails_costs_recordings_and_nothing_else(tmp_path: Pat
         fed.ask(5)
         assert fed.recorder.steps > steps
     said = replay(fed.directory)
-    assert "goes on after steps that were left out" in said
+    assert "continues after steps that were not recorded" in said
     assert len(fed.files) == 1
 
 
@@ -323,7 +323,7 @@ async def test_a_step_that_is_larger_than_half_the_ring_pauses_it_and_what_comes
     assert fed.bytes <= 4 * 64 * KIB
     said = replay(fed.directory)
     assert said.count("a process begins") == 1
-    assert said.count("goes on after steps that were left out") == 1
+    assert said.count("continues after steps that were not recorded") == 1
 
 
 async def test_the_end_of_a_node_does_not_wait_for_a_disk_that_hangs(

@@ -482,7 +482,7 @@ def test_each_safeguard_has_a_proof() -> None:
     names = [str(one) for one in (*ABLATIONS, *BENEATH)]
     assert len(names) == len(set(names))
     assert PROOFS.keys() <= set(names)
-    explored = {invariant for story in STORIES for invariant in story.laws}
+    explored = {invariant for story in STORIES for invariant in story.invariants}
     assert [str(one) for one in BENEATH if str(one) not in PROOFS] == []
     assert [
         str(one) for one in ABLATIONS if str(one) not in PROOFS and one.invariant not in explored

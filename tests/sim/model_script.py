@@ -64,11 +64,11 @@ class Stage:
             peers,
         )
         self.process = Rqlited(
-            self.groups, self.host, start, lambda _: self._record("ready"), self._gone
+            self.groups, self.host, start, lambda _: self._record("ready"), self._exited
         )
         return self._until_seen()
 
-    def _gone(self, _process: Rqlited, _code: int | None, cause: Cause, _detail: str) -> None:
+    def _exited(self, _process: Rqlited, _code: int | None, cause: Cause, _detail: str) -> None:
         self._record(cause)
 
     def _write(self, value: str) -> str:

@@ -1,6 +1,4 @@
-"""Every safeguard matters to a run that somebody can read: switched off, a scenario that is named
-for it fails, or a story of the explorer does. And the command says who noticed, and that nobody
-did."""
+"""Every ablation is detected by its scenarios or by the explorer, and the command reports how."""
 
 from __future__ import annotations
 
@@ -23,7 +21,7 @@ HARMLESS = Ablation("P1", "nothing is different", nullcontext)
 
 
 @pytest.mark.parametrize("ablation", ABLATIONS, ids=str)
-def test_a_safeguard_switched_off_is_noticed_without_any_seeds(ablation: Ablation) -> None:
+def test_each_ablation_is_detected_without_seeds(ablation: Ablation) -> None:
     caught = ablate.caught(0, ablation, seeds=0)
     assert caught.why, f"no scenario and no story notices that {ablation}"
 
@@ -36,21 +34,24 @@ def test_scenarios_notice_most_of_them() -> None:
     assert {name for ablation in ABLATIONS for name in ablation.scenarios} <= known
 
 
-def test_the_command_says_who_noticed(capsys: pytest.CaptureFixture[str]) -> None:
+def test_the_command_reports_what_detected_an_ablation(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["ablate", "--only", "f45", "--seeds", "0"]) == 0
     output = capsys.readouterr().out
     assert "F45 outcomes of older runs count\n    scenario late_repeats: P41: " in output
-    assert "1 safeguards, 1 caught: 1 by a scenario" in output
+    assert "1 ablations, 1 caught: 1 by a scenario" in output
 
 
-def test_a_law_that_is_kept_twice_needs_both_switched_off(
+def test_redundant_guards_are_disabled_together(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
     assert main(["ablate", "--only", "older members", "--seeds", "0"]) == 0
-    assert "kept twice: “a lower epoch is promised as well” was off too" in capsys.readouterr().out
+    assert (
+        "with redundant guards: “a lower epoch is promised as well” was off too"
+        in capsys.readouterr().out
+    )
 
 
-def test_what_nobody_notices_is_told_and_fails(
+def test_an_undetected_ablation_is_reported_and_fails(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(ablate, "ABLATIONS", (HARMLESS, ABLATIONS[0]))
@@ -91,9 +92,9 @@ def test_a_scenario_that_fails_anyhow_and_a_switch_that_fails_prove_nothing() ->
     assert "no such scenario" in lost.why
 
 
-def test_nothing_chosen_makes_no_sense(capsys: pytest.CaptureFixture[str]) -> None:
-    assert main(["ablate", "--only", "no such law"]) == 2
-    assert "no safeguard has 'no such law' in its name" in capsys.readouterr().err
+def test_a_filter_that_matches_nothing_is_an_error(capsys: pytest.CaptureFixture[str]) -> None:
+    assert main(["ablate", "--only", "no such invariant"]) == 2
+    assert "no ablation has 'no such invariant' in its name" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize("off", ["a snapshot that failed is", "a copy that differs is sealed"])

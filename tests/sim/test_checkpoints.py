@@ -1,5 +1,4 @@
-"""A checkpoint is complete: an engine restored from one goes on exactly as the engine that it was
-taken of, in whole scenarios with crashes, sleeps and partitions."""
+"""An engine restored from a checkpoint behaves exactly like the original, in whole scenarios."""
 
 from __future__ import annotations
 
@@ -20,14 +19,12 @@ from sim.scenario.scenario import Scenario
 
 
 class Twins:
-    """Beside each engine a second one, restored from the first again and again while the scenario
-    runs."""
+    """Runs a second engine beside each one, restored from a checkpoint every few steps."""
 
     def __init__(self, patch: pytest.MonkeyPatch, every: int, forgets: str = "") -> None:
         self.every = every
         self.forgets = forgets
-        """A field of the state that a broken checkpoint would lose: only what follows may show
-        it."""
+        """A field that a broken checkpoint would lose. Only later steps may reveal that."""
         self.restored = 0
         self._real = Node.step
         self._twins: dict[int, tuple[Node, Node, int]] = {}
@@ -60,21 +57,18 @@ class Twins:
 
 
 FORGOTTEN = (
-    *(
-        "created",
-        "workers",
-        "records",
-        "by_name",
-        "replicas",
-        "creations",
-        "leases",
-        "timers",
-        "by_ticket",
-    ),
+    "created",
+    "workers",
+    "records",
+    "by_name",
+    "replicas",
+    "creations",
+    "leases",
+    "timers",
+    "by_ticket",
     *("known", "peers", "leaves", "runs", "probes", "pending"),
 )
-"""What this story happens to depend on; that nothing else is lost the comparison of whole states
-shows."""
+"""The fields that this scenario depends on. Comparing whole states covers the others."""
 
 
 @pytest.mark.parametrize("field", FORGOTTEN)
@@ -85,7 +79,7 @@ def test_a_checkpoint_that_forgets_is_found(field: str, monkeypatch: pytest.Monk
     assert outcome.broken
 
 
-def judged(scenario: Scenario, twins: Twins) -> Outcome:
+def checked(scenario: Scenario, twins: Twins) -> Outcome:
     outcome = play(scenario)
     assert twins.restored > 0
     assert "AssertionError" not in outcome.broken, outcome.broken
@@ -96,14 +90,14 @@ def judged(scenario: Scenario, twins: Twins) -> Outcome:
 @pytest.mark.parametrize(
     "name", ["sleep_and_wake", "failover", "creation_fails_with_waiters", "concurrent_create"]
 )
-def test_a_restored_engine_goes_on_as_the_first(
+def test_a_restored_engine_behaves_like_the_original(
     name: str, every: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     scenario = loader.load(loader.find(name))
     expected = play(scenario).digest
-    assert judged(scenario, Twins(monkeypatch, every)).digest == expected
+    assert checked(scenario, Twins(monkeypatch, every)).digest == expected
 
 
 @pytest.mark.parametrize("seed", range(1, 13))
 def test_in_generated_stories_too(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    judged((together if seed % 2 else alone)(seed), Twins(monkeypatch, 13))
+    checked((together if seed % 2 else alone)(seed), Twins(monkeypatch, 13))

@@ -1,5 +1,4 @@
-"""Each check of the world notices what it is there for: a safeguard is taken out, and a run that
-held no longer does."""
+"""Each of the simulator's checks detects its bug: with a guard disabled, a passing run fails."""
 
 from __future__ import annotations
 
@@ -46,7 +45,7 @@ BUSY = Scenario(
         Traffic("a/b", 8 * SECOND, writes=1.0),
     ),
 )
-"""It enters while the sleep's epoch is being made durable, just before the door closes."""
+"""It enters while the sleep's epoch is being made durable, just before the gate closes."""
 
 
 def broken(scenario: Scenario) -> str:
@@ -55,13 +54,13 @@ def broken(scenario: Scenario) -> str:
     return outcome.broken
 
 
-def test_the_runs_below_hold_while_every_safeguard_is_in() -> None:
+def test_the_runs_below_hold_while_every_guard_is_enabled() -> None:
     assert play(BUSY).held
 
 
 def test_P30_a_stop_with_queries_in_flight_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(gates, "drained", lambda _turn, replica: not replica.open)
-    # Two more guards stand behind the door: the worker's report, and rqlite's own counters.
+    # Two more guards stand behind the gate: the worker's report, and rqlite's own counters.
     monkeypatch.setattr(voting, "used", lambda *_: None)
     monkeypatch.setitem(HANDLERS, effects.Probe, _blind_probe)
     assert "P30" in broken(BUSY)
@@ -74,7 +73,7 @@ def _blind_probe(self: Executor, action: Any) -> None:
 
 
 def test_R8_what_is_left_of_a_dropped_database_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A drop that most members have not withdrawn, and data that stays where it was."""
+    """A drop that most members have not prepared, and data that stays where it was."""
     scenario = story("drop_and_create")
     monkeypatch.setitem(HANDLERS, effects.Trash, lambda *_: None)
     assert "still has data of" in broken(scenario)
@@ -91,11 +90,11 @@ def test_P23_F87_what_becomes_of_keys_is_noticed(monkeypatch: pytest.MonkeyPatch
     scenario = story("key_revoked_partitioned")
     assert play(scenario).held
     for kind, lie, output in (
-        ("join_keys", lambda _known, other: other, "and is so no more"),
+        ("join_keys", lambda _known, other: other, "and is valid again"),
         (
             "join_keys",
             lambda known, other: evolve(other, scope="admin", revoked=known.revoked),
-            "that was born as",
+            "that was created as",
         ),
     ):
         with monkeypatch.context() as patch:
@@ -109,7 +108,7 @@ def test_P23_F87_what_becomes_of_keys_is_noticed(monkeypatch: pytest.MonkeyPatch
         assert "knows other API keys than its node" in broken(scenario)
 
 
-def test_F41_a_worker_that_ignores_closed_doors_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_F41_a_worker_that_ignores_closed_gates_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     def on_gate(self: Worker, gate: Any) -> None:
         real(self, gate)
         self._gates[gate.incarnation].open = True
@@ -160,7 +159,7 @@ def test_P3_a_promise_that_goes_back_is_noticed(monkeypatch: pytest.MonkeyPatch)
 
 def test_P41_a_start_before_the_observed_exit_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     def exited(self: Executor, rqlited: Rqlited, code: Any, cause: Any, detail: str) -> None:
-        # The engine hears of an exit that the supervisor has not reaped.
+        # The engine learns of an exit that the supervisor has not reaped.
         start = rqlited.start
         self._feed(inputs.ProcessExited, start.incarnation, start.run, code, cause, detail, True)
 
@@ -175,7 +174,7 @@ def test_R42_a_sleeping_database_that_keeps_its_port_is_noticed(
     assert "R42" in broken(story("sleep_and_wake"))
 
 
-def test_F3_an_ask_that_is_answered_twice_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_F3_a_request_that_is_answered_twice_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     def answer(self: Executor, action: Any) -> None:
         real(self, action)
         real(self, action)
@@ -189,9 +188,8 @@ def test_liveness_a_database_that_never_comes_back_is_noticed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(process, "again_later", lambda _turn, _replica: None)
-    monkeypatch.setattr(
-        deadlines, "violations", lambda _state: ()
-    )  # they would say at once that nothing will come of it
+    # They would report the missing timer first.
+    monkeypatch.setattr(deadlines, "violations", lambda _state: ())
     scenario = Scenario(
         "a start fails once",
         lasts=6 * SECOND,
@@ -205,12 +203,12 @@ def test_liveness_a_database_that_never_comes_back_is_noticed(
     assert "liveness" in broken(scenario)
 
 
-def test_F352_a_member_that_calls_nobody_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_F352_a_member_that_wakes_nobody_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(wake, "call_sleeper", lambda *_: None)
     assert "F352" in broken(story("wake_after_an_outage"))
 
 
-def test_P12_a_group_that_is_founded_once_more_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_P12_a_group_that_is_bootstrapped_twice_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     real = process.launch
 
     def launch(turn: Any, replica: Any, _mode: str, join: Any = (), peers: Any = None) -> None:
@@ -224,16 +222,17 @@ def test_F20_a_directory_that_stays_behind_is_noticed(monkeypatch: pytest.Monkey
     real = Network._transmit
 
     def carry(self: Network, link: Any, data: bytes, ordered: bool) -> None:
+        # So that all three join.
         passing = (
             messages.Heartbeat,
             messages.SyncRequest,
             messages.SyncDone,
-        )  # so that all three join
+        )
         if link[1] != "n3" or type(codec.decode(data)) in passing:
             real(self, link, data, ordered)
 
     scenario = Scenario(
-        "n3 is told of nobody's records",
+        "n3 receives no records",
         lasts=10 * SECOND,
         machines=Machines(("n1", "n2", "n3"), count=3, health_interval=SECOND),
         workload=(Traffic("a/b", 4 * SECOND, "n1"),),
@@ -262,8 +261,8 @@ def with_a_record(*names: str) -> tuple[World, str, bytes]:
 
 
 @pytest.mark.parametrize("replicated", [False, True])
-def test_P5_P62_a_version_comes_again_only_where_nobody_has_heard_of_it(replicated: bool) -> None:
-    """A store that is put back cannot know what it wrote since, unless another has it."""
+def test_P5_P62_a_version_may_repeat_only_if_no_peer_has_stored_it(replicated: bool) -> None:
+    """A rolled-back store cannot know what it wrote since, unless another has it."""
     world, key, data = with_a_record("n1", "n2")
     one, other = world.machines["n1"], world.machines["n2"]
     before = one.disk.backup()

@@ -1,5 +1,4 @@
-"""Whatever a search has found stays found: the corpus of kept scenarios, and the first seed of every
-family. ``make seeds`` plays more of them."""
+"""The regression corpus, and the first seed of every generator. ``make seeds`` runs more seeds."""
 
 from __future__ import annotations
 
@@ -28,7 +27,7 @@ def test_what_failed_once_holds(path: Path) -> None:
 
 
 @pytest.mark.parametrize("profile", fuzz.PROFILES)
-def test_no_seed_breaks_a_law(profile: str) -> None:
+def test_no_seed_violates_an_invariant(profile: str) -> None:
     verdict = fuzz.run_seed(1, lambda seed: fuzz.scenario(seed, profile))
     replay = f"replay: python -m sim fuzz --profile {profile} --first 1 --seeds 1"
     assert not verdict.why, f"{verdict.why}\n{replay}"

@@ -1,4 +1,4 @@
-"""A machine's processor: everybody who works is late in proportion to the load."""
+"""The CPU model: load delays every busy process in proportion."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from sim.schedule import Schedule
 
 
 class Bench:
-    """A processor, and who was done when, in ms."""
+    """A CPU, and when each process finished, in ms."""
 
     def __init__(self, cores: int) -> None:
         self.schedule = Schedule()
@@ -51,7 +51,7 @@ def test_a_process_does_its_work_in_order() -> None:
     assert bench.wait(100) == [("node", 10), ("node", 11)]
 
 
-def test_whoever_has_ended_needs_nothing_any_more() -> None:
+def test_a_process_that_has_exited_uses_no_cpu() -> None:
     bench = Bench(cores=1)
     bench.work("killed", 50)
     bench.work("node", 20)
@@ -60,7 +60,7 @@ def test_whoever_has_ended_needs_nothing_any_more() -> None:
     assert bench.wait(100) == [("node", 25)]
 
 
-def test_F129_awake_databases_make_everybody_late_even_if_nobody_asks_them() -> None:
+def test_F129_awake_databases_delay_other_processes_even_without_queries() -> None:
     bench = Bench(cores=1)
     half = round(0.5 / timings.IDLE_SHARE)
     for number in range(half):

@@ -1,6 +1,4 @@
-"""The explorer finds what is broken, and nothing where nothing is; and what it rests on holds: a
-remembered step is the engine's own, and states are one only where the engine cannot tell them
-apart."""
+"""The explorer finds planted bugs and no others, and merges only indistinguishable states."""
 
 from __future__ import annotations
 
@@ -21,13 +19,13 @@ pytestmark = pytest.mark.slow
 BY_INVARIANT = [(invariant, story) for story in STORIES for invariant in story.invariants]
 
 
-def test_nine_laws_can_be_switched_off() -> None:
+def test_the_stories_cover_nine_invariants() -> None:
     invariants = {"P10", "P11", "P20", "P31", "P32", "P34", "P35", "P51", "P61"}
     assert {invariant for invariant, _ in BY_INVARIANT} == invariants
 
 
 @pytest.mark.parametrize("story", STORIES, ids=lambda story: story.name)
-def test_no_law_is_broken_within_small_bounds(story: Story) -> None:
+def test_no_invariant_is_violated_within_small_bounds(story: Story) -> None:
     broken, lines = command.explore(story, states=1_500)
     assert not broken, "\n".join(lines)
 
@@ -35,14 +33,11 @@ def test_no_law_is_broken_within_small_bounds(story: Story) -> None:
 @pytest.mark.parametrize(
     ("invariant", "story"), BY_INVARIANT, ids=[invariant for invariant, _ in BY_INVARIANT]
 )
-def test_a_law_switched_off_is_found_and_its_shortest_story_told(
-    invariant: str, story: Story
-) -> None:
+def test_disabled_guards_give_a_shortest_counterexample(invariant: str, story: Story) -> None:
     broken, lines = command.explore(story, (invariant,))
     assert broken, "\n".join(lines)
-    found = {"P11": "F14", "P61": "F14"}.get(
-        invariant, invariant
-    )  # the law that says why, and the failure that comes of it
+    # The invariant that says why, and the failure that comes of it.
+    found = {"P11": "F14", "P61": "F14"}.get(invariant, invariant)
     assert lines[-1].startswith(f"     broken: {found}: "), lines[-1]
     assert any(line.startswith("  1. ") for line in lines)
 
@@ -87,12 +82,12 @@ def _booted(now: int, order: tuple[str, ...]) -> Node:
     return node
 
 
-def test_states_are_one_where_the_engine_cannot_tell_them_apart() -> None:
+def test_indistinguishable_states_are_merged() -> None:
     one, later = _booted(0, ("p2", "p3")), _booted(1000, ("p2", "p3"))
     assert canonical(one.state, 7) == canonical(later.state, 1007)
 
 
-def test_states_differ_where_the_engine_can_tell_them_apart() -> None:
+def test_distinguishable_states_are_not_merged() -> None:
     one, alone = _booted(0, ("p2", "p3")), _booted(0, ("p2",))
     assert canonical(one.state, 7) != canonical(alone.state, 7)
     assert canonical(one.state, 7) != canonical(one.state, 8)
@@ -102,9 +97,9 @@ def test_the_command_says_what_it_found_by_its_exit_code(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
     assert main(["explore", "stale_node", "--depth", "4"]) == 0
-    assert "no law is broken" in capsys.readouterr().out
+    assert "no invariant is violated" in capsys.readouterr().out
     assert main(["explore", "stale_node", "--without", "P20"]) == 1
     assert "is back" in capsys.readouterr().out
     assert main(["explore", "no_story"]) == 2
-    assert main(["explore", "--without", "no law"]) == 2
+    assert main(["explore", "--without", "no invariant"]) == 2
     assert "can be switched off" in capsys.readouterr().err

@@ -1,4 +1,4 @@
-"""Each fault does to the modelled world what it says, and the page says it."""
+"""Each fault has its effect on the modelled world, and is documented."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from sim.world.trace import Trace
 ROOT = Path(__file__).parent.parent.parent
 EACH = [(verb, target) for verb, targets in VERBS.items() for target in targets]
 FOLLOWS = ("the node is started again", "node stops", "the operator is answered")
-"""What comes of a fault is told like one."""
+"""Consequences of a fault, which appear in the story like faults."""
 THREE = Scenario(
     "a database of three replicas sleeps and wakes under its clients",
     seed=5,
@@ -41,7 +41,7 @@ THREE = Scenario(
 
 
 def _victim(verb: str, target: str) -> str:
-    """Who has clients at its gateway, or else who has none."""
+    """A node with clients where the fault needs them, otherwise one without."""
     return "n1" if verb == "repeat" or target == "worker" else "n3"
 
 
@@ -68,20 +68,20 @@ def with_fault(verb: str, target: str) -> Scenario:
 
 
 @pytest.mark.parametrize(("verb", "target"), EACH)
-def test_each_fault_is_told_and_changes_the_run(verb: str, target: str) -> None:
+def test_each_fault_is_reported_and_changes_the_run(verb: str, target: str) -> None:
     outcome, undisturbed = (
         play(scenario, trace=Trace(keep=True), until=THREE.lasts - 1)
         for scenario in (with_fault(verb, target), evolve(with_fault(verb, target), faults=()))
     )
     lines = [line for line in outcome.story if line.kind == "fault" and line.event not in FOLLOWS]
     assert len(lines) == (2 if verb == "rollback" else 1)
-    assert not any(line.because == "but there is none" for line in lines)
+    assert not any(line.because == "no target" for line in lines)
     assert outcome.digest != undisturbed.digest
     beside = [
         line for line in outcome.trace.lines if not line.startswith(f"{_victim(verb, target)} * ")
     ]
-    # To be looked at changes nothing but the story. What one member refuses may show only when its
-    # log is shortened or the copies are compared, which can be after this run.
+    # A backup changes only the story. A failed statement may show only at a snapshot or when
+    # the replicas are compared, which can be after this run.
     if (verb, target) != ("fail", "statement"):
         assert (beside == undisturbed.trace.lines) == (verb == "backup")
 
@@ -96,7 +96,7 @@ def test_each_fault_and_each_expectation_is_explained() -> None:
     assert INJECTORS.keys() == VERBS.keys()
 
 
-def test_P62_a_store_that_went_back_holds_what_it_held_and_nothing_newer() -> None:
+def test_P62_a_rolled_back_store_is_detected() -> None:
     scenario = evolve(
         THREE,
         faults=(
@@ -108,21 +108,21 @@ def test_P62_a_store_that_went_back_holds_what_it_held_and_nothing_newer() -> No
     assert any(line.event == "store rolled back" and line.node == "n3" for line in outcome.story)
 
 
-def test_a_copy_of_a_disk_is_no_part_of_it() -> None:
+def test_a_backup_is_independent_of_its_disk() -> None:
     disk = Disk(Streams(1)["disk"])
     directory = disk.make("a_b", "s-1-x")
     directory.values.append(1)
     disk.rows["k"] = b"1"
-    copy = disk.backup()
+    backup = disk.backup()
     directory.values.append(2)
     disk.rows["k"] = b"2"
-    disk.restore(copy, whole=False)
+    disk.restore(backup, whole=False)
     assert (disk.rows, disk.directories["s-1-x"].values) == ({"k": b"1"}, [1, 2])
     disk.rows["k"] = b"3"
-    disk.restore(copy, whole=True)
+    disk.restore(backup, whole=True)
     assert (disk.rows, disk.directories["s-1-x"].values) == ({"k": b"1"}, [1])
     disk.directories["s-1-x"].values.append(9)
-    assert copy.directories["s-1-x"].values == [1], "it can be put back once more"
+    assert backup.directories["s-1-x"].values == [1], "it can be restored again"
 
 
 def test_the_source_of_a_clone_is_a_node() -> None:

@@ -1,4 +1,4 @@
-"""What a seed means, and that a failing one outlives its search."""
+"""The generators, the saving of failing seeds, coverage and shrinking."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ def test_no_seed_loses_the_disks_of_a_majority_or_more_than_one_store_by_rollbac
         assert len(back) <= (0 if wiped else 1)
 
 
-def test_every_kind_is_enabled_by_some_seed_and_may_be_asked_for_by_name() -> None:
+def test_every_kind_is_enabled_by_some_seed_and_can_be_chosen_by_name() -> None:
     kinds = {
         kind for seed in SEEDS for kind in cluster.KINDS if kind in cluster.scenario(seed).story
     }
@@ -140,13 +140,13 @@ def test_the_command_exits_with_1_when_a_seed_failed_and_2_when_it_makes_no_sens
     )
     assert done.returncode == 0, done.stdout
     assert "transition idle --commit--> hibernating" in done.stdout
-    assert "were never gone:" in done.stdout
+    assert "were never taken:" in done.stdout
 
 
 # --- coverage ---
 
 
-def test_paths_that_were_gone_are_counted_and_those_that_never_were_are_said() -> None:
+def test_paths_taken_are_counted_and_the_others_are_listed() -> None:
     paths = Counter[str]()
     scenario = Scenario(
         "a life",

@@ -109,7 +109,7 @@ def test_a_node_that_stores_many_bytes_gets_fewer_replicas() -> None:
     assert cluster.replicas() == {"n0": 9, "n1": 3, "n2": 9, "n3": 9}
 
 
-def test_zones_come_before_balance_at_creations_replacements_drains_and_resizes() -> None:
+def test_zones_come_before_balance_at_creations_replacements_decommissions_and_resizes() -> None:
     cluster = Cluster(8, zones="aaaabccc")
     cluster.create(12)
     assert cluster.zones() == {"abc"}

@@ -1,4 +1,4 @@
-"""``torpor plan`` answers with what the simulated nodes did, and says what to change (R64)."""
+"""``torpor plan`` reports what the simulated nodes needed, and what to change (R64)."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ def test_R64_the_others_need_more_once_a_node_is_replaced(plan: Any) -> None:
 def test_R64_with_one_replica_a_dead_node_costs_answers(plan: Any) -> None:
     answer = plan("--nodes 2")
     assert answer["needs"][needs.ALL]["failed"] == 0 < answer["needs"][needs.DEAD]["failed"]
-    assert "10 of 20 databases stand still" in answer["advice"][1]
+    assert "10 of 20 databases are unavailable" in answer["advice"][1]
 
 
 def test_R64_what_the_plan_advises_against_overload_helps(plan: Any) -> None:

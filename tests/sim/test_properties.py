@@ -1,5 +1,4 @@
-"""Whatever clients do and whatever goes wrong: nothing acknowledged is lost, no law is broken, and
-everything works again.
+"""Under any clients and faults, no write is lost, no invariant is violated, and all recovers.
 
 Hypothesis generates the clients and the faults; the seed drives the simulator's own streams, so
 that hypothesis never has to decide about single messages. A failing example is shrunk, written
@@ -36,12 +35,12 @@ moments = st.builds(
     st.integers(1, 8),
     st.sampled_from((0, 200, 5_000, 60_000, 400_000)),
 )
-strikes = st.sampled_from(FAULTS)
+fault_kinds = st.sampled_from(FAULTS)
 
 
 @st.composite
 def faults(draw: st.DrawFn) -> Fault:
-    verb, target = draw(strikes)
+    verb, target = draw(fault_kinds)
     return Fault(
         verb,
         target,
@@ -97,7 +96,7 @@ scenarios = st.builds(
 )
 
 
-def judge(scenario: Scenario) -> None:
+def check(scenario: Scenario) -> None:
     outcome = play(scenario)
     if not outcome.held:
         text = writer.dumps(scenario)
@@ -114,10 +113,10 @@ def judge(scenario: Scenario) -> None:
     max_examples=EXAMPLES or settings.get_profile("long").max_examples,
     suppress_health_check=list(HealthCheck),
 )
-def test_no_schedule_of_faults_breaks_a_law_or_loses_an_acknowledged_write(
+def test_no_schedule_of_faults_violates_an_invariant_or_loses_an_acknowledged_write(
     scenario: Scenario,
 ) -> None:
-    judge(scenario)
+    check(scenario)
 
 
 @given(scenarios)
@@ -143,5 +142,5 @@ def test_a_failing_example_prints_the_command_and_the_file_that_replay_it(
     with pytest.raises(
         pytest.fail.Exception, match=r"F41: .*lost[\s\S]*replay: python -m sim scenario"
     ) as raised:
-        judge(lost)
+        check(lost)
     assert "workload:" in str(raised.value)

@@ -1,5 +1,5 @@
-"""The core touches nothing: while an engine steps in a whole scenario, with crashes and wakes,
-whoever asks for the time, entropy, a file or a socket fails the run (style.md, habits 1 and 9)."""
+"""The engine is pure: any access to a clock, entropy, a file or a socket in a step fails the
+run."""
 
 from __future__ import annotations
 

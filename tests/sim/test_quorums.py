@@ -1,5 +1,4 @@
-"""Each check that believes nobody notices what it is there for: an engine that counts wrongly, and
-would have told itself that all is well."""
+"""The quorum checks detect an engine that miscounts, although that engine sees nothing wrong."""
 
 from __future__ import annotations
 
@@ -16,7 +15,7 @@ from sim.search import fuzz
 
 
 def noticed(name: str) -> str:
-    """By which law a kept story, or a seed of a family, is broken."""
+    """The violation of a stored scenario, or of ``"profile seed"``."""
     generator, _, seed = name.partition(" ")
     scenario = fuzz.scenario(int(seed), generator) if seed else loader.load(loader.find(name))
     return play(scenario).broken
@@ -38,7 +37,7 @@ def always(*_: object) -> bool:
         (decision, "enough", always, "create_coordinator_dies", "P12"),
         (process, "enough", always, "taken_port", "P6"),
     ],
-    ids=["epochs", "births", "outcomes", "addresses"],
+    ids=["epochs", "creations", "outcomes", "addresses"],
 )
 def test_a_majority_of_one_is_noticed(
     monkeypatch: pytest.MonkeyPatch,

@@ -87,7 +87,7 @@ def test_F16_all_three_become_voters_and_each_passes_a_strong_read() -> None:
     assert sum(member.leader for member in three.members.values()) == 1
 
 
-def test_F41_what_was_acknowledged_is_there_after_the_leader_is_gone() -> None:
+def test_F41_what_was_acknowledged_is_there_after_the_leader_dies() -> None:
     for seed in range(20):
         three = Three(seed)
         assert three.write("b", 1) == ["ok"]
@@ -103,7 +103,7 @@ def test_F41_what_was_acknowledged_is_there_after_the_leader_is_gone() -> None:
         assert three.members[first].directory.values == [1, 2]
 
 
-def test_F50_a_minority_acknowledges_nothing_and_a_majority_goes_on() -> None:
+def test_F50_a_minority_acknowledges_nothing_and_a_majority_continues() -> None:
     three = Three()
     cut = three.leader()
     three.part(cut)
@@ -139,9 +139,7 @@ def test_one_of_three_alone_is_never_ready_and_two_are() -> None:
     assert sorted(three.ready) == ["b", "c"]
 
 
-def test_P54_a_member_whose_disk_is_lost_does_not_start_and_one_that_finds_nobody_gives_up_joining() -> (
-    None
-):
+def test_P54_a_wiped_member_does_not_start_and_a_join_without_a_leader_fails() -> None:
     three = Three()
     three.members["c"].kill()
     three.hosts["c"].disk.wipe()

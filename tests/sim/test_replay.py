@@ -88,7 +88,7 @@ def a_life(directory: Path, length: int) -> Recorded:
 
 
 def stepped_by(it: Recorded) -> Callable[[Node, Any], Effects]:
-    """As a method: a bound one would not be told the engine."""
+    """A replacement for ``Node.step``. A bound method would not receive the engine."""
     return lambda engine, given: it.step(engine, given)  # noqa: PLW0108
 
 
@@ -128,7 +128,7 @@ def test_each_segment_replays_by_itself(
     assert steps == recorded.steps
 
 
-def test_the_story_is_told_with_times_and_reasons(
+def test_the_story_is_printed_with_times_and_reasons(
     recorded: Recorded, capsys: pytest.CaptureFixture[str]
 ) -> None:
     _, output = replayed(capsys, recorded.directory, "--story")
@@ -146,7 +146,7 @@ def test_the_story_is_told_with_times_and_reasons(
     assert "s    myapp_users  hibernated — all stopped cleanly at index 5 [P34]" in output
 
 
-def test_it_stops_where_it_is_told_and_shows_that_step(
+def test_until_stops_at_that_step_and_shows_it(
     recorded: Recorded, capsys: pytest.CaptureFixture[str]
 ) -> None:
     code, output = replayed(capsys, recorded.directory, "--until", 3)
@@ -183,7 +183,7 @@ def test_an_engine_that_decides_otherwise_is_found_and_shown(
     monkeypatch.setattr(gates, "busy", stays_busy)
     code, output = replayed(capsys, recorded.directory)
     assert code == 1
-    assert "then they part" in output
+    assert "then the replay diverges" in output
     assert "step 12, at 2.000004 s: Tick(2000004)" in output
     assert [line[:9] for line in output.splitlines() if line.startswith(("-", "+"))] == [
         "- ! Probe",
@@ -198,13 +198,13 @@ def test_an_engine_that_remembers_otherwise_is_found_at_the_next_segment(
 
     def step(engine: Node, given: Any) -> Effects:
         wanted = real(engine, given)
-        engine.state.strangers.add("nobody")  # no effect ever tells of it
+        engine.state.strangers.add("nobody")  # no effect reveals it
         return wanted
 
     monkeypatch.setattr(Node, "step", step)
     code, output = replayed(capsys, recorded.directory)
     assert code == 1
-    assert "10 steps are alike" in output
+    assert "10 steps match" in output
     assert "000001.rec does not lead to the state with which 000002.rec begins" in output
     assert [line for line in output.splitlines() if line.startswith(("-", "+"))] == [
         "- strangers: set()",
@@ -229,7 +229,7 @@ def test_a_failure_of_the_engine_is_replayed(
             with pytest.raises(KeyError):
                 solo.asleep()
     code, output = replayed(capsys, it.path)
-    assert code == 1  # the bug is mended: the step does not raise any more
+    assert code == 1  # the bug is fixed: the step does not raise any more
     assert "- raised KeyError: 'a bug'" in output
     monkeypatch.setattr("protocol.node._WON", {"sleep": fails})
     code, output = replayed(capsys, it.path)
@@ -237,7 +237,7 @@ def test_a_failure_of_the_engine_is_replayed(
     assert "the engine failed, as it did then: KeyError: 'a bug' [test_replay.py:" in output
 
 
-def test_a_torn_end_is_told_and_holds(
+def test_a_torn_end_is_reported_and_replays(
     recorded: Recorded, capsys: pytest.CaptureFixture[str]
 ) -> None:
     data = recorded.path.read_bytes()
@@ -258,7 +258,7 @@ def test_a_torn_middle_is_damage(recorded: Recorded, capsys: pytest.CaptureFixtu
     first.write_bytes(first.read_bytes()[:-5])
     code, output = replayed(capsys, recorded.directory)
     assert code == 2
-    assert "000002.rec: it goes on from 000001.rec, which ends in the middle of a step" in output
+    assert "000002.rec: it continues 000001.rec, which ends in the middle of a step" in output
 
 
 def test_damage_and_nonsense_are_one_line_and_status_2(

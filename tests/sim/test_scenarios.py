@@ -1,4 +1,4 @@
-"""Every scenario that is shipped holds, tells its story, and means the same in every process."""
+"""Every stored scenario passes and is deterministic, and the command line reports it correctly."""
 
 from __future__ import annotations
 
@@ -17,25 +17,21 @@ from tests.sim.command import ROOT, command
 
 STORIES = sorted(loader.SCENARIOS.glob("*.yaml"))
 SEVERAL = (
-    *(
-        "create",
-        "concurrent_create",
-        "create_coordinator_dies",
-        "stale_directory_first_access",
-        "paused_coordinator",
-    ),
-    *(
-        "sleep_with_dead_member",
-        "wake_with_wiped_member",
-        "taken_port",
-        "late_joiner",
-        "all_restart",
-        "two_founders",
-    ),
+    "create",
+    "concurrent_create",
+    "create_coordinator_dies",
+    "stale_directory_first_access",
+    "paused_coordinator",
+    "sleep_with_dead_member",
+    "wake_with_wiped_member",
+    "taken_port",
+    "late_joiner",
+    "all_restart",
+    "two_founders",
     "failover",
 )
-"""Those that say what several nodes do; the other stories are regressions, whose faults matter to
-an engine that is mended."""
+"""The main scenarios of several nodes. The others are regression tests, whose faults may have no
+visible effect on a correct engine."""
 
 
 @pytest.mark.parametrize("path", STORIES, ids=lambda path: path.stem)
@@ -60,7 +56,7 @@ def test_the_digest_is_the_same_in_every_process_with_any_hash_seed_from_any_dir
     assert outcomes[2] == outcomes[0]
 
 
-def test_the_story_gives_each_decision_with_its_reason_and_law_and_the_verdict() -> None:
+def test_the_story_gives_each_decision_with_its_reason_and_invariant_and_the_verdict() -> None:
     done = command("scenario", "sleep_and_wake")
     assert done.returncode == 0
     assert "falling asleep — every member voted for it [P31]" in done.stdout
@@ -84,7 +80,7 @@ def test_a_scenario_whose_expectation_does_not_hold_says_what_it_found_and_exits
     assert "verdict: FAILED" in done.stdout
 
 
-def test_until_stops_there_and_judges_nothing_and_a_trace_can_be_compared(tmp_path: Path) -> None:
+def test_until_stops_there_without_final_checks_and_a_trace_can_be_compared(tmp_path: Path) -> None:
     one, other = tmp_path / "one", tmp_path / "other"
     done = command("scenario", "failover", "--until", "2s", "--trace", str(one))
     assert done.returncode == 0
@@ -98,7 +94,7 @@ def test_until_stops_there_and_judges_nothing_and_a_trace_can_be_compared(tmp_pa
     same, different = command("diff", str(one), str(one)), command("diff", str(one), str(other))
     assert (same.returncode, same.stdout) == (0, "the traces are the same\n")
     assert different.returncode == 1
-    assert "the traces part at line" in different.stdout
+    assert "the traces diverge at line" in different.stdout
 
 
 @pytest.mark.parametrize(
@@ -132,7 +128,7 @@ def test_until_stops_there_and_judges_nothing_and_a_trace_can_be_compared(tmp_pa
         ),
         (
             "title: x\nworkload:\n  - {database: a/b, at: 1s, at: 2s}\n",
-            "3: key 'at' stands here twice",
+            "3: key 'at' appears twice",
         ),
         ("title: [x\n", "2: not YAML"),
     ],
@@ -148,7 +144,7 @@ def test_a_mistake_in_a_scenario_is_one_line_with_file_and_line(
     assert "\n" not in str(raised.value)
 
 
-def test_a_name_that_is_no_scenario_is_told_with_those_that_are() -> None:
+def test_an_unknown_scenario_lists_the_known_ones() -> None:
     done = command("scenario", "failovr")
     assert done.returncode == 2
     assert done.stderr.startswith("failovr: no such scenario; there are ")
@@ -197,7 +193,7 @@ def test_R63_the_bench_gives_one_object_with_what_is_accepted(
 
 def test_two_processes_whose_hashes_differ_play_the_same() -> None:
     done = command("same", "create")
-    assert (done.returncode, done.stdout) == (0, "both processes played the same, to the byte\n")
+    assert (done.returncode, done.stdout) == (0, "both processes produced identical traces\n")
 
 
 def test_a_set_whose_order_leaks_is_shown_at_the_first_event_that_differs(
@@ -216,7 +212,7 @@ def test_a_set_whose_order_leaks_is_shown_at_the_first_event_that_differs(
     monkeypatch.setenv("PYTHONPATH", f"{tmp_path}:{ROOT}")
     divergence = determinism.divergence(loader.find("create"))
     assert divergence is not None
-    assert divergence.startswith("the traces part at line ")
+    assert divergence.startswith("the traces diverge at line ")
     assert "\n- " in divergence
     assert "\n+ " in divergence
 

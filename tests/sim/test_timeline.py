@@ -69,12 +69,12 @@ def test_R65_nothing_arrives_before_it_was_sent_although_a_clock_is_behind(tmp_p
     assert "p4 was behind. Its times are moved by 6,999 ms" in shown.notes[0]
 
 
-def test_R65_of_equal_messages_the_lost_and_the_late_one_are_told_apart() -> None:
-    story, ask = Story(), ReplicaStatusRequest("a-1-b")
+def test_R65_of_equal_messages_the_lost_and_the_late_one_are_distinguished() -> None:
+    story, request = Story(), ReplicaStatusRequest("a-1-b")
     for second in (1, 2, 3, 9):
-        story.step(second * SECOND, "a", Tick(0), Effects(sends=(Send("b", ask),)))
+        story.step(second * SECOND, "a", Tick(0), Effects(sends=(Send("b", request),)))
     for at in (2 * SECOND + 5, 5 * SECOND):
-        story.step(at, "b", Received(0, "a", ask), Effects())
+        story.step(at, "b", Received(0, "a", request), Effects())
     story.spans["b"] = [[0, 6 * SECOND]]
     assert [(row.to["b"], row.because) for row in story.rows({})] == [
         ("lost", ""),
@@ -127,12 +127,12 @@ def test_R65_a_browser_shows_a_scenario_and_a_long_hostile_recording(
         long,
     )
     expect.set_options(timeout=90_000)
-    asked: list[str] = []
+    requested: list[str] = []
     with sync_playwright() as driver:
         tab = driver.chromium.launch(executable_path=program("chromium")).new_page()
         tab.set_default_timeout(180_000)
-        tab.on("request", lambda request: asked.append(request.url))
-        tab.on("pageerror", lambda error: asked.append(str(error)))
+        tab.on("request", lambda request: requested.append(request.url))
+        tab.on("pageerror", lambda error: requested.append(str(error)))
         tab.goto(scenario.as_uri())
         tab.locator(".track .fault").click()
         expect(tab.locator(":focus")).to_contain_text("the machine loses power")
@@ -155,4 +155,4 @@ def test_R65_a_browser_shows_a_scenario_and_a_long_hostile_recording(
         tab.press("#later", "Enter")
         expect(tab.locator("#rows li").last).to_contain_text(f"event 699 — {evil}")
         assert tab.evaluate("document.documentElement.scrollWidth") == 360
-    assert asked == [scenario.as_uri(), long.as_uri()]
+    assert requested == [scenario.as_uri(), long.as_uri()]

@@ -1,4 +1,4 @@
-"""What is remembered of messages changes nothing but time."""
+"""The codec's cache changes nothing but speed."""
 
 from __future__ import annotations
 
@@ -18,14 +18,14 @@ def test_the_same_bytes_and_the_same_messages_as_the_codec() -> None:
         assert wire.encode(wire.decode(data)) == data
 
 
-def test_a_message_that_is_gone_never_lends_its_bytes_to_another() -> None:
+def test_a_freed_message_never_lends_its_bytes_to_another() -> None:
     for epoch in range(wire.KEPT):
         assert wire.encode(IdleUpdate("s-1-x", epoch, True)) == codec.encode(
             IdleUpdate("s-1-x", epoch, True)
         )
 
 
-def test_what_is_no_message_is_refused_every_time() -> None:
+def test_invalid_bytes_are_rejected_every_time() -> None:
     for _ in range(2):
         with pytest.raises(codec.CodecError):
             wire.decode(b"\xff")

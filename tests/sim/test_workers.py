@@ -1,4 +1,4 @@
-"""Seeds judged by processes: no seed is lost in silence, whatever happens to a process."""
+"""The process pool loses no seed, whatever happens to a process."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ def by_seed(verdicts: list[Verdict]) -> dict[int, str]:
     return found
 
 
-def test_every_seed_is_judged_once_by_however_many_processes() -> None:
+def test_every_seed_runs_once_by_however_many_processes() -> None:
     assert by_seed(list(run_all(fine, range(10, 33), 3))) == dict.fromkeys(range(10, 33), "")
 
 
@@ -57,9 +57,7 @@ def test_a_simulator_that_raises_is_a_failure_of_that_seed_with_its_place() -> N
     assert len(found) == 10
 
 
-def test_a_process_that_dies_is_a_failure_of_the_seed_that_it_was_at_and_the_others_are_judged() -> (
-    None
-):
+def test_a_process_that_dies_fails_its_seed_and_the_others_still_run() -> None:
     found = by_seed(list(run_all(dies_at_five, range(1, 12), 2)))
     assert found.pop(5) == "its process ended with 3"
     assert found == dict.fromkeys([*range(1, 5), *range(6, 12)], "")
@@ -70,13 +68,13 @@ def test_a_process_that_is_killed_is_named_with_its_signal() -> None:
     assert found == {4: "", 5: "its process ended with -9, which is signal 9", 6: ""}
 
 
-def silent() -> None:
+def hangs() -> None:
     threading.Event().wait()
 
 
-def test_a_process_that_says_nothing_is_killed() -> None:
+def test_a_process_that_hangs_is_killed() -> None:
     context = multiprocessing.get_context("fork")
-    process = context.Process(target=silent, daemon=True)
+    process = context.Process(target=hangs, daemon=True)
     process.start()
     ours, _theirs = context.Pipe()
     worker = workers._Worker(process, ours)
@@ -87,9 +85,8 @@ def test_a_process_that_says_nothing_is_killed() -> None:
 
 def test_ctrl_c_ends_the_search_with_a_summary_and_leaves_no_process() -> None:
     command = [sys.executable, "-m", "sim", "fuzz", "--seeds", "100000", "--jobs", "2"]
-    heeds = partial(
-        signal.signal, signal.SIGINT, signal.default_int_handler
-    )  # a shell makes its background jobs deaf to it
+    # A shell makes its background jobs ignore it.
+    heeds = partial(signal.signal, signal.SIGINT, signal.default_int_handler)
     before = heeds()
     search = subprocess.Popen(
         command, cwd=ROOT, stdout=subprocess.PIPE, text=True, start_new_session=True

@@ -137,7 +137,7 @@ def test_a_stop_waits_for_the_statements_in_flight_and_a_kill_does_not() -> None
     assert (other.alive, seen) == (False, ["ok", "reset"])
 
 
-def test_a_stopped_process_answers_when_it_goes_on() -> None:
+def test_a_stopped_process_responds_when_it_resumes() -> None:
     machine = host()
     process = rqlited(machine)
     machine.schedule.run(SECOND)
@@ -151,7 +151,7 @@ def test_a_stopped_process_answers_when_it_goes_on() -> None:
     assert seen == [1, 2]
 
 
-def test_an_ambush_awaits_the_next_start_of_its_database_alone() -> None:
+def test_a_start_fault_applies_only_to_its_database() -> None:
     machine = host()
     machine.start_faults += [StartFault("fail", "other_db"), StartFault("hang", "app_users")]
     process = rqlited(machine)
@@ -163,7 +163,7 @@ def test_an_ambush_awaits_the_next_start_of_its_database_alone() -> None:
 # --- ports ---
 
 
-def test_F84_the_last_free_pair_is_found_and_a_refusal_changes_nothing() -> None:
+def test_F84_the_last_free_pair_is_found_and_a_failed_reservation_changes_nothing() -> None:
     ports = Ports(host(), (5001, 5002), (7001, 7002), Random(1))
     first, second = ports.reserve(1, 0, 0), ports.reserve(2, 0, 0)
     assert isinstance(first, tuple)
@@ -171,16 +171,14 @@ def test_F84_the_last_free_pair_is_found_and_a_refusal_changes_nothing() -> None
     assert len({*first, *second}) == 4
     assert ports.reserve(3, 0, 0) == Full("no free HTTP port in 5001-5002")
     assert set(ports.held) == {1, 2}
-    ports.release(3, True)  # F83: who owns nothing changes nothing
+    ports.release(3, True)  # F83: a ticket without ports releases nothing
     assert ports.reserve(2, *second) == second
 
 
 # --- what clients saw ---
 
 
-def test_F41_a_read_that_began_before_an_acknowledgement_may_lack_it_and_a_later_one_may_not() -> (
-    None
-):
+def test_F41_only_a_read_that_began_before_an_acknowledgement_may_lack_the_write() -> None:
     history = History("db")
     history.sent |= {1, 2}
     history.acknowledge(1, 10)
@@ -191,7 +189,7 @@ def test_F41_a_read_that_began_before_an_acknowledgement_may_lack_it_and_a_later
         history.saw(rows, 1, begun=25)
 
 
-def test_F41_a_read_that_others_overtook_is_judged_by_when_it_began() -> None:
+def test_F41_a_read_that_others_overtook_is_checked_by_when_it_began() -> None:
     history = History("db")
     history.sent |= {1, 2}
     rows = [1, 2]
@@ -264,7 +262,7 @@ def test_F164_a_dropped_database_answers_no_query_that_began_later() -> None:
         history.saw_sealed([1], 31, "a")
 
 
-def test_F165_a_drop_that_was_refused_does_not_take_effect_later() -> None:
+def test_F165_a_drop_that_failed_does_not_take_effect_later() -> None:
     history = History("db")
     history.sent |= {1, 2}
     history.dropping("a")
@@ -283,9 +281,9 @@ def test_the_first_divergence_shows_what_was_common_before() -> None:
     assert first_divergence(["a", "b"], ["a", "b"]) is None
     assert (
         first_divergence(["a", "b", "c"], ["a", "b", "d"])
-        == "the traces part at line 3:\n  a\n  b\n- c\n+ d"
+        == "the traces diverge at line 3:\n  a\n  b\n- c\n+ d"
     )
     assert (
         first_divergence(["a"], ["a", "b"])
-        == "the traces part at line 2:\n  a\n- (the trace ends here)\n+ b"
+        == "the traces diverge at line 2:\n  a\n- (the trace ends here)\n+ b"
     )
