@@ -46,6 +46,8 @@ ALLOWED: Final = (
     r"\bprocessors=",
     r"\b(bind|result|literal)_processor\b",
     r"generalized processor sharing",
+    # Seeds a random stream: another text would change the scenario of every recorded seed.
+    r"torpor/births/",
 )
 """Patterns for text that must stay: names of third parties, and keys of stored data."""
 

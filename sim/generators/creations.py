@@ -53,7 +53,7 @@ FAULTS: Final = (
 
 def scenario(seed: int, nodes: int = 0) -> Scenario:
     """The scenario of a seed. ``nodes`` overrides its number of nodes."""
-    rng = Random(f"torpor/births/{seed}")
+    rng = Random(f"torpor/births/{seed}")  # renaming the stream would change every seed
     drawn = rng.choice((3, 5, 5, 5, 7))
     names = tuple(f"n{i}" for i in range(1, (nodes or drawn) + 1))
     split = len(names) > 4 and rng.random() < 0.4
