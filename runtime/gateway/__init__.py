@@ -1,17 +1,19 @@
-"""The data plane, which carries queries between clients and rqlited.
+"""The data plane: an HTTP server between clients and rqlited.
 
-Its HTTP workers speak to clients and to the local rqlited; the node starts them. Read in this
-order:
+A write arrives in ``edge/``, is authenticated in ``callers/`` and decoded in ``api/``. ``routing/``
+takes it to the Raft leader's node, where it gets its lock in ``routing/write_lock.py``. It runs in
+``session/``, and its changed rows go to rqlited through ``sql/`` and ``upstream/``.
 
-- :mod:`frames` and :mod:`channel`: the messages between node and worker.
-- :mod:`routing`: ``gates`` first (a hibernating database gets no query, P30), then ``router`` (the
-  way to the leader's node), ``writer`` (write lock, fencing, group commit) and ``sessions``.
-- :mod:`session`: SQLite itself, in a sandbox. :mod:`sql`: the messages to it, and the SQL that
-  stores its change sets.
-- :mod:`upstream`: the HTTP client for rqlited.
-- :mod:`api`: HTTP for clients. :mod:`edge`: their connections.
-- :mod:`life`: the process. :mod:`node_side`: what the node does for its workers, on trio.
+- ``edge/``: listening sockets, connections and their limits.
+- ``callers/``: API keys, tokens, rate limits, fair scheduling.
+- ``api/``: the HTTP endpoints, and the OpenAPI document.
+- ``routing/``: gates, forwarding, the write lock, sessions, reads of hibernating databases.
+- ``session/``: SQLite itself. ``sandbox/``: the confined processes that it runs in.
+- ``sql/``: the lexer, and change sets. ``upstream/``: the HTTP client for rqlited.
+- ``node_side/``: the node's supervisor for its workers. It is the only part that runs on trio.
+- ``worker``, ``main``, ``worker_config``, ``frames``: a worker process, and its link to the node.
+- ``calls``, ``problems``: a request, and its errors. ``log``, ``tls``, ``file_stat``: helpers.
 
-A worker is a process of its own that runs uvicorn on uvloop. The same server inside the trio node
-is eight times slower, and every query would compete with the node's heartbeats for one interpreter.
+Workers are separate processes that run uvicorn on uvloop. Inside the trio node the same server is
+eight times slower, and every query would compete with heartbeats for one interpreter.
 """

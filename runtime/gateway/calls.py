@@ -1,12 +1,10 @@
-"""A client's request, and what is sent with it when another gateway answers it.
+"""A client's request as a value, which can be forwarded to another gateway or worker.
 
-These rules hold:
-
-- A call is forwarded whole, as the bytes that its client sent, together with the application of the
-  key that the first gateway has checked. The member decodes and checks it again, and accepts
-  nothing that the client itself could not have sent (F93).
-- If any try of a call may have written something, a failure of the call says so, even when a later
-  try certainly did nothing (F86).
+- A call is forwarded as the bytes that its client sent, with the application that the first gateway
+  authenticated. The member validates it again, and accepts nothing that the client itself could not
+  have sent (F93).
+- If any attempt may have written, the call's error says so, even if a later attempt certainly did
+  nothing (F86).
 """
 
 from __future__ import annotations
@@ -82,7 +80,7 @@ class Caller(msgspec.Struct, frozen=True):
 
 
 def forwarded_with(headers: ByName) -> tuple[str, str, list[str]]:
-    """What the first gateway has said of a call: see :data:`FORWARDED`."""
+    """The scope, key id and flags in the :data:`FORWARDED` header."""
     scope, _, rest = headers.get(FORWARDED, b"").decode("latin-1").partition(" ")
     key_id, *flags = rest.split(" ")
     return scope if scope in SCOPES else "admin", unquote(key_id), flags
@@ -93,7 +91,7 @@ class Doubt:
     """Whether a write of one call may have happened."""
 
     exists: bool = False
-    """One of its tries was carried out, or may have been."""
+    """One of its attempts has committed, or may have."""
 
 
 class Call(msgspec.Struct, frozen=True):
@@ -123,17 +121,17 @@ class Call(msgspec.Struct, frozen=True):
     once: bool = False
     """It has one effect however often it is sent, without a key of its client's."""
     awake: bool = False
-    """Another member has its database awake, so it waits only briefly at a closed door. A member
-    whose rqlited does not start would otherwise hold up the search for the leader."""
+    """Another member has the database awake, so wait only briefly at a closed gate. A member whose
+    rqlited does not start would otherwise delay the search for the leader."""
     stand_in: bool = False
     """A follower may serve it, because nobody has answered as the leader."""
     settling: bool = False
-    """Its session cannot be reached, so it asks only what has become of its step."""
+    """Its session is unreachable, so it only resolves the outcome of its step."""
     first_key_id: str = ""
     """If it was forwarded: the id of the key that the first gateway has checked."""
 
     def failure(self, problem: ApiError) -> ApiError:
-        """The failure that the client gets when the call ends with ``problem``."""
+        """The error for the client: ``problem``, marked as in doubt if an earlier attempt is."""
         if self.doubt.exists and not problem.may_have_committed:
             return evolve(problem, may_have_committed=True)
         return problem
@@ -157,7 +155,7 @@ class Call(msgspec.Struct, frozen=True):
         return f"the request did not end within {self.timeout_s:g} s"
 
     def as_forwarded(self, headers: ByName) -> Call:
-        """This call with what the first gateway has said of it, if there is one."""
+        """This call with the key id and flags of the first gateway, if it was forwarded."""
         if not self.caller.forwarded:
             return self
         _, key_id, flags = forwarded_with(headers)
@@ -181,8 +179,9 @@ class Call(msgspec.Struct, frozen=True):
 
 
 def checked(call: Call, name: str) -> str:
-    """The name, if it is valid and the caller may use it. The first call for a request also charges
-    it to the database's share of the application's rate. Raises :class:`ApiError`."""
+    """Return the database name if it is valid (R3, F82) and the caller's key opens it (R24), and
+    charge the request to its rate, once. This precedes any other use of the name, so an error does
+    not reveal whether the database exists. Raises :class:`ApiError`."""
     if not call.caller.opens(_valid(call.app, name)):
         raise ApiError("forbidden", f"this key opens {call.caller.databases!r}, and not {name!r}")
     if call.caller.charge is not None and name not in call.named:

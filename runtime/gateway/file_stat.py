@@ -1,7 +1,7 @@
-"""Tells whether the file of a hibernating database is still what its clean stop left (P34).
+"""Checks that the file of a hibernating database is unchanged since its clean stop (P34).
 
 A reader of a file that is being written sees torn pages without any error. So the file is checked
-before its first byte is read, and after its last one.
+before the first read and after the last.
 """
 
 from __future__ import annotations
@@ -23,14 +23,13 @@ class FileStat:
 
     @classmethod
     def of(cls, path: str) -> FileStat:
-        """Raises OSError."""
         found = os.stat(path)  # noqa: PTH116 (this is on the path of every read)
         return cls(found.st_ino, found.st_size, found.st_mtime_ns, found.st_ctime_ns)
 
 
 def is_sealed(path: str, stat: tuple[int, ...]) -> bool:
-    """Whether the database at this path has this stamp, and nothing in a write-ahead log. A stamp
-    of three numbers leaves out ``changed``, for a file whose other name is about to be deleted."""
+    """Whether the database at ``path`` has this ``stat``, and an empty write-ahead log. A stat of
+    three numbers omits ``changed``, for a file whose other hard link is about to be deleted."""
     try:
         found = astuple(FileStat.of(path))
         same = tuple(stat) in (found, found[:3])

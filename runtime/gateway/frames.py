@@ -1,9 +1,8 @@
-"""The messages between a node and its gateway workers, and their bytes.
+"""The messages between a node and its gateway workers, and their encoding on the socket.
 
-A node starts its workers from its own files, so both sides always have the same release. Therefore
-frames are positional arrays ``[kind, [field, …]]`` without versions. A frame that does not have
-exactly the shape of its class breaks the channel, and a worker whose channel is broken serves no
-more (P30).
+A node starts its workers from its own files, so both sides have the same release, and frames are
+positional CBOR arrays ``[kind, [field, …]]`` without versions. A malformed frame breaks the
+channel, and a worker without a channel stops serving (P30).
 """
 
 from __future__ import annotations
@@ -19,21 +18,20 @@ from runtime.gateway.worker_config import WorkerConfig
 from runtime.machine.quota import AppLimits, Full
 
 Request = NewType("Request", int)
-"""Identifies one question of one worker, uniquely within the node's process. The upper bits are the
-worker's number."""
+"""Identifies one request of a worker, within the node's process. The upper bits are the worker."""
 
 _WORKER_BITS: Final = 32
 SNAPSHOT_WAIT_S: Final = 2.0
-"""How long a :class:`SnapshotPending` waits for its answer."""
+"""How long a :class:`SnapshotPending` waits for its response."""
 
 
 def request_of(worker: int, n: int) -> Request:
-    """The ``n``-th question of a worker."""
+    """The id of a worker's ``n``-th request."""
     return Request(worker << _WORKER_BITS | n & (1 << _WORKER_BITS) - 1)
 
 
 def worker_of(request: Request) -> int:
-    """The worker that asked."""
+    """The worker that sent this request."""
     return request >> _WORKER_BITS
 
 
@@ -83,7 +81,7 @@ class Leave:
 
 @frozen
 class Gate:
-    """The door of this database is open, or closed. The worker answers with :class:`GateAck`.
+    """The gate of this database is open, or closed. The worker answers with :class:`GateAck`.
 
     Within one process of the node, the generations of an incarnation only grow. The worker ignores
     an older one."""
@@ -100,7 +98,7 @@ class Gate:
     replicated: bool = False
     """It had other members when its rqlited started."""
     run: int = 0
-    """Tells this rqlited from earlier ones, which may have had other files at that path."""
+    """Distinguishes this rqlited from earlier ones, which may have had other files at that path."""
 
 
 @frozen
@@ -113,9 +111,8 @@ class NewLeader:
 
 @frozen
 class SnapshotPending:
-    """A snapshot of this database is about to be taken, which folds its log into its file. That
-    ends older states, so the worker answers with :class:`Unpinned` when no session reads one
-    (F195)."""
+    """A Raft snapshot is about to checkpoint this database, which destroys older states. The worker
+    responds with :class:`Unpinned` once no session reads one (F195)."""
 
     number: int
     file: str
@@ -124,15 +121,15 @@ class SnapshotPending:
 
 @frozen
 class Forget:
-    """The database has no door here any more: it sleeps, or it was dropped."""
+    """The database has no gate here any more: it sleeps, or it was dropped."""
 
     incarnation: str
 
 
 @frozen
 class Answer:
-    """The answer to an :class:`DatabaseRequest` or a :class:`DropDatabase`. Without ``type`` it is
-    success: the database is dropped, or its :class:`Gate` has come before."""
+    """The response to a :class:`DatabaseRequest` or :class:`DropDatabase`. An empty ``type`` means
+    success: the database is dropped, or its :class:`Gate` was sent before."""
 
     request: Request
     type: str = ""
@@ -152,7 +149,7 @@ class Hop:
 
 @frozen
 class Routed:
-    """The answer to an :class:`DatabaseRequest` when other nodes serve the database: their
+    """The response to an :class:`DatabaseRequest` when other nodes serve the database: their
     gateways, the best first."""
 
     request: Request
@@ -176,17 +173,17 @@ class Keys:
 
     keys: tuple[Key, ...]
     complete: bool
-    """The node has finished listening (P61) and has all keys that other nodes know. So a key that
-    the worker has not received does not exist (R36, F87). The node reports every change of this."""
+    """The node has finished syncing (P61), so a key that the worker has not received does not exist
+    (R36, F87). The node reports every change of this."""
 
 
 @frozen
 class SealedReplica:
-    """Whether the copy of a sleeping database may be read (``open``). The answer to a
-    :class:`ReadSealed`.
+    """Whether the replica of a hibernating database may be read. Answers :class:`ReadSealed`.
 
-    When a copy is closed, the worker acknowledges it with :class:`SealedAck`. An empty
-    ``incarnation`` means that there is nothing to read here, and is not acknowledged."""
+    The worker acknowledges a close with :class:`SealedAck`. An empty ``incarnation`` means that
+    there is nothing to read here, and is not acknowledged.
+    """
 
     app: str
     name: str
@@ -195,15 +192,14 @@ class SealedReplica:
     open: bool = False
     path: str = ""
     stat: tuple[int, ...] = ()
-    """The state of the file at the clean stop
-    (:class:`runtime.gateway.file_stat.FileStat`)."""
+    """The file's :class:`~runtime.gateway.file_stat.FileStat` at the clean stop."""
     current_at: int = 0
-    """The copy contains everything that was acknowledged until then
+    """The replica has every write acknowledged until then
     (:func:`runtime.machine.clock.microseconds`)."""
     hops: tuple[Hop, ...] = ()
-    """Gateways of other nodes that may have a copy, the best first."""
+    """Gateways of other nodes that may have a replica, the best first."""
     proven: bool = False
-    """It had the newest rows when the worker asked for them (P35)."""
+    """It had the newest rows when the worker sent its request (P35)."""
     retry: bool = False
     """It is closed only until the database's start has begun (F392)."""
 
@@ -232,7 +228,7 @@ class Writes:
 
 @frozen
 class Names:
-    """The answer to a :class:`ListNames`."""
+    """The response to a :class:`ListNames`."""
 
     request: Request
     names: tuple[str, ...]
@@ -245,21 +241,21 @@ class Names:
 
 @frozen
 class WorkerJoined:
-    """The worker now serves. It does not know any door yet."""
+    """The worker now serves. It does not know any gate yet."""
 
     worker: int
 
 
 @frozen
 class Alive:
-    """The worker's answer to a :class:`Lease`: it has read this far. It is only for the host."""
+    """The worker's response to a :class:`Lease`: it has read this far. It is only for the host."""
 
     worker: int
 
 
 @frozen
 class Unpinned:
-    """The worker's answer to a :class:`SnapshotPending`. It is only for the host."""
+    """The worker's response to a :class:`SnapshotPending`. It is only for the host."""
 
     worker: int
     number: int
@@ -283,7 +279,7 @@ class LeaderSuspected:
 
 @frozen
 class WorkerLeft:
-    """The worker's process has ended and was reaped, so nothing passes its doors any more. The host
+    """The worker's process has ended and was reaped, so nothing passes its gates any more. The host
     makes this message."""
 
     worker: int
@@ -291,8 +287,8 @@ class WorkerLeft:
 
 @frozen
 class DatabaseRequest:
-    """A query waits for this database: wake it, or create it if necessary. A worker has only one
-    such question for each database at a time (F51)."""
+    """A query waits for this database: wake it, or create it if necessary. A worker has one such
+    request at a time for each database (F51)."""
 
     worker: int
     request: Request
@@ -302,15 +298,15 @@ class DatabaseRequest:
     """The query came from another node's gateway, so it is answered here and not forwarded again
     (F93)."""
     elsewhere: bool = False
-    """The rqlited of this node stands still, so other members should answer if they can (F160)."""
+    """The rqlited of this node is stalled, so other members should answer if they can (F160)."""
     creates: bool = False
     """The database is created if there is none (R23)."""
 
 
 @frozen
 class ListNames:
-    """Asks which databases this application has (R35): one page of the names that begin with
-    ``prefix`` and come after ``cursor``."""
+    """Requests a page of the application's databases (R35): names with ``prefix``, after
+    ``cursor``."""
 
     worker: int
     request: Request
@@ -333,9 +329,8 @@ class DropDatabase:
 
 @frozen
 class ReadSealed:
-    """May the copy of this sleeping database be read? ``current``: only if it has the newest rows.
-    Otherwise a client accepts an old answer. For each database, a worker has only one question of
-    each kind at a time."""
+    """Requests access to the replica of a hibernating database. ``current``: only if it has the
+    newest rows. A worker has one request of each kind at a time for each database."""
 
     worker: int
     app: str
@@ -345,8 +340,8 @@ class ReadSealed:
 
 @frozen
 class Visited:
-    """A client has got the newest rows from the copy of this sleeping database, and a write may
-    follow. A worker says it once for each sleep."""
+    """A client has read the newest rows of this hibernating database, so a write may follow. Sent
+    once for each sleep."""
 
     worker: int
     incarnation: str
@@ -354,8 +349,8 @@ class Visited:
 
 @frozen
 class SealedAck:
-    """The worker has closed the sealed copy of this generation. ``in_flight`` of its readers have
-    not ended yet. It is sent at once, and again when the last one has ended (P34)."""
+    """The worker has closed the sealed replica of this generation. ``in_flight`` of its readers
+    have not ended yet. It is sent at once, and again when the last one has ended (P34)."""
 
     worker: int
     incarnation: str
@@ -366,8 +361,8 @@ class SealedAck:
 @frozen
 class GateAck:
     """The worker has applied the :class:`Gate` of this generation. ``in_flight`` of its queries are
-    still on their way. It is sent at once, and again when the last one behind a closed door has
-    ended (P30, F56)."""
+    still in flight. It is sent at once, and again when the last one behind a closed gate has ended
+    (P30, F56)."""
 
     worker: int
     incarnation: str
@@ -377,8 +372,8 @@ class GateAck:
 
 @frozen
 class Used:
-    """``count`` queries have passed the door since the last report, and ``in_flight`` are on their
-    way now (R41)."""
+    """``count`` queries have passed the gate since the last report, and ``in_flight`` are in flight
+    now (R41)."""
 
     worker: int
     incarnation: str
@@ -400,7 +395,7 @@ class Served:
     """Both as in :class:`runtime.histogram.Histogram`."""
     received: int
     sent: int
-    """Bytes of their bodies, and of those of their answers."""
+    """Bytes of their bodies, and of those of their responses."""
 
 
 ToWorker = (
@@ -462,15 +457,15 @@ def decode(payload: bytes) -> Any:
 
 
 FRAME_BYTES: Final = 4 << 20
-"""The largest frame. The largest ones in practice are the keys of a WorkerConfig, and the answer to
-ListNames."""
+"""The largest frame, which bounds what the other side can make this one buffer. The largest in
+practice are a WorkerConfig with many keys, and Names."""
 
 _LENGTH: Final = struct.Struct(">I")
 
 
 def pack(frame: Frame) -> bytes:
-    """A frame with its length. Raises :class:`ChannelBroken` when it is too large for the other
-    side to read."""
+    """A frame after its length (four bytes, big-endian). Raises :class:`ChannelBroken` if it is too
+    large for the other side."""
     payload = encode(frame)
     if len(payload) > FRAME_BYTES:
         raise ChannelBroken(f"a {type(frame).__name__} of {len(payload)} bytes")

@@ -1,7 +1,7 @@
 """The log of a worker, with one JSON object a line.
 
 The node connects a worker's standard error to the place where its own log goes: a file, or the
-node's standard error (R60). These rules hold:
+node's standard error (R60).
 
 - Each line is one write, so it never mixes with a line of another process. A line that cannot be
   written is lost, but causes no other failure.
@@ -79,12 +79,10 @@ class Log:
         )
 
     def info(self, event: str, **fields: Any) -> None:
-        """Log an event of the worker itself."""
         if self._level <= LEVELS["info"]:
             self._logger.info(event, **fields)
 
     def debug(self, event: str, **fields: Any) -> None:
-        """Log an event that only helps to search for a fault."""
         if self._level <= LEVELS["debug"]:
             self._logger.debug(event, **fields)
 

@@ -1,10 +1,9 @@
-"""The life of one gateway worker, from its first frame to the end of its process.
+"""A gateway worker process: builds its components, applies the node's frames, and shuts down.
 
-A worker must not let queries pass when its node can no longer close the doors (P30). So it shuts
-all doors at once when the channel ends (the node has died), when a frame is invalid, or when it has
-had no lease for ``lease_s`` (the node is stopped). Then the process ends, at the latest a moment
-after the drain. After SIGTERM, requests in flight may end first. A worker leaves nothing behind: it
-has no child processes and no files.
+A worker must not admit queries when its node can no longer close the gates (P30). So it shuts all
+gates and exits when the channel ends (the node has died), when a frame is invalid, or when its
+lease expires (the node is stalled). After SIGTERM, requests in flight may finish first. It leaves
+no child processes and no files behind.
 """
 
 from __future__ import annotations
@@ -93,7 +92,7 @@ from runtime.settings import tls_pair
 
 @frozen
 class Components:
-    """The parts of a worker that its node's frames concern, and the application that uses them."""
+    """The parts of a worker that handle frames from the node, and the application built on them."""
 
     gates: Gates
     queues: Queues
@@ -116,7 +115,7 @@ class Components:
 def assemble(
     config: WorkerConfig, send: Callable[[FromWorker | ToHost], None], log: Log, storage: Storage
 ) -> Components:
-    """``storage`` tells what the node has room for now."""
+    """Build a worker's components. ``send`` queues a frame for the node."""
     gates = Gates(config.worker, config.lease_s, send, time.monotonic)
     routes = Routes(time.monotonic)
     queues = Queues(config, gates, routes, send)
@@ -184,13 +183,12 @@ def assemble(
 
 _UNPIN_TRIES: Final = 200
 _ORPHANED_S = 0.3
-"""How long requests in flight may still take when the node is gone. This is short, because the next
-node needs the listening socket's port."""
+"""How long requests in flight may take after the node has died. The next node needs the port."""
 _LEAVE_S = 0.5
 """How long uvicorn has to finish after the drain. Then the process ends, whatever still runs."""
 _GRACE_S: Final = 0.2
 """How long an idle connection is kept after SIGTERM, so that a client that has just connected gets
-an answer."""
+a response."""
 
 
 class _Channel(asyncio.Protocol):
@@ -227,8 +225,6 @@ class _Channel(asyncio.Protocol):
 
 
 class Worker:
-    """One worker, from its first frame to its end."""
-
     def __init__(
         self,
         channel: socket.socket,
@@ -320,7 +316,7 @@ class Worker:
         await asyncio.get_running_loop().run_in_executor(None, _import_the_rest)
 
     async def _monitor(self, parts: Components, lease_s: float) -> None:
-        """Check the lease, report the use of databases, and look for queries without an answer."""
+        """Check the lease, report usage, and poll for stalled rqlited processes."""
         while True:
             await asyncio.sleep(min(REPORT_S, lease_s) / 4)
             if not parts.gates.serving:
@@ -429,7 +425,7 @@ class Worker:
         self.end(drain_s, _GRACE_S)
 
     def orphaned(self, because: str) -> None:
-        """The node is gone, or may be: let no query pass a door any more, and end the process."""
+        """The node is dead, or may be: shut all gates and exit."""
         if self._parts is not None:
             self._parts.gates.shut()
             self._parts.queues.shut()
@@ -456,7 +452,6 @@ def _import_the_rest() -> None:
 
 
 def main() -> int:
-    """The process."""
     options = argparse.ArgumentParser(prog="runtime.gateway.worker")
     options.add_argument("--channel", type=int, required=True)
     options.add_argument("--listen", type=int, required=True)

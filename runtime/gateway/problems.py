@@ -1,9 +1,8 @@
 """Every way in which a request can fail, in one table.
 
-Failures are problem documents (RFC 9457). Each has a stable ``type``, a title, a status and a
-detail that says what to do, and never a traceback. A type always has the same status.
-``may_have_committed`` is true exactly when a write may have happened although its request failed
-(F86); such a request must not be repeated blindly.
+Errors are problem documents (RFC 9457), with a stable ``type``, a title, a status fixed by the
+type, and a detail that says what happened and what to do. ``may_have_committed`` is true exactly
+when the failed request may have written (F86); such a request must not be repeated blindly.
 """
 
 from __future__ import annotations
@@ -114,8 +113,8 @@ def status_and_title(kind: str) -> tuple[int, str]:
 
 @frozen
 class ApiError(Exception):
-    """A request that fails, with its reason. It can be raised anywhere below an endpoint, and is
-    turned into an answer in one place."""
+    """A failed request. It may be raised anywhere below an endpoint, and becomes a response in
+    ``api/app.py``. ``type`` is a key of the table above."""
 
     type: str
     detail: str = ""

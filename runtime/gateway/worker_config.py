@@ -54,14 +54,14 @@ class WorkerConfig:
     """R37. A statement that takes longer is interrupted."""
     transaction_timeout_s: float = 60.0
     wait_timeout_s: float = 15.0
-    """How long a query waits for a door. This is longer than a creation (R40: 10 s) or a wake (R43:
+    """How long a query waits for a gate. This is longer than a creation (R40: 10 s) or a wake (R43:
     8 s) may take. It counts from the last progress of a long start (F391)."""
     waiting_per_database: int = 2_000
     waiting: int = 10_000
     in_flight: int = 4_000
-    """How many queries of one worker may have passed a door; beyond it, `busy`."""
+    """How many queries of one worker may have passed a gate; beyond it, `busy`."""
     connections: int = 64
-    """Connections to one rqlited. When there are more queries, they take turns."""
+    """Connections to one rqlited. Further queries wait for one."""
     body_bytes: int = 2 << 20
     sql_bytes: int = 256 << 10
     depth: int = 1_000
@@ -90,8 +90,7 @@ class WorkerConfig:
     database_bytes: int = 0
     """No statement makes a database larger; 0 means no limit."""
     lease_s: float = 5.0
-    """A worker that has not heard its node for so long stops serving: the node may be stopped or
-    dead."""
+    """A worker without a frame from its node for this long stops serving: the node may be dead."""
     identity: str = ""
     """PEM file with the key and certificate that this gateway uses with other gateways. When empty,
     it forwards no queries and accepts none from them."""
@@ -105,7 +104,7 @@ class WorkerConfig:
     client_timeout_s: float = 20.0
     """How long a client may take to send the head of a request."""
     origins: tuple[str, ...] = ()
-    """Websites whose pages may read answers (CORS)."""
+    """Websites whose pages may read responses (CORS)."""
     access: bool = False
     """Whether every request gets a log line."""
     writes: bool = True
@@ -126,6 +125,6 @@ class WorkerConfig:
 
     @property
     def of_one_application(self) -> int:
-        """How many requests it may have under way. A quarter of the room is kept for others."""
+        """How many requests it may have in flight. A quarter of the room is kept for others."""
         room = min(self.in_flight, self.client_connections)
         return room - room // 4

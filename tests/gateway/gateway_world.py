@@ -1,5 +1,5 @@
 """What the tests of the gateway share: a real rqlited, real workers under a real GatewayHost, and a
-keeper in the place of the engine: it opens doors when it is asked, as a node does, and remembers
+keeper in the place of the engine: it opens gates when it is asked, as a node does, and remembers
 every frame.
 """
 
@@ -77,7 +77,7 @@ databases: dict[str, str] = {}
 
 @frozen
 class Problem:
-    """Why a node cannot open a door."""
+    """Why a node cannot open a gate."""
 
     type: str
     detail: str = ""
@@ -151,16 +151,16 @@ def rqliteds(directory: Path, *names: str) -> Iterator[dict[str, Rqlited]]:
 
 @define(eq=False)
 class FakeEngine:
-    """The engine's place. ``urls``: (app, name) → the rqlited whose door it opens when asked;
+    """The engine's place. ``urls``: (app, name) → the rqlited whose gate it opens when asked;
     ``refuse``: instead, this problem. ``hops``: (app, name) → where others serve it; the first of
     several lists is given once."""
 
     urls: dict[tuple[str, str], str] = field(factory=dict)
     hops: dict[tuple[str, str], list[tuple[Hop, ...]]] = field(factory=dict)
     others: dict[tuple[str, str], tuple[Hop, ...]] = field(factory=dict)
-    """(app, name) → where others serve it when the rqlited here stands still."""
+    """(app, name) → where others serve it when the rqlited here is stalled."""
     sealed: dict[tuple[str, str], SealedReplica] = field(factory=dict)
-    """(app, name) → the sealed copy that a worker is told of when it asks."""
+    """(app, name) → the sealed replica that a worker is told of when it asks."""
     refuse: Problem | None = None
     silent: bool = False
     directory: tuple[Key, ...] = ()
@@ -353,7 +353,7 @@ async def _sandboxes_ready(world: World) -> None:
 
 
 async def in_flight(world: World) -> Used:
-    """The first report that a query has passed a door."""
+    """The first report that a query has passed a gate."""
     return await world.engine.until(
         lambda: next((u for u in world.engine.of(Used) if u.in_flight), None)
     )
@@ -393,7 +393,7 @@ async def keyed(
 
 
 def kind_of(answer: httpx.Response) -> str:
-    """The problem's kind, of an answer that must be a whole problem document."""
+    """The problem's kind, of a response that must be a whole problem document."""
     assert answer.headers["content-type"] == "application/problem+json", answer.text
     document = answer.json()
     assert document["status"] == answer.status_code

@@ -165,7 +165,7 @@ class Attacker:
         )  # fmt: skip
 
     def statements(self, number: int) -> Iterator[str]:
-        """So many, none twice."""
+        """This many, none twice."""
         seen: set[str] = set()
         makers, weights = zip(*self._statements, strict=True)
         while len(seen) < number:

@@ -53,5 +53,5 @@ async def pair(
 
 
 def nobody(certificates: list[Certificate]) -> Hop:
-    """The gateway of a machine that is gone."""
+    """The gateway of a machine that is dead."""
     return Hop("gone", f"127.0.0.1:{free_port('127.0.0.1')}", certificates[2].fingerprint)

@@ -23,7 +23,7 @@ pytestmark = pytest.mark.slow
 
 
 async def app(scope: Scope, receive: Receive, send: Send) -> None:
-    """The path is the size of the answer."""
+    """The path is the size of the response."""
     await body_of_request(receive, 1 << 30)
     await respond(send, 200, "text/plain", bytes(int(scope["path"][1:])), [])
 
@@ -34,7 +34,7 @@ async def keyed(scope: Scope, receive: Receive, send: Send) -> None:
 
 
 def never_reading(served: Served, size: int) -> socket.socket:
-    """A client whose last answer does not fit into the buffers of the system."""
+    """A client whose last response does not fit into the buffers of the system."""
     client = socket.socket()
     client.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1024)
     client.connect(served.address)

@@ -1,4 +1,4 @@
-"""Who calls (R36, F87): each way to be refused has one clear detail, and nothing that a token says
+"""Who calls (R36, F87): each way to be rejected has one clear detail, and nothing that a token says
 of itself decides how it is verified."""
 
 from __future__ import annotations
@@ -418,7 +418,7 @@ async def test_R36_F87_scopes_revocation_and_tokens_at_a_real_gateway(tmp_path: 
                     while (
                         answer := await ask(held["write"], "query", "SELECT 1")
                     ).status_code == 200:
-                        pass  # the frame is on its way
+                        pass  # the frame is in flight
                 assert kind_of(answer) == "unauthorized"
                 assert answer.json()["detail"] == f"the API key {held['write'][7:15]} was revoked"
                 assert (await ask(held["admin"], "query", "SELECT 1")).status_code == 200

@@ -51,7 +51,7 @@ async def ok(_scope: Any, receive: Any, send: Any) -> None:
 
 
 def problem(said: bytes, status: int, kind: str) -> None:
-    """That an answer is this problem, whole, and the last one."""
+    """That a response is this problem, whole, and the last one."""
     head, _, body = said.partition(b"\r\n\r\n")
     assert head.startswith(f"HTTP/1.1 {status} ".encode()), said
     for line in (
@@ -160,7 +160,7 @@ def test_F85_an_endless_head_and_endless_trailers_are_ended() -> None:
                     except OSError:
                         break
                 said = rest(client)
-                if said:  # what we sent after its end may have taken the answer away
+                if said:  # what we sent after its end may have taken the response away
                     problem(said, 431, "head-too-large")
         with served.client() as client:  # as large as allowed, piece by piece
             client.sendall(b"GET / HTTP/1.1\r\nX: ")

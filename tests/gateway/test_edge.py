@@ -1,5 +1,5 @@
-"""The edge of the gateway: headers of every answer, other sites' pages, readiness, and what the log
-never holds."""
+"""The edge of the gateway: headers of every response, other sites' pages, readiness, and what the
+log never holds."""
 
 from __future__ import annotations
 
@@ -78,7 +78,7 @@ async def test_the_pages_of_a_configured_origin_may_call_and_read_and_those_of_o
         answer = hardened(await client.get("/v1/database/list", headers={"Origin": SITE}))
         assert answer.headers["access-control-allow-origin"] == SITE
         assert "X-Request-Id" in answer.headers["access-control-expose-headers"]
-        async with world.client("") as outsider:  # a page can read why it was refused
+        async with world.client("") as outsider:  # a page can read why it was rejected
             refused = await outsider.get("/v1/database/list", headers={"Origin": SITE})
             assert refused.headers["access-control-allow-origin"] == SITE
         for other in ("https://evil.example.org", "null", f"{SITE}.evil.example.org"):

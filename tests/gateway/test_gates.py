@@ -1,4 +1,4 @@
-"""Doors: what the node's vote for sleep rests on (P30). Plain objects, no process, no clock."""
+"""Gates: what the node's vote for sleep rests on (P30). Plain objects, no process, no clock."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ LEASE_S = 5.0
 
 
 class Station:
-    """Doors of one worker, with a clock that a test moves and a list of what the node was told."""
+    """Gates of one worker, with a clock that a test moves and a list of what the node was told."""
 
     def __init__(self) -> None:
         self.now = 100.0
@@ -188,7 +188,7 @@ def test_F107_P30_a_passage_given_back_twice_counts_once() -> None:
 
 
 class AnyInterleaving(RuleBasedStateMachine):
-    """Whatever the order of queries, ends, doors (overtaken ones too), forgetting and leases: an
+    """Whatever the order of queries, ends, gates (overtaken ones too), forgetting and leases: an
     acknowledgement that enables a vote (closed, nothing in flight, the newest generation) is true
     when it is given, and stays true for that generation."""
 

@@ -164,7 +164,7 @@ async def test_F86_a_kill_under_many_writers_loses_no_acknowledged_write_and_dou
                 rqlited.signal(signal.SIGSTOP)
                 await trio.sleep(
                     PAUSE_S
-                )  # by then some are on their way, and nobody has taken them in
+                )  # by then some are in flight, and nobody has taken them in
                 rqlited.kill()
                 rqlited.start()
             found = [

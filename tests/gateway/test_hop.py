@@ -132,7 +132,7 @@ async def test_F93_who_is_no_longer_believed_loses_its_connections(
 async def until_served(client: httpx.AsyncClient) -> None:
     with trio.fail_after(20):
         while (await post(client, "query", sql="SELECT 1 AS x")).status_code != 200:
-            pass  # a gateway that was refused is tried last, not never
+            pass  # a gateway that was rejected is tried last, not never
 
 
 async def test_F93_another_cluster_s_gateway_gets_no_further_than_the_handshake(

@@ -132,7 +132,7 @@ def footprints(data: Path) -> set[str]:
 async def send_all(
     world: World, client: httpx.AsyncClient, node: Rqlited, private: str
 ) -> Counter[str]:
-    """One after another. The answers, counted by their kind."""
+    """One after another. The responses, counted by their kind."""
     counted: Counter[str] = Counter()
     for number, sql in enumerate(hostile()):
         if number % REST == 0:

@@ -109,7 +109,7 @@ async def test_F85_a_file_that_is_much_longer_as_statements_is_refused(tmp_path:
 async def test_F122_an_import_that_arrives_late_takes_nothing_away(
     tmp_path: Path, worker: str
 ) -> None:
-    """Writes wait for it. If its worker is gone they go ahead, and then it has no effect."""
+    """Writes wait for it. If its worker is dead they go ahead, and then it has no effect."""
     with closing(sqlite3.connect(":memory:")) as made:
         made.executescript("CREATE TABLE t (v); INSERT INTO t VALUES ('imported');")
         file = made.serialize()

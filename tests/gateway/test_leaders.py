@@ -146,7 +146,7 @@ async def test_R37_a_database_that_stays_without_a_leader_is_unavailable(tmp_pat
 
 
 async def elect_during(world: World, fault: Fault) -> None:
-    """The database gets another leader while a request is on its way to the one before."""
+    """The database gets another leader while a request is in flight to the one before."""
     await fault.held.wait()
     world.host.send(None, NewLeader("one-users"))
 

@@ -1,4 +1,4 @@
-"""Doors, waiting and deaths, with real workers and real rqlited: what must hold when something
+"""Gates, waiting and deaths, with real workers and real rqlited: what must hold when something
 closes, hangs up, dies or stops."""
 
 from __future__ import annotations
@@ -303,7 +303,7 @@ def parent(
 
 
 async def until_dead(process: psutil.Process) -> None:
-    """A zombie is gone: nobody may have reaped it yet (F91)."""
+    """A zombie is dead: nobody may have reaped it yet (F91)."""
     with trio.fail_after(15):
         while process.is_running() and process.status() != psutil.STATUS_ZOMBIE:  # noqa: ASYNC110  not our child: there is no event
             await trio.sleep(0.02)
@@ -374,7 +374,7 @@ async def test_P30_a_worker_that_was_paused_past_its_lease_serves_nothing_it_fin
 async def test_F101_P37_a_node_whose_disk_is_nearly_full_reads_on_and_takes_no_writes(
     tmp_path: Path,
 ) -> None:
-    """Workers that are there and those that will be; and nothing stays counted behind the door."""
+    """Workers that are there and those that will be; and nothing stays counted behind the gate."""
     with rqliteds(tmp_path, "users") as rqlited:
         await rqlited["users"].ready()
         async with gateway({("one", "users"): rqlited["users"].url}) as w, w.client() as client:

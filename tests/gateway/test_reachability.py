@@ -1,4 +1,4 @@
-"""A machine that is gone is told from a gateway that is busy, by the kernels alone (F50)."""
+"""A machine that is dead is told from a gateway that is busy, by the kernels alone (F50)."""
 
 from __future__ import annotations
 

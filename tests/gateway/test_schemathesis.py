@@ -1,6 +1,6 @@
 """A hostile client that has read the OpenAPI document (schemathesis): whatever it sends, good by
 the document or not, the real worker answers as the document says: its statuses, its content types,
-its schemas; what is bad is refused, and nothing is answered without a key.
+its schemas; what is bad is rejected, and nothing is answered without a key.
 
 ``TORPOR_SCHEMATHESIS`` sets the examples for each endpoint, kind and mode.
 """
@@ -121,7 +121,7 @@ async def test_R31_F85_the_gateway_answers_as_its_document_says(tmp_path: Path) 
 def explore(
     document: dict[str, Any], address: str, key: str, tokens: tuple[str, str]
 ) -> Counter[tuple[str, int]]:
-    """Path and status of every answer. ``tokens``: of a transaction that has committed, and of
+    """Path and status of every response. ``tokens``: of a transaction that has committed, and of
     one that was rolled back."""
     answers: Counter[tuple[str, int]] = Counter()
     with requests.Session() as session:
@@ -163,7 +163,7 @@ def story(
 
 
 def known(tokens: tuple[str, str], data: st.DataObject, case: Case) -> None:
-    for header in ("Authorization", "X-API-Key"):  # two keys at once are refused
+    for header in ("Authorization", "X-API-Key"):  # two keys at once are rejected
         case.headers.pop(header, None)
     if isinstance(case.body, dict) and case.body.keys() == {"transaction"}:
         case.body["transaction"] = tokens[case.operation.path.endswith("rollback")]

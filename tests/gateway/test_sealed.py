@@ -180,7 +180,7 @@ async def test_P34_closing_cuts_every_reader_off_and_says_when_none_is_left(
 
 
 def used(world: World) -> float:
-    """Seconds of processor time that the processes have used that read for its worker."""
+    """Seconds of CPU time that the processes have used that read for its worker."""
     seconds = 0.0
     for one in world.sandboxes():
         with contextlib.suppress(psutil.NoSuchProcess):

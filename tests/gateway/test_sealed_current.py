@@ -82,7 +82,7 @@ def test_F172_a_late_answer_does_not_count_for_a_client_that_came_later(
 
 
 def test_F51_many_who_ask_at_once_are_one_question(monkeypatch: pytest.MonkeyPatch) -> None:
-    """They accept old rows, so one answer of the node serves all of them."""
+    """They accept old rows, so one response of the node serves all of them."""
     monkeypatch.setattr(sealed, "NODE_TIMEOUT_S", 1e6)
 
     async def story() -> None:

@@ -1,4 +1,4 @@
-"""F160: the rqlited behind a door stands still, and ends no connection. Other members answer."""
+"""F160: the rqlited behind a gate is stalled, and ends no connection. Other members answer."""
 
 from __future__ import annotations
 

@@ -28,7 +28,7 @@ async def test_F196_a_late_copy_of_a_step_has_no_effect(empty: World) -> None:
         tx = Tx(client)
         await tx.do("INSERT INTO log VALUES ('one')")
         await tx.do("INSERT INTO log VALUES ('two')")
-        tx.steps = 0  # the first one again, which was still on its way
+        tx.steps = 0  # the first one again, which was still in flight
         await tx.send("INSERT INTO log VALUES ('one')")
         await tx.end("commit")
         assert await rows(client, "SELECT what FROM log") == [["one"], ["two"]]

@@ -214,7 +214,7 @@ async def test_F85_the_file_is_bounded(served: World) -> None:
 
 
 async def test_P30_an_export_is_counted_until_its_client_has_it_or_has_left(served: World) -> None:
-    """A client that reads nothing holds the door; one that leaves does not."""
+    """A client that reads nothing holds the gate; one that leaves does not."""
     async with served.client() as client:
         await post(client, "create-table", schema="CREATE TABLE t (v)")
         await post(client, "exec", sql=LARGE)
@@ -325,7 +325,7 @@ def an_export() -> Call:
 
 
 AWAKE: Any = SimpleNamespace(whole=lambda _call, _name: asyncio.sleep(0))
-"""No database has a sealed copy."""
+"""No database has a sealed replica."""
 
 
 @pytest.mark.parametrize("kind", ["not-a-member", "stopping", "unavailable"])

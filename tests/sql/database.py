@@ -75,7 +75,7 @@ class Database:
         return self._http.post(f"{node.node.gateway}/v1/{path}", json=named, headers=headers)
 
     def must(self, path: str, headers: dict[str, str] | None = None, **body: Any) -> dict[str, Any]:
-        """The answer. Raises :class:`Problem`."""
+        """The response. Raises :class:`Problem`."""
         reply = self.post(path, headers, **body)
         if reply.status_code != 200:
             raise Problem(reply.json())
@@ -115,7 +115,7 @@ class Session:
         self.answer: dict[str, Any] = {}
 
     def step(self, *steps: Step, again: bool = False, **more: Any) -> dict[str, Any]:
-        """The answer, perhaps with an error. ``again``: repeat the last step."""
+        """The response, perhaps with an error. ``again``: repeat the last step."""
         if not again:
             self.n += 1
             self._kept = {name: self.answer.get(name) for name in ("state", "session")}

@@ -190,7 +190,7 @@ def test_committed_transactions_replay_in_order_while_leaders_fail(
 
     db.run(
         "DELETE FROM commits WHERE 0"
-    )  # a batch that is still on its way comes before this, or never
+    )  # a batch that is still in flight comes before this, or never
     by_id, order = {one.id: one for one in done}, []
     while page := db.run(("SELECT id FROM commits ORDER BY n LIMIT 5000 OFFSET ?", [len(order)])):
         order += [id_ for (id_,) in page]

@@ -61,7 +61,7 @@ def compare(db: Database, script: list[Step], run: Callable[[Step], dict[str, An
                 got = {"columns": [], "types": []} | result | {"rows": repr(rows_of(result))}
             except Problem as problem:
                 if "has no effect within a transaction" in problem.detail:
-                    continue  # one of the refusals, and nothing has happened
+                    continue  # one of the errors, and nothing has happened
                 got = {"code": problem.code, "error": problem.detail}
             last_id = connection.last_insert_rowid()
             wanted = by_sqlite(connection, step)

@@ -1,4 +1,8 @@
-"""The HTTP interface for clients, in our own format and in rqlite's.
+"""The HTTP API, in Torpor's format and in rqlite's.
 
-Read ``endpoints`` first.
+- ``app``: the ASGI application. ``endpoint``: from a request to a call. ``routes``: the table.
+- ``handlers``: SQL and databases. ``sessions``: sessions and open transactions.
+- ``transfers``, ``import_steps``: export and import. ``rqlite_interface``: rqlite's own API.
+- ``bodies``: JSON types. ``statements``: from SQL text to statements, and from results to JSON.
+- ``openapi``, ``examples``: the page at ``/docs``. ``metrics``: request counters.
 """

@@ -1,16 +1,12 @@
-"""The HTTP application of a worker, from an arriving request to its answer.
+"""The ASGI application of a worker: authenticates, dispatches and logs each request (R30–R37).
 
-It serves clients and the gateways of other nodes (R30–R37). These rules hold:
-
-- Everything under ``/v1`` needs a key. The key alone decides the application (R36); a request that
-  names another one is refused (F142). When another node's gateway forwards a request, it has
-  already checked the key, and names the application. That gateway itself is authenticated before
-  its first byte is read (F93).
-- Every failure is answered with a problem document (RFC 9457), wherever it happens, and never with
-  a traceback.
+- Everything under ``/v1`` needs a key. The key alone decides the application (R36), and a request
+  that names another one is rejected (F142). A request from another node's gateway names its
+  application; that gateway has checked the key, and was itself authenticated by TLS (F93).
+- Every failure becomes a problem document (RFC 9457), never a traceback.
 - The access log never contains arguments, statements or keys.
 
-Only Starlette's router is used. Its middlewares and Request objects would slow down each query,
+Only Starlette's router is used. Its middleware and Request objects would slow down each query,
 which takes rqlited only half a millisecond.
 """
 
@@ -82,12 +78,10 @@ Application = Callable[[Scope, Receive, Send], Awaitable[None]]
 Identify = Callable[[Scope], Awaitable[tuple[Caller, Application]]]
 """Finds the caller of a request and the application that answers it. Raises :class:`ApiError`."""
 SendError = Callable[[ApiError, str, Send], Awaitable[None]]
-"""Sends a refusal for the request with this id."""
+"""Sends an error response for the request with this id."""
 
 
 class Gateway:
-    """The ASGI application of one worker."""
-
     def __init__(
         self,
         config: WorkerConfig,
@@ -197,7 +191,9 @@ class Gateway:
                     raise ApiError("not-found", "there is nothing at this path")
                 caller, application = await identify(scope)
             finally:
-                is_hello = caller.forwarded and path == HELLO  # it must not wait behind strangers
+                is_hello = (
+                    caller.forwarded and path == HELLO
+                )  # it must not wait behind anonymous clients
                 if not is_hello and (admitted := self._scheduler.admit(caller.app)) is not None:
                     await admitted
             self._scheduler.enter(caller.app)
@@ -223,8 +219,8 @@ class Gateway:
                 "internal-error", f"quote request {request_id}", may_have_committed=writes
             )
             self._log.failed(request_id, error)
-        # When an answer has already begun, nothing is added: uvicorn ends the connection, so that
-        # the client does not take the answer for complete.
+        # When a response has already begun, nothing is added: uvicorn ends the connection, so that
+        # the client does not take the response for complete.
         if problem is not None and not tracked_send.begun:
             await send_error(
                 scope[CALL].failure(problem) if CALL in scope else problem, request_id, tracked_send
@@ -266,8 +262,7 @@ class Gateway:
         return Caller(app, forwarded_with(headers)[0], forwarded=True), self._internal
 
     async def _hello(self, _call: Call) -> bytes:
-        """Answer the greeting on a new connection of another gateway: its certificate is accepted,
-        and a query may follow."""
+        """The ping of another gateway. A response proves that its certificate was accepted."""
         return b"{}"
 
     async def _healthz(self, _call: Call) -> bytes:
@@ -294,7 +289,7 @@ def _member_path(path: str) -> str:
 
 
 def _router(endpoints: Iterable[Endpoint], at: Callable[[str], str], *more: Route) -> Router:
-    """``at``: where an endpoint is."""
+    """``at`` maps an endpoint's name to its path."""
     routes = [
         Route(at(e.path), e, methods=["POST"] if at is _member_path else list(e.methods))
         for e in endpoints
@@ -307,7 +302,7 @@ async def _nothing(_scope: Scope, _receive: Receive, _send: Send) -> None:
 
 
 def _ids() -> Iterator[str]:
-    """Random ids. One call of the system makes many of them."""
+    """Random request ids, many for each system call."""
     while True:
         many = os.urandom(4096).hex()
         yield from [many[at : at + 16] for at in range(0, len(many), 16)]

@@ -2,8 +2,8 @@
 
 The same types decode the bodies and describe them in the OpenAPI document (``openapi``), which also
 shows the docstrings of the classes. A body must match its type exactly (F85). Unknown members are
-refused, so that a misspelled option is not silently ignored. Numbers and texts are taken unchanged,
-and bytes as ``{"base64": "…"}``.
+rejected, so that a misspelled option is not silently ignored. Numbers and texts are taken
+unchanged, and bytes as ``{"base64": "…"}``.
 """
 
 from __future__ import annotations
@@ -165,11 +165,11 @@ class Step(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class SessionStep(Struct, frozen=True, forbid_unknown_fields=True):
-    """Statements of an SQLite connection. ``state`` and ``session``: what the last step has
-    answered. ``n``: the number of the step, with which it may be repeated. ``fetch``: the last
-    query returns at most so many rows, and a step without queries the next ones. ``close``: the
-    session ends after the queries, and an open transaction is rolled back. ``implicit``: a driver
-    began the transaction, not the program, so ``PRAGMA foreign_keys`` takes effect inside it."""
+    """Statements of an SQLite connection. ``state`` and ``session``: from the previous response.
+    ``n``: the number of the step, which makes it safe to repeat. ``fetch``: the last query returns
+    at most this many rows, and a step without queries returns the next ones. ``close``: end the
+    session after the queries, and roll back an open transaction. ``implicit``: a driver began the
+    transaction, not the program, so ``PRAGMA foreign_keys`` takes effect inside it."""
 
     database: Name
     queries: list[Writing | Statement] = []
@@ -194,7 +194,7 @@ class Ended(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Commit(Ended, frozen=True):
-    """``queries``: last statements, which saves a step. Their results are not told. If one of them
+    """``queries``: final statements, which saves a step. Their results are not returned. If one
     fails, the transaction is rolled back."""
 
     queries: list[Writing | Statement] = []
@@ -214,17 +214,18 @@ class DropTable(Struct, frozen=True, forbid_unknown_fields=True):
     table_name: Table
 
 
-# Answers. Other modules write them; these types only describe them.
+# Responses. Other modules write them; these types only describe them.
 
 Value = None | Integer | float | str | Typed
 Each = list[dict[str, Any]] | msgspec.UnsetType
-"""The results of all statements of a text that has several. The answer is that of the last one."""
+"""The results of all statements of a text that has several. The response is that of the last
+one."""
 
 
 class Rows(Struct, frozen=True, omit_defaults=True):
     """Rows as objects (``items``), or as arrays (``rows``, with ``columns`` and their declared
-    ``types``). ``asleep``: the database sleeps, and its copy had the newest rows. ``age_s``: the
-    age of an old answer from such a copy."""
+    ``types``). ``asleep``: they are the newest rows, read from a hibernating database. ``age_s``:
+    the age of a stale read from such a database."""
 
     count: int
     items: list[dict[str, Value]] | msgspec.UnsetType = msgspec.UNSET
@@ -238,7 +239,7 @@ class Rows(Struct, frozen=True, omit_defaults=True):
 
 class Executed(Struct, frozen=True):
     """The effect of a write, and its rows if it has RETURNING. ``repeated``: a request with the
-    same Idempotency-Key was already carried out."""
+    same Idempotency-Key was already executed."""
 
     rows_affected: int
     last_insert_id: int
@@ -252,7 +253,7 @@ class Executed(Struct, frozen=True):
 
 
 class Answered(Struct, frozen=True):
-    """What query answers to a statement that reads, or exec to one that writes."""
+    """The response of query for a statement that reads, or of exec for one that writes."""
 
     count: int | msgspec.UnsetType = msgspec.UNSET
     items: list[dict[str, Value]] | msgspec.UnsetType = msgspec.UNSET
@@ -268,7 +269,7 @@ class Answered(Struct, frozen=True):
 
 
 class Done(Struct, frozen=True):
-    """``results``: one for each statement, in the form that query and exec answer."""
+    """``results``: one for each statement, in the format of query and exec."""
 
     success: bool
     results: list[dict[str, Any]]
@@ -276,7 +277,7 @@ class Done(Struct, frozen=True):
 
 
 class Stepped(Struct, frozen=True):
-    """``results``: one for each statement, in the form that query and exec answer."""
+    """``results``: one for each statement, in the format of query and exec."""
 
     transaction: str
     results: list[dict[str, Any]]
@@ -321,7 +322,7 @@ class Schema(Struct, frozen=True):
 
 class Affected(Struct, frozen=True):
     """The effect of a change of the schema: no rows. ``repeated``: a request with the same
-    Idempotency-Key was already carried out."""
+    Idempotency-Key was already executed."""
 
     rows_affected: int
     repeated: bool | msgspec.UnsetType = msgspec.UNSET

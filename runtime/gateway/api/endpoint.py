@@ -1,10 +1,7 @@
-"""One endpoint, with its description and the way from a request to its answer.
+"""An HTTP endpoint, described once for both the router and the OpenAPI document.
 
-The routes and the OpenAPI document use the same description. These rules hold:
-
-- When the key's scope does not allow a request, it is refused before a byte of its body is read
-  (R36).
-- No body is held in memory that is larger than the endpoint allows (F85).
+A request that the key's scope does not allow is rejected before any of its body is read (R36). No
+body larger than the endpoint's limit is held in memory (F85).
 """
 
 from __future__ import annotations
@@ -39,10 +36,9 @@ CLOCK: Final = "torpor.clock"
 SCHEDULER: Final = "torpor.shares"
 HELD: Final = "torpor.bytes_held"
 LEFT: Final = "torpor.seconds_left"
-"""Keys of what the application adds to an ASGI scope: the :class:`Caller`, the :class:`Call` as
-soon as it exists, the request's id, its headers :func:`by_name`, the event loop's clock, the
-worker's shares, the bytes of its body that count there, and for a forwarded request the seconds
-that are left."""
+"""Keys that the application adds to an ASGI scope: the :class:`Caller`, the :class:`Call` once it
+exists, the request id, the headers :func:`by_name`, the loop's clock, the scheduler, the body bytes
+charged to the scheduler, and the seconds that a forwarded request has left."""
 
 _PARAMETERS: Final = 32
 _KEY: Final = re.compile(rb"[!-~]{1,128}")
@@ -50,7 +46,7 @@ _KEY: Final = re.compile(rb"[!-~]{1,128}")
 
 @frozen
 class Page:
-    """An answer that is not JSON."""
+    """A response that is not JSON."""
 
     body: bytes
     content_type: str
@@ -65,14 +61,14 @@ Stream = Callable[[Call, Callable[[bytes], Awaitable[None]]], Awaitable[None]]
 
 
 class File(Enum):
-    """Whether a database file is the body of the request (``IN``) or of the answer (``OUT``)."""
+    """Whether a database file is the body of the request (``IN``) or of the response (``OUT``)."""
 
     IN = 1
     OUT = 2
 
 
 class TrackedSend:
-    """An ASGI ``send`` that knows whether an answer has begun, and the bytes of its body."""
+    """An ASGI ``send`` that knows whether a response has begun, and the bytes of its body."""
 
     def __init__(self, send: Send) -> None:
         self.begun = False
@@ -87,13 +83,10 @@ class TrackedSend:
 
 @frozen
 class Bounds:
-    """The limits of one endpoint."""
-
     timeout_s: float
     body_bytes: int
     slots: Slots | None = None
-    """How many of its requests may run at the same time. Each takes its turn before its body is
-    read."""
+    """Limits concurrent requests. Each takes its slot before its body is read."""
 
 
 @frozen
@@ -110,14 +103,14 @@ class Endpoint:
     takes: type | None = None
     """The type of the request's JSON body."""
     gives: type | None = None
-    """The type of the answer's JSON body."""
+    """The type of the response's JSON body."""
     writes: bool = False
     keyed: bool | None = False
     """Whether it accepts an ``Idempotency-Key``. False: a repetition does no harm, so a key is
     ignored. None: a key is rejected, since its client would rely on it."""
     file: File | None = None
     problems: tuple[str, ...] = ()
-    """The problems that it can answer with, besides those that every endpoint can."""
+    """Its problem types, besides those common to all endpoints."""
     creates: bool | None = None
     """See :attr:`Call.creates`."""
 
@@ -197,7 +190,8 @@ class Endpoint:
             and self.scope
             and (scope["method"] == "POST" or self.takes is None)
         ):
-            # Without this, `?database=…` would lead to another database in silence.
+            # Otherwise `?database=…` would be ignored silently, and the request reach another
+            # database.
             raise ApiError("bad-request", "this request takes no parameters in its address")
         if self.keyed is None and IDEMPOTENCY_KEY in scope[GIVEN]:
             raise ApiError("bad-request", f"{self.path} takes no Idempotency-Key")
@@ -254,8 +248,8 @@ def _query_as_json(query_string: bytes) -> bytes:
 async def body_of_request(
     receive: Receive, limit: int, too_large: str = "body-too-large", scope: Scope | None = None
 ) -> bytes:
-    """Read the whole body, of at most ``limit`` bytes. With ``scope``, a large one counts towards
-    its application's memory until the request is answered. Raises :class:`ApiError`."""
+    """Read the whole body, at most ``limit`` bytes. With ``scope``, a large body counts towards its
+    application's memory until the response is sent. Raises :class:`ApiError`."""
     message = await receive()
     body: bytes = message.get("body", b"")
     if message.get("more_body"):
@@ -277,7 +271,6 @@ async def body_of_request(
 
 
 async def respond(send: Send, status: int, kind: str, body: bytes, more: Headers) -> None:
-    """Send a whole answer."""
     headers = [
         (b"content-type", kind.encode()),
         (b"content-length", str(len(body)).encode()),

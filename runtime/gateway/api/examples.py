@@ -1,7 +1,7 @@
-"""What ``/docs`` says of each endpoint: one line, and a request that works (R25).
+"""The summary and a working example of each endpoint, for ``/docs`` (R25).
 
-The page shows them in this order. Whoever sends them from the top to the bottom leaves only the
-imported copy behind. Only the rollback fails, if its transaction has been committed.
+The page lists them in this order. Sent from top to bottom, they leave only the imported database
+behind, and only the rollback fails, if its transaction was committed.
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
-"""The endpoints for requests without a session, with what each takes and answers (R30–R35).
+"""Handlers for the endpoints that need no session (R30–R35).
 
-Every statement takes one path: to the leader's node, and there into a sandbox. One that may write
-goes through the database's writer. A hibernating database answers reads from its sealed copy.
+Every statement takes the same path, :meth:`Handlers.execute`: to the leader's node, and there into
+a sandbox. One that may write goes through the write lock. A hibernating database serves reads from
+a sealed replica.
 """
 
 from __future__ import annotations
@@ -51,7 +52,7 @@ _SUCCESS: Final = b'{"success":true}'
 _REPEATED: Final = b'"repeated":true'
 
 Render = Callable[[Outcome, bytes], bytes]
-"""Writes the body of an answer, with more members of JSON or none. Raises :class:`ApiError`."""
+"""Renders a response body, with optional extra JSON members. Raises :class:`ApiError`."""
 
 
 @frozen
@@ -80,12 +81,15 @@ class Handlers:
     checks: FileChecks
     scheduler: Scheduler
 
-    # The one path.
+    # The path of every statement.
 
     async def execute(
         self, call: Call, name: str, request: Request, render: Render, reading: Reading = AWAKE
     ) -> bytes:
-        """Run a request without a session, wherever its database is. Raises :class:`ApiError`."""
+        """Run a request without a session, on whichever node has the database ``name``.
+
+        Returns the body that ``render`` makes of the outcome. Raises :class:`ApiError`.
+        """
         if statements.writes(request.statements):
             return await self._write(call, name, request, render)
         if call.writes:
@@ -124,7 +128,7 @@ class Handlers:
     async def _read_sealed(
         self, call: Call, name: str, request: Request, render: Render, reading: Reading
     ) -> bytes | None:
-        """The answer from the copy of a hibernating database, if there is one."""
+        """The response from a sealed replica, or None if the database is awake or has to wake."""
         if self.sealed_reader.gates.is_open(call.app, name):
             return None
         newest = self.config.cold_reads and reading.wake is not True
@@ -212,7 +216,7 @@ class Handlers:
     async def _rows(
         self, call: Call, name: str, sql: str, render: Callable[[list[list[Any]]], bytes]
     ) -> bytes:
-        """Answer with what ``render`` makes of the rows of one read of ours."""
+        """Run an internal read, and render its rows."""
         request = Request([Statement(sql, lexer.verb(sql))], Form(rows=True))
 
         def rendered(outcome: Outcome, _more: bytes) -> bytes:

@@ -1,7 +1,5 @@
 """Imports a database of any size in many small requests (``POST import-step``, R80).
 
-These rules hold:
-
 - All that is known of an import stands in the database itself. So each step may go through any
   gateway, and with an idempotency key it may be repeated.
 - Until ``finish``, the rows are in staged tables, which no statement of a client may write. Then
@@ -50,7 +48,7 @@ _LITERAL: Final = (
     rf"|CAST\({_BYTES} AS TEXT\))"
 )
 _LITERALS: Final = re.compile(rf"(?:{_LITERAL}(?:,|\),\(|\)\Z)){{1,4096}}")
-"""So many values are looked at before other clients have their turn."""
+"""Validates this many values before other requests get to run."""
 _ID: Final = re.compile(r"[0-9a-f]{16}")
 _DONE: Final = b'{"success":true}'
 _OVER: Final = "this import is not under way: it was abandoned, or another one has begun"
@@ -130,7 +128,7 @@ class ImportSteps:
 
         async def work(call: Call, local: Local, permit: Permit) -> bytes:
             async def write(parts: Iterable[_Part], growth: int, key: str) -> None:
-                self.storage.admit(call, name)  # once more: much time may have passed
+                self.storage.admit(call, name)  # again, since much time may have passed
                 await self._write(call, local, permit, [*parts], growth, key)
 
             growth, key = NOTHING if recovers(call) else ANYTHING, call.idempotency_key
@@ -200,7 +198,7 @@ async def _select(call: Call, local: Local, permit: Permit, *sql: str) -> list[l
 
 
 def _begin(step: ImportStep, plan: Plan) -> Iterator[_Part]:
-    """One more table lists the others. The import is under way as long as it is there."""
+    """One more table lists the others. The import is in flight as long as it is there."""
     yield [f"CREATE TABLE {STAGED}{step.id} (name TEXT, columns TEXT)"]
     for table in plan.tables:
         yield [table.sql]
@@ -232,7 +230,7 @@ def _finish(step: ImportStep, plan: Plan, visible: list[Definition], key: str) -
         yield _counted(name, count, f"{table.name!r} has not got exactly {count} rows")
     if step.replace:
         yield from _dropped(visible)
-        # A key would say that its write has happened, although the rows are gone.
+        # A kept key would report its write as done, although the rows were replaced.
         yield [f"DELETE FROM {KEYS} WHERE key != ?", key]
     yield _EMPTY
     yield [f"DROP TABLE {STAGED}{step.id}"]

@@ -1,7 +1,7 @@
-"""Counts the requests of clients in one worker, and reports them to the node (R62).
+"""Counts client requests in one worker, and reports them to the node (R62).
 
-A request counts once, at the gateway to which its client sent it. A report has only what is new. So
-the node can add up all workers, and a worker that is replaced takes nothing with it.
+A request counts once, at the gateway that its client used. Reports are deltas, so the node can sum
+all workers, and no count is lost when a worker is replaced.
 """
 
 from __future__ import annotations
@@ -35,7 +35,6 @@ class RequestMetrics:
         self._sent += sent
 
     def count_call(self, call: Call) -> None:
-        """The request was read, too."""
         self._received += len(call.body)
         for database in call.named:
             self._databases[call.app, database] += 1

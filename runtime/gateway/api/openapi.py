@@ -23,7 +23,7 @@ _SQLITE: Final = "application/vnd.sqlite3"
 OF_CONNECTIONS: Final = ("head-too-large", "request-timeout")
 """Problems that any request can end with."""
 KEYED: Final = ("unauthorized", "forbidden", "rate-limited", "unavailable", "internal-error")
-"""Problems that every endpoint with a key can answer with."""
+"""Problem types of every endpoint that needs a key."""
 
 _UI: Final = {"swagger-ui-bundle.js": "text/javascript", "swagger-ui.css": "text/css"}
 _POLICY: Final = (
@@ -95,7 +95,6 @@ class Description:
 
     @cached_property
     def document(self) -> bytes:
-        """As JSON."""
         return orjson.dumps(describe(self._endpoints), option=orjson.OPT_INDENT_2)
 
 
@@ -121,7 +120,6 @@ class _File:
 
 
 def describe(endpoints: Sequence[Endpoint]) -> dict[str, Any]:
-    """Make the document."""
     from msgspec.json import schema_components
 
     import runtime

@@ -1,4 +1,4 @@
-"""Lists the endpoints for SQL: the scope, bounds, bodies and problems of each (R30–R35)."""
+"""The table of endpoints: the scope, limits, bodies and problem types of each (R30–R35)."""
 
 from __future__ import annotations
 

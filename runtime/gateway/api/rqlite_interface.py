@@ -1,16 +1,14 @@
-"""Lets existing clients of rqlite use Torpor through rqlite's own HTTP interface.
-
-It listens at ``gateway.rqlite_listen``. These rules hold:
+"""rqlite's own HTTP API at ``gateway.rqlite_listen``, so that existing rqlite clients work.
 
 - In basic authentication, the user names the database and the password is the API key. The key
   alone decides the application (R36).
-- A failed statement is an error in the answer's results. So is a write whose outcome nobody knows:
-  clients of rqlite repeat a request after a 5xx by themselves, and the write could happen twice
-  (F86). What certainly did not happen is answered with an HTTP status and the cause as text.
-- A request for a database that other nodes serve is forwarded whole, for one hop at most (F93).
+- A failed statement is an error among the results. So is a write with an unknown outcome: rqlite
+  clients retry after a 5xx, and could write twice (F86). What certainly did not happen gets an HTTP
+  error status, with the cause as text.
+- A request for a database on other nodes is forwarded whole, for one hop at most (F93).
 
-Some clients first look for the leader of their database (``/status``, ``/nodes``, ``/readyz``). The
-gateway answers as if it were a single node that leads, and finds the database wherever it is.
+Some clients first discover the leader (``/status``, ``/nodes``, ``/readyz``). The gateway presents
+itself as a single node that leads.
 """
 
 from __future__ import annotations
@@ -68,13 +66,11 @@ _UNITS: Final = {"ms": 0.001, "s": 1.0, "m": 60.0, "h": 3600.0}
 _PRETTY_BYTES: Final = 1 << 20
 _NOT_A_QUERY: Final = b'{"error":"attempt to change database via query operation"}'
 _STATEMENT_ERRORS: Final = ("sql-error", "sql-refused", "sql-too-long", "sql-too-deep")
-"""Refusals that rqlite's clients expect among the results."""
+"""Problem types that rqlite clients expect among the results."""
 
 
 @frozen
 class RqliteInterface:
-    """Answers rqlite's requests."""
-
     config: WorkerConfig
     sql: Handlers
     ready: Callable[[], Awaitable[None]]
@@ -104,7 +100,7 @@ class RqliteInterface:
         ]
 
     async def answer(self, call: Call) -> bytes:
-        """The answer in rqlite's format. The call's endpoint has the operation and its options.
+        """The response in rqlite's format. The call's endpoint has the operation and its options.
         Raises :class:`ApiError`."""
         operation, _, query = call.endpoint.removeprefix(FORWARDED).partition("?")
         options = dict(parse_qsl(query, keep_blank_values=True))
@@ -149,13 +145,15 @@ class RqliteInterface:
             body = b'{"results":[%b]' % b",".join(results[entry] for entry in sorted(results))
             if form.timings:
                 body += b',"time":%.6f' % (time.monotonic() - began)
-            if "queue" in options:  # the write is done, which is more than was asked for
+            if (
+                "queue" in options
+            ):  # the write is already committed, which is more than the client requires
                 body += b',"sequence_number":%d' % time.time_ns()
             if "pretty" in options and len(body) < _PRETTY_BYTES and b"9e999" not in body:
                 return orjson.dumps(orjson.loads(body + b"}"), option=orjson.OPT_INDENT_2)
             return body + b"}"
 
-        # A follower cannot tell how old its rows are, and the leader's are fresh enough.
+        # A follower does not know how stale it is, and the leader is always fresh enough.
         level = "weak" if "freshness" in options else _LEVELS.get(options.get("level", ""), "weak")
         try:
             return await self.sql.execute(call, name, request, render, Reading(level, wake=True))
@@ -188,8 +186,8 @@ def _results(parsed: list[Statement], outcome: Outcome, atomic: bool) -> dict[in
 
 
 def _errors(count: int, detail: str) -> bytes:
-    """An error for each text, with HTTP 200. That is also the answer if nobody knows whether they
-    have happened: clients of rqlite would repeat the request after any other status (F86)."""
+    """An error for each text, sent with HTTP 200. This is also used for an unknown outcome, because
+    rqlite clients would repeat the request after any other status (F86)."""
     return orjson.dumps({"results": [{"error": detail}] * count})
 
 
@@ -337,13 +335,13 @@ def credentials(headers: ByName) -> tuple[str, str]:
 
 
 def challenge(detail: str) -> ApiError:
-    """A refusal that tells the client how to authenticate."""
+    """An error that shows the client how to authenticate."""
     return ApiError("unauthorized", detail, headers=(("www-authenticate", 'Basic realm="torpor"'),))
 
 
 async def send_error(problem: ApiError, request_id: str, send: Send) -> None:
-    """Answer as rqlite would, with a status and the cause as text. But when a write may have
-    happened, answer with HTTP 200, for the reason given at :func:`_errors`."""
+    """Send an error as rqlite does: a status, and the cause as text. A write that may have
+    committed gets HTTP 200, for the reason given at :func:`_errors`."""
     if problem.may_have_committed:
         await respond(
             send, 200, _JSON, _errors(1, problem.detail), [(b"x-request-id", request_id.encode())]

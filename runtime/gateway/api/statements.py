@@ -1,4 +1,4 @@
-"""Turns the texts of a request into statements, and their outcome into the answer."""
+"""Turns the texts of a request into statements, and their outcome into the response."""
 
 from __future__ import annotations
 
@@ -19,8 +19,7 @@ from runtime.gateway.worker_config import WorkerConfig
 BEGIN: Final = Statement("BEGIN", "begin")
 COMMIT: Final = Statement("COMMIT", "commit")
 _PER_TEXT: Final = 20
-"""All texts of a request together may have so many times as many statements as it may have
-texts."""
+"""A request may have this many statements for each text that it may have."""
 
 Given = tuple[str, list[Any] | dict[str, Any] | None]
 """A text, and its arguments as SQLite takes them."""
@@ -154,8 +153,8 @@ def error_of(failure: Failure, where: str = "") -> ApiError:
 
 
 def check(statements: Sequence[Statement], outcome: Outcome, *, numbered: bool = False) -> None:
-    """Raises the outcome's error as a :class:`ApiError`. ``numbered``: it says which of the
-    request's ``queries`` has failed. Within one text, it says which statement."""
+    """Raise the outcome's error, if any, as an :class:`ApiError` that names the failed statement.
+    ``numbered``: also name its index in ``queries``."""
     if outcome.error is None:
         return
     where, done = "", len(outcome.results)

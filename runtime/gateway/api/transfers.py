@@ -1,19 +1,14 @@
 """Exports and imports whole databases as SQLite files (``GET export``, ``POST import``).
 
-These rules hold:
-
-- An export shows one state of the database. It passes the door, and is counted until its last byte
-  is read or it is given up (P30). It is streamed as fast as its client reads, and ends by
-  ``transfer_timeout`` (R37). A database that sleeps is read from its sealed copy, if that has the
-  newest rows (P35).
-- Only the node of the Raft leader makes the file, from its replica's. rqlited's own backup is not
-  used: it gives new ids to the rows of a table without a key.
-- An import is one transaction of ordinary statements that only add, and fails when there is a table
-  already. rqlited may carry it out long after the client or this worker is gone. Even then nothing
-  is lost that others have written meanwhile (F122).
-- The file is checked, and written as statements, in a process of its own. Its definitions are
-  validated, so that it cannot bring in what a statement could not (F85).
-- rqlited runs these statements itself, as one batch of the database's writer.
+- An export is one consistent state, streamed at its client's pace within ``transfer_timeout``
+  (R37). It holds a permit until it ends (P30). A hibernating database is exported from a sealed
+  replica, if that has the newest rows (P35).
+- The leader's node makes the file from its replica. rqlited's own backup would renumber the rows of
+  a table without a key.
+- An import is one transaction that only adds, and fails if a table exists. rqlited may run it long
+  after its client has disconnected, so it must not overwrite later writes (F122).
+- A sandbox validates the file and converts it to statements, so a file cannot bring in what SQL
+  could not (F85). rqlited runs them as one batch, under the write lock.
 """
 
 from __future__ import annotations
@@ -46,21 +41,18 @@ from runtime.machine.quota import ANYTHING
 SQLITE: Final = "application/vnd.sqlite3"
 OCTETS: Final = "application/octet-stream"
 _TEXT: Final = 3
-"""A file written as statements may have so many times the bytes that a file may have. Blobs have
-twice as many as in the file."""
+"""The SQL of an import may be this many times the file limit. A blob doubles in size as SQL."""
 _EXISTS: Final = ("already exists", "there is already ")
 """Errors of definitions whose name is taken. A database without tables may still have a view."""
 _CHUNK: Final = 1 << 18
 _TRIES: Final = 5
 _TRIED_ELSEWHERE: Final = ("unavailable", "not-a-member", "not-leading", "stopping")
-"""Refusals after which another member may still give the file."""
+"""Problem types after which another member may still deliver the file."""
 
 Sink = Callable[[bytes], Awaitable[None]]
 
 
 class Exports:
-    """The exports of one worker."""
-
     def __init__(
         self,
         config: WorkerConfig,
@@ -76,14 +68,15 @@ class Exports:
         self._queues = queues
         self._router, self._storage = router, storage
         self.reading: list[str] = []
-        """The files of the awake databases that are being copied. A snapshot would end that."""
+        """The files of awake databases that are being exported. A Raft snapshot would abort
+        that."""
         self._forwarding = forwarding
         self._hops: Hops = forwarding.hops
         self._error_bytes = config.result_bytes
 
     async def run(self, call: Call, sink: Sink) -> None:
         """Send the file piece by piece. Raises :class:`ApiError`, or :class:`Broken` when the
-        answer has already begun."""
+        response has already begun."""
         name = checked(call, decode(call.body, Named).database)
         try:
             async with asyncio.timeout_at(call.deadline):
@@ -185,7 +178,7 @@ class _TrackedSink:
 
 
 def import_error(error: str) -> ApiError:
-    """Why rqlited has rejected a statement of an import, and everything with it."""
+    """The error for an import that rqlited has rejected and rolled back."""
     return ApiError(
         "not-empty" if any(known in error for known in _EXISTS) else "invalid-file", error
     )
@@ -193,8 +186,6 @@ def import_error(error: str) -> ApiError:
 
 @frozen
 class Imports:
-    """The imports of one worker."""
-
     router: Router
     storage: Storage
     checks: FileChecks

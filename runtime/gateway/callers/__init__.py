@@ -1,1 +1,5 @@
-"""Finds out who calls, what they may do, and how many requests they may make."""
+"""Who is calling, and how much of a worker they may use.
+
+- ``authentication``: from headers to a caller, by ``key_ring`` (API keys) or ``tokens`` (JWT).
+- ``rate_limits``: limits for each key and application. ``scheduler``: fairness among applications.
+"""

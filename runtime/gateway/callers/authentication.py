@@ -1,14 +1,11 @@
 """Finds the application and scope of a request from its API key or token (R36).
 
-These rules hold:
-
-- The application comes from the key or the token alone, and a request has exactly one of them. A
-  client can say which application it means. If the key belongs to another one, the request is
-  refused, so nobody takes the databases of one for those of the other (F142).
-- Each reason for a refusal has a text of its own, which never repeats the key or token.
-- A key is refused as soon as its revocation has arrived (F87).
-- A worker that has just started may not know all keys. A request with an unknown key then waits
-  until the node has sent them, so that its client need not try again.
+- A request has exactly one credential, which alone decides the application. If the client names
+  another application, the request is rejected, so that databases are never mixed up (F142).
+- Each cause of rejection has its own message, which never repeats the credential.
+- A key is rejected as soon as its revocation arrives (F87).
+- In a worker that has just started, a request with an unknown key waits until the node has sent all
+  keys, so that its client need not retry.
 """
 
 from __future__ import annotations
@@ -25,10 +22,9 @@ from runtime.gateway.problems import ApiError
 from runtime.gateway.worker_config import WorkerConfig
 
 KEYS_WITHIN_S: Final = 5.0
-"""How long a request waits for the keys in a worker that has just started. This concerns requests
-with an unknown key, and those that ask whether the node is ready."""
+"""How long a new worker waits for its keys, on an unknown key or a readiness check."""
 LONGEST_SHOWN: Final = 80
-"""Characters of an application's name that a refusal repeats."""
+"""Characters of an application's name that an error repeats."""
 
 
 class Callers:
@@ -42,15 +38,14 @@ class Callers:
         self._complete = False
 
     def learn(self, frame: Keys) -> None:
-        """Take in API keys of the directory from the node."""
+        """Apply API keys of the directory from the node."""
         self._ring.put(frame.keys)
         self._complete = frame.complete
         if not frame.keys or frame.complete:
             self._keys_arrived.set()
 
     async def complete(self) -> bool:
-        """Whether the node has finished listening (P61), and so knows what other nodes know. Waits
-        for the first report about it."""
+        """Whether the node has finished syncing (P61). Waits for its first report."""
         try:
             async with asyncio.timeout(KEYS_WITHIN_S):
                 await self._keys_arrived.wait()

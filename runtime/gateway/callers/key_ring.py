@@ -22,12 +22,12 @@ _INDEXED: Final = 4
 
 
 def new_key() -> tuple[str, str]:
-    """Make an API key ``torpor_<id>_<secret>``, and return it with its SHA-256 in hex, under which
-    it is stored.
+    """Return a new API key ``torpor_<id>_<secret>``, and its SHA-256 in hex, which is what is
+    stored.
 
-    The eight hex digits of the id may be shown and logged. The secret has 128 bits, which nobody
-    can guess. A longer one would be too long for pyrqlite, whose basic authentication breaks beyond
-    57 bytes of user and password (:mod:`runtime.gateway.api.rqlite_interface`)."""
+    The id (eight hex digits) may be logged. The secret has 128 bits. A longer one would break
+    pyrqlite, whose basic authentication fails beyond 57 bytes of user and password.
+    """
     key = f"torpor_{secrets.token_hex(4)}_{secrets.token_urlsafe(16)}"
     return key, digest_of(key)
 
@@ -64,7 +64,7 @@ class KeyRing:
         """The key with this text, or None when it is unknown.
 
         The first bytes of the digest find the candidates. The rest is compared in constant time, so
-        that the time of a refusal reveals nothing about a stored digest."""
+        that the time of an error reveals nothing about a stored digest."""
         digest = hashlib.sha256(text.encode("ascii", "replace")).digest()
         found: Key | None = None
         for stored, key in self._found_by.get(digest[:_INDEXED], {}).items():

@@ -1,11 +1,10 @@
-"""Limits how much one key, and one application, may ask of a gateway worker.
+"""Rate and concurrency limits for each API key and application, in one worker.
 
-A key has two limits: requests each second, and requests at the same time. They are checked before
-any work is done. Tokens with the same database claim count as one key. What is rejected for its key
-takes nothing from another key, and a rejected client learns when to try again (F92).
+A key's limits are checked before any work is done. A rejected request costs other keys nothing, and
+gets ``Retry-After`` (F92). Tokens with the same database claim count as one key.
 
-An application may also have a rate for all its keys together (R69). Its databases share that rate
-fairly, so a request is charged when the name of its database has been checked.
+An application may also have a rate for all its keys together (R69). Its databases share it fairly,
+so a request is charged only once its database name has been validated.
 """
 
 from __future__ import annotations
@@ -23,7 +22,7 @@ from runtime.gateway.problems import ApiError
 from runtime.rates import FairRate, Rates
 
 KEYS: Final = 10_000
-"""For so many keys the use is remembered."""
+"""Usage is tracked for this many keys."""
 
 _KeyId = tuple[str, str, str]
 """The application, the id of the key, and the databases that it opens. All tokens have the same id,
@@ -31,8 +30,14 @@ so the last part is what keeps one tenant's tokens from using up the limits of t
 
 
 class RateLimits:
-    """``per_second`` and ``at_once`` are the limits for each key; 0 means no limit. ``clock``:
-    seconds that never go back. ``of_app``: the rate of an application, or 0."""
+    """Limits for each key and application.
+
+    Args:
+        per_second: Requests a second for each key; 0 means no limit.
+        at_once: Concurrent requests for each key; 0 means no limit.
+        clock: Monotonic seconds.
+        of_app: Returns an application's requests a second, or 0.
+    """
 
     def __init__(
         self,
@@ -52,12 +57,12 @@ class RateLimits:
         self._running: dict[_KeyId, int] = {}
 
     def of(self, caller: Caller, path: str = "") -> AbstractContextManager[Caller]:
-        """Make room for one request of this caller's key, as long as it runs. Gives the caller to
-        use for it, whose ``charge`` applies the application's rate. Raises :class:`ApiError`.
+        """Count one request against its key while it runs. Yields the caller to use, whose
+        ``charge`` applies the application's rate. Raises :class:`ApiError` (``rate-limited``).
 
-        Requests from another gateway were already counted there, and requests without a key are
-        not counted. The steps of an import count only for their key: other clients must not keep
-        it, or a recovery, from its end (F317)."""
+        Forwarded requests were counted by the first gateway, and anonymous ones are not counted.
+        Import steps count only for their key, so other clients cannot starve a recovery (F317).
+        """
         rate = self._of_app(caller.app)
         if rate and path.endswith("/import-step") and caller.may("admin"):
             rate = 0

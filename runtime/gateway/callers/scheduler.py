@@ -1,14 +1,13 @@
-"""Shares one worker among applications, so that none waits behind the work of another (F276).
+"""Schedules one worker fairly among applications, so that none delays the others (F276).
 
-An application that is alone has the whole worker. While others ask too, these rules hold:
+An application that is alone has the whole worker. While others are active:
 
-- It begins only a few requests in each millisecond, or in each turn of the loop if that takes
-  longer. The rest wait in their order, and the requests of others pass them.
-- If the machine has no processor to spare, its files are checked one at a time, and for a tenth of
-  the time. Its ordinary queries do not wait.
+- It starts only a few requests each tick (a millisecond, or one loop iteration if that is longer).
+  The rest wait in order, and other applications' requests pass them.
+- If the CPU is saturated, its import files are checked one at a time, for a tenth of the time.
 
-Alone or not, it never has all the room for requests under way (F277). And in one turn of the loop,
-its large requests are worked on only for a moment, however many there are (F281).
+Even alone, it never gets all slots for requests in flight (F277), and its large requests get only a
+few milliseconds of each loop iteration (F281).
 """
 
 from __future__ import annotations
@@ -28,30 +27,30 @@ from runtime.gateway.problems import ApiError
 from runtime.rates import Rates
 
 ALONE_AFTER_S: Final = 2.0
-"""An application is alone when no other one has asked for so long."""
+"""An application is alone when no other has sent a request for this long."""
 TICK_S: Final = 0.001
 PER_TICK: Final = 2
-"""So many requests of one application begin at each beat. They take about half of it."""
+"""Requests of one application that start each tick. They take about half of it."""
 HEAVY: Final = 0.1
-"""The part of the time in which one kind of heavy work of an application may be under way."""
+"""The fraction of time that one kind of heavy work of an application may take."""
 BURST_S: Final = 0.5
-"""So much of it can be saved up. No single piece counts for more."""
+"""The credit that can be saved up. No single job is charged more."""
 SMALL: Final = 1_024
-"""A body of so many bytes takes less than a millisecond, whatever is in it."""
+"""A body of this many bytes takes less than a millisecond, whatever is in it."""
 STEPS_S: Final = 0.005
-"""After so much of a turn, no further step of an application's large requests begins in it."""
+"""After this much of a loop iteration, an application's large requests wait for the next."""
 BODIES: Final = 512 << 20
 """The most bytes that the large requests of one application may have together."""
 _ACCOUNTS: Final = 10_000
 ANONYMOUS: Final = ""
-"""In place of an application: all who have no key. They give way, and nobody gives way to them."""
+"""The application of all requests without a key. They yield to others, never the reverse."""
 
 Work = Literal["file"]
 
 
 @define
 class _Queue:
-    """The requests of one application at the present beat."""
+    """The requests of one application in the current tick."""
 
     begun: int = 0
     waiting: deque[asyncio.Future[None]] = Factory(deque[asyncio.Future[None]])
@@ -62,7 +61,7 @@ class _Steps:
     """The large requests of one application."""
 
     began: float
-    """When the first of them went on in this turn."""
+    """When the first of them resumed in this loop iteration."""
     waiting: deque[asyncio.Future[None]] = Factory(deque[asyncio.Future[None]])
 
 
@@ -75,8 +74,8 @@ class _Heavy:
 
 
 class Scheduler:
-    """``limit``: how many requests one application may have under way. ``cpu_short``: whether the
-    machine has too little of the processor."""
+    """``limit``: requests in flight for each application. ``cpu_short``: whether the machine's CPU
+    is saturated."""
 
     def __init__(self, limit: int, cpu_short: Callable[[], bool]) -> None:
         self._cpu_short = cpu_short
@@ -85,9 +84,9 @@ class Scheduler:
         self._in_flight: dict[str, int] = {}
         self._held = Counter[str]()
         self._last = ANONYMOUS
-        """The application that has asked last."""
+        """The application of the latest request."""
         self._last_at = self._other_at = -math.inf
-        """When it has asked, and when any other one has."""
+        """When that request came, and when the latest one of any other application did."""
         self._queues: dict[str, _Queue] = {}
         self._steps: dict[str, _Steps] = {}
         self._heavy: dict[tuple[str, Work], _Heavy] = {}
@@ -97,7 +96,8 @@ class Scheduler:
         return now - (self._other_at if app == self._last else self._last_at) > ALONE_AFTER_S
 
     def admit(self, app: str) -> asyncio.Future[None] | None:
-        """What a request has to wait for before anything is done for it, even a refusal."""
+        """A future that the request must await before any work, even an error; None if it may
+        start."""
         now = self._loop.time()
         if app != ANONYMOUS:
             if app != self._last:
@@ -126,7 +126,7 @@ class Scheduler:
             self._loop.call_later(TICK_S, self._tick)
 
     async def yield_if_large(self, app: str, given: bytes) -> None:
-        """Comes before each step that takes as long as these bytes of a request are many."""
+        """Call before each step whose time grows with the size of ``given``."""
         if len(given) <= SMALL:
             return
         steps = self._steps.get(app)
@@ -138,7 +138,7 @@ class Scheduler:
             await steps.waiting[-1]
 
     def _stepped(self, app: str) -> None:
-        """In company, the others get the loop for as long as this application has had it."""
+        """If other applications are active, they get the loop for as long as this one had it."""
         took = time.monotonic() - self._steps[app].began
         pauses = took > STEPS_S and not self._alone(app, self._loop.time())
         self._loop.call_later(min(took, BURST_S) if pauses else 0, self._next_step, app)
@@ -157,7 +157,7 @@ class Scheduler:
     def enter(self, app: str) -> None:
         """Count a request in, until :meth:`leave`. Raises :class:`ApiError`."""
         count = self._in_flight.get(app, 0)
-        if count >= self._limit and app != ANONYMOUS:  # their connections make room anyway
+        if count >= self._limit and app != ANONYMOUS:  # their connections are shed anyway
             raise ApiError("busy", f"this application has {count} requests under way here")
         self._in_flight[app] = count + 1
 
@@ -175,7 +175,7 @@ class Scheduler:
 
     @asynccontextmanager
     async def heavy(self, call: Call, work: Work) -> AsyncGenerator[None]:
-        """Do heavy work for this call, when its turn has come. Raises :class:`ApiError`."""
+        """Wait until this call may do heavy work. Raises :class:`ApiError` (``busy``)."""
         if self._alone(call.app, self._loop.time()) or not self._cpu_short():
             yield
             return
@@ -210,14 +210,14 @@ class Scheduler:
 
 @define
 class Slots:
-    """Room for ``limit`` long requests, such as exports. As many places again are kept for
-    applications that have none (F277)."""
+    """``limit`` slots for long requests, such as exports. As many again are reserved for
+    applications that hold none (F277)."""
 
     limit: int
     _taken: Counter[str] = Factory(Counter[str])
 
     def take(self, app: str) -> bool:
-        """False: there is no place for this application now."""
+        """False: no slot is free for this application."""
         if self._taken.total() >= self.limit * (1 if app in self._taken else 2):
             return False
         self._taken[app] += 1

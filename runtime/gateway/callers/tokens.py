@@ -1,7 +1,5 @@
 """Checks JSON Web Tokens (RFC 7519), and reads the application and scope from them (R36).
 
-These rules hold:
-
 - An issuer has one algorithm and one key of the right kind for it, both fixed when the worker
   starts. So a token cannot choose how it is verified.
 - A token must have an expiry, and must be meant for us.

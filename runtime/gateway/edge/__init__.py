@@ -1,4 +1,6 @@
-"""The connections of clients, from the listening socket to a request and back.
+"""Client connections, from the listening socket to an ASGI request, hardened against abuse.
 
-Read ``listening`` first, then ``connection`` and ``exchange``.
+- ``server``: uvicorn, graceful shutdown, CORS. ``listener``: accepts and sheds connections.
+- ``connection``: timeouts and size limits. ``exchange``: one request and its response.
+- ``parse_budget``: bounds parsing time. ``member_port``: connections of other gateways.
 """

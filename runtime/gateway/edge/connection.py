@@ -1,27 +1,20 @@
-"""One connection of a client, with limits on its time and size.
+"""One client connection: uvicorn's, with limits on time and size.
 
-It extends uvicorn's own connection. These rules hold:
+- A slow client cannot hold a connection for ever. There are timeouts for the request head, for the
+  body (by its size), and for reading the response (F85).
+- The head is limited in bytes, and so is everything between two body chunks (extensions, trailers).
+  Headers and chunks are also limited in number, since each costs as much as kilobytes do (F283).
+- A connection that we close ends, even if the client never reads the last bytes (F282).
+- Invalid HTTP gets a problem document. Responses to earlier requests go first, and the last has
+  ``Connection: close``, so the client cannot mistake the error for one of them (F108).
+- An upgrade request is served like any other (RFC 9110, 7.8). llhttp would end it at its head, and
+  parse its body as the next request (F108).
+- Only a few pipelined requests are parsed ahead: each takes 100 times its size in memory (F250).
+- A stopping worker sends ``Connection: close`` with every response, and closes only connections
+  with nothing in flight. One that has sent nothing yet still gets its first response.
 
-- A client that sends slowly, or takes its answer slowly, does not hold its connection for ever.
-  There is a time limit for the head of a request, one for its body that depends on its size, and
-  one for taking the answer (F85).
-- The head of a request is limited in bytes. So is everything between two pieces of a body (chunk
-  extensions, trailers). Headers and pieces are limited in number too, since each costs the worker
-  as much as some kilobytes do (F283).
-- A connection that we close ends, even if its client never takes the last bytes (F282).
-- Bytes that are not HTTP are answered with a problem document too. A client cannot take it for the
-  answer to an earlier request: the answers to earlier requests go out first, and the last one says
-  ``Connection: close`` (F108).
-- A request that asks for another protocol (an upgrade) is answered like any other (RFC 9110, 7.8).
-  llhttp would end it at its head, and take its body for the next request (F108).
-- Only a few requests wait behind the one that is answered, since each takes a hundred times its
-  size in memory. If a client sends more ahead, they are read when their turn comes (F250).
-- A worker that is about to stop sends ``Connection: close`` with every answer. It closes a
-  connection only when it knows that nothing is on its way there. A connection that has sent nothing
-  yet gets an answer when it does.
-
-:meth:`Connection.check_timeouts` checks the times, once a second for all connections. A timer for
-each connection would cost every request more than the problem that it prevents.
+:meth:`Connection.check_timeouts` runs once a second for all connections. A timer for each would
+slow down every request.
 """
 
 from __future__ import annotations
@@ -49,23 +42,23 @@ HEAD_BYTES: Final = 64 << 10
 HEADERS: Final = 100
 PIECES: Final = 4_096
 PIECE_BYTES: Final = 1_024
-"""A body may come in :data:`PIECES` pieces, and in one more for each so many bytes."""
+"""A body may have :data:`PIECES` chunks, and one more for each this many bytes."""
 COSTLY: Final = 64
-"""A connection is costly once it has sent so many headers or pieces in one slice. A request counts
-as :data:`_REQUEST` of them."""
+"""A connection is costly once one slice has had this many headers or chunks. A request counts as
+:data:`_REQUEST` of them."""
 _REQUEST: Final = 8
 DISCARD_S: Final = 0.01
 """The pause between two reads of a body whose request is answered already."""
 RATE: Final = 32 << 10
-"""The fewest bytes a second that a client must send or take, once its patience time is over."""
+"""The fewest bytes a second that a client must send or read, once its timeout has passed."""
 KEEP_ALIVE_S: Final = 75
 """Longer than clients keep an idle connection (httpx 5 s, browsers a minute). So the client closes
 it first, and only the client knows whether it is about to send."""
 
 _AT_ONCE: Final = 8 << 10
-"""An answer of this size reaches its client without waiting for it."""
+"""A response of this size reaches its client without waiting for it."""
 _LARGE: Final = 1 << 20
-"""With answers of this size, the next look at all connections would come too late (F288)."""
+"""With responses of this size, the next sweep would limit their memory too late (F288)."""
 _ASGI: Final[Any] = {"version": "3.0", "spec_version": "2.3"}
 
 _WAITING: Final = 0  # no byte of the next request has come
@@ -83,7 +76,7 @@ def _target(url: bytes) -> tuple[str, bytes, bytes]:
 
 
 class Owner(Protocol):
-    """Counts the connections of one listening socket."""
+    """The listener that counts this connection."""
 
     budget: ParseBudget
 
@@ -107,8 +100,8 @@ class Connection(HttpToolsProtocol):
         self.costly = False
         self.created_at = self.loop.time()
         self._authenticated = False  # an earlier request had a key
-        self._sent = 0  # bytes of answers since the client last waited for one
-        self._linger_until = 0.0  # until when its last answer may be on its way; 0: there is none
+        self._sent = 0  # bytes of responses since the client last waited for one
+        self._linger_until = 0.0  # its last response may be in transit until then; 0: none
         self._parts = 0  # of this slice
         self._client_timeout = client_timeout
         self._owner = owner
@@ -121,17 +114,17 @@ class Connection(HttpToolsProtocol):
         self._pieces = 0
         self._closed = 0.0  # when it was first seen closing
         self._blocked_at = (
-            0.0  # when the answer began to wait for a slow client; 0: it does not wait
+            0.0  # when the response began to wait for a slow client; 0: it does not wait
         )
         self._blocked_bytes = 0  # bytes that waited then
-        self._current: Any = None  # the exchange that is answered now, or was last
+        self._current: Any = None  # the current exchange, or the last one
         self._pending_error: ApiError | None = (
-            None  # is sent after the answers to earlier requests; nothing more is read
+            None  # is sent after the responses to earlier requests; nothing more is read
         )
 
     @property
     def idle(self) -> bool:
-        """As far as this side knows, nothing is on its way."""
+        """Nothing is in flight, as far as this side knows."""
         waits = self._input.unparsed or self._linger_until
         return self._phase == _WAITING and self.unserved and not waits
 
@@ -147,7 +140,7 @@ class Connection(HttpToolsProtocol):
 
     @property
     def _running(self) -> bool:
-        """The application has not finished its answer."""
+        """The application has not finished its response."""
         return self._had_request and not self.cycle.response_complete
 
     @property
@@ -157,7 +150,7 @@ class Connection(HttpToolsProtocol):
 
     @property
     def unread_bytes(self) -> int:
-        """Bytes of answers that wait for a slow client."""
+        """Bytes of responses that a slow client has not read yet."""
         if not self._blocked_at:
             return 0
         unsent = self._current.unsent if self._had_request else 0
@@ -165,28 +158,28 @@ class Connection(HttpToolsProtocol):
 
     @property
     def application(self) -> str:
-        """Whose request is answered, or was last. Empty: no key is known."""
+        """The application of the current or last request; empty without a valid key."""
         caller = self._current.scope.get(CALLER) if self._current is not None else None
         return caller.app if caller else ""
 
     @property
     def blocked_since(self) -> float:
-        """Loop time at which its client began to be slow."""
+        """Loop time since which writes to the client have been blocked."""
         return self._blocked_at
 
     def too_slow(self, until: float) -> bool:
-        """Whether its client had to take more of its answer by this loop time than it has."""
+        """Whether the client has read less than :data:`RATE` requires by this loop time."""
         taken = self._blocked_bytes - self.transport.get_write_buffer_size()
         return bool(self._blocked_at) and taken <= RATE * (until - self._blocked_at)
 
     def leave(self) -> None:
-        """Make the next answer the last one."""
+        """Make the next response the last one."""
         self.leaving = True
         if self._running:
             self.cycle.keep_alive = False
 
     def make_room(self) -> None:
-        """End with the next answer. Requests behind it never begin."""
+        """End with the next response. Requests behind it never begin."""
         self.leaving = True
         if self._running and not self._current.response_started:
             self._current.keep_alive = False
@@ -231,9 +224,9 @@ class Connection(HttpToolsProtocol):
             self.transport.close()
 
     def _end(self) -> None:
-        """The last answer is complete. TLS gives up what it has not delivered a moment after its
-        close, and the system does so at once if requests are left unread. So after a large answer,
-        the close waits until the client has taken it (F293)."""
+        """Close after the last response. TLS discards undelivered data shortly after a close, and
+        the kernel does so at once if input is unread. So after a large response, linger until the
+        client has read it (F293)."""
         if self._sent > _AT_ONCE and not self.transport.is_closing():
             self._linger_until = self.loop.time() + self._client_timeout + self._sent / RATE
             self._input.discard()
@@ -263,13 +256,13 @@ class Connection(HttpToolsProtocol):
             if not self.cycle.response_started:
                 self.cycle.keep_alive = False
             # If bytes were left unread at the close, the connection would be reset before the
-            # client has read its answer.
+            # client has read its response.
             self._input.discard()
             return
         running = self._running
         if not running or not self.cycle.response_started:
             self._write(problem)
-        if running:  # the rest of its answer cannot be sent any more
+        if running:  # the rest of its response cannot be sent any more
             self.cycle.disconnected = True
             self.cycle.message_event.set()
         self.transport.close()
@@ -400,7 +393,7 @@ class Connection(HttpToolsProtocol):
         for name, value in self.headers:
             if name == b"content-length":  # the parser has checked it
                 self._length = int(value.strip().lstrip(b"0") or 0)
-        if behind:  # the client did not wait for the answer to its request before
+        if behind:  # the client did not wait for the response to its request before
             self.flow.pause_reading()
             self.pipeline.appendleft((cycle, self.app))
         else:

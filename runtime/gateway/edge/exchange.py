@@ -1,14 +1,10 @@
-"""One request of a client and its answer.
+"""One HTTP request and its response. It replaces uvicorn's request cycle, which costs more.
 
-It replaces uvicorn's request cycle, so that an answer costs less. These rules hold:
-
-- The head of an answer leaves together with the first piece of its body, in one write. A second
-  write would cost the operating system as much as all of the gateway's own work, and would wake the
-  client twice.
-- Every answer tells browsers not to store it, not to guess its type, to run nothing in it, and not
-  to pass on its address to other sites.
-- An application cannot add a line to an answer's head through the text of a header.
-- When an answer is incomplete, the connection ends. A head is never sent alone.
+- The head of a response is written together with the first part of its body. A second write would
+  cost the kernel as much as all of the gateway's own work, and wake the client twice.
+- Every response forbids browsers to cache it, sniff its type, run scripts or send a referrer.
+- A header value cannot inject a line into the head.
+- An incomplete response closes the connection. A head is never sent alone.
 """
 
 from __future__ import annotations
@@ -30,7 +26,7 @@ HEADERS: Final = (
     (b"referrer-policy", b"no-referrer"),
     (b"content-security-policy", b"default-src 'none'; frame-ancestors 'none'"),
 )
-"""Every answer has these, unless it sets them itself."""
+"""Every response has these, unless it sets them itself."""
 _NAMES: Final = frozenset(name for name, _ in HEADERS)
 _PIECE: Final = 256 << 10
 _CONTROLS: Final = bytes(range(9)) + bytes(range(10, 32)) + b"\x7f"
@@ -48,7 +44,7 @@ HARDENED: Final = _lines(HEADERS)
 
 
 class Exchange:
-    """One request and its answer, on the connection of its client.
+    """One request and its response, on the connection of its client.
 
     uvicorn's connection knows it as its ``cycle``, and uses ``response_complete``, ``disconnected``
     and ``message_event``."""
@@ -63,8 +59,8 @@ class Exchange:
         keep_alive: bool,
         expects_100: bool,
     ) -> None:
-        """``on_response``: is called when the answer is complete, and ends the connection unless
-        ``keep_alive``. ``expects_100``: the client sends its body only when it is asked to."""
+        """``on_response`` is called when the response is complete, and closes the connection unless
+        ``keep_alive``. ``expects_100``: the client waits for ``100 Continue``."""
         self.keep_alive = keep_alive
         self.disconnected = False
         self.message_event = asyncio.Event()
@@ -75,7 +71,7 @@ class Exchange:
         self.response_started = False
         self.response_complete = False
         self.sent = self.unsent = 0
-        """Bytes of the answer that the transport has got, and that wait here for their turn."""
+        """Response bytes that were handed to the transport, and that still wait here."""
         self.scope = scope
         self._transport = transport
         self._flow = flow
@@ -83,7 +79,7 @@ class Exchange:
         self._expects_100 = expects_100
         self._head = b""  # waits for the first piece of the body
         self._chunked = False
-        self._left = 0  # bytes that the answer must still have
+        self._left = 0  # bytes that the response must still have
 
     def start(
         self, loop: asyncio.AbstractEventLoop, app: App, running: set[asyncio.Task[None]]
@@ -98,7 +94,7 @@ class Exchange:
         except Exception:  # noqa: BLE001, S110  the application logs its failures itself
             pass
         finally:
-            # Not in a callback of the task, which would cost a turn of the event loop.
+            # Not in a callback of the task, which would cost a loop iteration.
             running.discard(self._task)
             del self._on_response  # else this and the connection would keep each other in memory
             if not self.response_complete:
@@ -119,7 +115,7 @@ class Exchange:
         return {"type": "http.request", "body": body, "more_body": self.more_body}
 
     async def send(self, message: Message) -> None:
-        """For the application: its answer, piece by piece."""
+        """For the application: its response, piece by piece."""
         if self._flow.write_paused and not self.disconnected:
             await self._flow.drain()
         if self.disconnected:
@@ -134,8 +130,8 @@ class Exchange:
             self._send_body(message)
 
     async def _in_pieces(self, message: Message) -> None:
-        """TLS hands a whole write to the layer below it, and then reports that nothing waits. No
-        limit for slow clients would see it there (F293)."""
+        """TLS passes a whole write to the layer below, and then reports an empty buffer. That would
+        hide it from the limits for slow clients (F293)."""
         body, more = message["body"], message.get("more_body", False)
         for at in range(0, len(body), _PIECE):
             if self._transport.is_closing():

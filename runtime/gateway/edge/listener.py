@@ -1,21 +1,16 @@
 """Accepts connections from a listening socket that all workers of a node share.
 
-These rules hold:
+- Every accepted connection is counted, from its handshake on, and served. The others stay in the
+  socket's backlog, which belongs to the node and outlives every worker.
+- At the connection limit, some are closed: first those stuck in their handshake or without a key,
+  then those longest without a complete request (F149), then those that do not read their responses
+  (F282). If all are busy, each ends with its next response, so no client can keep its connection by
+  always having a request in flight (F290).
+- Unread responses are limited in bytes. Beyond the limit, the application with the most loses its
+  oldest one (F148, F277).
+- Each handshake uses the current certificate.
 
-- Every accepted connection is served. A worker stops accepting only between two connections, and it
-  counts each one that it has accepted, even during the handshake, until it ends. The others stay in
-  the socket's queue, which belongs to the node and outlives every worker.
-- The number of connections is limited. At the limit, some are closed to make room: first those that
-  hang in their handshake or have never shown a key, then those that have been without a complete
-  request for longest (F149), then those whose clients do not take their answers (F282). If all are
-  served, new ones wait in the queue, and the others end with their next answers. So nobody keeps
-  his place by always having a request under way (F290).
-- Answers that clients have not taken yet are limited in bytes. Beyond the limit, the oldest one of
-  the application that has the most is given up (F148, F277).
-- Each handshake uses the certificate that is valid at that moment.
-
-asyncio's own servers do not fit: they accept until they are closed, and do not report what they
-have accepted.
+asyncio's servers do not fit: they accept until closed, and do not report what they have accepted.
 """
 
 from __future__ import annotations
@@ -42,24 +37,27 @@ SWEEP_S: Final = 1.0
 """Time between two checks for slow connections."""
 GRACE_S: Final = 1.0
 """A connection that has waited for a request for less than this is not closed to make room, because
-the request may be on its way."""
+the request may be in flight."""
 UNREAD_BYTES: Final = 256 << 20
-"""Answers that clients have not taken yet may use so much memory. A single one may be larger."""
+"""The memory for responses that clients have not read yet. A single one may be larger."""
 _AT_ONCE: Final = 16
 """The most connections that are accepted before the event loop runs anything else."""
 _SHED: Final = 256
-"""If most connections are in their handshake, so many of the oldest are given up, however young
-they are. Otherwise new clients would wait in the queue for longer than they try."""
+"""If most connections are in their handshake, this many of the oldest are closed, however young.
+Otherwise new clients would time out in the backlog."""
 _SHED_PAUSE_S: Final = 0.5
-"""The pause after all connections were asked to make room, which takes some milliseconds."""
+"""The pause after marking all connections for closing, which takes some milliseconds."""
 _FULL: Final = frozenset({errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM})
 
 
 class Listener:
     """One listening socket.
 
-    ``make``: makes a connection that this object counts. ``context``: gives the TLS context for the
-    next handshake, or None for no TLS. ``limit``: the limit of connections."""
+    Args:
+        make: Creates a connection that this listener owns.
+        context: Returns the TLS context for the next handshake, or None for plain HTTP.
+        limit: The most connections.
+    """
 
     def __init__(
         self,
@@ -84,7 +82,6 @@ class Listener:
         self._tick: asyncio.TimerHandle | None = None
 
     def start(self) -> None:
-        """Accept connections from now on."""
         self._resume()
         self._sweep()
 
@@ -94,14 +91,14 @@ class Listener:
         return bool(self._opening or self._open)
 
     def leave(self) -> None:
-        """Accept no more connections. Those that exist get their last answers."""
+        """Accept no more connections. Those that exist get their last responses."""
         self._leaving = True
         self._pause()
         for connection in self._open:
             connection.leave()
 
     def close_idle(self) -> None:
-        """After :meth:`leave`: close the connections on which nothing is on its way."""
+        """After :meth:`leave`: close the connections on which nothing is in flight."""
         for connection in [one for one in self._open if one.idle]:
             connection.transport.close()
 
@@ -128,7 +125,7 @@ class Listener:
         if self._is_full():
             if self._loop.time() >= self._shed_at + _SHED_PAUSE_S:
                 self._make_room()
-            self._pause()  # until a connection has ended, or until the next look
+            self._pause()  # until a connection ends, or the next sweep
         for _ in range(_AT_ONCE):
             if self._is_full():  # room is made only once it is certain that somebody waits
                 return
@@ -137,7 +134,7 @@ class Listener:
             except (
                 BlockingIOError,
                 ConnectionAbortedError,
-            ):  # another worker took it, or the client has gone
+            ):  # another worker took it, or the client has left
                 return
             except OSError as error:
                 if error.errno == errno.EINVAL:  # the node stops, and lets nobody connect any more
@@ -148,7 +145,7 @@ class Listener:
                 self._log.info(
                     "no connection taken", because=error.strerror, connections=len(self._open)
                 )
-                self._pause()  # until the next look
+                self._pause()  # until the next sweep
                 return
             task = self._loop.create_task(self._serve(accepted))
             self._opening[task] = self._loop.time()
@@ -195,9 +192,7 @@ class Listener:
                     ssl_handshake_timeout=HANDSHAKE_S,
                     ssl_shutdown_timeout=TLS_CLOSE_S,
                 )
-        except (
-            OSError
-        ) as error:  # TLS errors too: the other side speaks something else, or has gone
+        except OSError as error:  # TLS errors too: the client speaks another protocol, or has left
             self._log.debug("no connection made", because=str(error))
 
     async def _first_byte(self, accepted: socket.socket) -> None:
@@ -219,13 +214,11 @@ class Listener:
         return self._make(self)
 
     def began(self, connection: Connection) -> None:
-        """A connection is made, and its handshake is over."""
         self._open.add(connection)
         if self._leaving:
             connection.leave()
 
     def ended(self, connection: Connection) -> None:
-        """A connection is lost."""
         self._open.discard(connection)
         if not self._leaving:
             self._resume()
@@ -239,7 +232,7 @@ class Listener:
         self._tick = self._loop.call_later(SWEEP_S, self._sweep)
 
     def limit_unread(self) -> None:
-        """Close connections until the answers that wait for slow clients fit into their limit."""
+        """Close connections until the responses that wait for slow clients fit into their limit."""
         slow = sorted(
             (one for one in self._open if one.unread_bytes), key=lambda one: one.blocked_since
         )

@@ -23,8 +23,7 @@ KEEP_ALIVE_S: Final = 120
 
 
 class MemberPort:
-    """The connections of other gateways to this worker. ``client_timeout``: seconds for the head of
-    a request."""
+    """The connections of other gateways. ``client_timeout``: seconds for the head of a request."""
 
     def __init__(self, app: App, client_timeout: float) -> None:
         self.app = app

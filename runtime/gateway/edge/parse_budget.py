@@ -1,12 +1,9 @@
-"""Hands what clients send to the parser, in slices and by turns (F287).
+"""Bounds the time that parsing takes in each iteration of the event loop (F287).
 
-Some bytes cost a thousand times as much as others: tiny chunks, headers, requests that are sent
-ahead. Limits for one request do not help if thousands of connections send such bytes at one moment.
-So these rules hold:
-
-- In one turn of the loop, all connections of a listener together are parsed only for a moment.
-- Connections that have shown a key come first, and those that have been costly come last.
-- While a connection has bytes that are not parsed, no more are read from it.
+Some bytes cost a thousand times as much as others: tiny chunks, headers, pipelined requests. Limits
+for one request do not help if thousands of connections send them at once. So the connections of a
+listener share a time budget, and are parsed in slices: authenticated ones first, costly ones last.
+Nothing is read from a connection while it has unparsed bytes.
 """
 
 from __future__ import annotations
@@ -20,7 +17,7 @@ from uvicorn.protocols.http.flow_control import FlowControl
 
 BUDGET_S: Final = 0.002
 SLICE: Final = 1_024
-"""So many bytes are parsed at once, whatever they are. The worst take half a millisecond."""
+"""Bytes that are parsed at once. The worst input takes half a millisecond."""
 _NOTHING: Final = memoryview(b"")
 
 
@@ -48,10 +45,10 @@ class ParseBudget:
         self._queues = deque[InputBuffer](), deque[InputBuffer](), deque[InputBuffer]()
         """The connections that wait: those with a key, those without, and the costly ones."""
         self._until = 0.0
-        """When the time of this turn is over. 0: nothing was parsed in it."""
+        """When this iteration's budget ends. 0: nothing was parsed in it."""
 
     def left(self) -> bool:
-        """Whether this turn has time for one more slice."""
+        """Whether this iteration has time for one more slice."""
         if not self._until:
             self._until = time.monotonic() + BUDGET_S
             self._loop.call_soon(self._next)
@@ -63,7 +60,7 @@ class ParseBudget:
         self.left()
 
     def _next(self) -> None:
-        """Each line gets at least one slice, so that nobody waits for ever."""
+        """Each queue gets at least one slice, so that none starves."""
         self._until = 0.0
         for queue in filter(None, self._queues):
             more = True
@@ -106,7 +103,7 @@ class InputBuffer(FlowControl):
             self._reader.parse(bytes(data))
 
     def _update(self) -> None:
-        """Get in line if there is something to parse, and read only if there is nothing."""
+        """Queue up if there is something to parse, and read only if there is nothing."""
         if not self._queued and self._wanted():
             self._queued = True
             self._budget.wait(self, self._reader)

@@ -1,14 +1,10 @@
-"""Runs uvicorn in a worker, and stops it without losing a request.
+"""Runs uvicorn on our own listeners, and shuts it down without losing a request.
 
-It uses our own listening. These rules hold:
-
-- A worker that stops accepts no more connections. It answers the requests in flight and those that
-  still come on its connections. With its last answer on each connection, it tells the client that
-  it is the last.
-- A connection without requests is closed only after ``idle_s``. A client that is active sends
-  within that time, gets its answer, and then connects to another worker by itself.
-- Stopping takes a limited time: at the deadline, whatever still runs is cut off. A later call can
-  make the deadline earlier, never later.
+- A stopping worker accepts no connections. It serves requests in flight and those that still
+  arrive, and marks the last response on each connection with ``Connection: close``.
+- An idle connection is closed only after ``idle_s``. An active client sends within that time, gets
+  its response, and reconnects to another worker.
+- At the deadline, whatever still runs is cut off. A later call can only move the deadline earlier.
 """
 
 from __future__ import annotations
@@ -56,7 +52,7 @@ class Server(UvicornServer):
         yield
 
     async def startup(self, sockets: list[socket.socket] | None = None) -> None:  # noqa: ARG002
-        """Begin to accept connections, unless the server is already asked to end."""
+        """Start accepting connections, unless shutdown has already begun."""
         await super().startup([])
         if self.should_exit:
             return
@@ -121,8 +117,8 @@ _PREFLIGHT_S: Final = 600
 
 
 def with_cors(app: Any, origins: tuple[str, ...]) -> Any:
-    """Wrap the application for clients. ``origins``: the sites whose pages may read its answers;
-    ``*`` means every site."""
+    """Wrap the application so that pages of these ``origins`` (``*``: any) may read its responses.
+    Keys are sent in headers, never in cookies, so no page can use a visitor's key."""
     if not origins:
         return app
     return CORSMiddleware(

@@ -1,4 +1,6 @@
-"""The node's side of the gateway, which starts and configures the workers.
+"""The node's side of the gateway, on trio.
 
-Read ``workers`` first.
+- ``workers``: supervises the workers, and exchanges frames with them. ``process``: one of them.
+- ``bind``: listening sockets. ``settings``: a worker's configuration.
+- ``certificates``: TLS between gateways. ``public_tls``: reloads the certificate for clients.
 """

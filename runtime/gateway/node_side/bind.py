@@ -39,8 +39,8 @@ def _failed(listen: str, host: str, setting: str, error: OSError) -> GatewayFail
 
 
 async def bound(listen: str, setting: str) -> socket.socket:
-    """A socket that listens at the address ``listen``, which comes from the setting ``setting``.
-    Raises :class:`GatewayFailed`."""
+    """Listen on ``listen`` (``host:port``). Raises :class:`GatewayFailed`, which names
+    ``setting``."""
     host, _, port = listen.rpartition(":")
     host = host.strip("[]")
     if not port.isascii() or not port.isdigit() or int(port) > 65535:

@@ -1,14 +1,11 @@
-"""Gives each gateway a certificate, by which other gateways identify it.
+"""Issues the certificate by which other gateways identify this one.
 
-A gateway is accepted only with the certificate whose fingerprint its node has signed in a heartbeat
-(F93).
+A gateway is trusted only if its node has signed the certificate's fingerprint in a heartbeat (F93).
+Python's TLS can request client certificates only with a certificate authority, so there is one.
+Every node derives its key from the cluster's secret, and never stores it. Without the secret the
+handshake fails; with it, the fingerprint must still match (decision 0016).
 
-With Python's TLS, a server can only ask clients for a certificate when an authority signs these
-certificates. So there is one. Its key is derived from the cluster's secret, in the same way on
-every node, and is never stored. Without the secret, a connection fails in the handshake. With the
-secret, it must still have the right fingerprint (``decisions/0016``).
-
-The certificates are valid at any date, because a cluster must not stop when a clock is wrong (F43).
+Certificates are valid at any date, because a wrong clock must not stop a cluster (F43).
 """
 
 from __future__ import annotations
@@ -51,8 +48,8 @@ class Certificate:
 
 
 def provide(identity: Path, secret: bytes, peer: str) -> Certificate:
-    """The certificate of this node's gateway, from the directory ``identity``. If there is none of
-    this cluster, make one. Raises OSError."""
+    """Load this gateway's certificate from the directory ``identity``, or create one for the node
+    ``peer``, signed with the key derived from the cluster's ``secret``. Raises OSError."""
     key = _authority_key(secret)
     authority = _certificate(_AUTHORITY, key.public_key(), key, authority=True)
     file = identity / FILE
@@ -120,9 +117,8 @@ def _certificate(
 
 
 def _load(file: Path, authority: x509.Certificate) -> x509.Certificate | None:
-    """The stored certificate, if it is complete, readable only for us, and of this cluster.
-    Otherwise a new one is made. That is safe, because the next heartbeat tells other nodes the new
-    fingerprint."""
+    """The stored certificate, if it is complete, private and of this cluster. Replacing any other
+    is safe, because the next heartbeat announces the new fingerprint."""
     try:
         if file.stat().st_mode & 0o077:
             return None

@@ -26,12 +26,12 @@ STARTUP_S: Final = 30.0
 UNRESPONSIVE_S: Final = 10.0
 """A serving worker that has not answered a lease for this time is killed."""
 REVOKE_S: Final = 1.0
-"""A worker that has not closed a sealed copy after this time is killed, because the start of the
+"""A worker that has not closed a sealed replica after this time is killed, because the start of the
 database waits for it."""
 KILL_MARGIN_S: Final = 1.0
 """How long a worker has to end after its own drain."""
 _ITERATIONS: Final = 6
-"""Turns of the loop that a frame and its answer need."""
+"""Loop iterations that a frame and its response need."""
 
 log = structlog.stdlib.get_logger("gateway")
 
@@ -50,8 +50,8 @@ class WorkerProcess:
     joined: bool = False
     """It serves."""
     closing: dict[str, tuple[int, float]] = field(factory=dict[str, tuple[int, float]])
-    """Incarnation → the generation that closed its sealed copy, and when. The entry stays until no
-    reader is left."""
+    """Incarnation → the generation that closed its sealed replica, and when. The entry stays until
+    no reader is left."""
 
     def send(self, data: bytes) -> None:
         """Queue a packed frame. A worker that does not read its channel is killed."""
@@ -67,7 +67,7 @@ class WorkerProcess:
         self.process.kill()
 
     def expect_closed(self, replica: SealedReplica) -> None:
-        """If this closes a sealed copy, the worker has to answer soon with a SealedAck."""
+        """If this closes a sealed replica, the worker has to answer soon with a SealedAck."""
         if replica.incarnation and not replica.open:
             self.closing[replica.incarnation] = (replica.generation, trio.current_time())
 
@@ -77,8 +77,8 @@ class WorkerProcess:
             del self.closing[ack.incarnation]
 
     async def write(self) -> None:
-        """Write the queued frames to the channel, all that wait at once. A turn of a busy node's
-        loop takes a tenth of a second, so one by one they would be seconds late (F279)."""
+        """Write all queued frames at once. A loop iteration of a busy node takes 0.1 s, so one by
+        one they would be seconds late (F279)."""
         try:
             async for first in self.pending:
                 more = self.pending.statistics().current_buffer_used
@@ -88,8 +88,8 @@ class WorkerProcess:
             self.process.kill()
 
     async def read(self, on_frame: Callable[[Any], None]) -> None:
-        """Give each frame to ``on_frame`` until the channel ends, and see to it that the process
-        ends as well."""
+        """Pass each frame to ``on_frame`` until the channel ends, then make sure that the process
+        does."""
         reader = FrameReader()
         try:
             while data := await self.stream.receive_some():
@@ -107,14 +107,14 @@ class WorkerProcess:
             self.kill(because)
 
     async def lease(self, lease_s: float) -> None:
-        """Renew the worker's permission to serve. Kill it when it stays silent, or when it does not
-        close a copy."""
+        """Renew the worker's lease. Kill it if it is unresponsive, or does not close a sealed
+        replica."""
         lease = pack(Lease())
         while True:
             self.send(lease)
             await trio.sleep(min(LEASE_PERIOD_S, lease_s / 4))
             now = trio.current_time()
-            # If this node is the one that is late, the worker's answer may only wait to be read.
+            # If this node is the one that is late, the worker's response may only wait to be read.
             for _ in range(_ITERATIONS):
                 await trio.lowlevel.checkpoint()
             idle_s = now - self.last_seen
@@ -124,7 +124,7 @@ class WorkerProcess:
                 self.kill("a start waits for its readers")
 
     async def kill_when_late(self, stopping: trio.Event, drain_s: float) -> None:
-        """Kill it if it has not ended in time after ``stopping``."""
+        """Kill it if it still runs ``drain_s`` after ``stopping``."""
         await stopping.wait()
         await trio.sleep(drain_s + KILL_MARGIN_S)
         self.process.kill()
@@ -141,7 +141,7 @@ class Restart:
 
 @define(eq=False)
 class Slot:
-    """Keeps one worker running, and starts the next when it ends, until another place takes
+    """The slot of one worker, which is restarted whenever it exits, until another slot takes
     over."""
 
     worker: WorkerProcess | None = None

@@ -1,11 +1,10 @@
-"""Watches the gateway's certificate for clients, and replaces it when its files change.
+"""Reloads the gateway's certificate for clients when its files change.
 
-The present pair of certificate and key is only replaced by one that was checked as a whole. While
-the files are wrong, the last good pair stays in use, and the log and ``torpor status`` report it.
+A pair of certificate and key is used only after it was validated as a whole. While the files are
+invalid, the last good pair stays in use, and the log and ``torpor status`` report it.
 
-A renewal writes two files one after the other, or changes links. So the files are checked once a
-second, and read when they have not changed between two checks. This costs almost nothing. It also
-notices changes that a file watch would miss, behind a link or on a network file system.
+A renewal writes two files in sequence, or changes symlinks. So the files are polled once a second,
+and read once they are stable. Polling also works behind symlinks and on network file systems.
 """
 
 from __future__ import annotations

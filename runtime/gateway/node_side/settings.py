@@ -1,7 +1,7 @@
 """Makes the workers' share of the settings, when the node starts.
 
 The keys that verify JSON Web Tokens are read then. A secret that other users of the machine could
-read is refused. So is a key that does not fit its algorithm. Each error is one line with the file
+read is rejected. So is a key that does not fit its algorithm. Each error is one line with the file
 and the cause (R61).
 """
 

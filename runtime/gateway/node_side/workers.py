@@ -1,21 +1,13 @@
-"""Starts, watches and ends the gateway workers of a node.
+"""Supervises the gateway workers of a node: their sockets, processes and channels.
 
-It runs on trio and has one listening socket for clients, others for other nodes' gateways and for
-clients of rqlite, N processes, and a channel to each. These rules hold:
+- A worker counts as dead only once it is reaped. Until then it may hold a gate open (P30).
+- A worker that does not read its channel is killed. Otherwise every vote to hibernate would wait
+  for its acknowledgement (F56), and every start for its readers (P34).
+- Worker numbers are not reused within a node's process, so a late frame is never misattributed.
+- A restart stops a worker only once its successor serves. Otherwise the old one stays.
+- However :meth:`GatewayHost.run` ends, its workers get SIGTERM, then SIGKILL, and are reaped.
 
-- A worker counts as gone only when its process was reaped. Until then it may still hold a door open
-  (P30).
-- A worker that does not read its channel (because it is stopped, stuck or flooded) is killed.
-  Otherwise the votes of every database would wait for its acknowledgements (F56), and starts would
-  wait for the end of its readers (P34).
-- The number of a worker is never used again within one process of the node. So a late frame is
-  never taken for one of the next worker.
-- A restart ends a worker only when its successor serves. If the successor does not come to serve,
-  the old worker stays.
-- Nothing is left behind. However :meth:`GatewayHost.run` ends, its workers get SIGTERM, after a
-  deadline SIGKILL, and are reaped.
-
-The host stores no doors. After WorkerJoined, the engine sends the new worker those that are open.
+The host stores no gates. After WorkerJoined, the engine sends the open ones to the new worker.
 """
 
 from __future__ import annotations
@@ -82,7 +74,8 @@ class _PendingSnapshot:
 
 @define(eq=False)
 class PendingSnapshots:
-    """The snapshots that wait."""
+    """Delays Raft snapshots. A snapshot checkpoints the database, and a session that reads an older
+    state would lose it (F195)."""
 
     send: Callable[[SnapshotPending], Iterable[int]]
     """Sends a frame to all workers that serve, and returns their numbers."""
@@ -90,8 +83,8 @@ class PendingSnapshots:
     _running: dict[int, _PendingSnapshot] = field(factory=dict[int, _PendingSnapshot], init=False)
 
     async def unpinned(self, file: str) -> bool:
-        """Wait until no session reads an old state of the database at this path. False: there was
-        no such moment."""
+        """Wait until no session reads an old state of the database at ``file``. Returns False after
+        :data:`SNAPSHOT_WAIT_S` seconds without such a moment."""
         self._last += 1
         number = self._last
         snapshot = self._running[number] = _PendingSnapshot(
@@ -248,7 +241,7 @@ class GatewayHost:
             restart.ended.set()
 
     def _leave(self, slot: Slot) -> None:
-        """End the worker in this place: its successor serves."""
+        """Stop the worker in this slot, whose successor now serves."""
         self._slots.remove(slot)
         slot.left.set()
         worker = slot.worker
@@ -260,12 +253,12 @@ class GatewayHost:
             worker.process.terminate()
 
     async def stop_accepting(self) -> None:
-        """Stop all workers, and return when they are reaped. Each gets SIGTERM, and then accepts no
-        more connections. Requests in flight may end within the drain, so the node should still
-        answer the workers' questions. After that comes SIGKILL.
+        """Stop all workers, and return when they are reaped. After SIGTERM their requests may
+        finish within the drain, so the node should keep responding to them. Then comes SIGKILL.
 
-        First the system is told to refuse connections. Otherwise it would still accept them, and
-        reset them at the end, so their clients would not know what became of a write (F302)."""
+        The sockets are shut down first. Otherwise the kernel would still accept connections and
+        reset them later, and their clients would not know the outcome of a write (F302).
+        """
         self._stopping.set()
         for listener in self._sockets().values():
             with suppress(OSError):  # it is closed already, or this system cannot do it
@@ -275,8 +268,8 @@ class GatewayHost:
         await self._idle.wait()
 
     def send(self, worker: int | None, frame: ToWorker) -> list[int]:
-        """Send a frame to one worker, or to all (None). Only those that have joined get it. When
-        the worker has gone, nothing is sent. Returns the numbers of those that get it."""
+        """Send a frame to one worker, or to all (None). Returns the numbers of those that get it,
+        which are only the ones that have joined and still run."""
         data = pack(frame)
         receivers = [
             one for one in self._running.values() if one.joined and worker in (None, one.number)

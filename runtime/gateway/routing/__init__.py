@@ -1,7 +1,10 @@
-"""Takes a call to the place where its database can answer, and runs it there.
+"""Takes a call to the replica that can serve it, and runs it there.
 
-That is the replica of the Raft leader, on this node or another one, or the sealed copy of a
-hibernating database. A call for a database that has to wake waits in a queue.
-
-Read ``gates`` first, then ``router``, ``replica``, ``writer`` and ``sessions``.
+- ``router``: finds the Raft leader, and retries. Start here.
+- ``write_lock``: a write gets its lock here. Also the fencing token and group commit.
+- ``gates``: admits queries only to awake databases. ``queues``: queries that wait for a wake.
+- ``replica``: read consistency. ``sealed``: reads of hibernating databases.
+- ``sessions``: open transactions. ``sandboxes``: the pool of processes that run SQL.
+- ``forwarding``, ``hops``: calls to other nodes. ``siblings``: calls to other workers of this node.
+- ``storage``: quotas. ``stalls``: a frozen rqlited. ``divergence``: a leader that missed a write.
 """

@@ -1,7 +1,7 @@
-"""Compares this replica's count of batches with another member's, when a writer takes over.
+"""Checks at a writer's takeover that this replica has as many batches as another member.
 
-rqlited takes a full disk for the result of a statement, and goes on. A replica that has missed a
-batch in this way may be elected. Its writes would be computed from old rows, and overwrite good
+rqlited treats a full disk as the result of a statement, and continues. A replica that has missed a
+batch in this way may be elected. Its writes would be computed from stale rows, and overwrite good
 ones on all members. So it must not write.
 """
 
@@ -27,12 +27,13 @@ from runtime.gateway.routing.replica import Replica
 ENDPOINT: Final = "position"
 WAIT_S: Final = 2.0
 """A majority has committed the takeover, so another member's rqlited runs. If no gateway answers
-for so long, the writer goes on: the replicas are compared again before the database hibernates."""
+for this long, the writer goes on: the replicas are compared again before the database
+hibernates."""
 _POLL_S: Final = 0.003
 
 
 class PositionRequest(msgspec.Struct, frozen=True):
-    """Asks a member for its position right after the takeover with this number."""
+    """Requests a member's position right after the takeover with this number."""
 
     database: str
     writer: int
@@ -77,7 +78,7 @@ class DivergenceCheck:
             if clock() > call.deadline:
                 break
             await asyncio.sleep(_POLL_S)  # the database has just woken
-        # Tasks, so that the slower answers arrive too, and their connections stay open.
+        # Tasks, so that the slower responses arrive too, and their connections stay open.
         fetching = [asyncio.create_task(self._fetch(hop, call)) for hop in hops]
         self._fetching.update(fetching)
         for task in fetching:

@@ -1,16 +1,11 @@
-"""Sends a call to the gateway of a member, and returns its answer.
+"""Forwards a call to a member's gateway, when this node cannot serve it.
 
-A gateway does this when its own node does not serve the database. These rules hold:
+- A call makes one hop only (F93). It arrives on a separate port, so it is not forwarded again.
+- A write is never sent twice without an idempotency key, because it may have committed when the
+  connection broke (F86). A read is retried once.
+- The member receives the time that the call has left (R37).
 
-- A call makes one hop only (F93). It arrives at a separate port, so the member knows that it was
-  forwarded, and does not send it on.
-- A write that was sent is never sent again (F86), unless its idempotency key makes sure that it
-  takes effect once: when the connection ends, the write may have happened. A read is sent again
-  once.
-- The call keeps to its time (R37): the member receives how much of it is left.
-
-The client gets the member's answer unchanged, and a failure with its type and cause. The logs of
-both nodes show the same request id.
+The client gets the member's response or error unchanged. Both nodes log the same request id.
 """
 
 from __future__ import annotations
@@ -34,17 +29,17 @@ _NOT_ENTERED: Final = ("not-a-member", "not-leading", "stopping")
 """A member's gateway fails with these types only when the call may be sent to another one."""
 _MEMBER_IS_HEALTHY: Final = ("may-have-committed", "not-leading", "query-timeout")
 _WIDER: Final = 4
-"""An answer may be this many times larger than its results: a script repeats its last one."""
+"""A response may be this many times larger than its results: a script repeats its last one."""
 SHARED: Final = 8
-"""So many calls of an application use the connections of all. Further ones get their own, so that
-nobody waits behind them (F277)."""
+"""This many calls of an application use the shared connections. Further ones get their own, so that
+they block no other application (F277)."""
 _GRACE_S: Final = 1.0
 """After the query's time, the member has this long to report that it ended the query."""
 
 
 @frozen
 class NotEntered(Exception):
-    """The call has passed no door, or it is safe to repeat: it may be sent to another node."""
+    """The call has passed no gate, or it is safe to repeat: it may be sent to another node."""
 
     problem: ApiError
     """What the client gets when there is no other node."""
@@ -57,15 +52,14 @@ class Forwarding:
     config: WorkerConfig
     hops: Hops
     in_flight: int = field(default=0, init=False)
-    """How many calls are on their way now."""
+    """How many calls are in flight now."""
     _sharing: Counter[str] = field(factory=Counter[str], init=False)
 
     async def send(self, hops: tuple[Hop, ...], call: Call) -> tuple[Hop, bytes]:
-        """Send a call, and return who has answered and the JSON body, by the call's deadline. When
-        a member does not lead, stops or has lost its replica, the next one is tried.
-        Raises :class:`ApiError` and :class:`NotEntered`."""
+        """Send a call to the first of ``hops`` that serves it. Returns that hop and the JSON body.
+        Raises :class:`ApiError`, or :class:`NotEntered` if the call may be sent elsewhere."""
         left = list(hops)
-        follower: ApiError | None = None  # its answer says most: the database lives
+        follower: ApiError | None = None  # the most useful error: it shows that the database is up
         while True:
             try:
                 hop, response = await self._post(left, call)
@@ -75,7 +69,7 @@ class Forwarding:
                 return hop, response.body
             problem = error_of(response, hop, writes=call.writes)
             entered = problem.type not in _NOT_ENTERED
-            # A write is mostly in doubt because the leader is gone, and not this member.
+            # A write is usually in doubt because the leader has died, not this member.
             if problem.status >= 500 and problem.type not in _MEMBER_IS_HEALTHY:
                 self.hops.avoid(hop)
             if entered:
@@ -88,7 +82,7 @@ class Forwarding:
                 raise NotEntered(follower or problem)
 
     async def _post(self, hops: list[Hop], call: Call) -> tuple[Hop, Response]:
-        """POST to the first of ``hops`` that can be reached, and return its answer."""
+        """POST to the first of ``hops`` that can be reached, and return its response."""
         clock = asyncio.get_running_loop().time
         attempt = Attempt()
 

@@ -1,23 +1,19 @@
-"""Decides whether a query may go to a database's rqlited, and counts the queries under way.
+"""Gates admit queries to a database's rqlited, and count those in flight.
 
-A database may fall asleep only when no query is in flight (P30, F41, F56). So these rules hold:
+A database may hibernate only when no query is in flight (P30, F41, F56). So:
 
-- A query may be at rqlited only between :meth:`Doors.enter` and :meth:`Doors.leave`, and it enters
-  only through an open door.
-- When a door closes, the worker acknowledges it with the number of queries still in flight *for
-  that incarnation*, including those that entered in earlier generations of the door. The node votes
-  for sleep only when this number is 0. After that, no query enters until the door opens with a
-  higher generation.
-- A passage counts as given back once, even when :meth:`Doors.leave` is called again. Otherwise the
-  door would count too few queries, and its database could sleep while some are under way (F107).
-- A message about a door with a lower generation than the known one is out of date. It changes
-  nothing and is not acknowledged.
-- Nothing enters at an rqlited that stands still while other members serve the database (F160).
-- Nothing enters without a lease (the worker has not heard its node for ``lease_s``) or after
-  :meth:`Doors.shut`. So no door stays open when the node that would close it is gone.
+- A query holds a permit while it is at rqlited, from :meth:`Gates.enter` to :meth:`Gates.leave`.
+  Only an open gate issues permits.
+- When a gate closes, the worker acknowledges it with the number of queries in flight *for that
+  incarnation*, including those of earlier generations. The node votes for sleep only at 0. After
+  that, nothing enters until the gate opens with a higher generation.
+- Releasing a permit twice counts once. Otherwise a database could hibernate under a query (F107).
+- A frame with a lower generation than the known one is ignored, and not acknowledged.
+- Nothing enters a stalled rqlited while other members serve the database (F160).
+- Nothing enters without a lease from the node, or after :meth:`Gates.shut`. So no gate stays open
+  when the node that would close it is dead.
 
-The class is synchronous and starts no task, so no query can enter between a check and the action
-that follows it. Its clock is an argument.
+The class is synchronous, so no query can enter between a check and the action that follows it.
 """
 
 from __future__ import annotations
@@ -35,8 +31,7 @@ REPORT_S: Final = 1.0
 
 @define(eq=False)
 class Permit:
-    """Permission for one query to be at ``url``. Give it back when rqlited is done with the
-    query."""
+    """Allows one query to be at ``url``. Release it when rqlited has finished with the query."""
 
     incarnation: str
     url: str = field(repr=False)
@@ -45,7 +40,7 @@ class Permit:
 
 @define
 class _Counts:
-    """The queries of one incarnation, over all generations of its door."""
+    """The queries of one incarnation, over all generations of its gate."""
 
     in_flight: int = 0
     unreported: int = 0
@@ -57,7 +52,7 @@ class _Counts:
 
 @define
 class Gates:
-    """The doors of one worker."""
+    """The gates of one worker."""
 
     worker: int
     lease_s: float
@@ -67,10 +62,10 @@ class Gates:
     """Monotonic seconds that go on while the process is stopped. A worker that was paused for a
     minute must find that its lease is over *before* it reads its channel."""
     stalled: set[str] = field(factory=set[str])
-    """The URLs of rqlited processes that stand still while other members serve their databases
-    (:mod:`runtime.gateway.routing.stalls`)."""
+    """The URLs of stalled rqlited processes whose databases other members serve (see
+    ``stalls``)."""
     _routes: dict[str, Gate] = field(factory=dict[str, Gate], init=False)
-    """Incarnation → the newest known state of its door."""
+    """Incarnation → the newest known state of its gate."""
     _named: dict[tuple[str, str], str] = field(factory=dict[tuple[str, str], str], init=False)
     """(app, name) → the incarnation that gets the queries for this name."""
     _counts: dict[str, _Counts] = field(factory=dict[str, _Counts], init=False)
@@ -85,7 +80,7 @@ class Gates:
         self._leased_until = self.clock() + self.lease_s
 
     def renew(self) -> None:
-        """The worker has heard its node: extend the lease."""
+        """Extend the lease: a frame has come from the node."""
         self._leased_until = self.clock() + self.lease_s
 
     def shut(self) -> None:
@@ -98,8 +93,8 @@ class Gates:
         return not self._shut and self.clock() < self._leased_until
 
     def update(self, gate: Gate) -> bool:
-        """Take in the node's message about a door, and acknowledge it. Returns True when the door
-        is now open."""
+        """Apply the node's message about a gate, and acknowledge it. Returns True when the gate is
+        now open."""
         known = self._routes.get(gate.incarnation)
         if known is not None and gate.generation < known.generation:
             return False
@@ -111,17 +106,18 @@ class Gates:
         return gate.open
 
     def forget(self, incarnation: str) -> None:
-        """Remove the door of a database. Its queries that are still in flight stay counted."""
+        """Remove the gate of a database. Its queries that are still in flight stay counted."""
         gate = self._routes.pop(incarnation, None)
         if gate is not None and self._named.get((gate.app, gate.name)) == incarnation:
             del self._named[gate.app, gate.name]
         self._drop_if_idle(incarnation)
 
     def enter(self, app: str, name: str) -> Permit | None:
-        """Count a query in when the door is open; None means that it has to wait.
+        """Return a permit if the gate is open, or None if the query has to wait.
 
         The first query after a quiet second is reported at once, before any later acknowledgement
-        of a closed door. So a busy database never sleeps (F40)."""
+        of a closed gate. So a busy database never hibernates (F40).
+        """
         incarnation = self._named.get((app, name))
         if incarnation is None:
             return None
@@ -138,39 +134,38 @@ class Gates:
         return Permit(incarnation, gate.url)
 
     def again(self, permit: Permit) -> Permit:
-        """Another passage for work that may outlive the query which began it. The door may be
-        closed by now: its database waits for that query anyway."""
+        """Another permit for work that may outlive the query which began it. The gate may be closed
+        by now: its database waits for that query anyway."""
         assert not permit.released
         self._counts[permit.incarnation].in_flight += 1
         self.in_flight += 1
         return Permit(permit.incarnation, permit.url)
 
     def in_flight_of(self, app: str) -> int:
-        """Queries in flight at the doors of this application."""
+        """Queries in flight at the gates of this application."""
         gates = self._routes.values()
         return sum(self._counts[gate.incarnation].in_flight for gate in gates if gate.app == app)
 
     def of(self, permit: Permit) -> Gate | None:
-        """The door that this passage came through, as it is now."""
+        """The gate that this permit came through, as it is now."""
         return self._routes.get(permit.incarnation)
 
     def at(self, url: str) -> Gate | None:
-        """The door to the rqlited at this address."""
+        """The gate to the rqlited at this address."""
         return next((gate for gate in self._routes.values() if gate.url == url), None)
 
     def is_stalled(self, app: str, name: str) -> bool:
-        """Whether the rqlited of this database stands still while other members serve it."""
+        """Whether the rqlited of this database is stalled while other members serve it."""
         incarnation = self._named.get((app, name))
         return incarnation is not None and self._routes[incarnation].url in self.stalled
 
     def is_open(self, app: str, name: str) -> bool:
-        """Whether a query would get a passage now."""
+        """Whether a query would get a permit now."""
         incarnation = self._named.get((app, name))
         return incarnation is not None and self._routes[incarnation].open and self.serving
 
     def leave(self, permit: Permit) -> None:
-        """Count a query out: rqlited has answered it, or can do nothing more for it. A second call
-        for the same passage changes nothing."""
+        """Release a permit: rqlited has responded, or cannot any more. Idempotent."""
         if permit.released:
             return
         permit.released = True

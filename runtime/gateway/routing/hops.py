@@ -1,17 +1,15 @@
-"""Finds and reaches the gateways of the nodes that serve a database.
+"""Routes and connections to the gateways of other nodes. A *hop* is one such gateway.
 
-For some seconds a worker remembers which gateways its node has named, so that not every query has
-to ask the node. It also keeps the connections to these gateways. These rules hold:
+Routes are cached for some seconds, so that most queries need no request to the node.
 
-- A query is sent only to a gateway with the certificate that its node has signed (F93).
-- A query goes to the next gateway only when it was certainly never sent (F86). In TLS 1.3 a client
-  finishes its handshake before the server has checked its certificate. So a connection counts as
-  made only when the other gateway has answered a greeting on it.
-- A gateway that failed or could not be reached is tried last for some seconds. Otherwise every
-  query would wait for a dead machine, or for the one member that cannot start its replica while the
-  others serve.
-- A machine that lost its power, or stands still, ends no connection. So a gateway that leaves a
-  query without an answer is greeted now and then. If it is silent, it counts as dead (F50).
+- A query goes only to a gateway whose certificate its node has signed (F93).
+- A query moves on to the next gateway only if it was certainly never sent (F86). In TLS 1.3 the
+  client finishes its handshake before the server has checked its certificate, so a connection
+  counts as established only after a ping.
+- A gateway that has failed is tried last for some seconds. Otherwise every query would wait for a
+  dead machine, or for the one member that cannot start its replica.
+- A machine that lost power or is stalled closes no connection. So a gateway with an overdue
+  response is pinged, and counts as dead if the ping times out (F50).
 """
 
 from __future__ import annotations
@@ -41,24 +39,23 @@ from runtime.gateway.upstream.connection import (
 )
 
 ROUTE_S: Final = 5.0
-"""How long a route from the node is used before the node is asked again."""
+"""How long a route from the node is cached."""
 AVOID_S: Final = 15.0
-"""How long a gateway that has failed is tried last. After this time the node itself has missed a
-heartbeat of a machine that is gone, and names it last."""
+"""How long a failed gateway is tried last. By then the node has missed a dead machine's heartbeat,
+and lists it last."""
 CONNECT_S: Final = 2.0
-"""From the start of a connection to the answered greeting. A gateway that runs needs some
-milliseconds."""
+"""From the start of a connection to its first ping response. Normally some milliseconds."""
 UNREACHED_S: Final = 1.3
-"""A machine that does not acknowledge what it was sent for so long is gone. Without this limit each
-kept connection to it would cost one more query all of its time. The kernel looks only when it sends
-again: 0.2, 0.6, 1.4 and 3 s after the first time, or later on a slow network."""
+"""A machine that sends no TCP acknowledgement for this long is down. Otherwise each pooled
+connection to it would cost one query its whole timeout. The kernel checks only when it retransmits:
+after 0.2, 0.6, 1.4 and 3 s, or later on a slow network."""
 PING_S: Final = 0.4
-"""A gateway is greeted when a query waits for its answer for longer than this."""
+"""A gateway is pinged when a query has waited for it this long."""
 STALL_S: Final = 3.0
-"""A gateway that does not answer a greeting for so long stands still. A busy one answers in time: a
-write that is given up would be in doubt."""
+"""A gateway that does not answer a ping for this long is stalled. A busy one must make it in time,
+because an abandoned write is in doubt."""
 IDLE_S: Final = 30.0
-"""A connection that was idle for so long is not used again. The other side keeps it longer
+"""A connection that was idle for this long is not used again. The other side keeps it longer
 (``edge/members.py``), so it never closes one just when a query is sent."""
 ROUTES: Final = 10_000
 """Databases whose routes are remembered."""
@@ -67,7 +64,7 @@ _HELLO_BYTES: Final = 4096
 
 
 async def reach(host: str, port: int) -> None:
-    """Raises TimeoutError if that machine is gone. Its kernel answers however busy its gateway is,
+    """Raise TimeoutError if that machine is down. Its kernel responds however busy its gateway is,
     and ours keeps the time however busy this worker is."""
     with socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET) as probe:
         probe.setblocking(False)
@@ -141,11 +138,17 @@ class Hops:
         until: float,
         lane: str = "",
     ) -> tuple[Hop, Response]:
-        """POST to the first of these gateways that can be reached. ``headers`` is called for each
-        try. Raises :class:`Unreached` when there is none, and :class:`Broken` or :class:`TooLarge`
-        when the one that was reached fails, and TimeoutError at the loop time ``until``, or a
-        moment later. When this call is cancelled or too late, it closes the connection. Each
-        ``lane`` has connections of its own."""
+        """POST to the first reachable of ``hops``. Cancellation or a timeout closes the connection.
+
+        Args:
+            headers: Called for each attempt.
+            until: The deadline, in loop time.
+            lane: Each lane has its own connections.
+
+        Raises:
+            Unreached: No gateway was reachable, and nothing was sent.
+            Broken, TooLarge, TimeoutError: The gateway that was reached has failed.
+        """
         causes: list[str] = []
         for hop in self.best_first(hops):
             pool = self._pool(hop)
@@ -175,7 +178,7 @@ class Hops:
     def stream(
         self, hop: Hop, target: str, headers: str, body: bytes
     ) -> contextlib.AbstractAsyncContextManager[Incoming]:
-        """POST to this gateway, and give its answer as it arrives. Raises :class:`NotSent`,
+        """POST to this gateway, and give its response as it arrives. Raises :class:`NotSent`,
         :class:`Broken`."""
         return self._pool(hop).stream(f"https://{hop.gateway}", target, body, headers)
 
@@ -206,8 +209,8 @@ class Hops:
             self._avoided.pop(hop, None)
 
     async def _monitor(self, hop: Hop, pool: Upstream) -> None:
-        """Give up the queries at a gateway that stands still. Ends when it has had none for a
-        while. All greetings use one connection: a handshake holds up both workers (F285)."""
+        """Fail the queries at a stalled gateway. Ends after a while without queries. All pings
+        share one connection, because a handshake delays both workers (F285)."""
         host, _, port = hop.gateway.rpartition(":")
         address = host.strip("[]"), int(port)
         make = functools.partial(Connection, "the member's gateway")
@@ -254,8 +257,8 @@ class Hops:
     async def _dial(
         self, fingerprint: bytes, host: str, port: int, make: Callable[[], Connection]
     ) -> Connection:
-        """Connect to a gateway, check its certificate, and wait until it has answered the greeting.
-        Raises OSError and :class:`NotSent`."""
+        """Connect to a gateway, check its certificate and ping it. Raises OSError and
+        :class:`NotSent`."""
         if self.context is None:
             raise NotSent("this node has no certificate")
         transport, connection = await asyncio.get_running_loop().create_connection(

@@ -1,12 +1,9 @@
-"""The queues of queries that wait until their database can answer.
+"""Queues for queries that wait until their database is available.
 
-A query waits until a door opens, or until the node names the gateways that serve the database.
-However many queries wait for one database, the worker asks the node only one question at a time for
-all that may create it, and one for all others (F51).
-
-The number of waiting queries and their time are limited. Each wait ends with a
-passage, with these gateways, or with the cause of a failure. A query that came from another gateway
-never gets gateways, so it is not forwarded twice (F93).
+However many queries wait for a database, the worker has one request to the node for those that may
+create it, and one for the rest (F51). Waits are bounded in number and time. Each ends with a
+permit, with the gateways of other nodes, or with an error. A forwarded query never gets gateways,
+so it is not forwarded twice (F93).
 """
 
 from __future__ import annotations
@@ -37,8 +34,8 @@ from runtime.gateway.worker_config import WorkerConfig
 
 _FIRST_PAUSE_S: Final = 0.02
 _LONGEST_PAUSE_S: Final = 0.25
-"""The longest pause between two questions for one query. After an rqlited has died, the node may
-report its door as open until it notices the exit."""
+"""The longest backoff. After an rqlited has died, the node may report its gate as open until it
+notices the exit."""
 
 
 _Key = tuple[str, str, bool, bool]
@@ -50,15 +47,14 @@ class _Queue:
     """All queries of one worker that wait for one database."""
 
     pending: Request | None = None
-    """The question that the node has not answered yet, on behalf of all of them."""
+    """The request to the node that is outstanding for all of them."""
     extended: float = 0.0
     """Loop time until which they wait at least, because the start has made progress."""
     waiters: set[asyncio.Future[None]] = field(factory=set[asyncio.Future[None]])
 
 
 class Queues:
-    """The queues of one worker, and its other questions to the node. ``send`` takes frames for the
-    node."""
+    """The queues of one worker, and its other requests to the node. ``send`` takes frames."""
 
     def __init__(
         self,
@@ -76,7 +72,7 @@ class Queues:
         self._queues: dict[_Key, _Queue] = {}
         self._pending: dict[Request, _Key] = {}
         self._direct: dict[Request, asyncio.Future[Any]] = {}
-        """Requests that wait for an answer of their own."""
+        """Requests that wait for a response of their own."""
 
     async def way(
         self,
@@ -88,14 +84,17 @@ class Queues:
         creates: bool,
         failed_tries: int = 0,
     ) -> Permit | tuple[Hop, ...]:
-        """Wait until ``deadline`` (loop time) for a passage, or for the gateways that serve the
-        database.
+        """Wait for a permit, or for the gateways that serve the database.
 
-        ``forwarded``: the query came from another gateway, so it can only get a passage.
-        ``creates``: the database is created if there is none.
-        ``refused``: how many tries led nowhere. After one such try the node is asked even if the
-        door looks open, and each further one makes the pause longer. Raises :class:`ApiError` with
-        the node's cause, or ``wake-timeout``, ``busy``, ``stopping``."""
+        Args:
+            deadline: In loop time.
+            forwarded: The query came from another gateway, so it can only get a permit.
+            creates: Create the database if it does not exist.
+            failed_tries: From 1 on, consult the node even if the gate seems open, and back off.
+
+        Raises:
+            ApiError: The node's cause, or ``wake-timeout``, ``busy`` or ``stopping``.
+        """
         if not failed_tries and (way := self._known_way(app, name, forwarded)):
             return way
         until = min(deadline, asyncio.get_running_loop().time() + self._config.wait_timeout_s)
@@ -110,8 +109,8 @@ class Queues:
             until = await self._wait_once((app, name, forwarded, creates), until, deadline)
             if way := self._known_way(app, name, forwarded):
                 return way
-            # The door has closed again before this query could enter, or the node takes it for open
-            # although it is not. Pause, so that the worker does not ask in a tight loop.
+            # The gate closed again before this query could enter, or the node wrongly takes it for
+            # open. Back off, to avoid a tight loop.
             pause = min(2 * pause, _LONGEST_PAUSE_S) or _FIRST_PAUSE_S
 
     def _known_way(self, app: str, name: str, forwarded: bool) -> Permit | tuple[Hop, ...] | None:
@@ -127,7 +126,7 @@ class Queues:
         await asyncio.sleep(seconds)
 
     async def _wait_once(self, key: _Key, until: float, deadline: float) -> float:
-        """Wait until the door opens or the node answers. Progress of the start moves ``until``, at
+        """Wait until the gate opens or the node answers. Progress of the start moves ``until``, at
         most to ``deadline``; returns where it is then. Raises the node's cause."""
         if not self._gates.serving:
             raise ApiError("stopping", "this gateway has lost its node")
@@ -179,7 +178,7 @@ class Queues:
                 queue.extended = until
 
     async def names(self, app: str, prefix: str, cursor: str, deadline: float) -> Names:
-        """Ask the node for a page of the application's databases. Raises :class:`ApiError`."""
+        """Fetch a page of the application's databases from the node. Raises :class:`ApiError`."""
         request = ListNames(self._config.worker, self._next(), app, prefix, cursor)
         return await self._answer(request, deadline)
 
@@ -193,13 +192,13 @@ class Queues:
             raise ApiError(problem.type, problem.detail, may_have_committed=unknown) from None
 
     async def others(self, app: str, name: str, deadline: float) -> tuple[Hop, ...]:
-        """Ask the node for the gateways of other members that serve this database. Raises
+        """Fetch the gateways of the other members that serve this database. Raises
         :class:`ApiError`."""
         request = DatabaseRequest(self._config.worker, self._next(), app, name, False, True)
         return await self._answer(request, deadline) or ()
 
     async def elsewhere(self, app: str, name: str, deadline: float) -> bool:
-        """Whether other members can serve a database whose rqlited here stands still."""
+        """Whether other members can serve a database whose rqlited here is stalled."""
         try:
             return bool(await self.others(app, name, deadline))
         except ApiError:
@@ -223,7 +222,7 @@ class Queues:
             del self._direct[request.request]
 
     def opened(self, app: str, name: str) -> None:
-        """The door of this database has opened."""
+        """The gate of this database has opened."""
         for forwarded, creates in product((False, True), repeat=2):
             queue = self._queues.get((app, name, forwarded, creates))
             for waiter in queue.waiters if queue else ():
@@ -231,7 +230,7 @@ class Queues:
                     waiter.set_result(None)
 
     def answered(self, answer: Answer) -> None:
-        """Take in the node's answer to a question. A late or unknown answer changes nothing."""
+        """Apply the node's response. A late or unknown one changes nothing."""
         problem = ApiError(answer.type, answer.detail) if answer.type else None
         direct = self._direct.get(answer.request)
         if direct is not None and not direct.done():
@@ -239,7 +238,7 @@ class Queues:
         self._finish(self._pending.pop(answer.request, None), problem)
 
     def routed(self, routed: Routed) -> None:
-        """Take in the node's answer that other nodes serve the database."""
+        """Apply the node's response that other nodes serve the database."""
         key = self._pending.pop(routed.request, None)
         direct = self._direct.get(routed.request)
         if direct is not None and not direct.done():
@@ -265,13 +264,13 @@ class Queues:
         self._drop_if_over(key, queue)
 
     def listed(self, names: Names) -> None:
-        """Take in the node's answer to a :class:`ListNames`."""
+        """Apply the node's response to a :class:`ListNames`."""
         answer = self._direct.get(names.request)
         if answer is not None and not answer.done():
             answer.set_result(names)
 
     def shut(self) -> None:
-        """The node is gone: end every wait with a failure."""
+        """The node is dead: fail every wait."""
         for queue in self._queues.values():
             for waiter in queue.waiters:
                 if not waiter.done():

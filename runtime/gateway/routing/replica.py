@@ -1,14 +1,13 @@
-"""The replica of an awake database here: whether it is current, and requests to its rqlited.
+"""The local replica of an awake database: read consistency, and requests to its rqlited.
 
-Sessions read the replica's files, so they need to know that these have every acknowledged write:
+Sessions read the replica's files directly, so these must have every acknowledged write:
 
-- The leader's files have, once it has applied its log. A member that has just been elected may not
-  have, so a new leader first passes a *barrier*: a read that goes through the log (F147).
-- Whether it still leads is asked of rqlited, as for a weak read. The answer holds for
-  :data:`LEASE_S`. If it was slow to come, the process may have been frozen and not know of an
-  election yet, so a barrier follows.
-- A *stand-in* is a follower that serves because the leader's gateway cannot. It asks the leader how
-  many batches there are, and waits until it has as many.
+- The leader's files do, once it has applied its log. A new leader may not have, so it first passes
+  a *barrier*: a read that goes through the log (F147).
+- rqlited confirms that it still leads, as for a weak read, and that holds for :data:`LEASE_S`.
+  After a slow confirmation a barrier follows: the process may have been frozen during an election.
+- A *stand-in* is a follower that serves because the leader's gateway cannot. It fetches the
+  leader's batch count, and waits until it has caught up.
 """
 
 from __future__ import annotations
@@ -41,7 +40,7 @@ _CHECK_S: Final = 15.0
 _POLL_S: Final = 0.002
 _ANSWER_BYTES: Final = 64 << 20
 _LEADER_ONLY: Final = "/db/query?level=none&freshness=1ns"
-"""A follower rejects this as stale, without asking its leader, which might not answer."""
+"""A follower rejects this as stale without contacting its leader, which might be down."""
 _NOTHING: Final = b'["SELECT 1"]'
 _POSITION: Final = orjson.dumps([batch.POSITION])
 
@@ -172,7 +171,7 @@ class Replica:
         if reply.status == "behind":
             clock = asyncio.get_running_loop().time
             until = min(deadline, clock() + CATCH_UP_S)
-            await self.barrier(permit, deadline)  # its entry tells followers what is committed
+            await self.barrier(permit, deadline)  # its entry lets followers learn what is committed
             while (reply := await run()).status == "behind":
                 if clock() > until:
                     raise Retry(ApiError("unavailable", "this replica is behind its leader"))

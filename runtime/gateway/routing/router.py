@@ -1,15 +1,13 @@
-"""Takes a call to the node whose replica leads its database, and there to the right worker.
+"""Routes a call to the node whose replica leads its database, and there to the right worker.
 
-These rules hold:
-
-- A call is forwarded whole, and for one hop only (F93). A member that does not lead says so, and
-  the first gateway tries the next one. It remembers who has answered.
-- A call is tried again only if it certainly had no effect, or is repeatable (F86). So clients do
-  not notice a change of the leader (F50).
-- An rqlited may go on leading while its node or its gateway is down. If nobody answers as the
-  leader for :data:`STAND_IN_AFTER_S`, the reachable member with the lowest peer id stands in.
-- A call that is slow, or finds no leader, is reported to the node. It checks the leader, and starts
-  an election if that is dead (F362).
+- A call is forwarded whole, for one hop only (F93). A member that does not lead rejects it, and the
+  first gateway tries the next. The member that served it is cached.
+- A call is retried only if it certainly had no effect, or is repeatable (F86). So clients do not
+  notice a change of leader (F50).
+- An rqlited may keep leading while its node or gateway is down. If no leader responds for
+  :data:`STAND_IN_AFTER_S`, the reachable member with the lowest peer id stands in.
+- A call that is slow, or finds no leader, is reported to the node, which checks the leader and
+  starts an election if it is dead (F362).
 - Every call ends by its deadline (R37).
 """
 
@@ -47,7 +45,7 @@ SUSPECT_EVERY_S: Final = 0.5
 _MIN_RETRY_S: Final = 0.5
 """With less time left, a call is not tried again. Its client gets the cause, not just a timeout."""
 _OPENS_S: Final = 0.25
-"""After a wake, the doors of the members open at about the same time."""
+"""After a wake, the gates of the members open at about the same time."""
 _PEER_S: Final = 3.0
 _POLL_S: Final = 0.05
 
@@ -70,7 +68,7 @@ Work = Callable[[Call, Local, Permit], Awaitable[bytes]]
 
 @frozen
 class _Server:
-    """Who has answered for a database last."""
+    """The member that last served a database."""
 
     hop: Hop | None
     """None: this node."""
@@ -108,10 +106,10 @@ class Router:
         self._loop = asyncio.get_running_loop()
         self._clock = self._loop.time
 
-    # News from the node.
+    # Frames from the node.
 
     def opened(self, gate: Gate) -> None:
-        """A door has opened, perhaps to an rqlited that has restarted."""
+        """A gate has opened, perhaps to an rqlited that has restarted."""
         if (local := self._locals.get(gate.incarnation)) and local.replica.gate != gate:
             replica = local.replica
             if gate.run != replica.gate.run:
@@ -130,7 +128,7 @@ class Router:
             gate = local.replica.gate
             server = self._servers.pop((gate.app, gate.name), None)
             if server is not None and server.hop is not None:
-                self._forwarding.hops.avoid(server.hop)  # its machine may be gone
+                self._forwarding.hops.avoid(server.hop)  # its machine may be down
 
     def forget(self, incarnation: str) -> None:
         """The database hibernates, or was dropped."""
@@ -149,7 +147,7 @@ class Router:
     # Calls.
 
     def local(self, permit: Permit) -> Local:
-        """The database behind this passage."""
+        """The database behind this permit."""
         if (local := self._locals.get(permit.incarnation)) is None:
             gate = self._gates.of(permit)
             if gate is None:
@@ -163,8 +161,9 @@ class Router:
         return local
 
     async def run(self, call: Call, name: str, place: Place, work: Work) -> bytes:
-        """The JSON body of the answer: that of ``work`` on this node, or that of the gateway to
-        which the call was forwarded. Raises :class:`ApiError`."""
+        """Run ``work`` where ``place`` requires, with retries. If that is on another node or
+        worker, the call is forwarded there instead. Returns the JSON body. Raises
+        :class:`ApiError`."""
         began = self._clock()
         until = call.deadline - _MIN_RETRY_S
         tries = 0
@@ -196,7 +195,7 @@ class Router:
             # Counted from the first failure: that try may have waited long for a disk (F163).
             until = min(until, self._clock() + self._config.wait_timeout_s)
             self._routes.drop(call.app, name)
-            # While no member answers at all, this node is asked for the way only once more (F14).
+            # While no member responds at all, request a new route only once (F14).
             hopeless = tries and not isinstance(way, Permit) and problem.type != "not-leading"
             if hopeless or self._clock() >= until:
                 if problem.type == "not-leading":
@@ -225,7 +224,7 @@ class Router:
         if permit is not None and (call.caller.forwarded or place == "any replica"):
             return await self._here(call, permit, place, work)
         if permit is not None:
-            self.local(permit)  # so that it hears of a new leader
+            self.local(permit)  # so that it is notified of a new leader
             call = msgspec.structs.replace(call, awake=True)
 
         async def send_to(members: tuple[Hop, ...] | None, stands_in_until: float = 0.0) -> bytes:
@@ -303,7 +302,7 @@ class Router:
     async def _forward_to_leader(
         self, call: Call, hops: tuple[Hop, ...], incarnation: str
     ) -> tuple[Hop, bytes]:
-        """Stops waiting when a new leader is elected. The old one may be silent for good."""
+        """Stops waiting when a new leader is elected, since the old one may never respond."""
         try:
             async with asyncio.timeout(None) as waiting:
                 self._forwarded[waiting] = incarnation
@@ -316,9 +315,9 @@ class Router:
             raise Retry(ApiError("not-leading", "another leader was elected meanwhile")) from None
 
     async def to(self, call: Call, name: str, peer: str) -> bytes:
-        """The answer of this peer. Raises :class:`Retry` if it cannot be reached, or is no member.
-        When the database has just woken, this node may not have heard yet that the peer serves
-        it."""
+        """Forward the call to this peer. Raises :class:`Retry` if it is unreachable or not a
+        member. Waits a little, because right after a wake this node may not know yet that the peer
+        serves."""
         server = self._servers.get((call.app, name))
         if server is not None and server.hop is not None and server.hop.peer == peer:
             return (await self._forward(call, (server.hop,)))[1]
@@ -331,7 +330,7 @@ class Router:
         raise Retry(ApiError("unavailable", "that node cannot be reached"))
 
     async def way(self, call: Call, name: str, tries: int) -> Permit | tuple[Hop, ...]:
-        """Where the call can go: a passage to the local replica, or the gateways of the nodes that
+        """Where the call can go: a permit to the local replica, or the gateways of the nodes that
         serve the database. ``tries``: how many have led nowhere. Raises :class:`ApiError`."""
         if not self._room(call.app):
             raise ApiError("busy", f"{self._in_flight} queries are in flight")

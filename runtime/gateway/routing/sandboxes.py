@@ -1,8 +1,7 @@
-"""The sandboxes of one worker: the processes in which SQL runs.
+"""The pool of sandboxes: the processes in which a worker runs SQL.
 
-A sandbox serves one application, and one request or session at a time. So a statement that crashes
-it, or never ends, takes nothing else with it. Their number is bounded, and shared out by
-:class:`Slots`.
+A sandbox serves one application, and one request or session at a time, so a statement that crashes
+it or never ends harms nothing else. :class:`Slots` bounds their number and shares them fairly.
 """
 
 from __future__ import annotations
@@ -34,7 +33,8 @@ _GRACE_S: Final = 0.5
 """SQLite notices a deadline only between two instructions. After this time its process is
 killed."""
 _MARGIN_S: Final = 0.02
-"""A statement is interrupted so long before its call's deadline, so that the client is told why."""
+"""A statement is interrupted this long before its call's deadline, so that its error has a
+cause."""
 _LONG_S: Final = 0.1
 _PROCESS: Final = "runtime.gateway.session.process"
 _decode: Final = msgspec.msgpack.Decoder(Reply).decode
@@ -265,5 +265,4 @@ class Sandboxes:
                 process.channel.send(encode(Run(source.name, [])))
 
     async def end(self) -> None:
-        """The worker ends."""
         await self._processes.end()

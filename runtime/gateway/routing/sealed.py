@@ -1,26 +1,20 @@
-"""Reads databases that sleep from their sealed copies, without waking them.
+"""Reads hibernating databases from their sealed replicas, without waking them.
 
-A client that wants the newest rows gets them from there as well, if the other members have said
-since it asked that the database sleeps on (P35). An old answer is allowed if the client accepts
-one, a wrong one is not (P34, F53). So these rules hold:
+A current read requires that the other members confirm, after it arrived, that the database still
+hibernates (P35). A stale read is allowed if the client accepts one; a wrong one never (P34, F53).
 
-- A copy is read only while the node allows it. When the node closes the copy, the processes that
-  read it are killed at once. Their queries go the ordinary way, and the node receives the number of
-  those that have not ended yet.
-- A process that has not ended within :data:`GIVEN_UP_S` does not delay the start of the database.
-  Its answer is void, it holds no lock and it writes nothing.
-- A copy that is closed for a start can be read again once that has begun. So a query for the newest
-  rows asks again for a moment, rather than wait for the whole wake (F392).
-- The age of an answer is measured when the client gets it. An answer older than the client accepts
-  is not given.
-- Without a lease nothing is read: a worker that does not hear its node would not learn that the
-  database is about to start.
-- When the node does not host the database, it names the members that may have a copy. The query
-  goes to one of them the ordinary way (F93), and that member answers from its copy, or wakes the
-  database. If none of them can be reached, the node itself is asked to wake it (F14).
+- A replica is read only while the node allows it. When the node closes it, its readers are killed,
+  their queries take the normal path, and the node learns how many have not exited yet.
+- A reader that survives :data:`GIVEN_UP_S` does not delay the start of the database. Its result is
+  discarded, it holds no lock, and it writes nothing.
+- A replica that was closed for a start can be read again once that has begun. So a current read
+  retries briefly, rather than wait for the whole wake (F392).
+- The age of a result is measured when the client gets it.
+- Nothing is read without a lease: the worker would not learn that the database is about to start.
+- A node without a replica names the members that may have one, and the query is forwarded (F93). If
+  none is reachable, the node itself tries to wake the database (F14).
 
-Whatever cannot be answered here is answered by the awake database, also when a damaged copy has
-ended the process that read it (F121).
+Everything else goes to the awake database, also after a damaged file has crashed a reader (F121).
 """
 
 from __future__ import annotations
@@ -49,24 +43,24 @@ READERS: Final = 200
 """Readers of one application in one worker, those that wait for a process included. Beyond it, a
 query fails with `busy` (F277)."""
 NODE_TIMEOUT_S: Final = 0.5
-"""How long a query waits for the node's answer before it goes the ordinary way."""
+"""How long a query waits for the node's response before it goes the ordinary way."""
 NEWEST_S: Final = 1.0
-"""The same, if the node has to ask the other members first."""
+"""The same, if the node has to consult the other members first."""
 GIVEN_UP_S: Final = 0.02
-"""How long the start of a database waits for processes that were killed. They usually end within a
-few milliseconds, but on a busy machine a start shall not wait until they get the processor."""
+"""How long a start waits for killed readers. They usually exit within milliseconds, but on a busy
+machine the start must not wait until they are scheduled."""
 RETRY_S: Final = (0.005, 0.01, 0.02, 0.04, 0.08, 0.16)
-"""The pauses between the questions for a copy whose start is about to begin."""
+"""The backoff between requests for a replica whose start is about to begin."""
 OLDEST_S: Final = 7 * 86400.0
-"""No older copy is read, whatever a client accepts. A machine that is cut off does not hear that a
-database was dropped, so without a bound it would give its rows for ever (F188)."""
+"""The greatest age of a stale read, whatever the client accepts. A partitioned machine never learns
+that a database was dropped, and would serve its rows for ever (F188)."""
 
 _Name = tuple[str, str]
 
 
 @define(eq=False)
 class _Check:
-    """Whether a copy has the newest rows. The answer is good for queries that came before."""
+    """Whether a replica has the newest rows. The result holds for queries that arrived earlier."""
 
     sent_at: float
     answer: asyncio.Future[SealedReplica]
@@ -86,7 +80,7 @@ class _Reading:
 
 @define(eq=False)
 class SealedReader:
-    """All sealed copies that one worker may read."""
+    """All sealed replicas that one worker may read."""
 
     config: WorkerConfig
     gates: Gates
@@ -108,7 +102,7 @@ class SealedReader:
     # Messages from the node.
 
     def learn(self, replica: SealedReplica) -> None:
-        """Take in the node's message about a copy. When it closes the copy, acknowledge that."""
+        """Apply the node's message about a copy. When it closes the copy, acknowledge that."""
         name = (replica.app, replica.name)
         if replica.open:
             self._open[name] = replica
@@ -166,10 +160,17 @@ class SealedReader:
         max_stale_s: float | None,
         run: Callable[[Source], Coroutine[Any, Any, Reply]],
     ) -> tuple[Reply, float] | None:
-        """What ``run`` gives for the sealed copy, and its age in seconds. None means that the
-        database has to wake. ``max_stale_s``: how old the copy may be; None: it has to have the
-        newest rows. Raises :class:`ApiError` when it takes too long, or too many reads are under
-        way."""
+        """Call ``run`` on the sealed replica of the database ``name``.
+
+        Args:
+            max_stale_s: The greatest acceptable age. None requires the newest rows.
+
+        Returns:
+            The reply and its age in seconds, or None if the database has to wake.
+
+        Raises:
+            ApiError: ``query-timeout``, or ``busy`` with too many readers.
+        """
         wanted = self._any_age if max_stale_s is not None else self._newest
         replica = await wanted(call, name)
         if replica is None or not self._fresh(replica, max_stale_s):
@@ -228,18 +229,18 @@ class SealedReader:
         return self._open.get(key)
 
     def visit(self, app: str, name: str) -> None:
-        """A client has read the newest rows. Tell the node, so that it can wake the database before
-        a write comes."""
+        """Notify the node of a current read, so that it can wake the database before a write
+        comes."""
         replica = self._open.get((app, name))
         if replica is not None and replica.incarnation not in self._visited:
             self._visited.add(replica.incarnation)
             self.send(Visited(self.config.worker, replica.incarnation))
 
     async def _newest(self, call: Call, name: str) -> SealedReplica | None:
-        """The copy, if the node finds out that it has the newest rows (P35). If another query is
-        waiting for that already, its question was asked too early for this one. So a question is
-        kept until its answer comes, even if nobody waits any more: otherwise the answer would be
-        taken for that to a later question, and could lack a write (F172)."""
+        """The replica, if the node confirms that it has the newest rows (P35). A check that is
+        already running was sent too early for this query. It is kept until its response comes, even
+        if nobody waits: otherwise a later check would take that response, and could miss a write
+        (F172)."""
         key, clock = (call.app, name), asyncio.get_running_loop().time
         came, pauses = clock(), iter(RETRY_S)
         if not call.caller.forwarded and self.routes.get(*key):
@@ -289,7 +290,7 @@ async def _while_sealed(
 
 
 async def exported(replica: SealedReplica) -> BinaryIO | None:
-    """A sealed copy for an export. None: the database has to wake, for example because it has
+    """A sealed replica for an export. None: the database has to wake, for example because it has
     started meanwhile (F234). The start never waits for this."""
     try:
         file = await files.exported([replica.path])

@@ -1,14 +1,12 @@
-"""The sessions of one worker: connections that keep something between the requests of a client.
-
-That is an open transaction, a temporary table or a cursor. These rules hold:
+"""Sessions: connections that keep a transaction, a temporary table or a cursor between requests.
 
 - A session lives in the worker that has its database's writer. Its token names node and worker, so
-  every gateway can find it. It has a sandbox of its own, and keeps its database awake.
-- It takes the write lock at its first write, and keeps it until its transaction ends. If it is idle
+  every gateway can find it. It has its own sandbox, and keeps its database awake.
+- It takes the write lock at its first write, and holds it until its transaction ends. If it idles
   for :data:`HOLDING_S` while others wait for the lock, it is rolled back.
-- A repeated step has no second effect: the last answer is kept, and a step that commits stores a
-  key in its batch. Before a client is told that its session is gone, that key is stored as failed.
-  So a session that is only cut off cannot commit afterwards (F314).
+- Steps are idempotent: the last response is kept, and a commit stores a key in its batch. Before a
+  session is reported as lost, that key is stored as failed, so a session that is only partitioned
+  cannot commit afterwards (F314).
 """
 
 from __future__ import annotations
@@ -45,7 +43,7 @@ with a cursor, may be idle."""
 GONE: Final = "transaction-gone"
 _POLL_S: Final = 0.25
 _ENDED: Final = 10_000
-"""Of so many sessions that have ended, a worker remembers how."""
+"""A worker remembers the outcome of this many ended sessions."""
 _ENDED_BYTES: Final = 4096
 _ORIGINS: Final = 32
 _TOKEN: Final = re.compile(
@@ -106,7 +104,7 @@ class Session:
     number: int = 0
     """That of the last step."""
     answer: bytes | ApiError | None = None
-    """The answer to the last step."""
+    """The response to the last step."""
     because: str = "it has ended"
     committed: bool | None = False
     """Whether its last step has committed; None: that is not known."""
@@ -123,7 +121,7 @@ class Session:
 
 
 Step = Callable[[Call, Session], Awaitable[bytes]]
-"""Runs a step in its session, and returns the body of its answer. Raises :class:`ApiError`."""
+"""Runs a step in its session, and returns the body of its response. Raises :class:`ApiError`."""
 
 
 class Sessions:
@@ -165,7 +163,7 @@ class Sessions:
             self._ended.popitem(last=False)
 
     def answered(self, session: Session, answer: bytes | ApiError | None) -> None:
-        """Keep the answer to its last step, in case that is repeated."""
+        """Keep the response to its last step, in case that is repeated."""
         large = isinstance(answer, bytes) and len(answer) > _ENDED_BYTES
         session.answer = None if large and session.sandbox is None else answer
         session.used = self._clock()
@@ -275,10 +273,11 @@ class Sessions:
         key: str,
         resolved: Callable[[Outcome], bytes],
     ) -> bytes:
-        """Answer a later step, wherever its session is. ``number``: that of the step, or 0.
+        """Run a later step, wherever its session is. ``number``: that of the step, or 0.
 
-        If the session is gone, ``resolved`` gets what is stored under ``key``, which says for good
-        whether the step has happened. Raises :class:`ApiError`."""
+        If the session is lost, ``resolved`` gets the outcome stored under ``key``, which is final.
+        Raises :class:`ApiError`.
+        """
         call = msgspec.structs.replace(call, once=True, creates=False)
         because = "the node or the worker that had it cannot be reached"
         try:
@@ -319,7 +318,7 @@ class Sessions:
         number: int,
         step: Step,
     ) -> bytes | None:
-        """The answer to a step, after all earlier ones. None: the session has ended."""
+        """The response to a step, after all earlier ones. None: the session has ended."""
         try:
             async with asyncio.timeout_at(call.deadline):
                 await session.steps.acquire()
@@ -354,8 +353,8 @@ class Sessions:
     async def resolve(
         self, call: Call, token: Token, key: str, resolved: Callable[[Outcome], bytes], because: str
     ) -> bytes:
-        """Give ``resolved`` the outcome that is stored under this key. If there is none, the step
-        has not happened, and from now on it cannot. Raises :class:`ApiError`."""
+        """Pass ``resolved`` the outcome stored under this key. If there is none, the step has not
+        happened, and now never can. Raises :class:`ApiError`."""
         if time.time() - token.began > self._config.idempotency_ttl_s / 2:
             raise ApiError(GONE, "it is too long ago: nobody knows any more", call.writes)
 
@@ -373,7 +372,7 @@ class Sessions:
         except ApiError as problem:
             if problem.type == "no-such-database":
                 return resolved(Outcome(error=Failure(GONE, "its database was dropped")))
-            # Whoever asks by a commit may have sent one before.
+            # A client that sends a commit may have sent one before.
             doubt = call.writes and (problem.may_have_committed or problem.status >= 500)
             raise evolve(problem, may_have_committed=doubt) from None
 

@@ -117,14 +117,14 @@ class Siblings:
             writer.writelines(framed(msgspec.msgpack.encode(answer)))
             await writer.drain()
             writer.write_eof()
-            await reader.read()  # this process may end only when the answer has left it
+            await reader.read()  # this process may end only when the response has left it
         except (OSError, asyncio.IncompleteReadError, msgspec.MsgspecError):
             pass  # the other one sees that the connection ends
         finally:
             writer.close()
 
     async def call(self, name: str, call: Call) -> bytes:
-        """The answer of the worker with this name, which does not forward the call. Raises
+        """The response of the worker with this name, which does not forward the call. Raises
         :class:`Retry` if there is none, or its node does not lead; and :class:`ApiError`."""
         # Processes of one machine share the monotonic clock, so the deadline stays as it is.
         caller = msgspec.structs.replace(call.caller, forwarded=True, charge=None)

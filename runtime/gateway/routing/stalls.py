@@ -1,18 +1,14 @@
-"""Notices an rqlited of this node that stands still, and has other members answer its queries.
+"""Detects a stalled local rqlited, and sends its queries to other members.
 
-A stopped process, or one whose disk hangs, ends no connection. So its queries would wait until
-their time is over, although the other members could answer them in milliseconds (F160). These rules
-hold:
+A stopped process, or one whose disk hangs, closes no connection. Its queries would time out,
+although other members could serve them in milliseconds (F160).
 
-- A long statement is never taken for a standstill. While a query waits for its answer, rqlited is
-  asked for a sign of life on another connection. It answers this at once, however many statements
-  it carries out.
-- A moment in which this worker itself did not run does not count: the whole machine may have stood
-  still.
-- Nothing is given up as long as the node hears no other member that could answer.
-- Then reads and writes with an idempotency key are sent to the others, and the outcome of other
-  writes is unknown (F86). New queries go to the others at once, until rqlited gives a sign of life,
-  or was started again.
+- A long statement is not a stall. While a query waits, rqlited is probed on another connection,
+  which it answers at once however many statements it runs.
+- Time in which this worker did not run does not count: the whole machine may have been paused.
+- Nothing is abandoned unless another member is live.
+- Then reads and keyed writes go to the others, and other writes are in doubt (F86). New queries go
+  to the others until rqlited answers a probe or is restarted.
 """
 
 from __future__ import annotations
@@ -27,19 +23,19 @@ from runtime.gateway.upstream.client import Upstream
 from runtime.gateway.upstream.connection import Broken, NotSent
 
 SLOW_S: Final = 0.25
-"""A query that has waited for so long is a reason to ask for a sign of life, and so often."""
+"""A query that has waited this long triggers a probe. Also the interval between probes."""
 STALL_S: Final = 1.0
-"""A process that gives no sign of life for so long stands still. With ten long statements, on a
-machine that had seven times as much to do as it could, it needed 0.3 s at most."""
+"""A process that does not answer a probe for this long is stalled. With ten long statements, on a
+machine overloaded sevenfold, it needed 0.3 s at most."""
 _STEP_S: Final = 0.1
 AGAIN_S: Final = 1.0
-"""Time between two questions to the node whether others can answer."""
+"""The interval between requests to the node for other members."""
 PROBE: Final = "/readyz?noleader"
 """rqlited answers this as soon as it reads it, without its database or its leader."""
 
 
 class StallDetector:
-    """The signs of life of all rqlited processes that one worker sends queries to."""
+    """Probes the rqlited processes that one worker sends queries to."""
 
     def __init__(self, gates: Gates, queues: Queues, upstream: Upstream) -> None:
         self._gates = gates
@@ -47,11 +43,11 @@ class StallDetector:
         self._upstream = upstream
         self._probes = Upstream(2)
         self._monitors: dict[str, asyncio.Task[None]] = {}
-        """One for each URL that leaves a query without an answer."""
+        """One for each URL that leaves a query without a response."""
         self._clock = asyncio.get_running_loop().time
 
     def poll(self) -> None:
-        """Look for queries that wait for their answers. Call this some times a second."""
+        """Start probing where queries are overdue. Call this several times a second."""
         for url in self._upstream.unanswered(SLOW_S) - self._monitors.keys():
             if (gate := self._gates.at(url)) is not None:
                 self._monitors[url] = asyncio.create_task(self._monitor(gate))
@@ -61,12 +57,12 @@ class StallDetector:
         self._gates.stalled.discard(url)
 
     async def _monitor(self, gate: Gate) -> None:
-        """Ask one rqlited for signs of life, until it has answered its queries."""
+        """Probe one rqlited until it has answered its queries."""
         url, stalled = gate.url, self._gates.stalled
         try:
             while url in stalled or url in self._upstream.unanswered(SLOW_S):
                 alive, now = await self._is_alive(gate), self._gates.at(url)
-                # Behind a closed door it is just being started again, and does not serve yet.
+                # Behind a closed gate it is just being started again, and does not serve yet.
                 if alive and url in stalled and now is not None and now.open:
                     stalled.discard(url)
                 await asyncio.sleep(SLOW_S)
@@ -75,8 +71,8 @@ class StallDetector:
             del self._monitors[url]
 
     async def _is_alive(self, gate: Gate) -> bool:
-        """Wait for a sign of life. Meanwhile the others answer, if they can. False: the process has
-        ended."""
+        """Wait for a probe, and meanwhile divert queries if possible. False: the process has
+        exited."""
         probe = asyncio.ensure_future(self._probe(gate.url))
         steps = round(STALL_S / _STEP_S)
         while steps and not probe.done():

@@ -1,8 +1,8 @@
-"""Decides whether there is room for what a write may add.
+"""Enforces storage quotas before a write enters Raft.
 
-A write is refused here, before it enters Raft. If SQLite refused it, that could happen on one
-member alone, and the copies would differ (P37). The node looks at the sizes, and tells its workers
-who is full. So a write costs nothing more."""
+If SQLite rejected the write instead, that could happen on one member alone, and the replicas would
+diverge (P37). The node measures sizes and sends its workers what is full, so the check is free.
+"""
 
 from __future__ import annotations
 
@@ -50,7 +50,8 @@ class Storage:
 
     def admit(self, call: Call, name: str) -> None:
         """Raises :class:`ApiError` if this database is being recovered, unless the call is a step
-        of that. Such a step is refused at any other time, since clients may have written (F297)."""
+        of that. Such a step is rejected at any other time, since clients may have written
+        (F297)."""
         if (f"{call.app}/{name}" in self.closed) != recovers(call):
             closed = "an operator is recovering this database"
             raise ApiError("unavailable", "its recovery is over" if recovers(call) else closed)
@@ -60,7 +61,7 @@ class Storage:
         return app in self.full.applications
 
     def check_new(self, call: Call) -> None:
-        """Raises :class:`ApiError` if a limit is why this call has created no database."""
+        """Raise :class:`ApiError` if a limit is the reason why this call created no database."""
         self.check(call.app, "", ANYTHING)
         if (limit := self.limits.databases.get(call.app)) and call.caller.may("write"):
             detail = f"this application may have {limit} databases: drop one, or ask for more"

@@ -1,14 +1,15 @@
-"""The one writer of a database: its write lock, its fencing token, and group commit.
+"""The write lock of a database, with its fencing token and group commit (decision 0048).
 
-These rules hold (decision 0048):
+Each database has one :class:`Writer`, in one worker of the leader's node. A session takes the lock
+with :meth:`Writer.acquire`; other writes queue for it in :meth:`Writer.submit`.
 
-- Writes run under the write lock, on a replica that shows exactly this writer's epoch and count of
-  batches. Those that wait run one after the other, and their changes go to rqlited as one batch.
-- Nobody is answered before that batch is committed. An empty batch is sent too, since an error or
+- Writes run under the lock, on a replica that has exactly this writer's epoch and batch count.
+  Queued writes run in sequence, and their changes go to rqlited as one batch.
+- No client gets a response before that batch commits. An empty batch is sent too, since an error or
   "no row" is true only if this writer was still the newest.
 - A writer begins with a takeover, which raises the epoch. A batch with a lower epoch has no effect.
-- A batch is never sent twice. After an unknown outcome its epoch is ended, and the count says
-  whether it has happened.
+- A batch is never sent twice. After an unknown outcome its epoch is ended, and the count shows
+  whether it committed.
 - An idempotency key is stored in the batch of its request, with the outcome.
 """
 
@@ -54,14 +55,14 @@ FINAL: Final = ("sql-error", "sql-refused", "transaction-gone")
 STORED_BYTES: Final = 64 << 10
 """Rows are stored with an idempotency key only up to this size."""
 RESOLVE_S: Final = 10.0
-"""How long a writer waits for a leader that could tell it an unknown outcome."""
+"""How long a writer waits for a leader, to resolve an unknown outcome."""
 _POLL_S: Final = 0.05
 _GROUP: Final = 128
 _GROUP_BYTES: Final = 1 << 20
 _GROUP_S: Final = 2.0
 """If a sandbox has not answered for several requests by then, each is run alone."""
 _COMMIT_S: Final = 10.0
-"""rqlited gets at least so long for a batch, even if its clients have left by then."""
+"""rqlited gets at least this long for a batch, even if its clients have left by then."""
 _IN_A_THREAD: Final = 1 << 18
 """The SQL for a change set of more bytes is written while the worker serves others."""
 _ORIGIN_CHARACTERS: Final = 200
@@ -118,7 +119,7 @@ class _Write:
 
 
 def origin(call: Call, statements: Sequence[Statement]) -> dict[str, object]:
-    """What the log says of a request: no arguments, and only the beginning of each text."""
+    """What the Raft log records of a request: no arguments, and only the beginning of each text."""
     texts = dict.fromkeys(one.sql[:_ORIGIN_CHARACTERS] for one in statements if one.entry >= 0)
     return {"request": call.request_id, "key": call.key_id, "sql": [*texts][:_ORIGIN_STATEMENTS]}
 
@@ -156,8 +157,8 @@ class Writer:
         return bool(self._waiting or self._queue)
 
     async def acquire(self, deadline: float) -> None:
-        """Wait for the write lock, in the order of arrival, until this loop time. Raises
-        :class:`ApiError`."""
+        """Take the write lock, in order of arrival. Raises :class:`ApiError` (``conflict``) at
+        ``deadline``, in loop time."""
         self._waiting += 1
         try:
             async with asyncio.timeout(seconds_until(deadline)):
@@ -189,8 +190,12 @@ class Writer:
     # Requests without a session.
 
     async def submit(self, call: Call, permit: Permit, request: Request, digest: str) -> Outcome:
-        """Run a request, and commit it. ``digest`` tells whether the request that has stored its
-        key was the same. Raises :class:`Retry` and :class:`ApiError`."""
+        """Queue a request for the write lock, run it, and commit it with its group.
+
+        ``digest`` identifies the request, to detect a reused idempotency key. Returns its outcome,
+        which may be an SQL error. Raises :class:`Retry` if nothing has happened, and
+        :class:`ApiError`.
+        """
         write = _Write(call, request, digest, asyncio.get_running_loop().create_future())
         self._queue.append(write)
         if self._draining is None:
@@ -228,7 +233,7 @@ class Writer:
         return group
 
     async def _run_group(self, group: list[_Write], permit: Permit) -> None:
-        """Each write gets its answer, or goes back to the head of the queue."""
+        """Each write gets its response, or goes back to the head of the queue."""
         try:
             reply = await self.run(group[0].call, permit, lambda at: self._in_sandbox(group, at))
             if reply.status == "done":
@@ -291,7 +296,7 @@ class Writer:
         if origins:  # otherwise all were stored already, or rejected for lack of room
             statements, vacuums = await _statements(reply.changes)
             if any(write.answer.done() for write, _ in ran):
-                return  # a client has been told that its write took too long, and did not happen
+                return  # a client was already sent a timeout which promised that its write did not happen
             for write, _ in ran:
                 write.sent = True
             deadline = max(write.call.deadline for write, _ in ran)
@@ -396,8 +401,9 @@ class Writer:
             raise Rejected(len(results) - 2, error)
 
     async def _resolve(self, permit: Permit, position: Position, deadline: float) -> bool | None:
-        """Whether the batch after this position has happened. If not, it never will. None: nobody
-        can tell, because rqlited is gone or finds no leader, or several writers have come since."""
+        """Whether the batch after this position has committed. If not, it never will. None:
+        unknown, because rqlited is dead or has no leader, or several writers have taken over
+        since."""
         clock = asyncio.get_running_loop().time
         waited = 0.0
         while clock() < deadline and waited < RESOLVE_S:
@@ -434,7 +440,9 @@ class Writer:
         )
         # A follower has got the leader's numbers, and its own have to become equal to them anyway.
         if own:
-            await replica.barrier(permit, call.deadline)  # tells followers that it is committed
+            await replica.barrier(
+                permit, call.deadline
+            )  # lets followers learn that it is committed
             await self._services.peers.compare(
                 replica.gate, call.request_id, writer, (epoch, batches)
             )

@@ -1,6 +1,10 @@
-"""What clients send is read in sandboxes: processes that may die without harm to others.
+"""Confined processes that handle client input, and may die without harm to others.
 
-SQL is run, and files are checked, by native code. One text can make such code run for hours, take
-all memory, or crash. In a gateway worker it would do so to all its clients. Start with
-``processes.py`` and ``limits.py``; :mod:`runtime.gateway.session` has the sandbox for SQL.
+Native code runs SQL and checks files. One input can make it run for hours, exhaust memory or crash,
+which in a worker would hit all its clients. ``session/`` is the program that runs SQL here.
+
+- ``limits``: the confinement. ``processes``, ``fork_server``: a pool of forked processes.
+- ``child``, ``framing``: the socket to a process, on the worker's side and on its own.
+- ``files``: starts import checks and exports. ``import_check``: validates an uploaded file.
+- ``dump``: a database as SQL. ``import_plan``: staged imports. ``sqlite_file``: opens a file.
 """

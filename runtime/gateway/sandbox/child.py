@@ -1,7 +1,7 @@
-"""A process that reads what strangers send, as a gateway worker sees it.
+"""A sandbox process, as its worker sees it.
 
-Its standard input is a socket. Both sides send messages on it, each after its length: four bytes,
-big-endian. The process ends when the worker closes the socket, or has ended itself.
+Its standard input is a socket, which carries length-prefixed messages both ways. It exits when the
+worker closes the socket or dies.
 """
 
 from __future__ import annotations
@@ -27,20 +27,19 @@ STARTS_S: Final = 30.0
 """How long a process may take until it is ready. On an idle machine it takes a fifth of a
 second."""
 _LEAVES_S: Final = 1.0
-"""How long it may take until a process that has closed its socket is gone."""
+"""How long a process may take to exit after closing its socket."""
 _CHUNK: Final = 1 << 16
 _BUFFER: Final = 4 << 20
-"""Bytes on their way to one side. The system may allow less."""
+"""Bytes in flight to one side. The system may allow less."""
 
 
 class Ended(Exception):
-    """The process ended, or was silent for too long, before it answered."""
+    """The process exited or timed out before it responded."""
 
 
 async def spawn(theirs: socket.socket, module: str, *arguments: str) -> asyncio.subprocess.Process:
-    """Start the program of this module, with this socket, which is closed here. It works for
-    one application at a time, so it gets the processor no sooner than the databases of others.
-    Raises OSError."""
+    """Run ``module`` with this socket, which is closed here. It works for one application, so it
+    gets no higher CPU priority than the databases of others. Raises OSError."""
     try:
         process = await asyncio.create_subprocess_exec(
             sys.executable,
@@ -69,7 +68,7 @@ def pair() -> tuple[socket.socket, socket.socket]:
 
 @define(eq=False)
 class Channel:
-    """The socket to a process, with one question on it at a time."""
+    """The socket to a process, with one request at a time."""
 
     reader: asyncio.StreamReader
     writer: asyncio.StreamWriter
@@ -80,9 +79,8 @@ class Channel:
         return cls(*await asyncio.open_connection(sock=ours, limit=_BUFFER))
 
     async def request(self, *messages: bytes, limit: int, within: float | None) -> bytes:
-        """The answer to one or more messages: at most ``limit`` bytes, within so many seconds
-        (None: the caller limits the time). Raises :class:`Ended`. The process must not be used
-        after that."""
+        """Send messages, and return the response: at most ``limit`` bytes, ``within`` seconds
+        (None: no timeout). Raises :class:`Ended`, after which the process must not be used."""
         for message in messages:
             self.send(message)
         return await self.answer(limit, within)
@@ -110,13 +108,12 @@ class Channel:
                 pass
 
     def close(self) -> None:
-        """Close this side."""
         self.writer.close()
 
 
 @define(eq=False)
 class Child:
-    """One process that answers questions."""
+    """One spawned sandbox process."""
 
     process: asyncio.subprocess.Process
     channel: Channel

@@ -1,7 +1,5 @@
 """Writes a database as the statements that make the same one again.
 
-These rules hold:
-
 - The statements only add. The first one fails, and the whole transaction with it, when there is
   already a table. So nothing is lost, however late they arrive (F122).
 - Every value is exact. SQLite reads a real number with fewer than 18 digits sometimes as one of its
@@ -199,5 +197,4 @@ _WRITTEN: Final[dict[type, Callable[[Any], str]]] = {
 _READ: Final = (
     "CASE typeof({0}) WHEN 'text' THEN CAST({0} AS BLOB) WHEN 'blob' THEN hex({0}) ELSE {0} END"
 )
-"""A text need not be Unicode, so it is read as bytes. To tell the two apart, a blob is read as
-text."""
+"""Text need not be Unicode, so it is read as bytes. To distinguish them, a blob is read as text."""

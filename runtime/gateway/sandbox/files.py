@@ -1,4 +1,4 @@
-"""Has whole files read by processes of their own: those of imports, and databases for exports."""
+"""Runs import checks and exports in sandboxes, because a hostile file can crash SQLite."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ _EXPORT: Final = "runtime.gateway.session.export"
 _ROOM: Final = 3
 """An export writes two copies, and must not fill the disk with them (F146)."""
 _DETAIL: Final = 65536
-"""Bytes for the reason of a refusal."""
+"""Bytes for the reason of an error."""
 
 
 @define(eq=False)
@@ -71,7 +71,6 @@ class FileChecks:
         return answer
 
     async def end(self) -> None:
-        """The worker ends: end all processes."""
         await self._processes.end()
 
 

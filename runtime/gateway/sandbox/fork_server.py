@@ -1,12 +1,8 @@
-"""A process that makes others by ``fork``, each for one application.
+"""A fork server: it forks a sandbox in milliseconds, where starting Python would take too long.
 
-To start Python for each application would take too long. What takes over one of the processes can
-neither falsify nor see what others do. Each confines itself before it reads anything, and to end it
-at any moment, it is killed. Another one takes a few milliseconds.
-
-The process that makes them reads nothing of strangers. The worker sends it a number together with a
-socket, on which the new process then gets its questions. The number alone means that this process
-shall end.
+Each child serves one application and confines itself before it reads anything, so an exploit in one
+can neither see nor alter another. The server itself reads no client input. The worker sends it a
+number with a socket, to fork a child on that socket, or the number alone, to kill that child.
 """
 
 from __future__ import annotations
@@ -31,7 +27,7 @@ Serve = Callable[[socket.socket], None]
 
 
 def main(serve: Serve) -> int:
-    """The process."""
+    """Run the fork server on standard input, until the worker closes it."""
     control = socket.socket(fileno=sys.stdin.fileno())
     own = os.getpid()
     os.environ["TZ"] = "UTC0"  # as rqlited's
@@ -60,7 +56,7 @@ def main(serve: Serve) -> int:
 
 
 def _become(parent: int, job: int, serve: Serve) -> NoReturn:
-    """The rest of a new process's life. Its socket takes the place of its parent's."""
+    """Run in the child. Its socket replaces the parent's."""
     try:
         limits.end_with(parent)
         os.dup2(job, sys.stdin.fileno())

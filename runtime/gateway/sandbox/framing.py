@@ -1,4 +1,4 @@
-"""Messages on a socket, each after its length, and the side of the process that blocks."""
+"""Length-prefixed messages on a blocking socket: the sandbox's side of its channel."""
 
 from __future__ import annotations
 

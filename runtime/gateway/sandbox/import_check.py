@@ -27,8 +27,8 @@ from runtime.gateway.sql.definitions import MODULES, why_not_storable
 from runtime.gateway.sql.messages import RESERVED
 
 REJECTED: Final = b"-"
-"""The first byte of an answer that gives the type and the detail of a refusal, with a space between
-them. Every other answer is the body for rqlited."""
+"""The first byte of a response that gives the type and the detail of an error, with a space between
+them. Every other response is the body for rqlited."""
 _INTERNAL: Final = frozenset(
     {
         "CREATE TABLE sqlite_sequence(name,seq)",
@@ -49,13 +49,13 @@ _HARMLESS: Final = (
     "malformed inverted index ",
     "unable to validate the inv",
 )
-"""SQLite says this of healthy files too: after ADD COLUMN with some defaults, and of a
-full-text index that its user has not kept up with its content. A true NULL fails at its INSERT."""
+"""SQLite reports these for healthy files too: after ADD COLUMN with some defaults, and for a
+full-text index that lags behind its content. A real NULL fails at its INSERT."""
 _MEMORY: Final = 1 << 30
 """Bytes that the process may take, besides those for the file and for its statements."""
 _SECONDS: Final = 5
 _BYTES_A_SECOND: Final = 1 << 20
-"""What a slow processor checks and writes. (An ordinary one: 5 to 50 MiB.)"""
+"""What a slow CPU checks and writes. An ordinary one does 5 to 50 MiB."""
 
 
 def body_of_file(file: bytes, limit: int) -> bytearray:
@@ -148,7 +148,7 @@ def _answer(file: bytes, limit: int, import_id: str) -> bytes | bytearray:
 
 def _serve(channel: socket.socket) -> None:
     """One file. Before it the worker names the largest body for rqlited, in bytes; no file is
-    larger. If it also names an import, the file is an outline, and the answer is its plan."""
+    larger. If it also names an import, the file is an outline, and the response is its plan."""
     limit, _, import_id = (receive(channel) or b"0").decode().partition(" ")
     limits.confine(_MEMORY + 3 * int(limit))
     file = receive(channel)

@@ -1,8 +1,7 @@
-"""The limits of a process that reads what strangers send. The kernel enforces them.
+"""The limits of a sandbox process, enforced by the kernel.
 
-The process may use no more processor time for one job, and no more memory, than it is given. It
-cannot open a file or a socket, write to a file, or start a program. So even a text that took over
-the process could do nothing but give a wrong answer.
+Its CPU time and memory are bounded. It cannot open a file or a socket, write to a file, or start a
+program. So even an exploit could do no more than return a wrong result.
 """
 
 from __future__ import annotations
@@ -53,7 +52,7 @@ def end_with(parent: int) -> None:
 
 
 def allow_seconds(seconds: int) -> None:
-    """Allow this much more processor time. Beyond it the kernel ends the process (SIGXCPU)."""
+    """Allow this much more CPU time. Beyond it the kernel ends the process (SIGXCPU)."""
     _soft, hard = resource.getrlimit(resource.RLIMIT_CPU)
     resource.setrlimit(resource.RLIMIT_CPU, (math.ceil(time.process_time()) + seconds, hard))
 

@@ -1,8 +1,7 @@
-"""Processes of which each serves one application, for one worker.
+"""A pool of sandbox processes, each of which serves one application.
 
-They are made by :mod:`runtime.gateway.sandbox.fork_server`. One is kept for a while after its work,
-since a new one takes some milliseconds. The process that makes the others is started for the first
-of them, and again whenever it has ended.
+A process is kept for a while after its work, since a fork takes some milliseconds. The fork server
+is started on demand, and again whenever it has exited.
 """
 
 from __future__ import annotations
@@ -27,8 +26,6 @@ IDLE_S: Final = 30.0
 
 @define(eq=False)
 class _ForkServer:
-    """The process that makes the others."""
-
     process: asyncio.subprocess.Process
     control: socket.socket
     _numbers: count[int] = field(factory=count, init=False)
@@ -111,7 +108,7 @@ class Processes:
     kept: int
     _server: asyncio.Task[_ForkServer] | None = field(default=None, init=False)
     idle: list[Confined] = field(factory=list[Confined], init=False)
-    """The last one has rested for the shortest time."""
+    """The most recently used one is last."""
 
     @asynccontextmanager
     async def one(self, app: str) -> AsyncGenerator[Confined]:
@@ -126,7 +123,7 @@ class Processes:
         self.keep(process)
 
     async def take(self, app: str) -> Confined:
-        """A process for this application: one that rests, or a new one. Raises OSError."""
+        """An idle process of this application, or a new one. Raises OSError."""
         for one in reversed(self.idle):
             if one.app == app and not one.channel.reader.at_eof():
                 self.idle.remove(one)
@@ -136,7 +133,7 @@ class Processes:
         return await self._made(app)
 
     def keep(self, one: Confined) -> None:
-        """It has done its work."""
+        """Return a process to the pool."""
         one.idle_timer = asyncio.get_running_loop().call_later(IDLE_S, self._evict, one)
         self.idle.append(one)
         if len(self.idle) > self.kept:
@@ -162,7 +159,7 @@ class Processes:
         self.discard(one)
 
     async def prepare(self) -> None:
-        """Start the process that makes the others."""
+        """Start the fork server."""
         with contextlib.suppress(OSError):  # the first one that is needed tries again
             await asyncio.shield(self._started())
 
@@ -186,7 +183,6 @@ class Processes:
         return await self._made(app, again=False)
 
     async def end(self) -> None:
-        """The worker ends: end all processes."""
         while self.idle:
             self._evict(self.idle[0])
         if self._server is not None:

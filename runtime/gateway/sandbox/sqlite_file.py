@@ -1,6 +1,6 @@
-"""Opens a file for an import or an export, with the version of SQLite that sessions have.
+"""Opens SQLite files for import and export, and reads their headers.
 
-Python's own SQLite may be older, and then cannot read every schema (F246, F265).
+It uses apsw, as sessions do. Python's own SQLite may be too old to read a schema (F246, F265).
 """
 
 from __future__ import annotations

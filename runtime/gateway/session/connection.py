@@ -236,7 +236,7 @@ class Connection:
         enabled = self.foreign_keys if value is None else pragmas.is_on(value)
         self._db.config(apsw.SQLITE_DBCONFIG_ENABLE_FKEY, int(enabled))
 
-    # Many clients use one connection in turn, so SQLite's own counters would tell of the others.
+    # Clients share a connection in sequence, so SQLite's own counters would leak between them.
 
     def last_insert_rowid(self) -> int:
         found: int = self._db.last_insert_rowid()
@@ -417,7 +417,7 @@ class Connection:
         elif name not in pragmas.SETTINGS:
             return ""
         elif name == "foreign_keys":
-            # Within a transaction SQLite ignores it. But this client has not asked for one.
+            # Within a transaction SQLite ignores it. But this client did not begin one.
             if self.implicit or not self._db.in_transaction:
                 self._remember(name, value)
                 self._apply_foreign_keys()
@@ -430,7 +430,7 @@ class Connection:
         return statement.sql
 
     def _check_children(self, sql: str) -> None:
-        """A migration that has switched foreign keys off in vain must not lose child rows."""
+        """A migration whose ``foreign_keys = OFF`` had no effect must not lose child rows."""
         *head, last = map(lexer.unquoted, lexer.tokens(sql))
         if "table" not in map(str.lower, head) or not self._query("PRAGMA foreign_keys")[0][0]:
             return

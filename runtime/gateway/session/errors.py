@@ -1,4 +1,4 @@
-"""The ways in which a statement fails, and the problem type of each error of SQLite."""
+"""Maps SQLite's errors to problem types, and says which of them abort a transaction."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ class NeedsLock(Exception):
 
 
 def failed(error: apsw.Error) -> Failed:
-    """What a client is told of an error of SQLite."""
+    """Translate an SQLite error into the client's error."""
     text = str(error)
     if isinstance(error, apsw.BindingsError):
         return Failed("sql-error", text, "SQLITE_RANGE")

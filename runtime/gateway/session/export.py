@@ -1,7 +1,7 @@
-"""The process that copies the file of a database for an export.
+"""The sandbox process that copies a database for an export.
 
-The file itself must not be sent: its free pages hold rows that were deleted. SQLite reads the
-definitions of strangers to copy it, so this process reads only its files, and writes in one folder.
+The file itself must not be sent, because its free pages hold deleted rows. Copying makes SQLite
+evaluate the client's definitions, so this process reads only its files and writes in one folder.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""The sandbox: a process that runs the SQL of one application, one request at a time.
+"""The main loop of the sandbox that runs one application's SQL, one request at a time.
 
-The kernel limits its memory, and it can open nothing. The worker gives it the files of a database
-when it asks for them, for reading only. It keeps the connections that it has used last.
+It can open nothing, so it requests a database's files from the worker, which passes read-only
+descriptors. It caches the most recently used connections.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from runtime.gateway.sql.messages import Limits, Reply, Run, encode
 
 CONNECTIONS: Final = 32
 IDLE_S: Final = 30.0
-"""An unused connection is closed after so long: it may keep the files of a dropped database."""
+"""An unused connection is closed after this long: it may keep the files of a dropped database."""
 _FILES: Final = 3
 _decode: Final = msgspec.msgpack.Decoder(Run).decode
 

@@ -40,7 +40,7 @@ from runtime.gateway.sql.messages import (
 
 Row = tuple[Any, ...]
 Use = tuple[int, str | None, str | None]
-"""What SQLite tells an authorizer: the action, and its two arguments."""
+"""The arguments of SQLite's authorizer callback: the action, and its two operands."""
 
 LARGE_ROWS: Final = 10_000
 LARGE_BYTES: Final = 4 << 20
@@ -51,7 +51,7 @@ _KEY_BYTES: Final = 16
 """What a changed row counts at least towards the limit of a change set. This bounds the memory that
 the keys of one statement take."""
 _VIRTUAL, _STORED = 2, 3
-"""Kinds of generated columns, as ``PRAGMA table_xinfo`` tells them."""
+"""Kinds of generated columns, as in ``PRAGMA table_xinfo``."""
 _SEQUENCE: Final = "sqlite_sequence"
 _STATISTICS: Final = ("sqlite_stat1", "sqlite_stat4")
 
@@ -91,7 +91,7 @@ class Recorder:
         self.size = 0
         """Of the change set so far, in bytes."""
         self._committed = 0
-        """So many changes belong to transactions that have ended."""
+        """This many changes belong to transactions that have ended."""
         self._savepoints: list[tuple[str, int]] = []
         self._tables: dict[str, _Table | None] = {}
         self._sequences: set[Row] | None = None
@@ -430,8 +430,8 @@ class Recorder:
             return False
         words = [*map(str.lower, lexer.tokens(statement.sql))]
         defined = [*map(str.lower, lexer.tokens(table.sql))]
-        # Versions of SQLite may round a decimal literal differently, and no authorizer is told of
-        # the functions in a default.
+        # Versions of SQLite may round a decimal literal differently, and the authorizer does not
+        # see the functions in a default.
         computed = ("default", "(") in pairwise(defined)
         if "returning" in words or computed or not all(map(is_exact, words)):
             return False

@@ -23,7 +23,7 @@ Description = Sequence[tuple[str, str | None]]
 """The name and the declared type of each column."""
 
 PAGE_BYTES: Final = 4 << 20
-"""A page of a cursor ends after the rows with which it has so many bytes."""
+"""A page of a cursor ends after the rows with which it has this many bytes."""
 _CHUNK_BYTES: Final = 1 << 18
 _CHUNK_ROWS: Final = 256
 _EXACT: Final = 2**53 - 1
@@ -80,11 +80,10 @@ class Cursor:
         return (self._columns, self._hash.digest()) == (earlier._columns, earlier._hash.digest())
 
     def close(self) -> None:
-        """End the statement, whatever rows remain."""
         self._cursor.close(True)
 
     def _chunks(self, rows: int) -> Iterator[bytes]:
-        """So many more rows at most, as elements of a JSON array. Chunks stay small in bytes."""
+        """This many more rows at most, as elements of a JSON array. Chunks stay small in bytes."""
         wanted, end = 2, self.count + rows
         while not self.done and (wanted := min(wanted, end - self.count)):
             try:

@@ -1,11 +1,11 @@
-"""Runs the requests of a worker on one connection.
+"""Runs a worker's requests on one connection.
 
-Requests without a session are independent: each begins with the default settings and leaves
-nothing behind. With the write lock, several run one after the other and share one change set.
+Requests without a session are independent: each begins with the default settings and leaves nothing
+behind. Under the write lock, several run in sequence and share one change set.
 
-A session keeps its transaction between its steps. It asks for the write lock at its first write.
-If others have committed since its snapshot, it repeats its statements on the newest state, and has
-a conflict only if one of them gives another result. So it is serialized where it gets the lock.
+A session keeps its transaction between steps, and requests the write lock at its first write. If
+others have committed since its snapshot, it replays its statements on the newest state, and has a
+conflict only if a result differs. So it is serialized at the point where it gets the lock.
 """
 
 from __future__ import annotations
@@ -39,9 +39,9 @@ from runtime.gateway.sql.messages import (
 )
 
 GROUP_S: Final = 0.05
-"""After so long, no further request joins a batch."""
+"""After this long, no further request joins a batch."""
 GROUP_BYTES: Final = 1 << 20
-"""Nor after so many bytes of changes or of results."""
+"""Nor after this many bytes of changes or of results."""
 SLOW_S: Final = 0.25
 """A request that takes longer is run again, first in a batch, so that earlier ones do not wait."""
 _HISTORY_BYTES: Final = 16 << 20
@@ -62,7 +62,7 @@ class _NotYet(Exception):
 
 @frozen
 class _Seen:
-    """A statement of a transaction without the write lock, and what its client was told."""
+    """A statement of a transaction without the write lock, and the result that its client got."""
 
     statement: Statement
     form: Form

@@ -25,7 +25,7 @@ _SALT: Final = slice(32, 40)
 _BACKFILL: Final = struct.Struct("=128xI")
 """How many frames a checkpoint has begun to copy into the database file."""
 _FIRST_FRAME: Final = 34
-"""In the first block of the index, its header takes the place of so many page numbers."""
+"""In the first block of the index, its header takes the place of this many page numbers."""
 _BLOCK_FRAMES: Final = 4096
 _BLOCK_BYTES: Final = 1 << 15
 _LOG_HEADER: Final = 32
@@ -220,7 +220,7 @@ class _Vfs(apsw.VFS):
         super().__init__(_VFS, "")
         self.next: Snapshot | None = None
         self.clock_reads = 0
-        """How often SQLite has asked for the time."""
+        """How often SQLite has read the clock."""
 
     def xFullPathname(self, name: str) -> str:
         return name

@@ -1,6 +1,6 @@
 """Writes change sets as requests to rqlited, which only stores them.
 
-A *batch* is one transaction, and one entry of the Raft log. These rules hold:
+A *batch* is one transaction, and one entry of the Raft log.
 
 - It begins with the fence: it fails as a whole if a writer with a higher epoch has taken over. It
   does not require the previous batch, or a replica that missed one would reject all later ones.
@@ -263,7 +263,7 @@ def _parameters(values: list[Any]) -> tuple[list[str], list[Any]]:
 
 
 def _chunks(values: list[Any], width: int, rows: int) -> Iterator[tuple[list[list[str]], Sql]]:
-    """At most so many rows at a time: the expressions of each, and the arguments of all."""
+    """At most this many rows at a time: the expressions of each, and the arguments of all."""
     for at in range(0, len(values), width * rows):
         expressions, args = _parameters(values[at : at + width * rows])
         yield [expressions[n : n + width] for n in range(0, len(expressions), width)], args
@@ -326,7 +326,7 @@ def entry(definition: Definition) -> Sql:
 
 
 def dropping(definitions: Sequence[Definition]) -> Iterator[Sql]:
-    """Drops these. A shadow table can only be dropped once its virtual table is gone."""
+    """Drop these. A shadow table can only be dropped after its virtual table."""
     yield [WRITABLE]
     for one in definitions:
         if not one.root:

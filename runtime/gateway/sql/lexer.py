@@ -24,7 +24,7 @@ _TOKEN: Final = re.compile(
 _TO_SEMICOLON: Final = re.compile(rf"""(?:[^;'"`\[/-]++|{_QUOTED}|{_COMMENT}|[/-])*+""")
 _TO_PARENTHESIS: Final = re.compile(rf"""(?:[^()'"`\[/-]++|{_QUOTED}|{_COMMENT}|[/-])*+""")
 _CACHED: Final = 2048
-"""Texts of up to so many characters are remembered with their statements."""
+"""Texts of up to this many characters are remembered with their statements."""
 
 DML: Final = frozenset({"insert", "update", "delete"})
 DDL: Final = frozenset({"create", "create temp", "alter", "drop", "analyze", "pragma optimize"})

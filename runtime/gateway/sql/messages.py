@@ -93,7 +93,7 @@ class Request(Struct, array_like=True):
     keep_going: bool = False
     """An error ends only its entry, and is that entry's result."""
     fetch: int = 0
-    """The last statement returns at most so many rows, and keeps its cursor. 0: all rows."""
+    """The last statement returns at most this many rows, and keeps its cursor. 0: all rows."""
     key: str = ""
     """If this idempotency key is stored, nothing runs."""
     rejected: Failure | None = None
@@ -113,13 +113,13 @@ class Run(Struct, array_like=True):
     """Requests for one database."""
 
     source: str
-    """Names the database's files. The sandbox asks for them if it does not have them."""
+    """Identifies the database's files. The sandbox requests them if it lacks them."""
     requests: list[Request]
     """None at all: the sandbox closes the files, and does not reply."""
     lock: Position | None = None
     """The caller holds the write lock, and the replica has to be at exactly this position."""
     batches: int = 0
-    """Without the lock: the replica has to have at least so many batches."""
+    """Without the lock: the replica has to have at least this many batches."""
     session: Literal["", "open", "resume"] = ""
     """Empty: the requests are independent. Otherwise there is one, a step of a session."""
 
@@ -155,7 +155,7 @@ stands for; without an error, that request has only taken too long to share a ba
 
 
 class Reply(Struct, array_like=True):
-    """The answer to a :class:`Run`. Requests without an outcome have not run."""
+    """The response to a :class:`Run`. Requests without an outcome have not run."""
 
     status: Status
     outcomes: list[Outcome] = []

@@ -1,6 +1,6 @@
-"""Reads the results and the failures in rqlited's answers.
+"""Reads the results and the failures in rqlited's responses.
 
-An answer with HTTP 200 can still be a failure. This module decides whether a failed write may have
+A response with HTTP 200 can still be a failure. This module decides whether a failed write may have
 committed; in doubt, it may have (F86).
 """
 
@@ -43,7 +43,7 @@ wrong password. Nothing of the request has run."""
 
 
 def results_of(response: Response, *, write: bool) -> list[dict[str, Any]]:
-    """The results in rqlited's answer, including errors of single statements. Raises
+    """The results in rqlited's response, including errors of single statements. Raises
     :class:`ApiError` for rqlited's own failures."""
     if response.status == _UNAUTHORIZED:
         raise ApiError("unavailable", "rqlited does not accept the password of this gateway")

@@ -1,1 +1,4 @@
-"""The HTTP client of a worker, for rqlited and for the gateways of other nodes."""
+"""A worker's HTTP client, for rqlited and for the gateways of other nodes.
+
+``client`` sends requests, ``pool`` hands out connections, and ``connection`` is one of them.
+"""

@@ -1,19 +1,12 @@
 """Sends HTTP/1.1 requests to the local rqlited, and to the gateways of other nodes.
 
-Connections are kept open, and carry one request at a time, each in one write. These rules hold:
+Connections are kept alive, and carry one request at a time. Every failure shows whether any byte
+may have reached the server, and nothing is sent twice (F86). A caller that is cancelled before its
+first byte is written has sent nothing (F107).
 
-- A failure tells whether any byte of the request may have reached the other side, and nothing is
-  sent twice (F86).
-- A caller that gives up before its first byte is written has sent nothing, whatever it was waiting
-  for (F107).
-
-aiohttp is not used, for three reasons. Importing it takes longer than everything else that a worker
-needs before it serves. It costs more for each query than rqlited does. And it does not tell whether
-a request was sent. This client only supports what the answers need: a status, and a body with a
-length or in chunks.
-
-Deadlines are checked some times a second for all requests together. A timer for each request would
-cost more than the rest of this client.
+aiohttp is not used: it does not report whether a request was sent, it costs more for each query
+than rqlited does, and importing it takes longer than the rest of a worker's start. Deadlines are
+checked in a periodic sweep, since a timer for each request would cost more than the rest of this.
 """
 
 from __future__ import annotations
@@ -42,10 +35,10 @@ CONNECT_S: Final = 5.0
 """On the same machine a connection is made or refused at once. A longer wait means that the other
 side's queue is full."""
 SWEEP_S: Final = 0.1
-"""Time between two checks of the deadlines, while requests are on their way."""
+"""Time between two checks of the deadlines, while requests are in flight."""
 OLD_LEADER_S: Final = 1.0
-"""How long the old leader of a database still has to answer when there is a new one. If it lives,
-it needs a moment to learn that, and then ends its writes itself."""
+"""How long the old leader may still respond after an election. If it is alive, it needs a moment to
+notice, and then fails its writes itself."""
 
 
 Body = bytes | Callable[[], bytes]
@@ -67,7 +60,6 @@ Dial = Callable[[str, int, Callable[[], Connection]], Awaitable[Connection]]
 
 
 async def plain(host: str, port: int, make: Callable[[], Connection]) -> Connection:
-    """Connect over TCP."""
     _transport, connection = await asyncio.get_running_loop().create_connection(make, host, port)
     return connection
 
@@ -77,7 +69,7 @@ class Upstream:
 
     ``connections``: the most to one server. ``peer_name``: what the servers are, for the texts of
     failures. ``connect_s``: how long making a connection may take. ``idle_s``: a connection that
-    was idle for longer is not used again. ``stalled``: the URLs of servers that stand still, and
+    was idle for longer is not used again. ``stalled``: the URLs of servers that are stalled, and
     get no new requests."""
 
     def __init__(
@@ -99,7 +91,7 @@ class Upstream:
         self._pools: dict[str, Pool] = {}
         self._loop = asyncio.get_running_loop()
         self._sent: set[Connection] = set()
-        """Connections with a request on its way."""
+        """Connections with a request in flight."""
         self._sweep_timer: asyncio.TimerHandle | None = None
 
     async def post(
@@ -114,17 +106,19 @@ class Upstream:
         until: float | None = None,
         done: Callable[[], None] | None = None,
     ) -> Response:
-        """POST a ``body`` to ``target`` of the server at ``url`` (``http://host:port``, with
-        ``user:password@`` before the host if it asks for them), and return the answer. ``headers``:
-        more headers, each with its line end. With a fragment, ``url`` gets connections of its own.
+        """POST ``body`` to ``target``, and return a response of at most ``max_bytes``.
 
-        Raises :class:`NotSent`, :class:`Broken` (also :class:`LeaderChanged` and :class:`Stalled`)
-        and :class:`TooLarge`, and TimeoutError at the loop time ``until``, or a moment later. When
-        ``body`` is a function that raises an exception, this raises it too, and nothing was sent.
+        Args:
+            url: ``http://[user:password@]host:port``. A fragment selects a separate pool.
+            body: If it is a function that raises, nothing was sent.
+            headers: Extra headers, each with its line end.
+            until: The deadline, in loop time. A timeout or cancellation closes the connection.
+            done: Keep the connection open instead, and call this when the server has finished.
 
-        When this call is cancelled or too late, it closes the connection. With ``done`` it leaves
-        the connection open instead, and calls ``done`` when the other side has finished with a
-        request that was sent."""
+        Raises:
+            NotSent: Nothing has reached the server.
+            Broken, TooLarge, TimeoutError: The request may have run; see ``attempt``.
+        """
         if url in self._stalled:
             raise NotSent(Stalled.why)
         pool = self._pools.get(url) or self._pool(url)
@@ -171,8 +165,8 @@ class Upstream:
     async def stream(
         self, url: str, target: str, body: bytes | None, headers: str = ""
     ) -> AsyncGenerator[Incoming]:
-        """Send a GET (``body`` None) or a POST of JSON, and give the answer as soon as its status
-        is known. When the answer is not read to its end, the connection is closed. Raises
+        """Send a GET (``body`` None) or a POST of JSON, and give the response as soon as its status
+        is known. When the response is not read to its end, the connection is closed. Raises
         :class:`NotSent` and :class:`Broken`."""
         pool = self._pools.get(url) or self._pool(url)
         request = _request(pool, target, body, headers, JSON)
@@ -194,11 +188,11 @@ class Upstream:
         self._sweep_timer = self._loop.call_later(SWEEP_S, self._sweep) if self._sent else None
 
     def pending(self) -> set[asyncio.Future[Response]]:
-        """The answers that callers wait for."""
+        """The responses that callers wait for."""
         return {one.answer for one in self._sent if one.answer is not None}
 
     def give_up(self, because: str) -> None:
-        """Close all connections. Each request on its way raises :class:`Broken`."""
+        """Close all connections. Each request in flight raises :class:`Broken`."""
         for pool in self._pools.values():
             while pool.idle:
                 pool.idle.pop().abort()
@@ -206,20 +200,20 @@ class Upstream:
             connection.fail(because)
 
     def leader_changed(self, url: str) -> None:
-        """The database at ``url`` has another leader. Requests that are on their way now may have
-        gone to the one before. Those that it does not answer soon raise :class:`LeaderChanged`."""
+        """The database at ``url`` has a new leader. Requests in flight may have gone to the old
+        one, and raise :class:`LeaderChanged` unless it responds soon."""
         waiting = [(one, one.answer) for one in self._sent if one.url == url]
         if waiting:
             self._loop.call_later(OLD_LEADER_S, _detach, waiting)
 
     def unanswered(self, seconds: float) -> set[str]:
-        """The URLs of servers that have left a request without an answer for so long."""
+        """The URLs of servers that have left a request without a response for this long."""
         before = self._loop.time() - seconds
         return {one.url for one in self._sent if one.sent_at <= before}
 
     def abandon(self, url: str) -> None:
-        """The server at ``url`` stands still. Requests that it has raise :class:`Stalled`, and
-        those that wait for a connection to it raise :class:`NotSent`."""
+        """The server at ``url`` is stalled. Its requests raise :class:`Stalled`, and those that
+        wait for a connection raise :class:`NotSent`."""
         pool = self._pools.get(url)
         if pool is not None:
             self.retire(url)
@@ -261,7 +255,7 @@ class Upstream:
         return pool
 
     async def _taken(self, pool: Pool) -> Connection:
-        """Wait for a turn, and take a connection. It must be given back."""
+        """Wait for a slot, and take a connection, which must be released."""
         new = await pool.acquire()
         try:
             return pool.last_idle(self._loop.time()) or await self._made(pool)

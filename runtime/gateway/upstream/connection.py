@@ -1,15 +1,10 @@
 """One HTTP/1.1 connection to the local rqlited, or to the gateway of another node.
 
-These rules hold:
-
-- A failure tells whether any byte of the request may have reached the other side (F86). After
-  :class:`NotSent`, a request can always be sent again. After :class:`Broken`, a write may have
-  committed.
-- A connection is in use until the other side has finished with the request on it, even if no caller
-  waits any longer. The connection reports this itself, without a task (P30, F89).
-- It holds no more of an answer than the caller allows.
-
-httptools parses the answers, with llhttp.
+- After :class:`NotSent` a request can be sent again. After :class:`Broken` a write may have
+  committed (F86).
+- A connection is in use until the server has finished its request, even if no caller waits any
+  more. The connection reports this itself, without a task (P30, F89).
+- It buffers no more of a response than the caller allows.
 """
 
 from __future__ import annotations
@@ -31,8 +26,8 @@ class NotSent(Exception):
 
 
 class Broken(Exception):
-    """The connection ended after some bytes of the request were written, but before the answer was
-    complete."""
+    """The connection ended after some bytes of the request were written, but before the response
+    was complete."""
 
 
 class Unanswered(Broken):
@@ -53,17 +48,17 @@ class LeaderChanged(Unanswered):
 
 
 class Stalled(Unanswered):
-    """The server that has the request stands still, and others can take its place."""
+    """The server that has the request is stalled, and others can take its place."""
 
     why = "rqlited stands still"
 
 
 class TooLarge(Exception):
-    """The answer is larger than the caller allows."""
+    """The response is larger than the caller allows."""
 
 
 class Response(Struct, frozen=True):
-    """A complete HTTP answer."""
+    """A complete HTTP response."""
 
     status: int
     body: bytes
@@ -88,7 +83,6 @@ class Attempt:
     """Some of its bytes may have reached the other side."""
 
     def begin(self) -> None:
-        """Its first byte is about to be written."""
         self.sent = True
 
 
@@ -97,8 +91,8 @@ _AHEAD: Final = 1 << 20
 
 
 class Incoming:
-    """An answer whose body is read as it arrives. When the reader is slow, the sender has to wait.
-    Iterate only once. Raises :class:`Broken` where the answer breaks off."""
+    """A response whose body is read as it arrives. When the reader is slow, the sender has to wait.
+    Iterate only once. Raises :class:`Broken` where the response breaks off."""
 
     def __init__(self, transport: asyncio.Transport) -> None:
         self.begun: asyncio.Future[int] = asyncio.get_running_loop().create_future()
@@ -120,7 +114,7 @@ class Incoming:
             self._transport.pause_reading()
 
     def end(self, error: Exception | None) -> None:
-        """Nothing more comes. ``error``: None when the answer is complete."""
+        """Nothing more comes. ``error``: None when the response is complete."""
         self.complete, self._error = error is None, error
         self._news.set()
         if error is not None and not self.begun.done():
@@ -147,8 +141,8 @@ class Incoming:
 
 
 class Connection(asyncio.Protocol):
-    """One connection to ``peer_name``. ``answer`` is the future of the present request, or None
-    between requests. ``incoming`` is the answer when it is streamed."""
+    """One connection to ``peer_name``. ``answer`` is the future of the current request, or None
+    between requests. ``incoming`` is the response when it is streamed."""
 
     def __init__(self, peer_name: str) -> None:
         self.peer_name = peer_name
@@ -161,11 +155,11 @@ class Connection(asyncio.Protocol):
         """Called when the other side has finished with the present request, before its future gets
         the result."""
         self.until = math.inf
-        """Loop time after which no caller waits for the answer."""
+        """Loop time after which no caller waits for the response."""
         self.kept = False
-        """After that time, it stays open until the answer has come."""
+        """After that time, it stays open until the response has come."""
         self.detached = False
-        """No caller waits for the answer any more."""
+        """No caller waits for the response any more."""
         self.transport: asyncio.Transport | None = None
         self.answer: asyncio.Future[Response] | None = None
         self.incoming: Incoming | None = None
@@ -175,7 +169,7 @@ class Connection(asyncio.Protocol):
         self._parts: list[bytes] = []
         self._size = 0
         self._head = b""
-        self._headed = False  # all headers of the present answer have come
+        self._headed = False  # all headers of the present response have come
         self._keep = True
 
     @property
@@ -205,12 +199,12 @@ class Connection(asyncio.Protocol):
             self.abort()
 
     def detach(self, why: type[Unanswered]) -> None:
-        """Tell the caller that its answer may never come, and wait on for it."""
+        """Fail the caller with ``why``, but keep waiting for the response."""
         if self.detached or self.answer is None or self.answer.done():
             return
         self.detached = True
         caller, self.answer = self.answer, self._loop.create_future()
-        self.answer.add_done_callback(asyncio.Future[Response].exception)  # perhaps nobody asks
+        self.answer.add_done_callback(asyncio.Future[Response].exception)  # perhaps never awaited
         self.until, self.kept = math.inf, True
         caller.set_exception(why(self.answer))
 
@@ -227,7 +221,7 @@ class Connection(asyncio.Protocol):
         return incoming
 
     def abort(self) -> None:
-        """Close the connection, and discard whatever is still on its way."""
+        """Close the connection, and discard whatever is still in flight."""
         self._keep = False
         if self.transport is not None:
             self.transport.abort()

@@ -1,11 +1,8 @@
-"""The connections to one server, and the queue of callers that wait for one.
+"""The connections to one server, and the callers that wait for one, in order of arrival.
 
-Callers get their turn in the order in which they came. A turn is never lost when a caller gives up
-waiting.
-
-Only a few connections are made at one time. When a hundred queries turn to another server at once,
-most of them use a connection that another one has given back. A hundred handshakes would take so
-long that all would fail, and be tried again elsewhere (F162).
+Only a few connections are opened at a time. When a hundred queries fail over to a server at once,
+most reuse a connection that another has released. A hundred handshakes would take so long that all
+would fail, and be retried elsewhere (F162).
 """
 
 from __future__ import annotations
@@ -24,26 +21,25 @@ MAX_CONNECTING: Final = 4
 
 @define(eq=False)
 class Pool:
-    """A caller needs a turn to have a connection, or to make one."""
+    """A caller needs a slot to use or open a connection. A cancelled wait never loses one."""
 
     url: str = field(repr=False)
     host: str
     port: int
     headers: str = field(repr=False)
-    """What every request to the server has, with line ends: its address, and its password if it
-    asks for one."""
+    """The headers of every request, with line ends: the host, and the password if there is one."""
     limit: int
-    """How many turns there are at the same time."""
+    """The number of slots."""
     idle_s: float
     """A connection that was idle for longer is not used again."""
     idle: list[Connection] = field(factory=list[Connection], init=False)
     _taken: int = field(default=0, init=False)
     _connecting: int = field(default=0, init=False)
-    """Turns whose connection is being made."""
+    """Slots whose connection is being opened."""
     _waiting: deque[asyncio.Future[bool]] = field(factory=deque[asyncio.Future[bool]], init=False)
 
     def take_idle(self, now: float) -> Connection | None:
-        """Take a turn together with an idle connection, if both are free now."""
+        """Take a slot and an idle connection, if both are free now."""
         if not self.idle or self._taken >= self.limit:
             return None
         connection = self.last_idle(now)
@@ -52,7 +48,7 @@ class Pool:
         return connection
 
     def last_idle(self, now: float) -> Connection | None:
-        """An idle connection that still works, for a caller that already has a turn."""
+        """An idle connection that still works, for a caller that has a slot."""
         while self.idle:
             connection = self.idle.pop()
             if connection.reusable and now - connection.idle_since <= self.idle_s:
@@ -61,10 +57,10 @@ class Pool:
         return None
 
     async def acquire(self) -> bool:
-        """Wait for a turn. Returns whether it is meant for a new connection. Then call
-        :meth:`made` when there is one, or when there will be none."""
+        """Wait for a slot. Returns whether it is for a new connection; then call :meth:`made` once
+        that has succeeded or failed."""
         if self._taken < self.limit and self._connecting < MAX_CONNECTING:
-            # Nobody else waits, since a free turn goes to a waiting caller first.
+            # Nobody else waits, since a free slot goes to a waiting caller first.
             self._taken += 1
             self._connecting += 1
             return True
@@ -89,7 +85,7 @@ class Pool:
             self._connecting += 1
 
     def leave(self) -> None:
-        """End a turn. It goes to the caller that has waited for longest."""
+        """Release a slot to the caller that has waited longest."""
         if not self._pass_on(new=False):
             self._taken -= 1
 
