@@ -37,7 +37,7 @@ ByName = Mapping[bytes, bytes]
 
 def by_name(headers: Sequence[tuple[bytes, bytes]]) -> ByName:
     """The headers of a request. The values of several with one name are joined by commas (RFC 9110,
-    5.3), so no part of the gateway believes the first one and another part the last one."""
+    5.3), so no part of the gateway uses the first one and another part the last one."""
     found = dict(headers)
     if len(found) < len(headers):
         found.clear()

@@ -213,11 +213,11 @@ class _Channel(asyncio.Protocol):
             self._worker.orphaned(f"the node's channel is broken: {error}")
 
     def eof_received(self) -> bool:
-        self._worker.orphaned("the node is gone")
+        self._worker.orphaned("the node has exited")
         return False
 
     def connection_lost(self, exc: Exception | None) -> None:
-        self._worker.orphaned(f"the node is gone ({exc})" if exc else "the node is gone")
+        self._worker.orphaned(f"the node has exited ({exc})" if exc else "the node has exited")
 
     def send(self, frame: FromWorker | ToHost) -> None:
         if self._transport is not None and not self._transport.is_closing():
@@ -320,7 +320,7 @@ class Worker:
         while True:
             await asyncio.sleep(min(REPORT_S, lease_s) / 4)
             if not parts.gates.serving:
-                self.orphaned(f"the node was not heard for {lease_s:g} s")
+                self.orphaned(f"the node sent no frame for {lease_s:g} s")
             parts.gates.report()
             parts.metrics.report()
             parts.stalls.poll()
@@ -390,7 +390,7 @@ class Worker:
                 parts.router.leave()
                 self.end(frame.drain_s, frame.idle_s)
             case _:
-                raise ChannelBroken(f"a {type(frame).__name__} goes the other way")
+                raise ChannelBroken(f"a {type(frame).__name__} was sent in the wrong direction")
 
     def _unpin(self, parts: Components, frame: SnapshotPending, tries: int) -> None:
         """Answer as soon as no statement reads an old state of this database. A short one may: it

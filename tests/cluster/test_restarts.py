@@ -120,7 +120,7 @@ async def test_P61_a_node_that_still_listens_lives_and_is_not_ready(tmp_path: Pa
         await second.start()
         said = await readiness(second, "listening")
         assert said["status"] == 503
-        assert "directories of a majority" in said["detail"]
+        assert "syncing with a majority" in said["detail"]
         async with second.client() as client:
             assert (await client.get("/healthz")).status_code == 200
         assert second.count(merged, since=since) == 0

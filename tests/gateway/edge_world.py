@@ -1,4 +1,4 @@
-"""Listening and connections of a gateway worker around any ASGI application, in a thread of their
+"""Listener and connections of a gateway worker around any ASGI application, in a thread of their
 own, and clients that write bytes."""
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """A process that hosts a gateway, for tests that kill or stop it: ``python -m
 tests.gateway.gateway_parent LISTEN LEASE_S URL FILE KEY_DIGEST``.
 
-Opens the gate of any database to the rqlited at URL when asked. Prints the address and the worker's
+Opens the gate of any database to the rqlited at URL on request. Prints the address and the worker's
 pid, a line each.
 """
 

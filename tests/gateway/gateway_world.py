@@ -1,5 +1,4 @@
-"""What the tests of the gateway share: a real rqlited, real workers under a real GatewayHost, and a
-keeper in the place of the engine: it opens gates when it is asked, as a node does, and remembers
+"""What the tests of the gateway share: a real rqlited, real workers under a real GatewayHost, and a fake engine that opens gates on request, as a node does, and remembers
 every frame.
 """
 
@@ -151,7 +150,7 @@ def rqliteds(directory: Path, *names: str) -> Iterator[dict[str, Rqlited]]:
 
 @define(eq=False)
 class FakeEngine:
-    """The engine's place. ``urls``: (app, name) → the rqlited whose gate it opens when asked;
+    """The engine's place. ``urls``: (app, name) → the rqlited whose gate it opens on request;
     ``refuse``: instead, this problem. ``hops``: (app, name) → where others serve it; the first of
     several lists is given once."""
 
@@ -160,11 +159,11 @@ class FakeEngine:
     others: dict[tuple[str, str], tuple[Hop, ...]] = field(factory=dict)
     """(app, name) → where others serve it when the rqlited here is stalled."""
     sealed: dict[tuple[str, str], SealedReplica] = field(factory=dict)
-    """(app, name) → the sealed replica that a worker is told of when it asks."""
+    """(app, name) → the sealed replica that a worker gets on request."""
     refuse: Problem | None = None
     silent: bool = False
     directory: tuple[Key, ...] = ()
-    """API keys that a worker is told when it joins."""
+    """API keys that a worker receives when it joins."""
     frames: list[FromWorker] = field(factory=list)
     generation: int = 0
     _changed: trio.Event = field(factory=trio.Event)
@@ -267,7 +266,7 @@ class World:
 
     @property
     def hop(self) -> Hop:
-        """This gateway, as another is told of it."""
+        """This gateway, as a hop for others."""
         assert self.certificate is not None
         return Hop("member", self.internal, self.certificate.fingerprint)
 

@@ -1,4 +1,4 @@
-"""Statements that a stranger might send, made by a grammar with a taste for the dangerous. A seed
+"""Statements that an attacker might send, made by a grammar with a taste for the dangerous. A seed
 gives the same ones everywhere.
 
 What is grown is mostly good SQL, so that it comes past the parser and meets the rules; then some of

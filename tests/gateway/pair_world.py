@@ -32,8 +32,8 @@ class Pair:
     outside: World
     member: World
 
-    def asks(self) -> tuple[int, int]:
-        """How often each has asked its node for the way to the database."""
+    def node_requests(self) -> tuple[int, int]:
+        """How often each has requested a route to the database."""
         return len(self.outside.engine.ways()), len(self.member.engine.ways())
 
 

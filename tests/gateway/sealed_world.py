@@ -1,4 +1,4 @@
-"""The copy of a database that sleeps, for a gateway to read."""
+"""The sealed replica of a hibernating database, for a gateway to read."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from runtime.machine import clock as since_boot
 from tests.gateway.gateway_world import Problem
 
 ASLEEP = Problem("wake-timeout", "it would have been woken")
-"""What a query is told here that goes the ordinary way."""
+"""The error of a query that takes the normal path."""
 
 
 AGE = 5_000_000

@@ -1,4 +1,4 @@
-"""What clients can do to a worker before anybody has asked for their key (F282, F283)."""
+"""What clients can do to a worker before they are authenticated (F282, F283)."""
 
 from __future__ import annotations
 

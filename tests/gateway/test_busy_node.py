@@ -16,7 +16,7 @@ async def slow_iteration(seconds: float) -> None:
     await trio.lowlevel.checkpoint()
 
 
-async def test_F279_many_frames_take_few_turns_of_the_loop() -> None:
+async def test_F279_many_frames_take_few_loop_iterations() -> None:
     async with gateway({("one", "users"): "http://127.0.0.1:1"}) as world:
         for _ in range(200):
             world.engine.gate("one", "users", is_open=False)

@@ -118,7 +118,7 @@ def test_R36_a_token_carries_its_application_and_the_highest_of_its_scopes(
     assert tokens.caller(token(key, issuer.algorithm, aud=["other", "torpor"])).app == "shop"
 
 
-def test_R36_each_bad_token_has_one_clear_refusal() -> None:
+def test_R36_each_bad_token_has_one_clear_error() -> None:
     tokens = Tokens((SHARED, SIGNED), Clock())
     good = token()
     for text, why in (
@@ -162,13 +162,13 @@ def test_R36_each_bad_token_has_one_clear_refusal() -> None:
         assert problem(lambda text=text: tokens.caller(text)) == why, text
     assert (
         problem(lambda: Tokens((), Clock()).caller(good))
-        == "no tokens are taken here: security.jwt names no issuer"
+        == "tokens are not accepted here: security.jwt names no issuer"
     )
 
 
 def test_F87_a_public_key_is_never_taken_for_a_secret() -> None:
     """The old attack: what verifies EdDSA is known to everybody, so a token signed by HMAC under it
-    must not be believed."""
+    must be rejected."""
     for header in (
         {"alg": "HS256"},
         {"alg": "EdDSA"},
@@ -203,7 +203,7 @@ def test_R36_a_verified_token_is_remembered_no_longer_than_it_is_valid() -> None
     assert problem(lambda: tokens.caller(short)) == "the token has expired"
 
 
-def test_R36_while_a_key_is_replaced_both_are_believed() -> None:
+def test_R36_while_a_key_is_replaced_both_are_trusted() -> None:
     old = Issuer("HS256", b"the old secret, of more than 32 bytes", "torpor", "app", "scope")
     tokens = Tokens((old, SHARED), Clock())
     assert tokens.caller(token()).app == tokens.caller(token(old.key)).app == "shop"
@@ -247,7 +247,7 @@ def callers(
     return made
 
 
-def test_R36_F87_each_bad_key_has_one_clear_refusal() -> None:
+def test_R36_F87_each_bad_key_has_one_clear_error() -> None:
     text, digest = new_key()
     key_id, sha256 = text[7:15], bytes.fromhex(digest)
     good = Key(sha256, "shop", "read", 0, False)
@@ -300,14 +300,14 @@ def test_F142_a_request_that_names_two_applications_is_refused() -> None:
             check_application(headers, Caller("shop"))
 
 
-def test_R36_a_key_that_may_not_have_been_heard_of_yet_is_not_called_unknown() -> None:
+def test_R36_a_key_that_may_not_have_arrived_yet_is_not_called_unknown() -> None:
     text, _ = new_key()
     with pytest.raises(ApiError, match="unavailable"):
         of(callers(complete=False), text)
 
 
 @pytest.mark.parametrize("complete", [True, False])
-def test_P61_a_worker_that_was_told_nothing_yet_waits_before_it_says_that_it_is_not_ready(
+def test_P61_a_worker_that_has_no_keys_yet_waits_before_it_says_that_it_is_not_ready(
     complete: bool,
 ) -> None:
     """Else a load balancer would leave a gateway whenever its workers are replaced."""
@@ -320,7 +320,7 @@ def test_P61_a_worker_that_was_told_nothing_yet_waits_before_it_says_that_it_is_
     assert asyncio.run(ready()) == complete
 
 
-def test_R36_a_worker_that_was_told_nothing_yet_waits_for_it() -> None:
+def test_R36_a_worker_that_has_no_keys_yet_waits_for_it() -> None:
     text, digest = new_key()
     made = Callers(WorkerConfig({}), Clock())
 
@@ -425,7 +425,7 @@ async def test_R36_F87_scopes_revocation_and_tokens_at_a_real_gateway(tmp_path: 
 
 
 @pytest.mark.real
-async def test_F92_a_key_that_asks_too_often_is_told_when_to_come_again(tmp_path: Path) -> None:
+async def test_F92_a_key_that_exceeds_its_rate_gets_retry_after(tmp_path: Path) -> None:
     async with (
         gateway({}, requests_per_second=1) as world,
         world.client() as client,

@@ -1,4 +1,4 @@
-"""F85 at the connection: slow, greedy and garbled clients end by themselves, and others are served
+"""F85 at the connection: slow, flooding and garbled clients end by themselves, and others are served
 meanwhile."""
 
 from __future__ import annotations
@@ -142,7 +142,7 @@ def test_F85_a_body_that_trickles_is_ended_and_one_that_flows_takes_as_long_as_i
             for _ in range(20):
                 time.sleep(0.05)
                 client.sendall(bytes(100))
-            assert time.monotonic() - began > 0.8, "twice its patience"
+            assert time.monotonic() - began > 0.8, "twice its timeout"
             assert answer(client).endswith(b"\r\n\r\n2000")
 
 
@@ -238,11 +238,11 @@ def test_F85_beyond_the_most_connections_the_idle_make_room_and_the_busy_do_not(
         began.clear()
         idle.sendall(GET)
         answer(idle)
-        with served.client() as newcomer:
-            newcomer.sendall(GET)
-            assert answer(newcomer).startswith(b"HTTP/1.1 200")
+        with served.client() as new_client:
+            new_client.sendall(GET)
+            assert answer(new_client).startswith(b"HTTP/1.1 200")
             assert rest(idle) == b"", "it was idle for longest"
-            newcomer.sendall(b"GET /wait HTTP/1.1\r\nHost: x\r\n\r\n")
+            new_client.sendall(b"GET /wait HTTP/1.1\r\nHost: x\r\n\r\n")
             assert began.wait(20)
             with served.client() as waits:
                 waits.sendall(GET)
@@ -274,10 +274,10 @@ def test_F149_connections_without_a_whole_request_keep_nobody_out(
     with serve(refuse, limit=2) as served, served.client() as one, served.client() as two:
         one.sendall(half)
         two.sendall(half)
-        with served.client() as newcomer:
-            newcomer.settimeout(10)  # far below the time for a head
-            newcomer.sendall(GET)
-            assert answer(newcomer).startswith(b"HTTP/1.1 401")
+        with served.client() as new_client:
+            new_client.settimeout(10)  # far below the time for a head
+            new_client.sendall(GET)
+            assert answer(new_client).startswith(b"HTTP/1.1 401")
 
 
 def test_F85_without_descriptors_a_worker_waits_and_goes_on(
@@ -371,7 +371,7 @@ def test_F108_a_next_request_that_comes_too_slowly_is_not_the_answer_to_the_writ
         assert b"\r\n\r\n/exec" in said
 
 
-def test_F108_behind_an_answer_that_has_begun_the_refusal_comes_as_one_of_its_own() -> None:
+def test_F108_behind_an_answer_that_has_begun_the_error_is_a_response_of_its_own() -> None:
     async def streams(_scope: Any, receive: Any, send: Any) -> None:
         await receive()
         await send(
@@ -399,7 +399,7 @@ UPGRADES = b"Connection: Upgrade, HTTP2-Settings\r\nUpgrade: h2c\r\nHTTP2-Settin
 
 @pytest.mark.parametrize("cut", [0, 30, len(UPGRADES), -40, -36, -1])
 @pytest.mark.parametrize("chunked", [False, True])
-def test_F108_a_request_that_asks_for_an_upgrade_keeps_its_body(cut: int, chunked: bool) -> None:
+def test_F108_an_upgrade_request_keeps_its_body(cut: int, chunked: bool) -> None:
     """And no byte of it is taken for another request, however it is cut into segments."""
     body = b"GET /smuggled HTTP/1.1\r\nHost: x\r\n\r\n"
     length = b"Transfer-Encoding: chunked" if chunked else b"Content-Length: %d" % len(body)

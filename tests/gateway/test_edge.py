@@ -57,8 +57,8 @@ async def test_every_answer_is_hardened_and_no_other_site_may_read_it() -> None:
     async with gateway() as world, world.client() as client:
         for path in ("/healthz", "/readyz", "/nothing", "/v1/database/list", "/v1/database/query"):
             for method in ("GET", "POST", "OPTIONS", "DELETE"):
-                asks = {"Origin": SITE, "Access-Control-Request-Method": "POST"}
-                answer = hardened(await client.request(method, path, headers=asks))
+                node_requests = {"Origin": SITE, "Access-Control-Request-Method": "POST"}
+                answer = hardened(await client.request(method, path, headers=node_requests))
                 assert not [name for name in answer.headers if name.startswith("access-control")]
                 assert len(answer.headers["x-request-id"]) == 16
         async with world.client("") as outsider:
@@ -69,9 +69,11 @@ async def test_the_pages_of_a_configured_origin_may_call_and_read_and_those_of_o
     None
 ):
     async with gateway(origins=(SITE,)) as world, world.client() as client:
-        asks = {"Origin": SITE, "Access-Control-Request-Method": "POST"}
-        asks["Access-Control-Request-Headers"] = "authorization, content-type, idempotency-key"
-        preflight = hardened(await client.options("/v1/database/query", headers=asks))
+        node_requests = {"Origin": SITE, "Access-Control-Request-Method": "POST"}
+        node_requests["Access-Control-Request-Headers"] = (
+            "authorization, content-type, idempotency-key"
+        )
+        preflight = hardened(await client.options("/v1/database/query", headers=node_requests))
         assert preflight.status_code == 200
         assert preflight.headers["access-control-allow-origin"] == SITE
         assert "access-control-allow-credentials" not in preflight.headers
@@ -85,7 +87,9 @@ async def test_the_pages_of_a_configured_origin_may_call_and_read_and_those_of_o
             answer = await client.get("/v1/database/list", headers={"Origin": other})
             assert "access-control-allow-origin" not in answer.headers
             assert (
-                await client.options("/v1/database/query", headers=asks | {"Origin": other})
+                await client.options(
+                    "/v1/database/query", headers=node_requests | {"Origin": other}
+                )
             ).status_code == 400
 
 
@@ -142,7 +146,7 @@ class Writes(asyncio.Transport):
 
 
 @pytest.mark.parametrize("headers", [[(b"content-length", b"4")], []])
-def test_an_answer_is_one_write_whatever_its_length_is_told_by(
+def test_an_answer_is_one_write_with_a_length_or_chunked(
     headers: list[tuple[bytes, bytes]],
 ) -> None:
     async def ask() -> list[bytes]:
@@ -225,7 +229,7 @@ async def test_F302_a_gateway_that_stops_is_not_ready_and_still_answers(rqlited:
             nursery.start_soon(world.host.stop_accepting)
             answer = await probe.get("/readyz")
             while answer.status_code == 200 and "connection" not in answer.headers:
-                answer = await probe.get("/readyz")  # the worker has not heard its signal yet
+                answer = await probe.get("/readyz")  # the worker has not received its signal yet
             assert kind_of(answer) == "stopping"
             with pytest.raises(httpx.ConnectError):  # not accepted by the system, and then reset
                 await probe.get("/readyz")
@@ -309,7 +313,7 @@ async def test_F85_no_log_line_holds_a_statement_an_argument_or_a_key(
         assert secret not in said
 
 
-def test_an_error_that_nobody_expected_is_told_by_its_kind_and_place_alone(
+def test_an_error_that_nobody_expected_is_logged_by_its_kind_and_place_alone(
     capfd: pytest.CaptureFixture[str],
 ) -> None:
     def fails(argument: str) -> None:

@@ -53,7 +53,7 @@ async def test_F109_a_link_that_breaks_under_a_write_loses_and_doubles_nothing(
 
 
 @pytest.mark.parametrize("how", ["killed", "stopped"])
-async def test_F109_F86_what_is_told_of_writes_is_true_while_the_leader_goes(
+async def test_F109_F86_reported_outcomes_are_true_while_the_leader_goes(
     tmp_path: Path, how: str
 ) -> None:
     over = trio.Event()

@@ -13,7 +13,7 @@ LEASE_S = 5.0
 
 
 class Station:
-    """Gates of one worker, with a clock that a test moves and a list of what the node was told."""
+    """Gates of one worker, with a clock that a test moves and a list of the frames for the node."""
 
     def __init__(self) -> None:
         self.now = 100.0
@@ -38,7 +38,7 @@ class Station:
         return [(f.count, f.in_flight) for f in self.sent if isinstance(f, Used)]
 
 
-def test_P30_nothing_enters_before_the_node_opened_a_door() -> None:
+def test_P30_nothing_enters_before_the_node_opened_a_gate() -> None:
     s = Station()
     assert s.enter() is None
     s.update(1, is_open=False)
@@ -46,7 +46,7 @@ def test_P30_nothing_enters_before_the_node_opened_a_door() -> None:
     assert s.acks == [(1, 0)]
 
 
-def test_F41_a_closed_door_is_acknowledged_at_once_and_again_when_the_last_query_has_ended() -> (
+def test_F41_a_closed_gate_is_acknowledged_at_once_and_again_when_the_last_query_has_ended() -> (
     None
 ):
     s = Station()
@@ -63,7 +63,7 @@ def test_F41_a_closed_door_is_acknowledged_at_once_and_again_when_the_last_query
     assert s.acks[-1] == (2, 0)
 
 
-def test_F41_a_reopened_door_serves_at_its_new_address_and_old_queries_stay_counted() -> None:
+def test_F41_a_reopened_gate_serves_at_its_new_address_and_old_queries_stay_counted() -> None:
     s = Station()
     s.update(1, is_open=True)
     old = s.enter()
@@ -83,7 +83,7 @@ def test_F41_a_reopened_door_serves_at_its_new_address_and_old_queries_stay_coun
     assert s.acks[-1] == (4, 0)
 
 
-def test_P30_an_overtaken_door_changes_nothing_and_is_not_acknowledged() -> None:
+def test_P30_an_overtaken_gate_changes_nothing_and_is_not_acknowledged() -> None:
     s = Station()
     s.update(5, is_open=False)
     assert not s.update(4, is_open=True)
@@ -134,7 +134,7 @@ def test_P30_without_a_lease_nothing_enters_even_before_the_channel_is_read() ->
     assert s.enter() is None
 
 
-def test_R41_use_is_told_at_once_after_quiet_then_at_most_once_a_second() -> None:
+def test_R41_use_is_reported_at_once_after_quiet_then_at_most_once_a_second() -> None:
     s = Station()
     s.update(1, is_open=True)
     for _ in range(3):
@@ -151,7 +151,7 @@ def test_R41_use_is_told_at_once_after_quiet_then_at_most_once_a_second() -> Non
     assert len(s.used) == 2, "a quiet database costs no frame"
 
 
-def test_F40_the_end_of_a_long_query_is_told_too() -> None:
+def test_F40_the_end_of_a_long_query_is_reported_too() -> None:
     s = Station()
     s.update(1, is_open=True)
     permit = s.enter()
@@ -164,7 +164,9 @@ def test_F40_the_end_of_a_long_query_is_told_too() -> None:
     assert s.used == [(1, 1), (0, 0)]
 
 
-def test_F40_use_is_told_before_the_acknowledgement_that_could_put_the_database_to_sleep() -> None:
+def test_F40_use_is_reported_before_the_acknowledgement_that_could_put_the_database_to_sleep() -> (
+    None
+):
     s = Station()
     s.update(1, is_open=True)
     assert s.enter() is not None
@@ -172,7 +174,7 @@ def test_F40_use_is_told_before_the_acknowledgement_that_could_put_the_database_
     assert [type(f) for f in s.sent] == [GateAck, Used, GateAck]
 
 
-def test_F107_P30_a_passage_given_back_twice_counts_once() -> None:
+def test_F107_P30_a_permit_released_twice_counts_once() -> None:
     s = Station()
     s.update(1, is_open=True)
     permit, other = s.enter(), s.enter()
@@ -192,7 +194,7 @@ class AnyInterleaving(RuleBasedStateMachine):
     acknowledgement that enables a vote (closed, nothing in flight, the newest generation) is true
     when it is given, and stays true for that generation."""
 
-    permits = Bundle("passages")
+    permits = Bundle("permits")
 
     def __init__(self) -> None:
         super().__init__()
@@ -223,7 +225,7 @@ class AnyInterleaving(RuleBasedStateMachine):
     def query(self) -> Permit | None:
         permit = self.station.enter()
         if permit is not None:
-            assert self.newest[permit.incarnation][1], "it entered by a closed or forgotten door"
+            assert self.newest[permit.incarnation][1], "it entered by a closed or forgotten gate"
             self.flying[permit.incarnation] = self.flying.get(permit.incarnation, 0) + 1
         return permit
 

@@ -78,7 +78,7 @@ async def test_F107_P30_a_client_may_leave_at_any_moment(tmp_path: Path) -> None
         assert await rows(client, counts) == [[0, 30]]
 
 
-async def test_R31_F86_of_many_writers_each_is_told_what_became_of_its_own(tmp_path: Path) -> None:
+async def test_R31_F86_of_many_writers_each_gets_its_own_outcome(tmp_path: Path) -> None:
     outcomes: list[tuple[int, int, str | int]] = []
 
     async def writes(client: httpx.AsyncClient, who: int) -> None:

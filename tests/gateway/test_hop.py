@@ -1,5 +1,5 @@
 """Gateway to gateway, with real workers, real TLS and a real rqlited: one hop, only between
-gateways that believe each other, and nothing is sent twice (F93, F86, F14, F51)."""
+gateways that trust each other, and nothing is sent twice (F93, F86, F14, F51)."""
 
 from __future__ import annotations
 
@@ -65,23 +65,23 @@ async def test_F93_reads_and_writes_go_one_hop_and_are_counted_at_the_member(
         assert written.json() == {"rows_affected": 1, "last_insert_id": 1}
         read = await post(client, "query", sql="SELECT v FROM t WHERE v = :v", args={"v": 7})
         assert read.json() == {"items": [{"v": 7}], "count": 1}
-        assert two.asks() == (1, 1), "neither node is in every query's path"
+        assert two.node_requests() == (1, 1), "neither node is in every query's path"
         assert two.member.engine.of(DatabaseRequest)[0].forwarded
         assert not two.outside.engine.of(DatabaseRequest)[0].forwarded
-        assert two.member.engine.of(Used), "its door has counted them"
+        assert two.member.engine.of(Used), "its gate has counted them"
         assert not two.outside.engine.of(Used)
 
 
-async def test_R61_a_member_s_failure_is_told_as_it_is_under_one_request_id(
+async def test_R61_a_member_s_failure_is_passed_on_unchanged_under_one_request_id(
     rqlited: Rqlited, certificates: list[Certificate]
 ) -> None:
     async with pair(certificates, rqlited.url) as two, two.outside.client() as client:
         failed = await post(client, "query", sql="SELECT v FROM nowhere")
         assert (kind_of(failed), failed.status_code) == ("sql-error", 400)
         assert "nowhere" in failed.json()["detail"]
-        assert two.asks() == (1, 1)
+        assert two.node_requests() == (1, 1)
         await post(client, "query", sql="SELECT v FROM nowhere")
-        assert two.asks() == (1, 1), "the statement's fault is not the route's"
+        assert two.node_requests() == (1, 1), "the statement's fault is not the route's"
 
 
 async def test_F93_a_gateway_with_another_certificate_than_its_node_signed_is_sent_nothing(
@@ -95,13 +95,13 @@ async def test_F93_a_gateway_with_another_certificate_than_its_node_signed_is_se
         assert kind_of(refused) == "unavailable"
         assert "its certificate is not the one that its node has signed" in refused.json()["detail"]
         assert "may_have_committed" not in refused.json()
-        assert two.asks() == (2, 0), "asked once more, and never sent"
+        assert two.node_requests() == (2, 0), "asked once more, and never sent"
 
 
-async def test_F93_a_gateway_that_is_not_believed_is_not_read(
+async def test_F93_a_gateway_that_is_not_trusted_is_not_read(
     rqlited: Rqlited, certificates: list[Certificate]
 ) -> None:
-    """Its certificate is of the cluster; only no heartbeat that the member heard names it."""
+    """Its certificate is of the cluster; only no heartbeat that the member received names it."""
     async with (
         pair(certificates, rqlited.url, trusted=False) as two,
         two.outside.client() as client,
@@ -111,12 +111,12 @@ async def test_F93_a_gateway_that_is_not_believed_is_not_read(
         assert kind_of(refused) == "unavailable"
         assert "does not take our queries" in refused.json()["detail"]
         assert "may_have_committed" not in refused.json()
-        assert two.asks()[1] == 0
+        assert two.node_requests()[1] == 0
         two.member.host.send(None, Trusted((certificates[0].fingerprint,)))
         await until_served(client)
 
 
-async def test_F93_who_is_no_longer_believed_loses_its_connections(
+async def test_F93_who_is_no_longer_trusted_loses_its_connections(
     rqlited: Rqlited, certificates: list[Certificate]
 ) -> None:
     async with pair(certificates, rqlited.url) as two, two.outside.client() as client:
@@ -143,7 +143,7 @@ async def test_F93_another_cluster_s_gateway_gets_no_further_than_the_handshake(
         refused = await post(client, "exec", sql="CREATE TABLE t (v)")
         assert kind_of(refused) == "unavailable"
         assert "certificate verify failed" in refused.json()["detail"]
-        assert two.asks()[1] == 0
+        assert two.node_requests()[1] == 0
 
 
 async def test_F93_neither_plain_HTTP_nor_TLS_without_a_certificate_is_answered(
@@ -162,10 +162,10 @@ async def test_F93_neither_plain_HTTP_nor_TLS_without_a_certificate_is_answered(
         outsider.check_hostname = False
         outsider.verify_mode = ssl.CERT_NONE
         assert await trio.to_thread.run_sync(exchange, host, int(port), request, outsider) == b""
-        assert two.asks()[1] == 0
+        assert two.node_requests()[1] == 0
 
 
-async def test_F93_bytes_that_came_with_a_stranger_s_handshake_are_not_read() -> None:
+async def test_F93_bytes_that_came_with_an_untrusted_handshake_are_not_read() -> None:
     """They may be there before the connection's end is."""
     served: list[str] = []
 
@@ -258,7 +258,7 @@ async def test_F93_clients_cannot_pretend_to_be_a_gateway(
         assert kind_of(own) == "no-such-database", "the key's application has none of that name"
 
 
-async def test_F93_F14_one_hop_only_and_a_stale_directory_is_asked_once_more(
+async def test_F93_F14_one_hop_only_and_a_stale_route_is_requested_once_more(
     rqlited: Rqlited, certificates: list[Certificate]
 ) -> None:
     """The first gateway is sent to a node that serves nothing: that one sends it nowhere, although
@@ -274,7 +274,7 @@ async def test_F93_F14_one_hop_only_and_a_stale_directory_is_asked_once_more(
             two.outside.engine.hops[USERS] = [stale, right]
             written = await post(client, "exec", sql="CREATE TABLE t (v)")
             assert written.status_code == 200
-            assert two.asks() == (2, 1)
+            assert two.node_requests() == (2, 1)
             assert len(third.engine.ways()) == 1
             assert third.engine.ways()[0].forwarded
         async with two.outside.client("two") as client:
@@ -290,7 +290,7 @@ async def test_F93_F14_one_hop_only_and_a_stale_directory_is_asked_once_more(
             assert len(third.engine.ways()) == 3, "a route that was wrong is not tried again"
 
 
-async def test_F86_a_member_that_is_gone_before_anything_was_sent_is_passed_over(
+async def test_F86_a_member_that_is_down_before_anything_was_sent_is_passed_over(
     rqlited: Rqlited, certificates: list[Certificate]
 ) -> None:
     async with pair(certificates, rqlited.url) as two, two.outside.client() as client:
@@ -302,7 +302,7 @@ async def test_F86_a_member_that_is_gone_before_anything_was_sent_is_passed_over
         assert (await post(client, "query", sql="SELECT count(*) AS n FROM t")).json()["items"] == [
             {"n": 1}
         ]
-        assert two.asks() == (1, 1)
+        assert two.node_requests() == (1, 1)
 
 
 async def test_F54_a_member_that_lost_its_replica_lets_nothing_in_and_the_next_one_is_sent_to(
@@ -317,7 +317,7 @@ async def test_F54_a_member_that_lost_its_replica_lets_nothing_in_and_the_next_o
         async with two.outside.client() as client:
             two.outside.engine.hops[USERS] = [(third.hop, two.member.hop)]
             assert (await post(client, "exec", sql="CREATE TABLE t (v)")).status_code == 200
-            assert two.asks() == (1, 1), "the node outside is not asked again"
+            assert two.node_requests() == (1, 1), "the node outside is not asked again"
             assert len(third.engine.ways()) == 1
 
 
@@ -382,7 +382,7 @@ async def test_F86_a_write_whose_member_dies_may_have_committed_and_is_sent_nowh
         assert kind_of(answers[0]) == "may-have-committed"
         assert answers[0].json()["may_have_committed"] is True
         assert not third.engine.ways()
-        assert two.asks()[0] == 1
+        assert two.node_requests()[0] == 1
         assert (await post(client, "query", sql="SELECT * FROM big")).json()["count"] == 2
         assert len(third.engine.ways()) == 1, "the member that has failed is tried last"
 
@@ -438,13 +438,13 @@ async def test_F50_a_read_whose_member_dies_is_answered_by_the_next_one(
             await in_flight(two.member)
             await kill_workers(two.member, third, two.outside)
         assert answers[0].json()["items"] == [{"n": 3_000_000}]
-        assert two.asks() == (2, 1), (
+        assert two.node_requests() == (2, 1), (
             "the route was dropped with the connection, and the dead member is tried last"
         )
         assert len(third.engine.ways()) == 1
 
 
-async def test_F86_a_read_whose_only_member_dies_is_told_what_its_node_knows(
+async def test_F86_a_read_whose_only_member_dies_gets_the_error_of_its_node(
     rqlited: Rqlited, certificates: list[Certificate]
 ) -> None:
     async with pair(certificates, rqlited.url) as two, two.outside.client() as client:
@@ -461,10 +461,10 @@ async def test_F86_a_read_whose_only_member_dies_is_told_what_its_node_knows(
             )
             await kill_workers(two.member, two.outside)
         assert kind_of(answers[0]) == "members-unheard"
-        assert two.asks() == (2, 1)
+        assert two.node_requests() == (2, 1)
 
 
-async def test_F50_a_read_whose_member_stands_still_is_answered_by_the_next_one(
+async def test_F50_a_read_whose_member_stalls_is_answered_by_the_next_one(
     rqlited: Rqlited, certificates: list[Certificate]
 ) -> None:
     async with (
@@ -514,7 +514,7 @@ def listening(address: str) -> int:
     return int(address.rpartition(":")[2])
 
 
-async def test_R37_the_member_is_told_how_much_time_is_left(
+async def test_R37_the_member_receives_the_remaining_time(
     rqlited: Rqlited, certificates: list[Certificate]
 ) -> None:
     """Its own query_timeout is 30 s; the read is ended in its rqlited all the same."""
@@ -527,7 +527,7 @@ async def test_R37_the_member_is_told_how_much_time_is_left(
         await two.member.engine.until(lambda: two.member.engine.of(Used)[-1].in_flight == 0)
 
 
-async def test_F51_queries_that_wait_at_a_member_ask_its_node_once(
+async def test_F51_queries_that_wait_at_a_member_send_its_node_one_request(
     rqlited: Rqlited, certificates: list[Certificate]
 ) -> None:
     async with pair(certificates, rqlited.url) as two:
@@ -545,7 +545,7 @@ async def test_F51_queries_that_wait_at_a_member_ask_its_node_once(
             two.member.engine.silent = False
             two.member.engine.reply(ask[0])
         assert [a.status_code for a in answers] == [200] * 150
-        assert two.asks() == (1, 1)
+        assert two.node_requests() == (1, 1)
 
 
 async def test_F85_queries_on_their_way_to_members_are_bounded_too(

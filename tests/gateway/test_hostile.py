@@ -156,7 +156,7 @@ async def send_all(
 
 
 async def until_quiet(node: Rqlited) -> None:
-    """Until it uses no more of a processor than an idle one: nothing that was begun goes on for
+    """Until it uses no more CPU than an idle one: nothing that was begun goes on for
     ever."""
     assert node.process is not None
     process = psutil.Process(node.process.pid)

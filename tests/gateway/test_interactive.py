@@ -141,7 +141,7 @@ async def test_R21_a_commit_may_bring_last_statements(served: World) -> None:
         assert await rows(client, "SELECT what FROM log") == [["a"]]
 
 
-async def test_F196_who_has_heard_no_can_rely_on_it(served: World) -> None:
+async def test_F196_the_outcome_not_committed_is_final(served: World) -> None:
     async with served.client() as client:
         tx = Tx(client)
         await tx.do("INSERT INTO log VALUES ('a')")

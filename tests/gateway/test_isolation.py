@@ -209,7 +209,7 @@ async def test_F82_F85_no_name_leads_out_of_the_application(
     await untouched(world)
 
 
-async def test_F93_F85_no_path_leads_to_what_only_other_gateways_may_ask(
+async def test_F93_F85_no_path_leads_to_the_endpoints_for_other_gateways(
     served: tuple[World, dict[str, Rqlited]],
 ) -> None:
     """As raw bytes: clients tidy paths up."""

@@ -72,7 +72,7 @@ async def test_F41_P30_a_query_during_the_drain_is_answered_and_the_vote_waits_f
         async with trio.open_nursery() as nursery:
             nursery.start_soon(slow)
             await in_flight(world)
-            world.engine.silent = True  # the engine is asleep to asks while it proposes
+            world.engine.silent = True  # the engine ignores requests while it proposes
             closed = world.engine.gate("one", "users", is_open=False)
             first = await world.engine.until(
                 lambda: [a for a in world.engine.of(GateAck) if a.generation == closed]
@@ -87,7 +87,7 @@ async def test_F41_P30_a_query_during_the_drain_is_answered_and_the_vote_waits_f
         assert [a.json()["items"] for a in answers] == [[{"n": 3_000_000}]] * 2
 
 
-async def test_F51_however_many_queries_wait_the_node_is_asked_once(rqlited: Rqlited) -> None:
+async def test_F51_however_many_queries_wait_the_node_gets_one_request(rqlited: Rqlited) -> None:
     async with gateway({("one", "users"): rqlited.url}, waiting_per_database=200) as world:
         world.engine.silent = True
         answers: list[httpx.Response] = []
@@ -109,7 +109,7 @@ async def test_F51_however_many_queries_wait_the_node_is_asked_once(rqlited: Rql
         assert len(world.engine.of(DatabaseRequest)) == 1
 
 
-async def test_R37_waiting_for_a_door_ends_too(rqlited: Rqlited) -> None:
+async def test_R37_waiting_for_a_gate_ends_too(rqlited: Rqlited) -> None:
     async with (
         gateway({("one", "users"): rqlited.url}, wait_timeout_s=0.3) as world,
         world.client() as client,
@@ -153,7 +153,7 @@ async def test_F89_the_read_of_a_client_that_hangs_up_ends_by_its_timeout(rqlite
         await world.engine.drained(world.engine.gate("one", "users", is_open=False))
 
 
-async def test_F60_a_dead_rqlited_is_asked_for_again_and_reads_and_writes_arrive_once(
+async def test_F60_a_dead_rqlited_is_requested_again_and_reads_and_writes_arrive_once(
     rqlited: Rqlited,
 ) -> None:
     async with gateway({("one", "users"): rqlited.url}) as world, world.client() as client:
@@ -182,7 +182,7 @@ async def test_F60_a_dead_rqlited_is_asked_for_again_and_reads_and_writes_arrive
         ]
 
 
-async def test_R37_F90_a_write_beyond_its_deadline_is_told_and_stays_counted(
+async def test_R37_F90_a_write_beyond_its_deadline_times_out_and_stays_counted(
     tmp_path: Path,
 ) -> None:
     schema = "CREATE TABLE t (v)"
@@ -265,7 +265,7 @@ async def test_R61_a_taken_port_is_one_line_that_names_it(monkeypatch: pytest.Mo
             await second.run()
         assert "\n" not in str(failed.value)
     for wrong in ("nowhere", "127.0.0.1:", "127.0.0.1:99999", "127.0.0.1:x"):
-        with pytest.raises(GatewayFailed, match="no host:port"):
+        with pytest.raises(GatewayFailed, match="not host:port"):
             await GatewayHost(
                 listen=wrong, workers=1, config=WorkerConfig({}), deliver=lambda _: None
             ).run()

@@ -30,7 +30,7 @@ def test_F287_connections_with_a_key_come_first_and_costly_ones_last() -> None:
     async def crowd() -> None:
         budget, transport = ParseBudget(), Mock(is_closing=lambda: False)
         while budget.left():
-            pass  # others have used this turn
+            pass  # others have used this budget
         for reader in (
             Reader("costly", parsed, costly=True),
             Reader("anonymous", parsed, anonymous=True),

@@ -90,7 +90,7 @@ async def test_F144_a_full_database_takes_only_writes_that_make_room(
         assert (by_rqlite.status_code, by_rqlite.text[:14]) == (409, "quota-reached:")
 
         await write(neighbour, "INSERT INTO t(v) VALUES (7)")
-        await served.host.restart()  # a new worker is told, too
+        await served.host.restart()  # a new worker gets the limits too
         assert await outcome(client, "exec", False, sql="UPDATE t SET v = 1") == "quota-reached"
         assert await outcome(client, "query", False, sql="SELECT * FROM t") == "done"
         for endpoint, members in (

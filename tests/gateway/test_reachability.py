@@ -1,4 +1,4 @@
-"""A machine that is dead is told from a gateway that is busy, by the kernels alone (F50)."""
+"""The kernels alone distinguish a dead machine from a busy gateway (F50)."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from tests.gateway.pair_world import certificate
 
 
 @pytest.mark.timeout(30)
-def test_F50_a_machine_is_gone_when_not_even_its_kernel_answers() -> None:
+def test_F50_a_machine_is_down_when_not_even_its_kernel_answers() -> None:
     with socket.create_server(("127.0.0.1", 0), backlog=0) as never_accepting:
         uvloop.run(reach(*never_accepting.getsockname()))
         # Its queue is full now, so the kernel is as silent as one without power.

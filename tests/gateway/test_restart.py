@@ -164,7 +164,7 @@ async def test_a_restart_answers_what_is_in_flight_by_the_old_worker_while_the_n
         await world.engine.until(lambda: world.engine.of(WorkerLeft))
 
 
-async def test_a_connection_that_said_nothing_yet_is_answered_by_the_worker_that_leaves(
+async def test_a_connection_that_sent_nothing_yet_is_answered_by_the_worker_that_leaves(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(host_module, "IDLE_S", 60.0)
@@ -177,7 +177,7 @@ async def test_a_connection_that_said_nothing_yet_is_answered_by_the_worker_that
             await client.get("/healthz")  # after it: so that one was accepted
             await world.host.restart()
             while (await client.get("/healthz")).headers.get("connection") != "close":
-                pass  # the old worker has not heard yet that it leaves
+                pass  # the old worker does not know yet that it is being replaced
             await stream.send_all(b"GET /healthz HTTP/1.1\r\nHost: x\r\n\r\n")
             answer = b""
             async for data in stream:
@@ -216,7 +216,7 @@ async def test_a_restart_whose_new_worker_does_not_serve_leaves_the_old_one(
             return worker
 
         monkeypatch.setattr(host_module, "start", dies_at_start)
-        with pytest.raises(NotRestarted, match="did not come to serve"):
+        with pytest.raises(NotRestarted, match="did not start"):
             await world.host.restart()
         monkeypatch.undo()
         assert {w.pid for w in world.workers()} == {w.pid for w in before}

@@ -22,7 +22,7 @@ class Clock:
         return self.now
 
 
-def test_a_route_is_believed_for_some_seconds_and_dropped_when_it_failed() -> None:
+def test_a_route_is_cached_for_some_seconds_and_dropped_when_it_failed() -> None:
     clock = Clock()
     routes = Routes(clock)
     assert routes.get("app", "users") == ()

@@ -237,7 +237,7 @@ def client(to: Listener, app: str = APP, database: str = "users") -> httpx.Async
     return httpx.AsyncClient(base_url=to.url, auth=(database, to.node.keys[app]), timeout=40)
 
 
-async def test_R36_F127_who_is_refused_is_told_how_to_come_in(tmp_path: Path) -> None:
+async def test_R36_F127_a_rejected_client_gets_a_challenge(tmp_path: Path) -> None:
     async with listeners(tmp_path, size=1) as (one,):
         for auth in (None, ("users", "nonsense"), ("users", "")):
             async with httpx.AsyncClient(base_url=one.url, auth=auth) as asking:

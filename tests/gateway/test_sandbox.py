@@ -114,7 +114,7 @@ async def test_F121_a_file_that_breaks_its_reader_is_refused_and_others_are_serv
     assert refused == ["invalid-file"]
 
 
-def test_F121_who_reads_what_strangers_send_can_open_nothing_and_is_ended_in_time(
+def test_F121_a_sandbox_can_open_nothing_and_is_ended_in_time(
     tmp_path: Path,
 ) -> None:
     """Also without Landlock no file or socket can be opened."""

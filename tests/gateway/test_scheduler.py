@@ -1,4 +1,4 @@
-"""No application has a worker for itself while others ask (F276, F277)."""
+"""No application has a worker for itself while others are active (F276, F277)."""
 
 from __future__ import annotations
 
@@ -81,7 +81,7 @@ def test_F276_a_flood_waits_in_its_order_and_others_pass_it(flooder: str) -> Non
     play(story())
 
 
-def test_F276_who_is_alone_waits_for_nothing_whatever_strangers_do() -> None:
+def test_F276_a_lone_application_never_waits_for_anonymous_clients() -> None:
     async def story() -> None:
         scheduler = Scheduler(1, lambda: True)
         scheduler.admit("gone")
@@ -120,7 +120,7 @@ def test_F276_heavy_work_rests_and_holds_up_only_its_own_application() -> None:
     play(story())
 
 
-def test_F281_large_requests_that_come_together_take_one_turn_of_the_loop_each() -> None:
+def test_F281_large_requests_that_come_together_take_one_loop_iteration_each() -> None:
     order: list[str] = []
 
     async def story() -> None:

@@ -1,5 +1,4 @@
-"""A gateway worker and the copies of sleeping databases: whom it asks, what it tells, and how fast
-it lets go when a start is wanted."""
+"""Reads of sealed replicas: a worker's frames, and how fast it releases a replica for a start."""
 
 from __future__ import annotations
 
@@ -76,7 +75,7 @@ async def test_P34_an_old_answer_has_its_age_and_wakes_nothing(asleep: World) ->
     ],
     ids=str,
 )
-async def test_F53_what_the_copy_does_not_answer_goes_the_ordinary_way(
+async def test_F53_what_the_sealed_replica_does_not_answer_goes_the_ordinary_way(
     asleep: World, members: dict[str, Any]
 ) -> None:
     async with asleep.client() as client:
@@ -92,7 +91,7 @@ async def test_F53_a_file_that_is_not_the_one_of_the_stop_answers_nothing(
         assert kind_of(await post(client, "query", sql="SELECT 1", max_stale="1h")) == ASLEEP.type
 
 
-async def test_F53_a_copy_that_is_gone_or_damaged_or_has_a_log_answers_nothing(
+async def test_F53_a_file_that_is_missing_or_damaged_or_has_a_log_answers_nothing(
     asleep: World, tmp_path: Path
 ) -> None:
     gone, logged, damaged = (sealed_copy(tmp_path, name) for name in ("gone", "logged", "damaged"))
@@ -108,7 +107,7 @@ async def test_F53_a_copy_that_is_gone_or_damaged_or_has_a_log_answers_nothing(
             assert kind_of(answer) == ASLEEP.type, copy.path
 
 
-async def test_P34_reading_a_copy_changes_no_file_and_errors_wake_nothing(
+async def test_P34_a_sealed_read_changes_no_file_and_errors_wake_nothing(
     asleep: World, copy: SealedReplica, tmp_path: Path
 ) -> None:
     async with asleep.client() as client:
@@ -126,7 +125,9 @@ async def test_R36_another_application_reads_nothing_of_it(asleep: World) -> Non
         assert kind_of(await post(client, "query", sql="SELECT 1", max_stale="1h")) == ASLEEP.type
 
 
-async def test_F188_no_copy_is_read_for_ever_whatever_a_client_accepts(copy: SealedReplica) -> None:
+async def test_F188_no_sealed_replica_is_read_for_ever_whatever_a_client_accepts(
+    copy: SealedReplica,
+) -> None:
     old = copy.current_at - int(OLDEST_S * 1e6)
     async with gateway() as world, world.client() as client:
         world.engine.refuse = ASLEEP
@@ -156,7 +157,7 @@ async def test_F85_a_strong_read_accepts_no_age_and_an_old_answer_is_bounded_lik
 async def test_P34_closing_cuts_every_reader_off_and_says_when_none_is_left(
     asleep: World, copy: SealedReplica
 ) -> None:
-    """Three clients read for ever. They are told what the ordinary way tells them, at once."""
+    """Three clients read for ever. They get the error of the normal path at once."""
     answers: list[httpx.Response] = []
 
     async def one(client: httpx.AsyncClient) -> None:

@@ -1,5 +1,4 @@
-"""A worker reads the newest rows of a sleeping database from its copy only if its node has found out,
-since the client asked, that the database sleeps on (P35)."""
+"""A worker reads the newest rows of a sleeping database from its sealed replica only if its node has confirmed, after the request arrived, that the database sleeps on (P35)."""
 
 from __future__ import annotations
 
@@ -24,7 +23,7 @@ COPY = SealedReplica("one", "users", "one-users", 1, True, "the copy", proven=Tr
 
 @define
 class Node:
-    """What the worker has told it. ``read`` has the paths of the copies that were read."""
+    """The worker's frames. ``read`` has the paths of the replicas that were read."""
 
     frames: list[Any] = field(factory=list[Any])
     read: list[str] = field(factory=list[str])
@@ -81,7 +80,7 @@ def test_F172_a_late_answer_does_not_count_for_a_client_that_came_later(
     asyncio.run(story())
 
 
-def test_F51_many_who_ask_at_once_are_one_question(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_F51_concurrent_reads_share_one_check(monkeypatch: pytest.MonkeyPatch) -> None:
     """They accept old rows, so one response of the node serves all of them."""
     monkeypatch.setattr(sealed, "NODE_TIMEOUT_S", 1e6)
 
@@ -97,7 +96,7 @@ def test_F51_many_who_ask_at_once_are_one_question(monkeypatch: pytest.MonkeyPat
     asyncio.run(story())
 
 
-def test_F392_a_read_that_a_start_cuts_off_asks_again_but_not_for_ever(
+def test_F392_a_read_that_a_start_cuts_off_retries_but_not_for_ever(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(sealed, "RETRY_S", (0, 0))

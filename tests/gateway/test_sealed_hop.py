@@ -1,5 +1,5 @@
 """Old answers through a gateway whose node has nothing of the database: a member's gateway gives
-them, one hop away, and no node is asked to wake what sleeps (P34, F93)."""
+them, one hop away, and nothing wakes (P34, F93)."""
 
 from __future__ import annotations
 
@@ -40,13 +40,13 @@ async def old(client: httpx.AsyncClient, max_stale: Any = "1h") -> httpx.Respons
     return await post(client, "query", sql="SELECT count(*) AS n FROM t", max_stale=max_stale)
 
 
-async def test_P34_a_member_answers_with_the_age_and_nobody_is_asked_to_wake(two: Pair) -> None:
+async def test_P34_a_member_answers_with_the_age_and_nothing_wakes(two: Pair) -> None:
     async with two.outside.client() as client:
         for _ in range(3):
             answer = (await old(client)).json()
             assert 5 <= answer.pop("age_s") < 3600
             assert answer == {"items": [{"n": 100}], "count": 1}
-    assert two.asks() == (0, 0)
+    assert two.node_requests() == (0, 0)
     assert len(two.outside.engine.of(ReadSealed)) == 1, "the node is not in every query's path"
     assert len(two.member.engine.of(ReadSealed)) == 1
 
@@ -54,34 +54,34 @@ async def test_P34_a_member_answers_with_the_age_and_nobody_is_asked_to_wake(two
 async def test_P34_what_is_too_old_there_is_woken_by_the_member_alone(two: Pair) -> None:
     async with two.outside.client() as client:
         assert kind_of(await old(client, "4s")) == ASLEEP.type
-        assert two.asks() == (0, 1)
+        assert two.node_requests() == (0, 1)
         assert two.member.engine.of(DatabaseRequest)[0].forwarded
         assert "age_s" in (await old(client)).json()
 
 
-async def test_P34_a_query_that_accepts_no_age_asks_its_node_as_ever(two: Pair) -> None:
+async def test_P34_a_query_that_accepts_no_age_goes_to_its_node_as_usual(two: Pair) -> None:
     async with two.outside.client() as client:
         assert (
             kind_of(await post(client, "query", sql="SELECT count(*) AS n FROM t")) == ASLEEP.type
         )
-    assert two.asks() == (1, 0)
+    assert two.node_requests() == (1, 0)
     assert two.outside.engine.of(ReadSealed) == []
 
 
-async def test_P34_a_member_that_is_gone_is_passed_over(two: Pair, tmp_path: Path) -> None:
+async def test_P34_a_member_that_is_down_is_passed_over(two: Pair, tmp_path: Path) -> None:
     named(two.outside, nobody([certificate(tmp_path, "gone")] * 3), two.member.hop)
     async with two.outside.client() as client:
         assert "age_s" in (await old(client)).json()
-    assert two.asks() == (0, 0)
+    assert two.node_requests() == (0, 0)
 
 
-async def test_F14_when_no_member_can_be_reached_the_node_is_asked_for_a_way_and_not_for_a_copy_again(
+async def test_F14_when_no_member_can_be_reached_the_worker_requests_a_route_and_no_second_sealed_read(
     two: Pair, tmp_path: Path
 ) -> None:
     named(two.outside, nobody([certificate(tmp_path, "gone")] * 3))
     async with two.outside.client() as client:
         assert kind_of(await old(client)) == ASLEEP.type
-        assert two.asks() == (1, 0)
+        assert two.node_requests() == (1, 0)
         assert len(two.outside.engine.of(ReadSealed)) == 1
         named(two.outside, two.member.hop)
         assert "age_s" in (await old(client)).json(), "the way that led nowhere is forgotten"
@@ -98,7 +98,7 @@ async def test_F93_what_came_from_a_gateway_is_never_sent_on(two: Pair, tmp_path
         two.member.engine.hops[USERS] = [(other.hop,)]
         async with two.outside.client() as client:
             assert kind_of(await old(client)) == ASLEEP.type
-            assert two.asks() == (1, 1), (
+            assert two.node_requests() == (1, 1), (
                 "the member lets nothing in, so the node outside is asked for a way"
             )
             assert other.engine.of(ReadSealed) == []

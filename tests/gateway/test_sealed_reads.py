@@ -102,7 +102,7 @@ async def test_F53_an_age_that_is_not_known_is_refused(tmp_path: Path) -> None:
             assert w.count(action("Start"), since=at) == 1
 
 
-async def test_P34_each_member_answers_from_its_own_copy_and_who_is_none_sends_to_one(
+async def test_P34_each_member_answers_from_its_own_replica_and_other_nodes_forward(
     tmp_path: Path,
 ) -> None:
     two = {"replication_factor": 2}
@@ -134,12 +134,12 @@ async def test_P34_each_member_answers_from_its_own_copy_and_who_is_none_sends_t
 
 
 async def test_F53_it_wakes_again_and_again_under_its_readers(tmp_path: Path) -> None:
-    """Eight clients read the copy all the time; a writer changes all rows at once, at another
+    """Eight clients read the sealed replica all the time; a writer changes all rows at once, at another
     moment of each sleep."""
     stale: list[float] = []
     wakes: list[float] = []
     acknowledged = {0: 0.0}
-    """Change → when its writer was told of it."""
+    """Change → when it was acknowledged."""
 
     seen, seeing = trio.open_memory_channel[None](math.inf)
 

@@ -37,14 +37,14 @@ WITHIN = 15
 @frozen
 class Members:
     """``own``: the gateway beside the rqlited ``stalled``. ``other``: that of the member that can take
-    its place. They share no data, so that it can be told who has answered."""
+    its place. They share no data, so a test sees who has answered."""
 
     own: World
     other: World
     stalled: Rqlited
 
-    def asks(self) -> int:
-        """How often the worker has asked where else its queries could go."""
+    def node_requests(self) -> int:
+        """How often the worker has requested other members."""
         return sum(ask.elsewhere for ask in self.own.engine.of(DatabaseRequest))
 
 
@@ -97,9 +97,9 @@ async def test_F160_a_read_is_answered_by_another_member(tmp_path: Path, consist
             await trio.sleep(LEASE_S)
             assert await values(client, consistency="none") == ["own"], "it needs no rqlited"
             assert await values(client, consistency=consistency) == ["other"]
-            asks = two.asks()
+            node_requests = two.node_requests()
             assert await values(client, consistency=consistency) == ["other"]
-            assert two.asks() - asks <= 1, "it is known now"
+            assert two.node_requests() - node_requests <= 1, "it is known now"
         await two.own.engine.until(lambda: two.own.engine.of(Used)[-1].in_flight == 0)
         two.other.engine.refuse = Problem("not-a-member")  # or both would lead
         two.other.engine.gate(*USERS, is_open=False)
@@ -134,7 +134,7 @@ async def test_F160_F86_a_write_with_a_key_goes_to_another_member(tmp_path: Path
 async def test_F160_F107_a_write_that_waits_for_the_writer_has_not_happened(
     tmp_path: Path,
 ) -> None:
-    """So another member carries it out, also without a key."""
+    """So another member runs it, also without a key."""
     async with members(tmp_path) as two, two.own.client() as client:
         outcomes: list[int] = []
 
@@ -151,24 +151,24 @@ async def test_F160_F107_a_write_that_waits_for_the_writer_has_not_happened(
             assert len(await values(there)) == 1 + 19
 
 
-async def test_F160_a_long_statement_is_no_standstill(tmp_path: Path) -> None:
+async def test_F160_a_long_statement_is_not_a_stall(tmp_path: Path) -> None:
     async with members(tmp_path, query_timeout_s=3 * STALL_S) as two, two.own.client() as client:
 
         async def read() -> None:
             answer = await post(client, "query", sql=ENDLESS)
             assert kind_of(answer) == "query-timeout"
 
-        asks = two.asks()
+        node_requests = two.node_requests()
         async with trio.open_nursery() as nursery:
             for _ in range(4):
                 nursery.start_soon(read)
-        assert two.asks() == asks
+        assert two.node_requests() == node_requests
 
 
 async def test_F160_nothing_is_given_up_while_nobody_else_can_answer(tmp_path: Path) -> None:
     async with members(tmp_path) as two, two.own.client() as client:
         del two.own.engine.others[USERS]
-        asks = two.asks()
+        node_requests = two.node_requests()
         async with trio.open_nursery() as nursery:
             with stopped(two.stalled):
 
@@ -176,7 +176,7 @@ async def test_F160_nothing_is_given_up_while_nobody_else_can_answer(tmp_path: P
                     assert (await insert(client, "patient")).status_code == 200
 
                 nursery.start_soon(write)
-                await two.own.engine.until(lambda: two.asks() > asks + 1)
+                await two.own.engine.until(lambda: two.node_requests() > node_requests + 1)
         assert await values(client) == ["own", "patient"]
 
 

@@ -22,7 +22,7 @@ SLOW = f"SELECT count(*) FROM {ONES} a JOIN {ONES} b ON a.value = b.value"
 LONG = "INSERT INTO t(name) VALUES ('ghost')" + ",(NULL)" * 6000
 
 
-async def test_F196_a_late_copy_of_a_step_has_no_effect(empty: World) -> None:
+async def test_F196_a_late_duplicate_of_a_step_has_no_effect(empty: World) -> None:
     await prepare(empty, *LOG)
     async with empty.client() as client:
         tx = Tx(client)

@@ -1,5 +1,5 @@
 """What the owner of many tenants meets, on two real nodes: the examples of ``/docs``, names that do
-not exist, and keys for some databases. Each database has one copy, so one node has to forward."""
+not exist, and keys for some databases. Each database has one replica, so one node has to forward."""
 
 from __future__ import annotations
 

@@ -1,5 +1,4 @@
-"""The public listener over TLS: what is shown to clients, when it is renewed, and what is said of
-files that are wrong (R13)."""
+"""The public listener over TLS: what is shown to clients, when it is renewed, and the errors for invalid files (R13)."""
 
 from __future__ import annotations
 
@@ -92,7 +91,7 @@ async def test_a_renewed_pair_is_shown_to_new_connections_and_those_that_are_ope
         await shows(world, second)
 
 
-async def test_a_broken_renewal_keeps_what_serves_says_so_and_is_mended_by_the_next(
+async def test_a_broken_renewal_keeps_what_serves_says_so_and_is_fixed_by_the_next(
     tmp_path: Path,
 ) -> None:
     good, broken, fixed = (
@@ -146,7 +145,7 @@ async def test_a_broken_renewal_keeps_what_serves_says_so_and_is_mended_by_the_n
         ("good", "locked", "key", "holds a key with a passphrase"),
     ],
 )
-def test_R13_a_wrong_pair_is_said_of_its_file_key_and_line_before_anything_is_touched(
+def test_R13_a_wrong_pair_is_reported_with_its_file_key_and_line_before_anything_is_touched(
     tmp_path: Path, certificate: bytes | str | None, key: bytes | str | None, of: str, reason: str
 ) -> None:
     files = {"certificate": tmp_path / "c.pem", "key": tmp_path / "k.pem"}

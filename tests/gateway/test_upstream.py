@@ -1,5 +1,4 @@
-"""The client to rqlited: turns, deadlines, and who is told when the other side is done. Against a
-server of a few lines that answers when it is told to."""
+"""The client to rqlited: slots, deadlines, and notification when the server is done. A tiny server responds on command."""
 
 from __future__ import annotations
 
@@ -59,7 +58,7 @@ def against(
     asyncio.run(run())
 
 
-def test_R37_a_late_read_ends_its_connection_and_its_turn() -> None:
+def test_R37_a_late_read_ends_its_connection_and_frees_its_slot() -> None:
     async def story(server: Server, upstream: Upstream, url: str) -> None:
         soon = asyncio.get_running_loop().time() + 0.05
         with pytest.raises(TimeoutError):
@@ -72,7 +71,7 @@ def test_R37_a_late_read_ends_its_connection_and_its_turn() -> None:
 
 
 @pytest.mark.parametrize("given_up", ["late", "cancelled"])
-def test_P30_F90_a_write_that_nobody_waits_for_goes_on_and_tells_when_it_is_done(
+def test_P30_F90_a_write_that_nobody_waits_for_goes_on_and_reports_when_it_is_done(
     given_up: str,
 ) -> None:
     async def story(server: Server, upstream: Upstream, url: str) -> None:
@@ -98,7 +97,7 @@ def test_P30_F90_a_write_that_nobody_waits_for_goes_on_and_tells_when_it_is_done
     against(story)
 
 
-def test_R37_a_wait_for_a_turn_is_late_too_and_has_sent_nothing() -> None:
+def test_R37_a_wait_for_a_slot_is_late_too_and_has_sent_nothing() -> None:
     async def story(server: Server, upstream: Upstream, url: str) -> None:
         loop = asyncio.get_running_loop()
         first = loop.create_task(upstream.post(url, "/", b"body", 99, Attempt()))
@@ -142,7 +141,7 @@ def test_F123_who_has_answered_is_read_from_the_headers_alone() -> None:
     assert asyncio.run(served_by()) == b"the leader"
 
 
-def test_F86_a_connection_that_breaks_tells_that_it_is_done_once() -> None:
+def test_F86_a_connection_that_breaks_reports_that_it_is_done_once() -> None:
     async def story(_server: Server, upstream: Upstream, _url: str) -> None:
         calls: list[str] = []
 
@@ -166,7 +165,7 @@ def test_F86_a_connection_that_breaks_tells_that_it_is_done_once() -> None:
 
 
 @pytest.mark.parametrize("reached", [True, False])
-def test_F162_many_who_turn_to_a_server_at_once_make_few_connections(reached: bool) -> None:
+def test_F162_many_who_fail_over_to_a_server_at_once_make_few_connections(reached: bool) -> None:
     """A gateway that is reached by a hundred handshakes at once ends none of them in time."""
     making: list[int] = []
 
@@ -197,16 +196,16 @@ def test_F162_many_who_turn_to_a_server_at_once_make_few_connections(reached: bo
     against(story)
 
 
-def test_turns_go_to_who_waits_for_longest_and_none_is_lost() -> None:
+def test_slots_go_to_who_waits_for_longest_and_none_is_lost() -> None:
     async def story() -> None:
         pool = Pool("http://x:1", "x", 1, "", 1, 30.0)
         await pool.acquire()
         waiting = [asyncio.create_task(pool.acquire()) for _ in range(4)]
         await asyncio.sleep(0)
-        waiting[0].cancel()  # before its turn
+        waiting[0].cancel()  # before it has a slot
         await asyncio.sleep(0)
         pool.leave()
-        waiting[1].cancel()  # its turn has come, and it has not heard of it yet
+        waiting[1].cancel()  # it has got a slot, and has not resumed yet
         await asyncio.wait(waiting[:3])
         assert [each.cancelled() for each in waiting[:3]] == [True, True, False]
         assert not waiting[3].done()

@@ -83,7 +83,7 @@ class Transaction:
     steps: list[Step]
     given: list[Any]
     committed: bool | None = None
-    """None: its client was told that this is not known."""
+    """None: its client got an unknown outcome."""
 
 
 def given(result: dict[str, Any]) -> Any:

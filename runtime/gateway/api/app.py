@@ -165,7 +165,7 @@ class Gateway:
         except Exception as error:  # noqa: BLE001 (as for a client)
             self._log.failed(call.request_id, error)
             raise ApiError(
-                "internal-error", f"quote request {call.request_id}", call.writes
+                "internal-error", f"a bug: report request {call.request_id}", call.writes
             ) from None
 
     async def _answer(
@@ -188,7 +188,7 @@ class Gateway:
             scope[GIVEN], scope[SCHEDULER] = by_name(scope["headers"]), self._scheduler
             try:
                 if not path.isprintable():  # a route would also match with a line's end behind it
-                    raise ApiError("not-found", "there is nothing at this path")
+                    raise ApiError("not-found", "there is nothing at this path: see /docs")
                 caller, application = await identify(scope)
             finally:
                 is_hello = (
@@ -211,12 +211,12 @@ class Gateway:
             problem = ApiError(
                 "method-not-allowed", f"allowed: {allowed}", headers=(("allow", allowed),)
             )
-        except Exception as error:  # noqa: BLE001  the last resort of a server: told in the log, not to the client
+        except Exception as error:  # noqa: BLE001  the last resort of a server: logged, and not shown to the client
             writes = (
                 CALL in scope and scope[CALL].writes
             )  # the write may have happened before this failure
             problem = ApiError(
-                "internal-error", f"quote request {request_id}", may_have_committed=writes
+                "internal-error", f"a bug: report request {request_id}", may_have_committed=writes
             )
             self._log.failed(request_id, error)
         # When a response has already begun, nothing is added: uvicorn ends the connection, so that
@@ -278,9 +278,10 @@ class Gateway:
         if self._gates.stopping or not self._gates.serving:
             raise ApiError("stopping", "this gateway is stopping, or has lost its node")
         if not await self._callers.complete():
-            waits = "the directories of a majority of its cluster"
+            waits = "a majority of its cluster"
             raise ApiError(
-                "listening", f"this node still waits for {waits}, see `torpor status` and its log"
+                "listening",
+                f"this node is still syncing with {waits}: see `torpor status` and its log",
             )
 
 
@@ -298,7 +299,7 @@ def _router(endpoints: Iterable[Endpoint], at: Callable[[str], str], *more: Rout
 
 
 async def _nothing(_scope: Scope, _receive: Receive, _send: Send) -> None:
-    raise ApiError("not-found", "there is nothing at this path")
+    raise ApiError("not-found", "there is nothing at this path: see /docs")
 
 
 def _ids() -> Iterator[str]:

@@ -128,7 +128,7 @@ class Endpoint:
         self, slots: Slots, caller: Caller, scope: Scope, receive: Receive, send: Send
     ) -> None:
         if not slots.take(caller.app):
-            raise ApiError("busy", f"no more than so many {self.path}s at one time")
+            raise ApiError("busy", f"too many {self.path}s are running: retry later")
         try:
             await self._answer(caller, scope, receive, send)
         finally:

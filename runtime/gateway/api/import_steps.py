@@ -51,7 +51,7 @@ _LITERALS: Final = re.compile(rf"(?:{_LITERAL}(?:,|\),\(|\)\Z)){{1,4096}}")
 """Validates this many values before other requests get to run."""
 _ID: Final = re.compile(r"[0-9a-f]{16}")
 _DONE: Final = b'{"success":true}'
-_OVER: Final = "this import is not under way: it was abandoned, or another one has begun"
+_OVER: Final = "this import was abandoned, or another one has begun: start it again"
 _REST: Final = 2 << 20
 """Millions of names would take a worker seconds, and gigabytes (F281)."""
 
@@ -177,7 +177,7 @@ class ImportSteps:
             if error.startswith(batch.KEY_TAKEN):
                 sql = f"SELECT digest FROM {KEYS} WHERE key = ?"
                 if await _select(call, local, permit, sql, key) != [[digest]]:
-                    detail = "this key was given for another request"
+                    detail = "this key was used for another request: use a new one"
                     raise ApiError("idempotency-key-reused", detail) from None
             elif error == FAILED and isinstance(part, _Check):
                 raise ApiError(part.type, part.detail) from None

@@ -197,7 +197,7 @@ def _texts(body: bytes, limit: int) -> list[statements.Given]:
     try:
         members: Any = orjson.loads(body)
     except orjson.JSONDecodeError as error:
-        raise ApiError("bad-request", f"the body is no JSON: {error}") from None
+        raise ApiError("bad-request", f"the body is not JSON: {error}") from None
     if not isinstance(members, list) or not members:
         raise ApiError("bad-request", "the body must be an array of statements")
     listed = cast("list[Any]", members)

@@ -241,7 +241,7 @@ class SessionEndpoints:
             raise ApiError("forbidden", "this key is for scope read, so it has committed no write")
 
         async def step(_call: Call, session: Session) -> bytes:
-            self.sessions.end(session, "somebody has asked for its outcome")
+            self.sessions.end(session, "a request for its outcome has rolled it back")
             return resolved(None)
 
         def resolved(outcome: Outcome | None) -> bytes:

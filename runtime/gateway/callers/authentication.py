@@ -73,7 +73,7 @@ class Callers:
         if key is None and not self._complete:
             raise ApiError(
                 "unavailable",
-                f"this gateway does not know the API key {key_id}, and not yet all that there are",
+                f"this gateway does not know the API key {key_id}, and is still syncing: retry",
             )
         if key is None:
             raise unauthorized(f"the API key {key_id} is not known")

@@ -84,7 +84,7 @@ class RateLimits:
         running = self._running.get(key, 0)
         if self._at_once and running >= self._at_once:
             raise _limited(
-                f"this key has {running} requests under way, and may have "
+                f"this key has {running} requests in flight, and may have "
                 f"{self._at_once} at one time",
                 1,
             )

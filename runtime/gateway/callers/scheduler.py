@@ -158,7 +158,9 @@ class Scheduler:
         """Count a request in, until :meth:`leave`. Raises :class:`ApiError`."""
         count = self._in_flight.get(app, 0)
         if count >= self._limit and app != ANONYMOUS:  # their connections are shed anyway
-            raise ApiError("busy", f"this application has {count} requests under way here")
+            raise ApiError(
+                "busy", f"this application has {count} requests in flight here: send fewer"
+            )
         self._in_flight[app] = count + 1
 
     def hold(self, app: str, size: int) -> None:

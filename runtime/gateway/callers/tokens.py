@@ -108,7 +108,7 @@ class Tokens:
 
     def _verify(self, token: str) -> _Verified:
         if not self._issuers:
-            raise unauthorized("no tokens are taken here: security.jwt names no issuer")
+            raise unauthorized("tokens are not accepted here: security.jwt names no issuer")
         if len(token) > _LONGEST:
             raise unauthorized(f"the token is longer than {_LONGEST} characters")
         import jwt

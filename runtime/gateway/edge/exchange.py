@@ -123,7 +123,7 @@ class Exchange:
         if not self.response_started:
             self._begin(message)
         elif self.response_complete:
-            raise RuntimeError(f"{message['type']} after the end of the answer")
+            raise RuntimeError(f"{message['type']} after the end of the response")
         elif len(message.get("body", b"")) > _PIECE and self.scope["scheme"] == "https":
             await self._in_pieces(message)
         else:
@@ -142,7 +142,7 @@ class Exchange:
 
     def _begin(self, message: Message) -> None:
         if message["type"] != "http.response.start":
-            raise RuntimeError(f"an answer begins with {message['type']}")
+            raise RuntimeError(f"a response begins with {message['type']}")
         self.response_started = True
         self._expects_100 = False
         status: int = message["status"]
@@ -166,7 +166,7 @@ class Exchange:
 
     def _send_body(self, message: Message) -> None:
         if message["type"] != "http.response.body":
-            raise RuntimeError(f"an answer goes on with {message['type']}")
+            raise RuntimeError(f"a response continues with {message['type']}")
         body: bytes = message.get("body", b"")
         more: bool = message.get("more_body", False)
         head, self._head = self._head, b""
@@ -179,9 +179,9 @@ class Exchange:
         else:
             self._left -= len(body)
             if self._left < 0:
-                raise RuntimeError("an answer is longer than it said")
+                raise RuntimeError("a response is longer than its Content-Length")
         if not more and self._left:
-            raise RuntimeError("an answer is shorter than it said")
+            raise RuntimeError("a response is shorter than its Content-Length")
         if head or body:
             self.sent += len(body)
             self._transport.write(head + body)

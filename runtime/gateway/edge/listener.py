@@ -142,9 +142,7 @@ class Listener:
                     return
                 if error.errno not in _FULL:
                     raise
-                self._log.info(
-                    "no connection taken", because=error.strerror, connections=len(self._open)
-                )
+                self._log.info("accept failed", because=error.strerror, connections=len(self._open))
                 self._pause()  # until the next sweep
                 return
             task = self._loop.create_task(self._serve(accepted))
@@ -193,7 +191,7 @@ class Listener:
                     ssl_shutdown_timeout=TLS_CLOSE_S,
                 )
         except OSError as error:  # TLS errors too: the client speaks another protocol, or has left
-            self._log.debug("no connection made", because=str(error))
+            self._log.debug("handshake failed", because=str(error))
 
     async def _first_byte(self, accepted: socket.socket) -> None:
         """Wait for the first byte. Only then is a connection worth the memory and the time of TLS.

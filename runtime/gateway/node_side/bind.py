@@ -44,7 +44,7 @@ async def bound(listen: str, setting: str) -> socket.socket:
     host, _, port = listen.rpartition(":")
     host = host.strip("[]")
     if not port.isascii() or not port.isdigit() or int(port) > 65535:
-        raise GatewayFailed(f"{setting} {listen!r} is no host:port")
+        raise GatewayFailed(f"{setting} {listen!r} is not host:port")
     began = trio.current_time()
     while True:
         listener = socket.socket(

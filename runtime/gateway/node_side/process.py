@@ -119,7 +119,7 @@ class WorkerProcess:
                 await trio.lowlevel.checkpoint()
             idle_s = now - self.last_seen
             if idle_s > (UNRESPONSIVE_S if self.joined else STARTUP_S):
-                self.kill(f"silent for {idle_s:.1f} s")
+                self.kill(f"unresponsive for {idle_s:.1f} s")
             if any(now - since > REVOKE_S for _, since in self.closing.values()):
                 self.kill("a start waits for its readers")
 

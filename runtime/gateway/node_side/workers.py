@@ -229,8 +229,7 @@ class GatewayHost:
                     successor.scope.cancel()
                     if not self._stopping.is_set():
                         restart.because = (
-                            "a new worker did not come to serve, see the log; those before "
-                            "it serve on"
+                            "a new worker did not start, see the log; the old ones keep serving"
                         )
                     return
                 self._leave(slot)
@@ -376,9 +375,9 @@ class GatewayHost:
 
     def _on_frame(self, worker: WorkerProcess, slot: Slot, frame: Any) -> None:
         if isinstance(frame, WorkerLeft) or not isinstance(frame, FromWorker | ToHost):
-            raise ChannelBroken(f"a {type(frame).__name__} goes the other way")
+            raise ChannelBroken(f"a {type(frame).__name__} was sent in the wrong direction")
         if frame.worker != worker.number:
-            raise ChannelBroken("it speaks for another worker")
+            raise ChannelBroken("it sent another worker's number")
         worker.last_seen = trio.current_time()
         if isinstance(frame, Alive):
             return

@@ -120,7 +120,7 @@ class Forwarding:
             raise NotEntered(ApiError("unavailable", str(error))) from None
         except TooLarge:
             raise ApiError(
-                "result-too-large", "the answer is too large: use LIMIT", call.writes
+                "result-too-large", "the response is too large: use LIMIT", call.writes
             ) from None
         except TimeoutError:
             raise ApiError("query-timeout", call.too_late, call.writes and attempt.sent) from None

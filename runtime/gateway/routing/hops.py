@@ -232,7 +232,7 @@ class Hops:
                                 pinged = await self._dial(hop.fingerprint, *address, make)
                     except TimeoutError:
                         self.avoid(hop)
-                        pool.give_up("it was silent")
+                        pool.give_up("a ping timed out")
                     except (OSError, NotSent):
                         pass  # its connections end by themselves
                 before = now
@@ -280,7 +280,7 @@ async def _ping(connection: Connection, host: str, port: int) -> None:
     try:
         answer = await connection.send(request.encode("ascii"), _HELLO_BYTES)
         if answer.status != 200:
-            raise NotSent(f"it answered the greeting with {answer.status}")
+            raise NotSent(f"it answered the ping with {answer.status}")
     except (Broken, TooLarge) as error:
         raise NotSent(f"it does not take our queries: {error}") from error
     except BaseException:

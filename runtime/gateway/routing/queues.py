@@ -162,7 +162,8 @@ class Queues:
                     return until
                 if until == before:
                     raise ApiError(
-                        "wake-timeout", "the database did not open in time; it may yet: try again"
+                        "wake-timeout",
+                        "the database did not wake in time, but is still starting: try again",
                     )
         finally:
             waiter.cancel()
@@ -217,7 +218,7 @@ class Queues:
             async with asyncio.timeout_at(deadline):
                 return await answer
         except TimeoutError:
-            raise ApiError("query-timeout", "the node did not answer") from None
+            raise ApiError("query-timeout", "the node did not respond: retry") from None
         finally:
             del self._direct[request.request]
 

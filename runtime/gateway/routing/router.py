@@ -333,7 +333,7 @@ class Router:
         """Where the call can go: a permit to the local replica, or the gateways of the nodes that
         serve the database. ``tries``: how many have led nowhere. Raises :class:`ApiError`."""
         if not self._room(call.app):
-            raise ApiError("busy", f"{self._in_flight} queries are in flight")
+            raise ApiError("busy", f"{self._in_flight} queries are in flight: retry shortly")
         storage = self._storage
         if not (tries or storage.closed or recovers(call)):
             if (permit := self._gates.enter(call.app, name)) is not None:

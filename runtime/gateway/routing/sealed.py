@@ -73,9 +73,9 @@ class _Reading:
     app: str
     incarnation: str
     result: asyncio.Task[Reply | None]
-    """Cancelled to end the process. Done when the process has closed the copy."""
+    """Cancelled to end the process. Done when the process has closed the file."""
     void: asyncio.Future[SealedReplica]
-    """Done when the copy was closed, with the message that closed it."""
+    """Done when the replica was closed, with the message that closed it."""
 
 
 @define(eq=False)
@@ -85,12 +85,12 @@ class SealedReader:
     config: WorkerConfig
     gates: Gates
     routes: Routes
-    """Receives the nodes that may have a copy, when this node has none."""
+    """Receives the nodes that may have a replica, when this node has none."""
     send: Callable[[ReadSealed | Visited | SealedAck], None]
     """Takes frames for the node."""
     _open: dict[_Name, SealedReplica] = field(factory=dict[_Name, SealedReplica], init=False)
     _closed: dict[str, SealedReplica] = field(factory=dict[str, SealedReplica], init=False)
-    """Incarnation → the message that closed its copy, as long as readers are in it."""
+    """Incarnation → the message that closed its replica, as long as readers are in it."""
     _lookups: dict[_Name, asyncio.Future[None]] = field(
         factory=dict[_Name, asyncio.Future[None]], init=False
     )
@@ -102,7 +102,7 @@ class SealedReader:
     # Messages from the node.
 
     def learn(self, replica: SealedReplica) -> None:
-        """Apply the node's message about a copy. When it closes the copy, acknowledge that."""
+        """Apply the node's frame about a sealed replica, and acknowledge a close."""
         name = (replica.app, replica.name)
         if replica.open:
             self._open[name] = replica
@@ -220,7 +220,10 @@ class SealedReader:
         lookup = self._lookups.get(key)
         if lookup is None:
             if len(self._lookups) >= self.config.waiting:
-                raise ApiError("busy", f"{len(self._lookups)} sleeping databases are asked for")
+                raise ApiError(
+                    "busy",
+                    f"{len(self._lookups)} reads wait for hibernating databases: retry shortly",
+                )
             lookup = self._lookups[key] = asyncio.get_running_loop().create_future()
             self.send(ReadSealed(self.config.worker, *key))
         await asyncio.wait((lookup,), timeout=NODE_TIMEOUT_S)

@@ -213,7 +213,7 @@ class Sessions:
             reply = await self._run(call, session, part, consistency)
             (ran,) = reply.outcomes
             if ran.stored is not None:
-                raise ApiError(GONE, "somebody has asked for its outcome before it was sent")
+                raise ApiError(GONE, "its outcome was requested before it was sent")
             done, rest = rest[: len(ran.results)], rest[len(ran.results) :]
             outcome.results += ran.results
             outcome.error, outcome.state = ran.error, ran.state or outcome.state
@@ -356,11 +356,11 @@ class Sessions:
         """Pass ``resolved`` the outcome stored under this key. If there is none, the step has not
         happened, and now never can. Raises :class:`ApiError`."""
         if time.time() - token.began > self._config.idempotency_ttl_s / 2:
-            raise ApiError(GONE, "it is too long ago: nobody knows any more", call.writes)
+            raise ApiError(GONE, "its outcome is no longer stored: check the data", call.writes)
 
         async def work(call: Call, local: Local, permit: Permit) -> bytes:
             if (session := self._find(call, token)) is not None and not session.steps.locked():
-                self.end(session, "somebody has asked for its outcome")
+                self.end(session, "a request for its outcome has rolled it back")
             request = Request([], key=key, rejected=Failure(GONE, because))
             outcome = await local.writer.submit(call, permit, request, "")
             call.doubt.exists = False

@@ -64,7 +64,9 @@ class Storage:
         """Raise :class:`ApiError` if a limit is the reason why this call created no database."""
         self.check(call.app, "", ANYTHING)
         if (limit := self.limits.databases.get(call.app)) and call.caller.may("write"):
-            detail = f"this application may have {limit} databases: drop one, or ask for more"
+            detail = (
+                f"this application may have {limit} databases: drop one, or have the limit raised"
+            )
             raise ApiError("quota-reached", detail)
 
     def check(self, app: str, incarnation: str, growth: int) -> None:

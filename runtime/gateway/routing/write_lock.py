@@ -127,7 +127,9 @@ def origin(call: Call, statements: Sequence[Statement]) -> dict[str, object]:
 def stored(found: tuple[str, bytes], digest: str) -> Outcome:
     """The outcome of the request that has stored this key. ``digest``: that of the new request."""
     if found[0] != digest:
-        reused = Failure("idempotency-key-reused", "this key was given for another request")
+        reused = Failure(
+            "idempotency-key-reused", "this key was used for another request: use a new one"
+        )
         return Outcome(error=reused, repeated=True)
     try:
         outcome = _decode(found[1])
@@ -296,7 +298,7 @@ class Writer:
         if origins:  # otherwise all were stored already, or rejected for lack of room
             statements, vacuums = await _statements(reply.changes)
             if any(write.answer.done() for write, _ in ran):
-                return  # a client was already sent a timeout which promised that its write did not happen
+                return  # a client's timeout has promised that its write did not happen
             for write, _ in ran:
                 write.sent = True
             deadline = max(write.call.deadline for write, _ in ran)

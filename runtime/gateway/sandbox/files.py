@@ -63,7 +63,7 @@ class FileChecks:
         except OSError as error:
             raise ApiError("busy", f"the file cannot be checked now: {error.strerror}") from None
         except Ended:
-            detail = "it cannot be checked within the limits of processor time and memory"
+            detail = "it cannot be checked within the limits of CPU time and memory"
             raise ApiError("invalid-file", detail) from None
         if answer[:1] == REJECTED:
             kind, _, detail = answer[1:].decode(errors="replace").partition(" ")

@@ -110,7 +110,7 @@ class Runner:
                 self._abort()
                 slow = len(outcomes) > 1 and error.failure.type == "query-timeout"
                 outcomes[-1].error = None if slow else error.failure
-            except Exception as error:  # noqa: BLE001 (a sandbox has no log: its client is told)
+            except Exception as error:  # noqa: BLE001 (a sandbox has no log, so its client gets it)
                 self.broken = True
                 outcomes[-1].error = NO_MEMORY if isinstance(error, MemoryError) else _bug(error)
                 return Reply("aborted", outcomes)

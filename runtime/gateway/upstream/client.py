@@ -65,12 +65,15 @@ async def plain(host: str, port: int, make: Callable[[], Connection]) -> Connect
 
 
 class Upstream:
-    """Connections to every server that gets queries.
+    """Connection pools, one for each server.
 
-    ``connections``: the most to one server. ``peer_name``: what the servers are, for the texts of
-    failures. ``connect_s``: how long making a connection may take. ``idle_s``: a connection that
-    was idle for longer is not used again. ``stalled``: the URLs of servers that are stalled, and
-    get no new requests."""
+    Args:
+        connections: The most to one server.
+        peer_name: What errors call the servers.
+        connect_s: The timeout for connecting.
+        idle_s: A connection that was idle for longer is not reused.
+        stalled: The URLs of servers that get no new requests.
+    """
 
     def __init__(
         self,

@@ -50,7 +50,7 @@ class LeaderChanged(Unanswered):
 class Stalled(Unanswered):
     """The server that has the request is stalled, and others can take its place."""
 
-    why = "rqlited stands still"
+    why = "rqlited is stalled"
 
 
 class TooLarge(Exception):
@@ -210,7 +210,7 @@ class Connection(asyncio.Protocol):
 
     def fail(self, because: str) -> None:
         """Close the connection as if the other side had done so."""
-        self._fail(Broken(f"{self.peer_name} is gone: {because}"))
+        self._fail(Broken(f"{self.peer_name} is down: {because}"))
 
     def stream(self, request: bytes) -> Incoming:
         """Send a request whose answer is read as it arrives."""
@@ -240,7 +240,7 @@ class Connection(asyncio.Protocol):
         try:
             self._parser.feed_data(data)
         except httptools.HttpParserError as error:
-            self._fail(Broken(f"the answer of {self.peer_name} is no HTTP: {error}"))
+            self._fail(Broken(f"the answer of {self.peer_name} is not HTTP: {error}"))
 
     def connection_lost(self, exc: Exception | None) -> None:
         self._keep = False
