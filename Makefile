@@ -26,7 +26,7 @@ PYTEST := TORPOR_REQUIRE_RQLITED=1 $(PY) -m pytest --numprocesses $(WORKERS) --d
 
 # Text ends where code does. Whatever is generated has its own form.
 MDFORMAT := $(PY) -m mdformat --wrap 100 --compact-tables
-GENERATED := $(addprefix specs/,design/state-machines.md reference/messages.md reference/settings.md)
+GENERATED := $(addprefix specs/,design/state-machines.md reference/cli.md reference/messages.md reference/settings.md)
 PAGES = $(filter-out $(GENERATED),$(wildcard *.md specs/*.md specs/*/*.md specs/design/decisions/*.md))
 
 ifdef ONCE
@@ -38,7 +38,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
-.PHONY: help install dev rqlited test-tools django-tests run test test-ci long lint terms types format pages fuzz seeds mutants stalls endure chaos storm bench lock dist clean distclean
+.PHONY: help install dev rqlited test-tools django-tests run test test-ci long lint terms types format pages docs screenshot fuzz seeds mutants stalls endure chaos storm bench lock dist clean distclean
 
 help: ## This list
 	@sed -n 's/^\([a-z-]*\):.*## /  make \1\t/p' $(firstword $(MAKEFILE_LIST)) | expand -t 18
@@ -86,7 +86,14 @@ format: $(VENV)/.dev ## Bring all code into the form that lint wants
 pages: $(VENV)/.run ## Write the generated pages of specs/ again
 	$(PY) -m protocol.report.describe
 	$(PY) -m runtime.settings --markdown
+	$(PY) specs/commands.py
 	$(PY) specs/shown.py
+
+docs: $(VENV)/.docs ## Build the documentation site into dist/site; a broken link fails (ARGS=serve: serve it instead)
+	$(VENV)/docs/bin/mkdocs $(or $(ARGS),build) --strict --config-file configs/docs/mkdocs.yml
+
+screenshot: dev test-tools ## Take the picture of the console that the README and the guide show
+	$(PY) -m tests.console.screenshot
 
 fuzz: dev ## The property tests with the long profile (many minutes; a failure prints the command that replays it)
 	HYPOTHESIS_PROFILE=long TORPOR_REQUIRE_RQLITED=1 $(PY) -m pytest --timeout=0 -m hypothesis $(ARGS)
@@ -152,6 +159,12 @@ $(VENV)/.dev: $(LOCK)/dev.txt $(LOCK)/build.txt $(PROJECTS) | $(UV)
 	@$(TORPOR)
 	@rm -rf $(VENV)/lib/python*/site-packages/trio-stubs # libp2p's trio_typing brings them: of 2022, they hide trio's own types
 	@touch $(VENV)/.run $@
+
+# An environment of its own, so that its versions need not agree with those of the node.
+$(VENV)/.docs: $(LOCK)/docs.txt | $(UV)
+	@$(UV) venv --quiet --clear --python $(PY) $(VENV)/docs
+	@$(UV) pip install --quiet --python $(VENV)/docs/bin/python --no-deps --require-hashes --requirement $<
+	@touch $@
 
 rqlited: $(UV)
 	@configs/rqlited/provide.sh $(VENV)

@@ -254,7 +254,7 @@ def test_each_bound_of_the_gateway_is_in_the_page_for_clients() -> None:
     page = (
         (ROOT / "specs/reference/http.md")
         .read_text("utf-8")
-        .partition("\n## Bounds\n")[2]
+        .partition("\n## Limits\n")[2]
         .partition("\n## ")[0]
     )
     bounds = {

@@ -48,16 +48,16 @@ def sign_up(tenant: Database) -> None:
 
 
 def revenue(tenant: Database) -> int:
-    """A database that sleeps answers this, and sleeps on."""
+    """A hibernating database answers this without waking."""
     return tenant.query(
         "SELECT sum(cents) FROM invoices WHERE currency = 'EUR'", wake=False
     ).scalar()
 
 
 def for_each(tenants: list[Database], work: Callable[[Database], object]) -> list:
-    """A few at a time. A cluster that is overloaded says so, and is asked again a little later."""
+    """A few at a time. Retries with a backoff while the cluster is overloaded."""
 
-    def patiently(tenant: Database) -> object:
+    def with_retries(tenant: Database) -> object:
         for pause in (1, 2, 4, 8):
             try:
                 return work(tenant)
@@ -67,7 +67,7 @@ def for_each(tenants: list[Database], work: Callable[[Database], object]) -> lis
         return work(tenant)
 
     with ThreadPoolExecutor(4) as several:
-        return list(several.map(patiently, tenants))
+        return list(several.map(with_retries, tenants))
 
 
 def torpor(*arguments: str) -> None:

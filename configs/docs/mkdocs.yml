@@ -1,0 +1,71 @@
+# The documentation site: `make docs`. Paths are relative to this file.
+site_name: Torpor
+site_description: A replicated SQLite database for each tenant, which hibernates when idle
+docs_dir: ../../specs
+site_dir: ../../dist/site
+hooks: [source_links.py]
+exclude_docs: |
+  /*.py
+  __pycache__/
+not_in_nav: /design/decisions/0*.md
+
+validation:
+  omitted_files: warn
+  absolute_links: warn
+  unrecognized_links: warn
+  anchors: warn
+
+theme:
+  name: material
+  font: false
+  features: [navigation.tabs, navigation.footer, search.highlight, search.suggest, content.code.copy]
+  palette:
+    - {media: "(prefers-color-scheme: light)", scheme: default}
+    - {media: "(prefers-color-scheme: dark)", scheme: slate}
+
+plugins: [search]
+
+markdown_extensions:
+  - toc: {permalink: true}
+  - pymdownx.highlight
+  - pymdownx.superfences:
+      custom_fences:
+        - {name: mermaid, class: mermaid, format: !!python/name:pymdownx.superfences.fence_code_format ""}
+
+nav:
+  - Home: README.md
+  - Guide:
+      - guide/getting-started.md
+      - guide/three-machines.md
+      - guide/connecting.md
+      - guide/keys.md
+      - guide/quotas.md
+      - guide/migrations.md
+      - guide/backup.md
+      - guide/machine-down.md
+      - guide/maintenance.md
+      - guide/upgrade.md
+      - guide/capacity.md
+      - guide/monitoring.md
+      - guide/troubleshooting.md
+      - guide/faq.md
+  - Reference:
+      - reference/http.md
+      - reference/sql.md
+      - reference/python.md
+      - Command line: reference/cli.md
+      - Settings: reference/settings.md
+      - Messages: reference/messages.md
+      - reference/limitations.md
+      - reference/glossary.md
+  - Design:
+      - design/README.md
+      - design/architecture.md
+      - State machines: design/state-machines.md
+      - design/protocol.md
+      - design/invariants.md
+      - design/failures.md
+      - design/requirements.md
+      - design/rqlite.md
+      - design/simulator.md
+      - design/decisions/README.md
