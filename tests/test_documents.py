@@ -16,7 +16,7 @@ from runtime import __version__
 from runtime.gateway.problems import TYPES, status_and_title
 from runtime.settings.load import fields_of
 from runtime.settings.sections import GatewaySettings
-from specs import shown
+from specs import commands, shown
 
 ROOT = Path(__file__).resolve().parent.parent
 CODE = ("protocol", "runtime", "sim", "tests", "configs")
@@ -173,7 +173,11 @@ def test_commands_that_a_page_shows_exist(page: Path) -> None:
     assert not missing, f"{page.name} shows commands that do not exist: {missing}"
 
 
-def test_laws_that_end_a_simulated_run_are_on_the_page_of_invariants() -> None:
+def test_the_command_line_reference_is_fresh() -> None:
+    assert commands.PAGE.read_text("utf-8") == commands.page(), "run `make pages`"
+
+
+def test_invariants_that_end_a_simulated_run_are_on_the_page_of_invariants() -> None:
     page = set(
         shown.NUMBER.findall((ROOT / "specs" / "design" / "invariants.md").read_text("utf-8"))
     )
@@ -187,7 +191,7 @@ def test_laws_that_end_a_simulated_run_are_on_the_page_of_invariants() -> None:
     )
     assert raised, "the simulator raises no violation: has the class another name?"
     assert raised | checks <= page, (
-        f"specs/design/invariants.md does not tell of {sorted((raised | checks) - page)}"
+        f"specs/design/invariants.md does not list {sorted((raised | checks) - page)}"
     )
 
 
@@ -209,7 +213,7 @@ def test_decisions_are_numbered_listed_and_complete() -> None:
         ], path.name
 
 
-def test_the_changelog_tells_of_this_version() -> None:
+def test_the_changelog_covers_this_version() -> None:
     assert re.search(
         rf"^## \[{re.escape(__version__)}\]",
         (ROOT / "CHANGELOG.md").read_text("utf-8"),
@@ -250,7 +254,7 @@ def test_each_problem_of_the_gateway_is_in_the_page_for_clients() -> None:
     assert listed == {kind: status_and_title(kind) for kind in TYPES}
 
 
-def test_each_bound_of_the_gateway_is_in_the_page_for_clients() -> None:
+def test_each_limit_of_the_gateway_is_in_the_page_for_clients() -> None:
     page = (
         (ROOT / "specs/reference/http.md")
         .read_text("utf-8")

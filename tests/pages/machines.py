@@ -1,10 +1,11 @@
-"""The three machines of specs/guide/operating.md, each with a directory and a loopback address, on which
+"""The three machines of the guide, each with a directory and a loopback address, on which
 the commands of the pages run as somebody would paste them."""
 
 from __future__ import annotations
 
 import os
 import re
+import shutil
 import signal
 import subprocess
 import sys
@@ -23,16 +24,20 @@ from tests.pages.blocks import ROOT, Block
 
 START_WITHIN: Final = 60.0
 COMMANDS: Final = """
-make() { [ "$*" = install ]; }                # it is installed, and this would need the network
 torpor() { .venv/bin/torpor "$@"; }
 scp() { cp "$MACHINES/${1%%:*}/${1#*:}" "$2"; }
 """
 """Commands that do something else here than on real machines."""
+CERTIFICATE: Final = """
+openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 1 -subj /CN=torpor \\
+    -addext subjectAltName=IP:127.0.0.1 -keyout privkey.pem -out fullchain.pem
+"""
+"""Makes the certificate that the reader is expected to bring. All machines share it."""
 PYTHON: Final = f"""#!/bin/sh
 exec {sys.executable} "$@"
 """
 SETTINGS: Final = "--set gateway.listen=127.0.0.1:0 --set discovery.health_check_interval=1s"
-"""In reality each machine has its own 127.0.0.1:8080. And nobody wants to wait for heartbeats."""
+"""In reality each machine has its own port 9443. And nobody wants to wait for heartbeats."""
 RUN: Final = """
 import ast, asyncio, os, sys
 code = compile(sys.argv[1], "page", "exec", ast.PyCF_ALLOW_TOP_LEVEL_AWAIT)
@@ -78,6 +83,8 @@ class Machines:
         for name, text in (("python", PYTHON), ("torpor", TORPOR)):
             (programs / name).write_text(text)
             (programs / name).chmod(0o755)
+        for name in ("fullchain.pem", "privkey.pem"):
+            shutil.copy(self.directory / name, place)
         text = block.text if number < 3 else block.text.replace("10.0.0.2", f"10.0.0.{number}")
         with (place / "printed").open("wb") as printed:
             process = await trio.lowlevel.open_process(
@@ -122,6 +129,9 @@ async def machines(directory: Path) -> AsyncGenerator[Machines]:
     """No machine yet."""
     ports = {name: str(free_port("127.0.0.1")) for name in ("4001", "8443", "4002", "8081")}
     environment = os.environ | {"PYTHONPATH": str(ROOT), "MACHINES": str(directory)}
+    await trio.run_process(["bash", "-ec", CERTIFICATE], cwd=directory, capture_stderr=True)
+    for name in ("SSL_CERT_FILE", "CURL_CA_BUNDLE"):
+        environment[name] = str(directory / "fullchain.pem")
     for name in ("TORPOR_URL", "TORPOR_KEY", "TORPOR_DATA_DIR"):
         environment.pop(name, None)
     async with AsyncExitStack() as stack:

@@ -66,9 +66,9 @@ def rule(monkeypatch: pytest.MonkeyPatch) -> Any:
     assert before is not None
 
     def awake_for_long(subject: Subject) -> bool:
-        assert subject.hosted is not None
+        assert subject.replica is not None
         at_least = 1500 * limits.MILLISECOND
-        return before(subject) and subject.turn.now >= subject.hosted.woken_at + at_least
+        return before(subject) and subject.turn.now >= subject.replica.process.woken_at + at_least
 
     return replaced(Subject, "nothing_in_flight", property(awake_for_long))
 

@@ -20,7 +20,7 @@ make test    # check it: a few minutes, with smoke tests on three real nodes
 INSTALLS = """\
 make dist
 python3 -m venv ~/.venvs/torpor && . ~/.venvs/torpor/bin/activate
-pip install dist/*.whl
+pip install -c dist/constraints.txt dist/*.whl
 torpor up
 """
 NOT_HERE = {
@@ -31,7 +31,7 @@ FOUNDS = "torpor init"
 JOINS = "bootstrap_peers"
 CREATES_KEY = "torpor key create --app myapp --scope"
 RETIRES = "node retire"
-"""A machine has to be gone for it, so this comes last."""
+"""A machine has to be down for it, so this comes last."""
 
 
 def only(text: str) -> Block:
@@ -56,9 +56,9 @@ async def test_F143_what_the_pages_show_runs_as_it_stands(tmp_path: Path) -> Non
         m.values |= {
             "torpor_…": keys["myapp"],
             "KEY@": f"{keys['myapp']}@",
-            "127.0.0.1:8080": one.gateway.removeprefix("http://"),
-            "https://db1.example.org:9443": one.gateway,
-            "https://db2.example.org:9443": two.gateway,
+            "db1.example.org:9443": one.gateway.removeprefix("https://"),
+            "db2.example.org:9443": two.gateway.removeprefix("https://"),
+            "db1.example.org": "127.0.0.1",
             "PEER": three.status()["node_id"],
         }
         table = "CREATE TABLE people (name TEXT)"
