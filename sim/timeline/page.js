@@ -63,13 +63,14 @@ function track(rows, peer, lane) {
   });
   for (const kind of ["decision", "client", "fault"]) {
     const own = chosen.filter((row) => row.kind === kind && [peer, ""].includes(row.node));
-    for (const tick of new Set(own.map((row) => Math.round(place(row.at) * TICKS)))) {
-      made.append(shape(kind, tick / TICKS));
+    for (const [tick, at] of new Map(own.map(({ at }) => [Math.round(place(at) * TICKS), at]))) {
+      made.append(Object.assign(shape(kind, tick / TICKS), { at }));
     }
   }
   made.onclick = (click) => {
     const box = made.getBoundingClientRect();
-    goTo(first + (span * (click.clientX - box.left)) / box.width);
+    // A mark is wider than the gap to other events, so it leads to its own.
+    goTo(click.target.at ?? first + (span * (click.clientX - box.left)) / box.width);
   };
   return made;
 }
