@@ -63,7 +63,7 @@ long: dev test-tools django-tests ## What is too long for CI: crash sweeps, Djan
 	$(MAKE) endure
 	$(MAKE) chaos
 
-lint: $(VENV)/.dev ## Style, the import fence, and that no generated page is stale
+lint: $(VENV)/.dev ## Check style, import rules, and that generated pages are up to date
 	$(PY) -m ruff check
 	$(PY) -m ruff format --check --quiet
 	$(MDFORMAT) --check $(PAGES)
@@ -74,16 +74,16 @@ lint: $(VENV)/.dev ## Style, the import fence, and that no generated page is sta
 terms: $(UV) ## Check that code and pages use the field's terms (ARGS=runtime: only below this path)
 	$(PY) configs/terms.py $(ARGS)
 
-types: $(VENV)/.dev ## Strict types of protocol, sim and runtime
+types: $(VENV)/.dev ## Type-check protocol, sim and runtime
 	$(PY) -m pyright
 
-format: $(VENV)/.dev ## Bring all code into the form that lint wants
+format: $(VENV)/.dev ## Format code and pages
 	$(PY) -m ruff format
 	$(PY) -m ruff check --fix
 	$(PY) -m ruff format --quiet
 	$(MDFORMAT) $(PAGES)
 
-pages: $(VENV)/.run ## Write the generated pages of specs/ again
+pages: $(VENV)/.run ## Regenerate the generated pages in specs/
 	$(PY) -m protocol.report.describe
 	$(PY) -m runtime.settings --markdown
 	$(PY) specs/commands.py
@@ -98,16 +98,16 @@ screenshot: dev test-tools ## Take the picture of the console that the README an
 fuzz: dev ## The property tests with the long profile (many minutes; a failure prints the command that replays it)
 	HYPOTHESIS_PROFILE=long TORPOR_REQUIRE_RQLITED=1 $(PY) -m pytest --timeout=0 -m hypothesis $(ARGS)
 
-seeds: $(VENV)/.run ## Generated scenarios, as CI plays them (SEEDS=2000 FIRST=1 JOBS=2; failures/ gets what breaks)
+seeds: $(VENV)/.run ## Generated scenarios, as CI runs them (SEEDS=2000 FIRST=1 JOBS=2; failures/ gets what breaks)
 	$(PY) -m sim fuzz --profile creations --seeds $$(( ($(SEEDS) + 3) / 4 )) --first $(FIRST) --jobs $(JOBS)
 	$(PY) -m sim fuzz --profile cluster --seeds $(SEEDS) --first $(FIRST) --jobs $(JOBS) --coverage $(ARGS)
 	@for family in $(FAMILIES); do echo "$$family:"; \
 	  $(PY) -m sim fuzz --profile $$family --seeds $$(( $(SEEDS) / 10 + 1 )) --first $(FIRST) --jobs $(JOBS) $(ARGS) || exit 1; done
 
-mutants: dev ## Small mistakes are planted in the engine, one at a time: does anything notice? (SEEDS=20 FIRST=1; minutes each)
+mutants: dev ## Mutation testing of the engine: list the mutants that no test kills (SEEDS=20 FIRST=1; minutes each)
 	$(PY) -m tests.mutants --count $(if $(filter 2000,$(SEEDS)),20,$(SEEDS)) --first $(FIRST) --jobs $(JOBS) $(ARGS)
 
-stalls: dev test-tools ## The tests of real processes, which are stopped for a moment again and again (SEED=1; half an hour)
+stalls: dev test-tools ## The real-process tests, with repeated short pauses of their processes (SEED=1; half an hour)
 	TORPOR_REQUIRE_RQLITED=1 $(PY) -m tests.stalls --seed $(SEED) tests --ignore=tests/protocol --ignore=tests/sim --numprocesses $(JOBS) --dist worksteal $(ARGS)
 
 storm: dev ## More databases than the machine can keep awake, then no load (SEED=1; seven minutes)
@@ -119,7 +119,7 @@ endure: dev ## Real nodes under clients and faults, every row compared with what
 chaos: dev ## Real nodes whose machines fail as a seed says; porcupine checks what clients saw (MINUTES=60 SEED=1)
 	$(PY) -m tests.harness chaos --minutes $(MINUTES) --seed $(SEED) $(ARGS)
 
-bench: install ## Ours beside the raw baseline, and the simulator's speed (ARGS=--json: one object each)
+bench: install ## Benchmark against plain rqlited, and the simulator's speed (ARGS=--json: one object each)
 	@$(PY) -m tests.bench lifecycle $(ARGS)
 	@$(PY) -m sim bench $(ARGS)
 
@@ -129,7 +129,7 @@ dist: install ## Into dist/: wheels for `pip install dist/*.whl`, with rqlited; 
 	$(UV) build --quiet --sdist --python $(PY) --build-constraints $(LOCK)/build.txt --require-hashes --out-dir dist runtime/client
 	$(PY) configs/install/wheels.py dist
 
-lock: $(UV) ## Write the lock files again from pyproject.toml (UPGRADE=1: with the newest versions)
+lock: $(UV) ## Regenerate the lock files from pyproject.toml (UPGRADE=1: with the newest versions)
 	@$(LOCK)/lock.sh $(UV)
 
 clean: ## Remove what tests, tools and demos left

@@ -1,7 +1,7 @@
 # A node of Torpor. Every setting is here with its default; a key that is left out keeps it. What each one accepts is in
 # specs/reference/settings.md. Durations: 500ms, 60s, 5m, 2h, or 0 where it says so. Sizes: 64KiB, 1MiB.
 #
-#   torpor start --config configs/node.yaml --check     says whether this file is right, and touches nothing
+#   torpor start --config configs/node.yaml --check     validates this file, and changes nothing
 #   torpor init --config configs/node.yaml              founds a new cluster, once
 #   torpor start --config configs/node.yaml             runs the node; the first start joins a cluster when
 #                                                       bootstrap_peers and cluster_secret_file name one
@@ -15,8 +15,8 @@ node:
   listen_addresses:             # for the other nodes
     - /ip4/0.0.0.0/tcp/4001
   max_connections: 50           # to other nodes
-  disk_reserve: 256MiB          # stays free on the disk of data_dir; with less, no writes are taken; 0B = none
-  maintenance: 10m              # so long the others wait for a node that was told to stop, before they replace it
+  disk_reserve: 256MiB          # stays free on the disk of data_dir; with less, writes are rejected; 0B = none
+  maintenance: 10m              # after a graceful stop, the others wait this long before they replace this node
   advertise_host: ""            # by which others reach this machine; "" = from listen_addresses, or the default route's
 
 database:
@@ -25,7 +25,7 @@ database:
   hibernation_timeout: 60s      # idle for so long, a database goes to sleep; 0 = never
   create: write                 # write: the first write creates a database; explicit: only `torpor create` and imports
   wake_on: query                # a sleeping database answers reads at once; query: they wake it a second later, write: never
-  replace_after: 10m            # a node that is silent for so long is replaced; 0 = only after `torpor node retire`
+  replace_after: 10m            # a node that is down for this long is replaced; 0 = only after `torpor node retire`
   max_databases: 100            # awake on this node at one time; asleep they count for nothing but disk
   max_size: 10GiB               # of one database; then it takes only writes that make room; 0B = no limit
   max_size_per_app: 0B          # of all databases of one application together, on this node; 0B = no limit
@@ -37,8 +37,8 @@ database:
 discovery:
   bootstrap_peers: []           # the first node has none; the others name one or more:
   # - /ip4/192.0.2.7/tcp/4001/p2p/12D3KooW...
-  discovery_interval: 30s       # how often peers that are missing are looked for
-  health_check_interval: 10s    # a peer that misses three is unhealthy
+  discovery_interval: 30s       # the longest backoff between two attempts to connect to a node
+  health_check_interval: 10s    # a peer that misses three counts as down
 
 gateway:
   listen: 127.0.0.1:8080        # for clients; with a certificate, other machines may reach it too: 0.0.0.0:9443, say
@@ -78,14 +78,14 @@ rqlite:
   confine: auto                 # each to its own directories, by Landlock; require: not without it; off
   heartbeat_timeout: 1s         # shorter: a faster failover, more CPU while idle
   stop_timeout: 5s              # from SIGTERM to SIGKILL
-  max_memory: 2GiB              # of one rqlited: one that takes more is ended, and starts again
+  max_memory: 2GiB              # of one rqlited: one that takes more is killed and restarted
 
 security:
   api_keys: []                  # by the SHA-256 of the key; the key itself is in no file:
   # - application: myapp
   #   sha256: "<64 hex digits>"
   #   scope: write              # read, write or admin; without it admin
-  jwt: []                       # whose JSON Web Tokens are taken:
+  jwt: []                       # whose JSON Web Tokens are accepted:
   # - algorithm: EdDSA          # or HS256, whose key_file is a secret (mode 0600)
   #   key_file: /etc/torpor/tokens.pub
   #   audience: torpor

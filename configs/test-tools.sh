@@ -1,6 +1,6 @@
 #!/bin/sh
 # Provides the two programs that only tests need: test-tools.sh VENV. Chromium opens the console, and
-# promtool judges metrics, alerts and the dashboard. Those on PATH are used as they are.
+# promtool validates metrics, alerts and the dashboard. Those on PATH are used as they are.
 set -eu
 
 bin=$(cd "${1:?usage: test-tools.sh venv}/bin" && pwd)

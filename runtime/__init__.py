@@ -1,10 +1,9 @@
-"""The world of real machines: trio, rqlited, HTTP. It feeds the protocol its inputs and carries its
-effects out.
+"""Runs the engine on real machines: feeds it inputs and executes its effects, with trio.
 
-- :mod:`node` is the process of a node. It uses :mod:`transport` (to other nodes), :mod:`rqlited`
-  (the databases), :mod:`gateway` (the clients' requests), :mod:`machine` and :mod:`settings`.
+- :mod:`node` is the node process. It uses :mod:`transport` (to other nodes), :mod:`rqlited` (the
+  databases), :mod:`gateway` (client requests), :mod:`machine` and :mod:`settings`.
+- :mod:`monitoring` and :mod:`console` provide the status, metrics and the web console.
 - :mod:`cli` is the command ``torpor``, and :mod:`demo` is ``make run``.
-- ``client/`` is a distribution of its own, with the package ``torpor``.
-"""
+- ``client/`` is a distribution of its own, with the package ``torpor``."""
 
 __version__ = "0.1.0"

@@ -1,5 +1,5 @@
-"""Durations as people write them, in settings and in requests: ``30s``, ``500ms``, ``1h30m``. The
-law kept here is R13: a number without a unit is none, and neither is anything else."""
+"""Parses durations such as ``30s``, ``500ms`` or ``1h30m``, for settings and requests. A unit is
+required, because a bare number would be ambiguous (R13)."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ _PART: Final = re.compile(r"(\d+(?:\.\d+)?)(ms|s|m|h|d)", re.ASCII)
 
 
 def seconds(text: str) -> float | None:
-    """None: the text is no duration."""
+    """Return the duration in seconds, or None if ``text`` is not a duration."""
     if not _WHOLE.fullmatch(text):
         return None
     return sum(float(number) * _UNITS[unit] for number, unit in _PART.findall(text))

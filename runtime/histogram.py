@@ -1,4 +1,4 @@
-"""Counts how long things took, in a form that several processes can add up (R62)."""
+"""A latency histogram with fixed buckets, so that counts of several workers can be added (R62)."""
 
 from __future__ import annotations
 
@@ -15,9 +15,9 @@ BOUNDS: Final = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 0.75, 
 @define
 class Histogram:
     counts: list[int] = Factory(lambda: [0] * (len(BOUNDS) + 1))
-    """How many took more than the bound before, and at most this one. The last has no bound."""
+    """Observations per bucket, not cumulative. The last bucket has no upper bound."""
     seconds: float = 0.0
-    """Of all together."""
+    """The sum of all observations."""
 
     def observe(self, seconds: float) -> None:
         self.counts[bisect_left(BOUNDS, seconds)] += 1

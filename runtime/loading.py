@@ -1,4 +1,4 @@
-"""Loads the code of a process that serves with less work. Loading is most of its start."""
+"""Makes imports cheaper, because they take most of the start-up time of a node or worker."""
 
 from __future__ import annotations
 
@@ -11,14 +11,13 @@ from pathlib import Path
 from typing import Any, Final, cast
 
 _UNUSED: Final = ("rich", "httpx._main")
-"""structlog loads rich, and httpx its own command, only because they are installed. Both do without
-what is missing, and a process that serves uses neither."""
+"""Optional modules that structlog and httpx import if they are installed. Servers use neither."""
 
 
 @contextmanager
 def uncollected() -> Generator[None]:
-    """Nobody looks for garbage while this context lasts: loading makes none. What was loaded stays
-    as long as the process, so later searches pass it over."""
+    """Suspend garbage collection during imports, then freeze the loaded objects so that later
+    collections skip them."""
     gc.disable()
     try:
         yield
@@ -29,7 +28,7 @@ def uncollected() -> Generator[None]:
 
 @contextmanager
 def lean() -> Generator[None]:
-    """The same, for the first code of a process. It also does without what only takes time."""
+    """Like :func:`uncollected`, and also block unused optional modules for this process."""
     modules = cast("dict[str, Any]", sys.modules)
     modules.update(dict.fromkeys(_UNUSED))  # to Python, None is a module that is not installed
     with uncollected():
@@ -37,9 +36,8 @@ def lean() -> Generator[None]:
 
 
 def same_release() -> dict[str, str]:
-    """Our environment, with our own code first in the path, so that a process that we start has the
-    same release as this one. Neither it nor its children load code from the working directory
-    (F231)."""
+    """Return an environment in which a child process imports the same Torpor release as this one,
+    and nothing from the working directory (F231)."""
     root = str(Path(__file__).resolve().parents[1])
     path = os.environ.get("PYTHONPATH")
     path = f"{root}{os.pathsep}{path}" if path else root

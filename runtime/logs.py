@@ -1,11 +1,8 @@
-"""Structured logs (R60): an event and its fields, never a sentence with values glued in. The law
-kept here: a log line is the one place where an operator reads what happened, so each carries the
-node, and a line that cannot be written never ends the node.
+"""Configures structured logging (R60): an event name and fields, so that logs can be searched.
 
-The core's decisions arrive here with their reason (``because``) and law; standard library loggers
-of libraries (uvicorn) come out in the same form, warnings and above; libp2p's own only at level
-``debug``.
-"""
+Every line names the node, and a failed write never stops it. Decisions of the engine carry
+``because`` and ``invariant``. Library loggers use the same format, for warnings and above; libp2p's
+appear only at level ``debug``."""
 
 from __future__ import annotations
 
@@ -43,9 +40,8 @@ def name_nodes(names: Callable[[], Mapping[str, str]]) -> None:
 
 
 def configure(settings: LoggingSettings, node_id: str = "") -> None:
-    """Send all logs of this process where ``settings`` says, each with ``node_id`` if there is one.
-    Raises :class:`SettingsError` when the file cannot be opened. May be called again: the last call
-    holds."""
+    """Send this process's logs where ``settings`` says, tagged with ``node_id``. The last call
+    wins. Raises :class:`SettingsError` if the log file cannot be opened."""
     stream = _open(settings)
     shared: list[Any] = [
         structlog.contextvars.merge_contextvars,
@@ -72,7 +68,7 @@ def configure(settings: LoggingSettings, node_id: str = "") -> None:
     if settings.level != "debug":
         handler.addFilter(
             lambda record: record.name != "root"
-        )  # nothing of ours is so named; libp2p chats there
+        )  # only libp2p logs to the root logger
     root = logging.getLogger()
     for old in root.handlers[:]:
         if isinstance(old, _Handler):
@@ -96,9 +92,8 @@ def configure(settings: LoggingSettings, node_id: str = "") -> None:
 
 
 def descriptor() -> int | None:
-    """Of the file that logs go to, for processes whose lines belong there, too; None: they go to
-    standard error, which is everybody's. It is opened for appending, so that a line that is one
-    write never stands within another process's."""
+    """Return the log file's descriptor for child processes, or None for standard error. The file is
+    in append mode, so lines of different processes do not interleave."""
     files = (
         handler.file for handler in logging.getLogger().handlers if isinstance(handler, _Handler)
     )
@@ -106,13 +101,11 @@ def descriptor() -> int | None:
 
 
 def capture_libp2p() -> None:
-    """libp2p's own logs by the level of ours. To be called once more when it has been imported: its
-    import cuts its loggers off from our handler, and their warnings would come out on standard
-    error, wherever ours go."""
+    """Route libp2p's logs through our handler. Call it again after importing libp2p, which detaches
+    its loggers."""
     logger = logging.getLogger("libp2p")
     logger.propagate = True
-    # To libp2p each failed dial and each connection that breaks is an error; ours says what became
-    # of a peer.
+    # libp2p logs every failed dial as an error. The transport logs what matters itself.
     debugging = logging.getLogger().level == logging.DEBUG
     logger.setLevel(logging.WARNING if debugging else logging.CRITICAL)
 
@@ -131,8 +124,8 @@ def _open(settings: LoggingSettings) -> TextIO:
 
 
 class _Handler(logging.StreamHandler[TextIO]):
-    """Closes the file that it was given, never standard error. A full disk or a reader that went
-    away costs lines, not the node: errors while writing are dropped."""
+    """Ignores write errors, so a full disk or a closed pipe loses lines but does not stop the node.
+    Never closes standard error."""
 
     def handleError(self, record: logging.LogRecord) -> None:  # noqa: N802 (the name is logging's)
         pass

@@ -1,9 +1,7 @@
-"""The names by which people know the nodes.
+"""Maps peer ids to readable node names, for display only.
 
-Peer ids decide everything; a name is only shown. A name that is shown stands for exactly one node,
-so that an operator never retires another machine than the one that was meant: nodes that call
-themselves alike get the end of their peer id behind the name.
-"""
+A displayed name identifies exactly one node, so that an operator cannot retire the wrong machine:
+nodes with the same name get the end of their peer id appended."""
 
 from __future__ import annotations
 

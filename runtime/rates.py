@@ -1,4 +1,4 @@
-"""How often somebody may do something. Law: what one uses up is never taken from another."""
+"""Rate limiters in which one user's requests never consume another user's share."""
 
 from __future__ import annotations
 
@@ -19,9 +19,8 @@ class _Bucket:
 
 
 class Rates(Generic[Key]):
-    """A token bucket for each: ``rate`` for each second, ``burst`` at once. Bounded to
-    ``max_keys``: the one unused for longest goes, which by then is full again in all but a
-    contrived case."""
+    """One token bucket per key: ``rate`` tokens a second, up to ``burst``. Times are in seconds.
+    Beyond ``max_keys`` the least recently used bucket is evicted; it has normally refilled."""
 
     def __init__(self, rate: float, burst: float, max_keys: int) -> None:
         self._rate: Final = rate
@@ -38,11 +37,11 @@ class Rates(Generic[Key]):
         return True
 
     def wait(self, key: Key, now: float) -> float:
-        """Seconds until there is one."""
+        """Return the seconds until a token is available."""
         return max(0.0, (1.0 - self._at(key, now).tokens) / self._rate)
 
     def owed(self, key: Key, now: float, tokens: float = 1.0) -> float:
-        """Take tokens, on credit if need be; gives the seconds to wait until they are earned."""
+        """Take tokens, going into debt if necessary. Returns the seconds until it is paid off."""
         bucket = self._at(key, now)
         bucket.tokens -= tokens
         return max(0.0, -bucket.tokens / self._rate)

@@ -1,6 +1,6 @@
 #!/bin/sh
 # Makes the virtual environment and puts the pinned uv into it: venv.sh DIRECTORY. $PYTHON names another interpreter.
-# Every way in which a machine can be unfit ends in one line that says what to do.
+# Each missing prerequisite is reported in one line that says what to do.
 set -eu
 
 venv=${1:?usage: venv.sh directory}

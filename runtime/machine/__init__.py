@@ -1,1 +1,5 @@
-"""What a node uses of its machine, such as ports, directories and processes."""
+"""Operating system resources of a node, apart from the decisions on how to use them.
+
+- Disk: ``directories`` (layout and trash), ``reserve`` (free space), ``quota`` (size limits).
+- Processes: ``processes`` (identify, measure, kill), ``landlock`` and ``confined_start`` (sandbox).
+- CPU, network and time: ``priority``, ``saturation``, ``ports``, ``clock``."""

@@ -1,7 +1,7 @@
-"""The clock that measures the age of a sealed copy.
+"""The clock that measures the age of a sealed replica.
 
-It goes on while a process is stopped and while the machine is suspended. All processes of one
-machine see the same time, and nobody can set it (F53)."""
+It keeps running while the machine is suspended, is the same in all processes, and cannot be set, so
+a stale replica never appears fresh (F53)."""
 
 from __future__ import annotations
 

@@ -1,8 +1,7 @@
-"""Starts programs that may only use certain files and ports.
+"""Starts programs under a Landlock confinement.
 
-A thread's confinement can never be taken back. So each start uses a thread of its own, and only the
-child is confined. The confinement is complete before the child's first instruction; otherwise the
-child is not started."""
+A thread's confinement is irreversible and inherited. So each start uses a throwaway thread, which
+confines itself and then spawns the child. The child never runs unconfined."""
 
 from __future__ import annotations
 
@@ -28,7 +27,7 @@ async def open_process(
     """Like :func:`trio.lowlevel.open_process`, but the process is confined, unless ``confinement``
     is None. Its timers may expire ``timer_slack`` seconds late. ``options`` are those of
     :class:`subprocess.Popen`, except that no pipes can be made. Not cancellable. Raises OSError,
-    also when the kernel refuses the confinement."""
+    also when the kernel rejects the confinement."""
     done = trio.Event()
     token = trio.lowlevel.current_trio_token()
     outcome: list[subprocess.Popen[bytes] | BaseException] = []
@@ -40,7 +39,7 @@ async def open_process(
             if timer_slack:
                 priority.set_timer_slack(timer_slack)
             outcome.append(cast("subprocess.Popen[bytes]", subprocess.Popen(command, **options)))
-        except BaseException as error:  # noqa: BLE001  raised again below, in the task that asked
+        except BaseException as error:  # noqa: BLE001  raised again below, in the calling task
             outcome.append(error)
         finally:
             token.run_sync_soon(done.set)

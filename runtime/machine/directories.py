@@ -1,15 +1,11 @@
-"""Where the files of each replica are on this node.
+"""The layout of the data directory, in one place so that no other code builds a path.
 
-Each replica has one directory (R50):
+Each replica has ``<data_dir>/<internal name>/<incarnation>/`` (R50); see :class:`ReplicaFiles`.
 
-    <data_dir>/<internal name>/<incarnation>/
-        {marker, tls.pem, users.json, run.json, seal.json, rqlite/, tmp/}
-
-- A name from outside never leads out of the data directory (F82).
-- A directory is *intact* only with its own marker and its Raft state. One that is not intact never
-  starts by itself (P54, F54).
-- Nothing is deleted at once. It moves to ``.trash`` first, and is deleted there after a retention
-  time (F80)."""
+- Names are validated here again, so none can escape the data directory (F82).
+- A directory is *intact* if it has its own marker and Raft state. Otherwise it is never restarted,
+  because an empty member could displace the real data (P54, F54).
+- Directories are moved to ``.trash``, and deleted only after a retention time (F80)."""
 
 from __future__ import annotations
 
@@ -38,7 +34,7 @@ class DirectoryUnusable(Exception):
 
 @frozen
 class ReplicaFiles:
-    """The files of one incarnation on this node. Those below ``rqlite`` belong to rqlited."""
+    """The paths of one replica on this node. Those below ``rqlite`` belong to rqlited."""
 
     name: str
     incarnation: str
@@ -70,7 +66,7 @@ class ReplicaFiles:
 
     @property
     def users(self) -> Path:
-        """Whom its rqlited serves; see :mod:`runtime.rqlited.credentials`."""
+        """The credentials that rqlited accepts; see :mod:`runtime.rqlited.credentials`."""
         return self.path / "users.json"
 
     @property
@@ -131,26 +127,25 @@ class ReplicaFiles:
 
     @property
     def wal_empty(self) -> bool:
-        """One half of what makes a stopped database sealed (P34)."""
+        """A stopped replica can be sealed only if this is true (P34)."""
         return self.wal_bytes == 0
 
     @property
     def bytes_to_copy(self) -> int:
-        """How much of its disk another member may need for a copy. It may be sent Raft's whole log.
-        At its first snapshot it then has each page three times: in the write-ahead log, in the
-        database, and in the snapshot."""
+        """Disk space that a new replica may need: the whole Raft log, and at its first snapshot
+        each page three times (in the WAL, the database and the snapshot)."""
         return self.raft_log_bytes + 3 * self.file_bytes
 
     def drop_database(self) -> None:
-        """After a kill: delete what rqlited deletes itself at its next start, when it makes the
-        database anew from its snapshot and its log. Until then it could fill the disk (F146)."""
+        """Free the space of a killed rqlited's database file now. The next start would delete it
+        anyway, and rebuild it from snapshot and log (F146)."""
         for file in (self.wal, self.wal_index, self.database):
             with contextlib.suppress(OSError):
                 file.unlink()
 
 
 class Directories:
-    """All instances below one data directory. Methods that use the disk pass on its OSError."""
+    """The replica directories below one data directory. Disk errors raise OSError."""
 
     def __init__(self, data_dir: Path | str) -> None:
         self.data_dir: Final = Path(data_dir).expanduser().absolute()
@@ -169,23 +164,21 @@ class Directories:
             raise DirectoryUnusable(
                 f"the data directory {self.data_dir} cannot be written "
                 f"({error.strerror or error}): "
-                "set node.data_dir to a directory of this user, or mend its owner, mode or disk"
+                "set node.data_dir to a directory of this user, or fix its owner, mode or disk"
             ) from error
 
     def replica(self, name: str, incarnation: str) -> ReplicaFiles:
-        """The files of one incarnation. Only [a-z0-9_-] is allowed in the names, whatever was
-        checked before. Raises ValueError for any other name, since it could leave the data
-        directory (F82)."""
+        """Return the paths of a replica, without touching the disk. Raises ValueError unless both
+        names match ``[a-z0-9_-]{1,255}`` (F82)."""
         for part in (name, incarnation):
             if not _PART.fullmatch(part):
                 raise ValueError(f"{part[:64]!r} cannot be the name of a directory")
         return ReplicaFiles(name, incarnation, self.data_dir / name / incarnation)
 
     def create(self, name: str, incarnation: str, node_id: str) -> ReplicaFiles:
-        """Make an instance's directory and marker. The node id includes the join stamp, so a copy
-        that joined again under a new stamp does not match an older marker (P54). rqlited can start
-        meanwhile, but the caller has to call :func:`make_durable` before anything is
-        acknowledged."""
+        """Create a replica's directory and marker. ``node_id`` includes the join stamp, so a
+        replica that rejoined does not match an older marker (P54). rqlited may start at once, but
+        the caller must call :func:`make_durable` before anything is acknowledged."""
         files = self.replica(name, incarnation)
         files.rqlite.mkdir(parents=True, exist_ok=True)
         text = json.dumps({"format": _FORMAT, "incarnation": incarnation, "node_id": node_id})
@@ -204,12 +197,11 @@ class Directories:
         return size > 0 and marker is not None and node_id in (None, marker.get("node_id"))
 
     def replicas(self) -> Iterator[ReplicaFiles]:
-        """Every directory that has the form of an instance. Anything else there is not ours and is
-        ignored."""
+        """Yield every replica directory. Other entries are not ours, and are ignored."""
         return (self.replica(name, incarnation) for name, incarnation, _ in self._walk())
 
     def _walk(self) -> Iterator[tuple[str, str, str]]:
-        """Name, incarnation and path of each instance. As text, since pathlib would take most of
+        """Name, incarnation and path of each replica, as text, since pathlib would take most of
         the time of a walk."""
         try:
             names = sorted(os.scandir(self.data_dir), key=lambda entry: entry.name)
@@ -223,7 +215,7 @@ class Directories:
                     yield entry.name, below.name, below.path
 
     def with_run_record(self) -> list[ReplicaFiles]:
-        """The instances that have a ``run.json``: those that were not stopped in order."""
+        """Return the replicas that have a ``run.json``, and so were not stopped cleanly."""
         return [
             self.replica(name, incarnation)
             for name, incarnation, path in self._walk()
@@ -231,7 +223,7 @@ class Directories:
         ]
 
     def marked(self, with_raft_log: Container[str] = ()) -> list[tuple[str, str]]:
-        """Name and incarnation of the instances whose marker names them. Only these are surely ours
+        """Name and incarnation of the replicas whose marker names them. Only these are surely ours
         (F80). The incarnations in ``with_raft_log`` count only if they have Raft's log too."""
         return [
             (name, incarnation)
@@ -241,7 +233,7 @@ class Directories:
         ]
 
     def to_trash(self, files: ReplicaFiles) -> Path | None:
-        """Move an instance's directory to the trash, under the time of the move (Unix seconds).
+        """Move a replica's directory to the trash, under the time of the move (Unix seconds).
         Returns None if there is no such directory."""
         stamp = int(time.time())
         for n in range(1000):
@@ -270,8 +262,8 @@ class Directories:
         return target
 
     def in_trash(self, name: str = "*") -> list[ReplicaFiles]:
-        """The copies of this name in the trash, or of all names. The one that was moved there last
-        comes first."""
+        """The replicas of this name in the trash, or of all names. The one that was moved there
+        last comes first."""
         since: dict[Path, int] = {}
         for path in (self.data_dir / _TRASH).glob(f"*/{name}/*"):
             if _PART.fullmatch(path.name):
@@ -291,9 +283,9 @@ class Directories:
     def sweep_trash(
         self, retention_s: float, needed: Set[str] = frozenset()
     ) -> tuple[int, list[OSError]]:
-        """Delete what went to the trash at least ``retention_s`` seconds ago, but no data of the
-        incarnations in ``needed``. Returns the number of deleted entries, and why others could not
-        be deleted."""
+        """Delete trash older than ``retention_s`` seconds, except the incarnations in ``needed``.
+        Returns the number of deleted entries, and the errors for those that could not be
+        deleted."""
         limit = time.time() - retention_s
         deleted, failed = 0, list[OSError]()
         try:
@@ -331,7 +323,7 @@ def _exists(file: str) -> bool:
 
 
 def _marker(path: Path | str, incarnation: str) -> dict[str, Any] | None:
-    """The fields of an instance's marker; None if it is missing, torn or that of another one."""
+    """The fields of a replica's marker; None if it is missing, torn or that of another one."""
     try:
         with open(path, "rb", buffering=0) as file:  # noqa: PTH123
             marker: Any = json.loads(file.read())
@@ -344,9 +336,9 @@ def _marker(path: Path | str, incarnation: str) -> dict[str, Any] | None:
 
 
 def write_atomic(path: Path, data: bytes, *, durable: bool = False, private: bool = False) -> None:
-    """Replace a file as a whole. After a crash of the process it has the old text or the new one,
-    never half of one. ``durable``: this holds after a power cut too, and when this returns the new
-    text is on the disk. ``private``: only this user can read the file, from its first byte on."""
+    """Replace a file, so that a process crash leaves either the old or the new contents.
+    ``durable`` adds fsyncs, so that this also holds after a power cut. ``private`` creates the file
+    with mode 0600. Raises OSError."""
     draft = path.with_name(path.name + ".new")
     if private:
         draft.unlink(missing_ok=True)  # an existing file would keep its mode
@@ -365,7 +357,7 @@ def _private(path: str, flags: int) -> int:
 
 
 def make_durable(files: ReplicaFiles) -> None:
-    """Force an instance's marker, its TLS identity and the names that lead to them to the disk.
+    """Force a replica's marker, its TLS identity and the names that lead to them to the disk.
     Otherwise a power cut could leave acknowledged writes in a directory that may not start, because
     its marker is missing (P54)."""
     for path in (files.marker, files.tls):

@@ -8,7 +8,7 @@ replicas get ports that no other one has, as long as there are some. After that 
 through :mod:`runtime.rqlited.relay`. So a range limits only how many databases are awake (F360).
 
 The test cannot hold a port until rqlited binds it. If another process takes it in between, rqlited
-ends with the cause ``port_taken``, and the engine asks for ports again."""
+ends with the cause ``port_taken``, and the engine requests new ports."""
 
 from __future__ import annotations
 
@@ -51,8 +51,7 @@ def can_bind(host: str, port: int) -> bool:
 
 
 def listen_error(error: OSError, host: str, setting: str) -> str:
-    """Why a server cannot listen at an address, and what to do, for the operator who has written
-    the address into ``setting`` (R61)."""
+    """Describe why binding ``host`` failed, and point the operator to ``setting`` (R61)."""
     if error.errno == errno.EADDRINUSE:
         return f"the port is taken; stop its user, or set {setting}"
     causes = {

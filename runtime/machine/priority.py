@@ -1,9 +1,8 @@
-"""Who gets the processor first where there is too little of it.
+"""CPU priorities: databases run at a lower priority than the node and its gateway workers.
 
-Nodes agree on everything through their own process, and all clients pass through the workers of the
-gateway. Both need little time, but need it at once. If they waited their turn behind each of a
-hundred rqlited, every message would be seconds late. Then no vote would come in time, nothing could
-fall asleep, and the overload would last (F175). So the databases step back behind them."""
+Those two need little CPU time, but need it promptly. Behind a hundred rqlited processes every
+message would be seconds late, no hibernation vote would finish, and overload would persist
+(F175)."""
 
 from __future__ import annotations
 
@@ -17,12 +16,11 @@ from pathlib import Path
 from typing import Final
 
 RQLITED: Final = 5
-"""Steps on the system's scale of nice values. A process that is five steps behind another one gets
-a third of its time where both want it all."""
+"""Nice levels below the node. Under contention, five levels give a third of the CPU time."""
 OVERLOADED: Final = 13
-"""For all databases of a node that is choked."""
+"""For all databases of an overloaded node."""
 HEAVY: Final = 15
-"""For the databases of an application that computes all the time."""
+"""For the databases of an application that uses the CPU continuously."""
 PAUSE_S: Final = 0.11
 """Linux lets ordinary users change the value of a session only ten times a second."""
 _MAX_NICE: Final = 19
@@ -37,15 +35,14 @@ def set_timer_slack(seconds: float) -> None:
 
 
 def lower(pid: int, steps: int) -> None:
-    """Put a process, which leads a session of its own, so many steps behind this one. Does nothing
-    if it has ended already."""
+    """Put a session leader ``steps`` nice levels below this process. Ignores an exited process."""
     _set_threads(pid, _nice(steps))
     _set_session(pid, _nice(steps))
 
 
 def adjust(pid: int, steps: int) -> bool:
-    """The same, but only as far as the system allows the way back to :data:`RQLITED`. False: it has
-    to be tried again."""
+    """Like :func:`lower`, but make only changes that can be undone to :data:`RQLITED`. Returns
+    False if the kernel's rate limit applied; try again after :data:`PAUSE_S`."""
     if _can_raise_priority():
         _set_threads(pid, _nice(steps))
     return _set_session(pid, _nice(steps))
@@ -53,8 +50,8 @@ def adjust(pid: int, steps: int) -> bool:
 
 @cache
 def _can_raise_priority() -> bool:
-    """Whether a thread may come forward again. This depends on limits and capabilities, so a thread
-    that is not needed for anything else tries it. Only Linux has a value for each thread."""
+    """Whether a lowered priority can be raised again. That depends on rlimits and capabilities, so
+    a throwaway thread tries it. Only Linux has per-thread priorities."""
 
     def there_and_back() -> None:
         for nice in (_MAX_NICE, _nice(RQLITED)):
@@ -74,7 +71,7 @@ def _set_threads(pid: int, nice: int) -> None:
 
 
 def _set_session(pid: int, nice: int) -> bool:
-    """Where Linux shares the processor between sessions first, only their own value counts."""
+    """With autogroups, Linux divides CPU time by session, so only this value counts."""
     try:
         Path(f"/proc/{pid}/autogroup").write_text(str(nice))
     except OSError as error:

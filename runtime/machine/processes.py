@@ -28,8 +28,7 @@ from attrs import frozen
 
 _LINUX: Final = sys.platform.startswith("linux")
 _EXIT_POLL_S: Final = 0.005
-"""Seconds between two looks at an orphan that got a signal. It is not our child, so nothing
-reports its end."""
+"""An orphan is not our child, so its exit can only be detected by polling."""
 
 
 @frozen
@@ -53,15 +52,15 @@ class Resources:
 
 @frozen
 class BlockedThread:
-    """One wait of a thread, from its beginning to its end."""
+    """One continuous wait of a thread. Two samples are equal only if it has not run in between."""
 
     thread: int
     number: int
-    """How often the thread has left the processor by then."""
+    """The thread's count of context switches."""
 
 
 def rss_bytes(pid: int) -> int:
-    """Bytes of memory that a process uses; 0 if it is gone."""
+    """Return the resident memory of a process, or 0 if it has exited."""
     if _LINUX:
         try:
             return int(Path(f"/proc/{pid}/statm").read_bytes().split()[1]) * resource.getpagesize()
@@ -72,7 +71,7 @@ def rss_bytes(pid: int) -> int:
 
 
 def cpu_seconds(pid: int) -> float:
-    """Seconds of processor time that a process has used; 0 if it is gone."""
+    """Return the CPU time that a process has used, or 0 if it has exited."""
     if _LINUX:
         try:
             return time.clock_gettime(~pid << 3 | 2)  # the id that clock_getcpuclockid(3) gives
@@ -83,8 +82,8 @@ def cpu_seconds(pid: int) -> float:
 
 
 def unlinked_bytes(pid: int) -> int:
-    """Bytes of the disk in files that only this process still has: they were deleted while it uses
-    them, as SQLite does with temporary files. Known on Linux only."""
+    """Return the disk space of deleted files that a process still has open, such as SQLite's
+    temporary files. Always 0 outside Linux."""
     size = 0
     with contextlib.suppress(OSError):  # it has ended
         for file in Path(f"/proc/{pid}/fd").iterdir():
@@ -96,9 +95,8 @@ def unlinked_bytes(pid: int) -> int:
 
 
 def prefer_oom_kill(pid: int) -> None:
-    """Where memory is short, the system shall end this process, and do so before it ends the node.
-    It shall not just refuse the process more memory. So on Linux this lifts the process's own
-    memory limits, as far as that is allowed. Does nothing if the process has ended already."""
+    """Make a memory shortage kill this process, before the node, instead of failing an allocation:
+    a statement that fails on one replica only makes them diverge (P37). Linux only."""
     if _LINUX:
         with contextlib.suppress(OSError):
             for limit in (resource.RLIMIT_AS, resource.RLIMIT_DATA):
@@ -144,8 +142,8 @@ def alive(who: Identity) -> bool:
 
 
 def command(pid: int) -> tuple[str, ...]:
-    """The argument vector of a process. Empty if the process is gone, a zombie, or not visible to
-    this user."""
+    """The argument vector of a process. Empty if the process has exited, a zombie, or not visible
+    to this user."""
     try:
         return tuple(psutil.Process(pid).cmdline())
     except psutil.Error:
@@ -164,8 +162,8 @@ def find(argv0: str) -> tuple[tuple[Identity, tuple[str, ...]], ...]:
 
 
 def send(who: Identity, number: signal.Signals) -> bool:
-    """Send a signal, unless the process is gone or its pid belongs to another one by now. Returns
-    whether it was sent."""
+    """Send a signal, unless the process has exited or its pid belongs to another one by now.
+    Returns whether it was sent."""
     if not alive(who):
         return False
     try:
@@ -176,7 +174,7 @@ def send(who: Identity, number: signal.Signals) -> bool:
 
 
 def resources(pid: int) -> Resources | None:
-    """What a process uses now; None if it is gone."""
+    """What a process uses now; None if it has exited."""
     try:
         process = psutil.Process(pid)
         with process.oneshot():
@@ -187,8 +185,7 @@ def resources(pid: int) -> Resources | None:
 
 
 def blocked_threads(pid: int) -> frozenset[BlockedThread]:
-    """The waits of threads that have not chosen to wait: each was stopped, or needs a disk. Known
-    on Linux only."""
+    """Return the threads that are stopped or in uninterruptible disk wait. Empty outside Linux."""
     found: set[BlockedThread] = set()
     with contextlib.suppress(OSError):  # the process or one of its threads has just ended
         for thread in Path(f"/proc/{pid}/task").iterdir():
@@ -201,9 +198,8 @@ def blocked_threads(pid: int) -> frozenset[BlockedThread]:
 
 
 async def kill_all(targets: Iterable[Identity], within: float = 5.0) -> tuple[Identity, ...]:
-    """Send SIGKILL to all at once, and wait until they are gone. This is for processes that are not
-    children of this one. Returns those that survive it for ``within`` seconds (a disk that hangs):
-    the caller must not start anything on their directories."""
+    """SIGKILL processes that are not our children, and wait for them to exit. Returns those still
+    alive after ``within`` seconds (a hung disk); their directories must not be used."""
     left = tuple(targets)
     for who in left:
         send(who, signal.SIGKILL)

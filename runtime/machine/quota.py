@@ -1,12 +1,11 @@
-"""Says how much one database and one application may hold, and which writes pass at the limit.
+"""Size limits for databases and applications, and the writes that are still allowed at a limit.
 
-Without a limit one application could fill the disks of all nodes, and then nobody could write
-(F144). At the limit its writes are refused before they enter Raft. A limit of SQLite itself would
-refuse a statement on one member and carry it out on another (P37).
+Without limits one application could fill all disks (F144). Writes are rejected before they enter
+Raft, because a limit in SQLite could fail a statement on some replicas only (P37).
 
-Only writes pass that make room, so that the application gets out of it by itself. But a delete can
-also write rows: that of its idempotency key, and those of triggers. Such deletes pass as long as
-the database does not grow by them (F151)."""
+A full database accepts writes that free space, so that the application can recover by itself.
+Deletes can add rows too, through triggers and idempotency keys. They are accepted as long as the
+database does not grow by more than :data:`SLACK` (F151)."""
 
 from __future__ import annotations
 
@@ -31,8 +30,8 @@ AT_ITS_LIMIT: Final = "hold as much as database.max_size_per_app, or torpor app 
 
 @frozen
 class Full:
-    """Who holds as much as it may, and which of :data:`NOTHING` to :data:`KEYED` its writes may
-    still add."""
+    """The databases and applications at their limit, each with what its writes may still add:
+    :data:`NOTHING`, :data:`TRIGGERED` or :data:`KEYED`."""
 
     databases: Mapping[str, int] = field(factory=dict[str, int])
     """By incarnation."""
@@ -50,15 +49,14 @@ class AppLimits:
 
 @define
 class Quota:
-    """What each database, or each application, may hold: ``most(who)`` bytes; 0: there is no
-    limit."""
+    """Limits for databases, or for applications: ``limit(key)`` bytes, where 0 means unlimited."""
 
     limit: Callable[[str], int]
     _smallest: dict[str, int] = field(factory=dict[str, int], init=False)
-    """The least that each has held since it became full."""
+    """The smallest size of each since it became full."""
 
     def full(self, held: Mapping[str, int]) -> dict[str, int]:
-        """Who of these is full, and what its writes may still add. ``held``: in bytes."""
+        """Given sizes in bytes, return the full ones, and what their writes may still add."""
         full = {who: size for who, size in held.items() if 0 < self.limit(who) <= size}
         self._smallest = {
             who: min(size, self._smallest.get(who, size)) for who, size in full.items()

@@ -1,12 +1,8 @@
-"""Keeps some disk space free, so that no statement meets a full disk.
+"""Keeps disk space free, because a statement that fails on one full disk makes replicas diverge.
 
-If the disk is full, SQLite refuses a statement and rqlited goes on with the next one. That member's
-copy would lack a row from then on. So a member fails as a whole process, never in one statement
-(P37).
-
-Below the reserve this node takes no writes. Other nodes may still write to databases that have a
-member here. So below half of the reserve these members are ended. They start again when there is
-room, and then catch up."""
+rqlited records such a failure and continues with the next statement (P37). So below the reserve
+this node accepts no writes. Other nodes can still write to its replicas, so below half of the
+reserve those are killed. They restart and catch up when there is space again."""
 
 from __future__ import annotations
 
@@ -18,7 +14,7 @@ from attrs import frozen
 
 @frozen
 class DiskReserve:
-    """``wanted`` bytes shall stay free on the disk of ``path``; 0: nothing is kept free."""
+    """Keeps ``wanted`` bytes free on the disk of ``path``; 0 disables the reserve."""
 
     path: Path
     wanted: int
@@ -33,11 +29,11 @@ class DiskReserve:
         return max(0, self.free() - self.wanted)
 
     def shortage(self) -> str:
-        """Why no new writes are allowed here, or empty."""
+        """Return why writes must be rejected, or an empty string."""
         return self._below(self.wanted)
 
     def critical(self) -> str:
-        """Why members of replicated databases must end here, or empty."""
+        """Return why replicas of replicated databases must be killed, or an empty string."""
         return self._below(self.wanted // 2)
 
     def _below(self, bound: int) -> str:

@@ -1,4 +1,4 @@
-"""Whether the machine has any processor to spare."""
+"""Detects that the machine has no idle CPU, so that the gateway throttles only when it must."""
 
 from __future__ import annotations
 
@@ -11,26 +11,26 @@ from typing import Final
 from attrs import define
 
 MIN_IDLE_CORES: Final = 0.1
-"""A machine is short if less than this part of one core was idle."""
+"""The machine is saturated if fewer cores than this were idle."""
 SAMPLE_INTERVAL_S: Final = 0.5
 HOLD_S: Final = 2.0
-"""It counts as short for so long afterwards, since those who held back may be why it is not."""
+"""Saturation is reported for this long afterwards, since throttling may be what ended it."""
 
 
 def idle_seconds() -> float:
-    """For how long all cores together have had nothing to do, or waited for a disk."""
+    """Return the idle and I/O wait time of all cores since boot."""
     with Path("/proc/stat").open("rb") as stat:
         return sum(map(int, stat.readline().split()[4:6])) / os.sysconf("SC_CLK_TCK")
 
 
 @define
 class CpuSaturation:
-    """It looks only when it is asked."""
+    """Samples idle time on demand. ``clock`` and ``idle`` return seconds."""
 
     clock: Callable[[], float]
     idle: Callable[[], float] = idle_seconds
     _last: tuple[float, float] | None = None
-    """When it has looked, and what it has seen."""
+    """The time and the value of the last sample."""
     _until: float = -math.inf
 
     def saturated(self) -> bool:

@@ -1,4 +1,9 @@
-"""Everything about one rqlited process, from finding its binary to its exit.
+"""Runs the rqlited processes of a node, one for each awake replica.
 
-``supervisor`` has all processes of a node. ``process_life`` starts one of them and waits for its
-exit, with the files and arguments from ``preparation``. Read them in this order."""
+Read ``supervisor`` (the interface), ``lifecycle`` (start to exit) and ``preparation`` (files and
+flags) first. ``running`` is one live process, and ``outcomes`` has the values reported about it.
+
+- Requests to rqlited: ``http``, ``raft``. Shared Raft ports: ``relay``, ``pump``.
+- Security: ``tls``, ``credentials``, ``confinement``. Finding and checking the program: ``binary``.
+- Its files: ``wal``, ``contents``, ``raft_log``, ``boltdb``, ``snapshot_files``.
+- Cleanup and rescue: ``orphans``, ``trash``, ``salvage``. Periodic checks: ``monitors``."""

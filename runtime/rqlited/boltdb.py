@@ -1,8 +1,6 @@
-"""Reads the entries of a Raft log from its file, whether or not an rqlited runs on it.
+"""Reads Raft log entries from rqlited's BoltDB file, without locking it or needing a process.
 
-The file is one of BoltDB: a tree of pages, in whose bucket ``logs`` each entry stands under its
-index. Only the pages of the entries that are asked for are read.
-"""
+The file is a B+tree whose bucket ``logs`` maps each index to its entry. Pages are read lazily."""
 
 from __future__ import annotations
 

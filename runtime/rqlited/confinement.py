@@ -1,13 +1,9 @@
-"""Which files and ports an rqlited may use.
+"""The files and ports that an rqlited may use: a second defence behind SQL validation.
 
-This is the second wall, behind the check of SQL statements. Whatever SQL reaches an rqlited, and on
-whatever way, the process writes only in its own directories, and reads no other database and no
-secret of its node (F85).
-
-Its own directories are ``rqlite/`` and ``tmp/`` of its incarnation. It reads its TLS identity and
-its password, and runs its binary. Besides, it reads the files that a C library and Go need:
-libraries, time zones, host names, authorities, /proc, /dev/urandom. It listens only on its two
-ports. It may connect to any port, since only Raft knows where the other members listen."""
+Whatever SQL reaches it, the process cannot read another database or the node's secrets (F85). It
+writes only in its own ``rqlite/`` and ``tmp/``, reads its credentials and the system files that Go
+and libc need, and listens on its two ports. It may connect anywhere, since only Raft knows the
+other members' addresses."""
 
 from __future__ import annotations
 
@@ -85,7 +81,7 @@ def choose(wanted: Wanted, binary: Binary) -> ConfinementStatus:
 
 
 def confinement(binary: Binary, files: ReplicaFiles, spec: StartSpec) -> Confinement:
-    """What the process of one start may use."""
+    """Return the files and ports that this run may use."""
     own = ((files.rqlite, OWN), (files.temporary, OWN), (binary.path, RUN))
     secrets = ((files.tls, READ), (files.users, READ))
     return Confinement((*own, *secrets, *_SYSTEM), (spec.http_port, spec.raft_bind[1]))

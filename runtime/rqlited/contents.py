@@ -1,13 +1,11 @@
-"""Computes a digest of a database, so that members can compare their copies.
+"""Computes a digest of a replica, so that members can compare their data before a seal (P34).
 
-Equal copies give equal digests; they are compared before a sleep is sealed (P34). The live file is
-read as bytes and never opened by SQLite, since a reader could make a snapshot fail (P36).
+The files are read as bytes, because a SQLite reader could make a snapshot fail (P36). Pages in the
+WAL override those in the database file.
 
-The database consists of the pages in its file, except that the write-ahead log has newer versions
-of some. (After a snapshot the file alone has everything, so damage would be in the snapshot too.)
-Members that have applied the same log have the same bytes, except for SQLite's own counters and old
-data in free pages. A large transaction may also leave different remains between rows. So where
-digests differ, the copies are packed anew, which changes neither rows nor schema."""
+Replicas that applied the same log have the same bytes, apart from SQLite's counters and free pages,
+which are ignored. A large transaction can also leave different garbage between rows. So if digests
+differ, a thorough comparison vacuums a copy first, which preserves rows and schema."""
 
 from __future__ import annotations
 
@@ -39,7 +37,7 @@ class Unreadable(Exception):
 
 
 class _Damaged(Exception):
-    """The copy itself is broken."""
+    """The replica is corrupt."""
 
 
 @frozen
@@ -87,16 +85,16 @@ class _Database:
 
 
 def digest(files: ReplicaFiles, scratch: Path, *, thorough: bool) -> bytes:
-    """The digest of a database that its rqlited has open, while nothing is written to it. A
-    ``thorough`` look needs ``scratch``, a directory for two more copies. Raises
-    :class:`Unreadable`, OSError."""
+    """Return the SHA-256 of a database that is open in rqlited but not being written. A corrupt one
+    gets a random digest. ``thorough`` needs space for two copies in ``scratch``. Raises
+    :class:`Unreadable` or OSError."""
     log_file = files.wal if files.wal.exists() else Path(os.devnull)
     with files.database.open("rb") as file, log_file.open("rb") as log:
         database = _open(files, file, log)
         try:
             return _of_rows(database, scratch) if thorough else _of_bytes(database)
         except _Damaged:
-            return os.urandom(32)  # like no other copy, so that the others outvote it (F272)
+            return os.urandom(32)  # unique, so the other replicas outvote it (F272)
 
 
 def _open(files: ReplicaFiles, file: BinaryIO, log: BinaryIO) -> _Database:

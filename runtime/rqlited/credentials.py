@@ -1,12 +1,9 @@
-"""The password that an rqlited asks for on its HTTP port.
+"""The password of rqlited's HTTP port, without which any local process could bypass the gateway and
+its API keys (F126).
 
-Without it, every user and every process of the machine could read and write all databases, past
-all keys and doors (F126).
-
-All members of a database have the same password. A follower passes a request on to its leader
-together with the password, and the leader checks it against its own. A member that joins shows it
-too. So the password is computed from the database's TLS identity, which exactly its members have:
-it needs no storage, no exchange and no renewal of its own."""
+All members of a database need the same password, because followers forward it to the leader. It is
+derived from the database's TLS identity, which exactly the members have, so it needs no storage,
+exchange or rotation of its own."""
 
 from __future__ import annotations
 
@@ -29,8 +26,7 @@ def password_of(files: ReplicaFiles) -> str:
 
 
 def admit(files: ReplicaFiles) -> str:
-    """Write the file from which the next rqlited here learns whom it serves: nobody but the owner
-    of the password. Returns the password. Raises OSError."""
+    """Write rqlited's ``-auth`` file, and return the password. Raises OSError."""
     password = password_of(files)
     users = [{"username": USER, "password": password, "perms": ["all"]}]
     text = json.dumps(users).encode()
@@ -43,10 +39,10 @@ def admit(files: ReplicaFiles) -> str:
 
 
 def authorization(password: str) -> str:
-    """The value of the header that shows this password."""
+    """Return the value of the ``Authorization`` header."""
     return f"Basic {b64encode(f'{USER}:{password}'.encode()).decode()}"
 
 
 def url(address: str, password: str) -> str:
-    """Where an rqlited is, with the password that it asks for. Such a URL must not be logged."""
+    """Return rqlited's URL including the password. It must not be logged."""
     return f"http://{USER}:{password}@{address}"

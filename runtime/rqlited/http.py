@@ -1,10 +1,8 @@
-"""The client by which the node asks one rqlited over loopback.
+"""The node's HTTP client for one local rqlited: strong reads, status, counters and snapshots.
 
-It makes strong reads, and reads indexes and counters, and takes snapshots. rqlite reports errors
-with HTTP 200 too, in a top-level ``error`` and in ``results[i].error``, so an answer is good only
-if none of these places has an error. Every read carries ``db_timeout``, since rqlited does not
-notice when a client hangs up (F89). Connections are kept alive. But one that never carried a
-request is closed at once: Go waits five seconds for such a connection before the process ends."""
+rqlite reports errors with status 200 too, in ``error`` or ``results[i].error``, so both are
+checked. Every read carries ``db_timeout``, since rqlited ignores a client's disconnect (F89). No
+connection is opened in advance: an unused one delays rqlited's shutdown by five seconds."""
 
 from __future__ import annotations
 
@@ -31,9 +29,8 @@ that then fails."""
 
 
 class RqliteError(Exception):
-    """rqlited did not do what was asked: it was unreachable, too late, or reported an error. The
-    text is one line, fit for a log. ``responded`` is true if rqlited answered, and so has counted
-    the request."""
+    """A request failed or timed out. ``responded`` is true if rqlited sent a response, and so has
+    counted the request."""
 
     def __init__(self, text: str, *, responded: bool = True) -> None:
         super().__init__(text)
@@ -79,7 +76,7 @@ class Store:
     addresses: Mapping[str, str]
     """The voters of its own Raft configuration: node id → Raft address."""
     copying: Mapping[str, str]
-    """The same for members that copy without a vote."""
+    """The same for non-voters, which are still catching up."""
 
     @property
     def voters(self) -> tuple[str, ...]:
@@ -103,9 +100,8 @@ class _Response:
 
 
 class RqliteHttp:
-    """A client of one rqlited, for at most a few requests at a time. Every method takes the seconds
-    that it may last, and raises :class:`RqliteError`. Only one case is retried: a kept connection
-    that proves dead before any byte of an answer came."""
+    """A client for a few concurrent requests. Methods take a timeout ``within`` in seconds, and
+    raise :class:`RqliteError`. Only a GET on a dead keep-alive connection is retried."""
 
     def __init__(self, host: str, port: int, password: str = "") -> None:
         self.password = password
@@ -154,7 +150,7 @@ class RqliteHttp:
         (await self.request("POST", "/db/execute?transaction", within, body)).json()
 
     async def store(self, within: float) -> Store:
-        """The store's state. Ask rarely: rqlited walks through its data directory for it, which
+        """The store's state. Call it rarely: rqlited walks through its data directory for it, which
         takes a few milliseconds."""
         try:
             store = (await self.request("GET", "/status", within)).json()["store"]
@@ -214,7 +210,7 @@ class RqliteHttp:
         """Make one request. Only transport failures raise, whatever the answer is."""
         try:
             with trio.fail_after(within):
-                # A kept connection may be dead already. So a read is asked again, and a POST never
+                # A kept connection may be dead already. So a GET is retried, and a POST never
                 # uses one.
                 while self._idle and method == "GET":
                     reply = await self._exchange(self._idle.pop(), method, target, body, kept=True)

@@ -1,18 +1,14 @@
-"""The life of one rqlited process, from its files to the reaped process.
+"""Runs one rqlited process, from preparing its files to reaping it.
 
-- Ready means that a strong read passed, nothing less (F12).
-- Cancellation ends the process before the caller sees it.
+- It is ready only after a strong read has passed (F12), and its marker and identity are durable.
+- Cancellation kills and reaps the process before it propagates.
 - No rqlited starts without its database's TLS identity (:mod:`runtime.rqlited.tls`).
 
-A start is fast because it waits for events, not for a time. rqlited reports on stderr when a leader
-is known, and that line triggers a strong read at once. Slow polling covers a version that words
-this line otherwise. Frequent polling would only take the processor from rqlited while it starts.
-The marker and the identity are forced to the disk during the start, and are durable before
-readiness is reported.
+Starts are event-driven: rqlited logs on stderr when it knows a leader, and that line triggers the
+strong read. Slow polling is the fallback; fast polling would compete with rqlited for the CPU.
 
-stderr is a pipe, and the child holds its reading end too, as its stdin. So if this node is killed,
-a line that the orphan logs does not cause a SIGPIPE, which would crash it in the middle of its
-orderly stop."""
+The child also holds the read end of its stderr pipe, as stdin. So if the node is killed, the orphan
+does not die of SIGPIPE in the middle of a clean shutdown."""
 
 from __future__ import annotations
 
@@ -52,9 +48,8 @@ from runtime.rqlited.running import Run
 from runtime.rqlited.tls import Fetch, KeyMissing, server_name
 
 _POLL: Final = 0.1
-"""Seconds before the first strong read, and between two while no line of rqlited triggers one. With
-20 ms three members that woke at once took the processor from each other: 1.4 times the raw floor
-instead of 1.2, on a loaded machine."""
+"""Seconds between strong reads that no log line triggered. With 20 ms, three members waking on a
+loaded machine took 1.4 times the baseline instead of 1.2."""
 _POLL_AFTER_LINE: Final = 0.002
 _EAGER: Final = 25
 """How many reads follow a line at the short distance: the leader is known then, but its first entry
@@ -80,8 +75,8 @@ thread polls every 20 µs. With the default slack of 50 µs that takes a quarter
 of a mostly idle rqlited. Raft's shortest timer is 50 ms."""
 
 FORCE_SNAPSHOT_FACTOR: Final = 4
-"""At this multiple of a long log a snapshot is taken in any case, even if it may make a missing
-statement of this copy final."""
+"""At this multiple of ``long_log`` a snapshot is taken even if it could make a locally failed
+statement permanent."""
 
 
 @frozen
@@ -265,11 +260,10 @@ def _record_pid(run: Run, config: ProcessConfig) -> None:
 
 
 def _describe(error: OSError) -> str:
-    """The cause as an operator reads it."""
     return f"{error.strerror}: {error.filename}" if error.filename else str(error)
 
 
-# --- what it says ---------------------------------------------------------------------------------
+# --- its stderr -----------------------------------------------------------------------------------
 
 
 async def _drain(
@@ -332,7 +326,7 @@ async def _await_ready(run: Run, config: ProcessConfig, on_ready: Callable[[Read
             if run.leader_logged.is_set():
                 run.leader_logged, eager = trio.Event(), _EAGER
     if store.leader_id and not run.leader:
-        # rqlited does not log a leader that it hears in the very moment in which Raft starts.
+        # rqlited does not log a leader that it learns of in the very moment in which Raft starts.
         _note_leader(run, config, store.leader_id)
     if files.wal_bytes >= FORCE_SNAPSHOT_FACTOR * config.long_log:
         # Now, while nobody reads yet: later it may take long to find such a moment.
@@ -385,8 +379,8 @@ async def _sync_files(run: Run) -> None:
 
 async def _bound_join(run: Run) -> None:
     """Bound the time of a join (P52). rqlited bounds only the number of its attempts, and one
-    attempt at a silent peer takes half a minute. A member that has moved joins only after it has
-    restored its snapshot, so its time counts from then (F391)."""
+    attempt at an unresponsive peer takes half a minute. A member that has moved joins only after it
+    has restored its snapshot, so its time counts from then (F391)."""
     while (deadline := max(run.began, run.progressed) + JOIN_WITHIN) > trio.current_time():
         with trio.move_on_at(deadline):
             await run.joined.wait()

@@ -7,7 +7,7 @@ or if it runs our program below our own data directory, where nobody else starts
 ``run.json`` is written twice: the intent before the process is started, and the process right after
 it. If the node is killed between the two, only the intent remains. Then the process is found by its
 command line, which ends with the directory. The file needs no fsync. It only has to outlive this
-process; if the machine goes down, it may be lost, but then the orphans are gone too."""
+process; if the machine goes down, it may be lost, but then so are the orphans."""
 
 from __future__ import annotations
 
@@ -117,9 +117,9 @@ async def sweep(directories: Directories, executable: str = "") -> tuple[Orphan,
     when a node starts, before it runs any rqlited itself. ``executable`` is the program that this
     node runs. Returns what was found.
 
-    SIGTERM would make rqlited take a snapshot. But nobody has watched it, so the disk may have been
-    full, and its copy may lack a statement. After SIGKILL the next start applies its log again, and
-    has everything (P37, F134)."""
+    SIGTERM would make rqlited take a snapshot. But it ran unmonitored, so a statement may have
+    failed on a full disk. After SIGKILL the next start applies its log again, and has everything
+    (P37, F134)."""
     places = directories.with_run_record()
     found = [(files, who) for files in places for who in running(files)]
     found += _unrecorded(directories, executable, {who.pid for _place, who in found})

@@ -1,8 +1,7 @@
-"""What the supervisor reports of a running rqlited.
+"""The values that the supervisor reports about an rqlited: ready, probed, snapshotted, exited.
 
-Each value comes from rqlited itself, at one moment, and its counters leave out this node's own
-probes. A value that rqlited did not give is not guessed. :mod:`runtime.rqlited.outcomes` explains
-why one ended."""
+Counters exclude the node's own probes. An exit is reduced to one of a few causes, because the
+engine's next step depends on it and operators see it (R61)."""
 
 from __future__ import annotations
 
@@ -83,14 +82,14 @@ class Exit:
     detail: str
     """The last lines of stderr, bounded."""
     wal_empty: bool
-    """One half of a seal (P34)."""
+    """Required for a seal (P34)."""
 
 
 def cause_of(
     code: int, stderr: Sequence[str], *, terminated: bool, killed: bool
 ) -> tuple[Cause, str]:
-    """The cause and the detail of an exit. ``stderr`` has the last lines of stderr. ``terminated``
-    and ``killed`` tell which signals this node had sent."""
+    """Classify an exit by its status ``code`` and last ``stderr`` lines. ``terminated`` and
+    ``killed`` say which signals this node sent. Returns the cause and a detail for the operator."""
     for line in reversed(stderr) if code > 0 else ():
         if _PORT.search(line):
             return "port_taken", line[:DETAIL]
@@ -99,15 +98,13 @@ def cause_of(
     tail = " | ".join(stderr[-_TAIL_LINES:])[-DETAIL:]
     if code == 0:
         return (
-            ("stopped", "")
-            if terminated
-            else ("crashed", f"ended without being asked: {tail}"[:DETAIL])
+            ("stopped", "") if terminated else ("crashed", f"exited unexpectedly: {tail}"[:DETAIL])
         )
     if code == -signal.SIGKILL:
         if killed:
             return "killed", "by this node"
         return "killed", "from outside: out of memory, or by an operator"
     if code == -signal.SIGTERM and terminated:
-        return "killed", "by SIGTERM before it could listen to it"
+        return "killed", "by SIGTERM before it could handle the signal"
     kind = f"signal {-code}" if code < 0 else f"exit status {code}"
     return "crashed", f"{kind}: {tail}"[:DETAIL]

@@ -6,7 +6,7 @@
   join, and that empty group may displace the real one (F306).
 - Any ``peers.json`` that this start did not write is removed first. One that a crash left could be
   used by a much later start, and make a second leader (P42, F55).
-- The Raft port always uses mutual TLS with the database's own identity, and the HTTP port asks for
+- The Raft port always uses mutual TLS with the database's own identity, and the HTTP port requires
   the database's own password (F126).
 
 The flags follow facts that were measured on 8.26. The node id is always given, so that a new port
@@ -53,7 +53,7 @@ QUORUM_WITHIN: Final = 3.0
 
 NEVER: Final = 10**12
 """Log entries before rqlited takes a snapshot by itself. It would take one at any moment, also
-during a read that is long enough to make it fail. So only the node asks for snapshots (P36)."""
+during a read that is long enough to make it fail. So only the node triggers snapshots (P36)."""
 
 NO_GROUP: Final = 1000
 """A member that expects so many others to found a group with never founds one. It votes meanwhile,
@@ -62,15 +62,15 @@ and follows a leader that knows it. rqlited has no other way to wait like that."
 _INHERITED: Final = ("PATH", "HOME", "LANG")
 """rqlited gets only these variables of our environment, and so none of the node's secrets."""
 _ZONE: Final = {"TZ": "UTC0"}
-"""All copies of a database use one time zone, wherever their machines are. Otherwise a write that
-computes a local time would differ from copy to copy (F115)."""
+"""All replicas use one time zone, wherever their machines are. Otherwise a write that
+computes a local time would differ between replicas (F115)."""
 FOREIGN: Final = ("clean_snapshot", "wsnapshots")
 """Files of other majors: rqlited 9 leaves the first when it is stopped, from 9.2 on, and 10 keeps
 its snapshots in the second."""
 
 
 class DataMissing(Exception):
-    """A restart without marker or Raft state. The copy must join or be founded anew, and never
+    """A restart without marker or Raft state. The replica must join or be founded anew, and never
     starts as it is (P54)."""
 
     cause: ClassVar[Cause] = "data_missing"
@@ -127,13 +127,14 @@ class StartSpec:
     peers: tuple[tuple[str, str], ...] | None = None
     """(node id, Raft address) pairs for a ``peers.json`` of this start; None for no such file."""
     sources: tuple[str, ...] = ()
-    """Peers that may have the TLS identity, in the order to ask them."""
+    """Peers that may have the TLS identity, in the order to try them."""
     yields: bool = False
     """It stands for election later than the others, so it leads only if they cannot."""
     votes: bool = True
-    """False: it joins to copy, without a vote."""
+    """False: it joins as a non-voter, to catch up."""
     incomplete: bool = False
-    """Its copy was only begun, so its log may be blank although its group counts on its vote."""
+    """Its first join was interrupted, so its log may be blank although its group counts on its
+    vote."""
     relayed: bool = False
     """Other databases have the same Raft port, so the node listens there
     (:mod:`runtime.rqlited.relay`)."""
@@ -149,7 +150,7 @@ class StartSpec:
 
     @property
     def replicated(self) -> bool:
-        """Other nodes have copies too."""
+        """Other nodes have replicas too."""
         return bool(self.sources)
 
     @property
@@ -161,13 +162,13 @@ class StartSpec:
     def makes_identity(self) -> bool:
         """The founder makes the TLS identity, once. A lone replica that lost it makes a new one,
         since no other member needs to know it. If there were other members that this start does not
-        know, they would refuse the new identity, so this replica could never speak for them."""
+        know, they would reject the new identity, so this replica could never speak for them."""
         return self.mode == "found" or (self.mode == "restart" and not self.sources)
 
 
 def prepare(directories: Directories, spec: StartSpec) -> ReplicaFiles:
-    """Prepare the files for this start. If a ``found`` or ``join`` finds another copy, it moves
-    that one to the trash; it never deletes or starts it. The caller still has to call
+    """Prepare the files for this start. If a ``found`` or ``join`` finds other data, it moves
+    it to the trash. The caller still has to call
     :func:`runtime.machine.directories.make_durable` for the marker. Raises :class:`DataMissing`,
     OSError (disk), ValueError (names)."""
     files = directories.replica(spec.name, spec.incarnation)
@@ -202,9 +203,9 @@ def prepare(directories: Directories, spec: StartSpec) -> ReplicaFiles:
 
 
 async def identify(files: ReplicaFiles, spec: StartSpec, fetch: Fetch | None) -> bool:
-    """Get or make the TLS identity for this start. ``fetch`` asks another member; it is None if
-    this node knows no other. Returns whether the identity had to be written. Raises OSError (disk)
-    and :class:`KeyMissing`."""
+    """Get or make the TLS identity for this start. ``fetch`` requests it from a member; it is None
+    if this node knows no other. Returns whether the identity had to be written. Raises OSError
+    (disk) and :class:`KeyMissing`."""
     if identity_of(files) is not None:
         return False
     if spec.makes_identity:
@@ -251,7 +252,7 @@ def arguments(
     join_within: float = JOIN_WITHIN,
 ) -> list[str]:
     """The whole command line. ``secrets`` has the files with the TLS identity and the password;
-    None, without either, is for the raw floor of the benchmarks. ``join_within`` is in seconds. The
+    None, without either, is for benchmarks and salvage. ``join_within`` is in seconds. The
     directory comes last, since an orphan without a record is recognised by it (F61)."""
     http, raft = address(LOOPBACK, spec.http_port), spec.raft_address
     # Nobody connects to this one. Answers name it, and so tell which member gave them (F123): on

@@ -1,12 +1,15 @@
-"""Checks whether enough other members of a database listen for a change of its Raft configuration.
+"""Operations on a database's Raft group: quorum checks, elections, and removal of voters.
 
-A member gets a new Raft address only while the others are a quorum without it (P42). The leader
-first removes the old address from the Raft configuration, then adds the new one. If only one of two
-members lives in between, no leader can be elected any more; and if the other one is dead for good,
-there will never be one.
+A configuration change is attempted only while a majority of the remaining members is reachable;
+otherwise the group might never elect a leader again (P42, P51). Reachable means that a TLS
+handshake with the database's identity succeeds, so another process on the port does not count.
 
-A member counts as listening only after a TLS handshake with the database's identity, so a stranger
-on its port does not count."""
+A dead member is removed before its replacement joins. So are voters that no record names (P52), and
+a non-voter that has caught up, since rqlite does not promote a known member (F185).
+
+rqlited has no API for elections, but accepts Raft's ``TimeoutNow`` RPC. That interface is private
+to rqlite 8 and hashicorp/raft 1.7, so a conformance script tests it. If it fails, Raft's own timer
+starts the election (F361)."""
 
 from __future__ import annotations
 
@@ -35,10 +38,18 @@ class TooFewMembers(Exception):
 async def await_quorum(
     addresses: Sequence[str], identity: Path, name: str, within: float, *, with_us: bool = False
 ) -> None:
-    """Wait until a majority of ``addresses`` listens as members. ``addresses`` are those of all
-    other members. ``with_us``: this member counts as well, since it serves; so an only member needs
-    nobody. The file ``identity`` has the TLS identity, and ``name`` is its server name. Raises
-    :class:`TooFewMembers` after ``within`` seconds."""
+    """Wait until a majority of the other members is reachable.
+
+    Args:
+        addresses: The Raft addresses of all other members, as ``host:port``.
+        identity: The PEM file with the database's TLS identity.
+        name: Its TLS server name.
+        within: Timeout in seconds.
+        with_us: Count this member too, because it is running.
+
+    Raises:
+        TooFewMembers: The timeout expired.
+    """
     context = client_context(identity)
     needed = (len(addresses) + with_us) // 2 + 1 - with_us
     reached: set[str] = set()

@@ -1,4 +1,4 @@
-"""Says what the Raft log of a copy holds. Without a quorum, no rqlited says that."""
+"""Inspects a replica's Raft log on disk, because rqlited reports nothing without a quorum."""
 
 from __future__ import annotations
 
@@ -23,8 +23,8 @@ than ten seconds. A snapshot gets time by its size. So no larger batch is kept (
 
 
 def end_of(files: ReplicaFiles) -> tuple[int, int]:
-    """The term and the index of the last entry. Of two copies, that with the larger pair has all
-    that the other one knows to be committed. (0, 0): there is no copy."""
+    """Return term and index of the last entry, or (0, 0) without data. Of two replicas, the one
+    with the larger pair has every entry that the other knows to be committed (Raft, 5.4.1)."""
     try:
         last = [(entry.term, entry.index) for entry in islice(backwards(files.raft_log), 1)]
     except (OSError, Unreadable):
@@ -33,8 +33,9 @@ def end_of(files: ReplicaFiles) -> tuple[int, int]:
 
 
 def is_blank(files: ReplicaFiles) -> bool:
-    """Whether this copy surely has no entry, and so knows no group. rqlited makes the file of its
-    log at its first start, before it has joined one. A damaged log is not blank. Raises OSError."""
+    """Whether this replica surely has no entry, and so knows no group. rqlited makes the file of
+    its log at its first start, before it has joined one. A damaged log is not blank. Raises
+    OSError."""
     try:
         return next(backwards(files.raft_log), None) is None and snapshot_end(files) == (0, 0)
     except Unreadable:

@@ -64,7 +64,7 @@ class Relay:
 
     @contextmanager
     def route(self, public: Address, name: str, backend: Address) -> Generator[None]:
-        """Within this context, connections to ``public`` that ask for the TLS server ``name`` lead
+        """Within this context, connections to ``public`` that name the TLS server ``name`` lead
         to ``backend``. Raises OSError if ``public`` cannot be bound."""
         port = self._ports.get(public[1])
         if port is None:

@@ -1,8 +1,7 @@
-"""One run of an rqlited, between its start and its exit.
+"""The state of one rqlited process, with the requests and signals that the node sends to it.
 
-It has the requests to the process and the signals that end it. Snapshots are taken one at a time,
-and after one that failed the next is whole (P36). A process that was reaped gets no signal, since
-its pid may belong to another one by now (F91)."""
+Snapshots run one at a time, and a failed one is followed by a full one (P36). A reaped process is
+never signalled, since its pid may have been reused (F91)."""
 
 from __future__ import annotations
 
@@ -34,7 +33,6 @@ class Run:
     spec: StartSpec
     http: RqliteHttp
     files: ReplicaFiles
-    """Its files."""
     began: float = field(factory=trio.current_time)
     preparing: trio.CancelScope = field(factory=trio.CancelScope)
     """A stop cancels this scope while there is no process yet that could get a signal."""
@@ -59,7 +57,7 @@ class Run:
     abort_reason: tuple[Cause, str] | None = None
     """Why this node ended the run by itself."""
     kill_timer: trio.CancelScope = field(factory=trio.CancelScope)
-    """Ends at the deadline for SIGKILL."""
+    """Expires when SIGKILL is due."""
     leader_logged: trio.Event = field(factory=trio.Event)
     joined: trio.Event = field(factory=trio.Event)
     stderr_tail: deque[str] = field(factory=lambda: deque[str](maxlen=_LINES))
@@ -70,7 +68,7 @@ class Run:
     applied: int | None = None
     """The applied index that the last probe of its status saw."""
     failed_statements: int = 0
-    """Statements that SQLite had refused by the last snapshot."""
+    """rqlited's count of failed statements at the last snapshot."""
     raft_bytes_at_snapshot: int = 0
     """Bytes of Raft's log at the last snapshot, or when the process was ready."""
 
@@ -85,7 +83,7 @@ class Run:
         self.own_requests += 1
 
     async def probe(self, *, strong: bool, within: float, reads: Reads = "all") -> Probe:
-        """Read the request counter, the status, or both, after a strong read if asked."""
+        """Read the request counter, the status, or both, optionally after a strong read."""
         deadline = trio.current_time() + within
         try:
             with trio.fail_at(deadline):
@@ -143,12 +141,12 @@ class Run:
     @property
     def unsnapshotted_bytes(self) -> int:
         """Bytes of log since the last snapshot: of SQLite's, or of Raft's if that has grown by
-        more. Statements that change nothing, or that SQLite refuses, are in Raft's alone (F173)."""
+        more. Statements that change nothing, or that SQLite rejects, are in Raft's alone (F173)."""
         return max(self.files.wal_bytes, self.files.raft_log_bytes - self.raft_bytes_at_snapshot)
 
     async def no_failed_statements(self, within: float) -> bool:
-        """Whether SQLite has refused no statement since the last snapshot. A refused one may have
-        failed on this member alone."""
+        """Whether no statement has failed since the last snapshot. One that did may have failed on
+        this replica only."""
         try:
             return await self.http.statements_failed(within) == self.failed_statements
         except RqliteError:
@@ -174,7 +172,7 @@ class Run:
             # Without the mark the next snapshot could lose rows. If no other snapshot follows, the
             # log still has them all.
             self.abort(
-                "disk", f"a snapshot failed, and its successor cannot be told: {error.strerror}"
+                "disk", f"a snapshot failed, and the next cannot be made full: {error.strerror}"
             )
 
     def signal(self) -> None:
@@ -204,7 +202,8 @@ class Run:
         self.signal()
 
     def abort(self, cause: Cause, detail: str) -> None:
-        """End the run although nobody has asked for it. The exit will name the cause."""
+        """Kill the process on the node's own initiative. Its exit reports ``cause`` and
+        ``detail``."""
         self.abort_reason = self.abort_reason or (cause, detail)
         self.kill()
 

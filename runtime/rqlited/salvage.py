@@ -1,9 +1,7 @@
-"""Reads a database from a copy in the trash, or from the directory of a plain rqlite.
+"""Extracts a SQLite file from a replica in the trash, or from a plain rqlite's data directory.
 
-The original is never touched. A second copy of its files is made, and rqlited runs on that
-alone, as the only member, until it has written everything into one SQLite file. So the file has all
-that this copy had, including what was only in its log.
-"""
+The latest writes may exist only in the Raft log, so a temporary rqlited replays it as a single-node
+cluster and writes a backup. It runs on a copy; the original is never modified."""
 
 from __future__ import annotations
 
@@ -47,7 +45,7 @@ _CRASHED: Final = ("panic:", "fatal error:")
 
 
 class SalvageFailed(Exception):
-    """The text is one line: the cause."""
+    """The database could not be extracted. The message is one line."""
 
 
 def salvage(binary: Binary, source: ReplicaFiles, file: Path) -> int:
@@ -56,7 +54,7 @@ def salvage(binary: Binary, source: ReplicaFiles, file: Path) -> int:
     try:
         node_id = str(json.loads(source.marker.read_bytes())["node_id"])
     except (FileNotFoundError, ValueError, KeyError, TypeError):
-        raise SalvageFailed(f"{source.path} is no whole copy of a database") from None
+        raise SalvageFailed(f"{source.path} is not a complete replica") from None
     with tempfile.TemporaryDirectory(dir=file.parent, prefix=f".{file.name}.") as beside:
         directories = Directories(beside)
         shutil.copytree(source.path, directories.replica(source.name, source.incarnation).path)

@@ -1,31 +1,19 @@
-"""Repairs what a failed or interrupted rqlited snapshot leaves on the disk.
+"""Repairs what a failed or interrupted rqlited snapshot leaves on disk (P36, F46).
 
-After a snapshot that failed, the next one copies the whole database (P36). A replica whose process
-died during a snapshot comes back by itself (F46).
+**A failed snapshot loses rows, unless the next one is full.** Snapshots are incremental: rqlited
+appends the WAL to the last one, and truncates the WAL. If a long read or a full disk makes that
+fail, the WAL may already be checkpointed. The next snapshot then lacks those rows, and Raft
+discards their entries. rqlited's own remedy is the file FULL_NEEDED, which forces a full snapshot.
 
-**A snapshot that fails loses rows, unless the next one is whole.** rqlited adds the contents of the
-write-ahead log to its last snapshot, and then empties that log. If a long read prevents that, or
-the disk is full, the snapshot fails, but the log may have been moved into the database already. The
-next write then begins the log anew. So the next snapshot lacks the rows that stood there before,
-while Raft forgets their entries: after the next start those rows are gone. rqlited's own remedy is
-a file named FULL_NEEDED beside the snapshots. It makes the next snapshot a copy of the whole
-database, which lacks nothing.
+**A crash during a snapshot can leave an empty** ``meta.json``, because rqlited rewrites it in place
+to add the size. rqlited then never starts again ("failed to read meta for snapshot"). Nothing is
+lost yet, since the previous snapshot and the log still exist:
 
-**A kill or a power cut in the middle of a snapshot** leaves a file that is repaired before the next
-start.
-
-rqlited writes a snapshot's ``meta.json`` durably and brings the data in place. Then it writes the
-same file once more, only to add the size. If it is killed during this second write, the file is
-left empty, and rqlited never starts again: "failed to read meta for snapshot". Nothing is lost by
-then. The snapshot before stays until this one is finished, and so does Raft's log of everything
-since. So one of two things is true:
-
-- It is the first snapshot. Then the log still has all that it holds. The snapshot is set aside, and
-  rqlited makes it again.
-- There is an earlier snapshot, whose data went into this one. The index and the term stand in this
-  one's name. The voters are those of the earlier one, unless the log has changed them since. With
-  the wrong ones, this member could lead beside the others (F309). If the log does not lead up to
-  this snapshot, it came from the leader. It is left as it is, and the member gets a new copy."""
+- A first snapshot is set aside. The log has all its data, and rqlited takes it again.
+- Otherwise the file is rebuilt. Index and term are in the snapshot's name. The voters are those of
+  the previous snapshot, unless the log changed them; wrong voters could make a second leader
+  (F309). A snapshot that the log does not reach came from the leader, and the replica is rebuilt
+  instead."""
 
 from __future__ import annotations
 
@@ -44,7 +32,7 @@ SNAPSHOTS: Final = "rsnapshots"
 META: Final = "meta.json"
 FULL_NEEDED: Final = "FULL_NEEDED"
 ASIDE: Final = "torn"
-"""In the instance's directory, beside rqlited's own: the last snapshot that was set aside."""
+"""In the replica's directory, beside rqlited's own: the last snapshot that was set aside."""
 
 
 log = structlog.stdlib.get_logger("node")
@@ -80,7 +68,7 @@ def repair(files: ReplicaFiles) -> None:
     """Repair an interrupted snapshot before a start. Raises OSError (disk)."""
     if repaired := _repair(files):
         log.warning(
-            "snapshot mended",
+            "snapshot repaired",
             database=files.path.parent.name,
             incarnation=files.incarnation,
             because=repaired,
@@ -97,7 +85,7 @@ def _repair(files: ReplicaFiles) -> str:
     intact = {path: meta for path in found if (meta := _read(path)) is not None}
     torn = [path for path in found if path not in intact]
     if len(torn) != 1 or (order := _order(torn[0])) is None:
-        return ""  # more than one never happened so far: a person has to look
+        return ""  # more than one never happened so far: leave it to an operator
     (path,) = torn
     if not intact:
         _set_aside(files, path)
@@ -123,7 +111,7 @@ def _repair(files: ReplicaFiles) -> str:
 
 def _voters_since(files: ReplicaFiles, since: int, term: int, index: int) -> dict[str, Any] | None:
     """The last change of the voters after entry ``since``, up to that of this term and index, as a
-    snapshot describes it. Empty: there was none. None: the log does not tell."""
+    snapshot describes it. Empty: there was none. None: the log is incomplete."""
     entries = dropwhile(lambda entry: entry.index > index, backwards(files.raft_log))
     try:
         for wanted in range(index, since, -1):

@@ -1,7 +1,7 @@
-"""Starts, watches and ends the rqlited processes of this node.
+"""The node's interface to its rqlited processes, addressed by incarnation.
 
-There is one process for a directory, ever (F45, F61). A run gives exactly one :class:`Exit`, when
-its process is reaped, so none stays a zombie (F60)."""
+All starts pass through one table, so a directory never has two processes (F45, F61). Each run
+returns exactly one :class:`Exit`, after its process is reaped (F60)."""
 
 from __future__ import annotations
 
@@ -35,14 +35,14 @@ LONG_LOG: Final = 8 << 20
 
 
 class Supervisor:
-    """Starts, watches and ends rqlited processes. All methods belong to one trio thread.
+    """Starts, monitors and stops rqlited processes. All methods belong to one trio thread.
 
     - ``heartbeat_timeout``: Raft's, in seconds, if a start names no other.
     - ``extra_environment``: GOMAXPROCS, GOMEMLIMIT and the like.
     - ``reserve``: of the disk that the processes write to.
     - ``long_log``: bytes of a write-ahead log that is due for a snapshot.
     - ``confine``: limit each process to its own directories (:mod:`runtime.rqlited.confinement`).
-    - ``fetch``: asks another member for a TLS identity; None if there is no other node.
+    - ``fetch``: requests a TLS identity from a peer; None if there is no other node.
     - ``on_line``: gets each line of a child's stderr, with its incarnation.
     - ``on_leader``: gets the node id of each leader that a child reports, or an empty string when
       it has started or is left without one.
@@ -92,9 +92,9 @@ class Supervisor:
         on_ready: Callable[[Ready], None],
         on_progress: Callable[[], None] = lambda: None,
     ) -> Exit:
-        """The whole life of one run, from its files to the reaped process. ``on_ready`` is called
-        at most once, and ``on_progress`` before that, whenever a long start has advanced. If this
-        is cancelled, it first kills and reaps the process."""
+        """Start an rqlited, and return its exit once it is reaped. A failed start is an exit too.
+        ``on_ready`` is called at most once; ``on_progress`` whenever a long start advances before
+        that. Cancellation kills and reaps the process first."""
         if spec.incarnation in self._runs:
             reason = (
                 f"refused: run {self._runs[spec.incarnation].spec.run} of this directory "
@@ -133,8 +133,8 @@ class Supervisor:
         timeout: float = 2.0,  # noqa: ASYNC109 (the outcome is a value, not a cancellation)
         reads: Reads = "all",
     ) -> Probe:
-        """Read counters and indexes of a running rqlited, after a strong read if asked. All of it
-        may take ``timeout`` seconds."""
+        """Read counters and indexes of a running rqlited, after a strong read if ``strong``. All of
+        it may take ``timeout`` seconds."""
         one = self._runs.get(incarnation)
         if one is None or one.process is None:
             return Probe(ok=False, error="not running")

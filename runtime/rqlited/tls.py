@@ -1,10 +1,13 @@
-"""How a member gets the TLS identity of its database from another member.
+"""The TLS identity of a database: how it is created, validated and passed between members.
 
-Before its rqlited starts, it asks a member that has the identity, over the encrypted streams
-between nodes. Only members of the incarnation get it. It is checked before it is used, and appears
-in no log, error or recording.
+Raft has no cluster id, so without mutual TLS a leader that remembers an old address could overwrite
+the database that listens there now. The members of an incarnation share one key and self-signed
+certificate, and trust no other. Both are in one PEM file, so a crash leaves all or nothing. It is
+valid from 1970 to 9999, so no clock can invalidate it.
 
-An answer is ``+`` and the identity, or ``-`` and one line with the reason."""
+A joining member fetches the identity over the encrypted transport before its rqlited starts. Only
+members get it, and it appears in no log, error or recording. A response is ``+`` and the identity,
+or ``-`` and a reason."""
 
 from __future__ import annotations
 
@@ -100,18 +103,17 @@ def check(identity: bytes, incarnation: str) -> None:
 
 
 PROTOCOL: Final = "database-key"
-"""The name of this question on the transport."""
+"""The kind of this request on the transport."""
 
 Fetch = Callable[[str, str], Awaitable[bytes]]
 """(peer, incarnation) → the identity. Raises :class:`KeyDenied`."""
 
 _HEDGE_AFTER: Final = 1.0
-"""Seconds that one member has to answer before the next one is asked too."""
+"""Seconds before the request is also sent to the next member."""
 _REQUEST_TIMEOUT: Final = 5.0
-"""Seconds for which its answer is still taken. Between busy nodes it needs some (F279)."""
+"""Seconds for one request. Busy nodes need several (F279)."""
 _FIRST_PAUSE: Final = 0.01
-"""Seconds before the members are asked again. A joining member often learns of a birth before its
-founder does."""
+"""Seconds before the first retry. A joiner often learns of a creation before the founder."""
 _LAST_PAUSE: Final = 0.2
 _REASON_LENGTH: Final = 200
 _INCARNATION: Final = 255
@@ -127,16 +129,15 @@ class KeyMissing(Exception):
 
 class KeyService:
     """Gives this node's identities to other members. ``member`` returns the internal name of an
-    incarnation if the asking peer is one of its members by this node's records, else None."""
+    incarnation if the requesting peer is one of its members by this node's records, else None."""
 
     def __init__(self, directories: Directories, member: Callable[[str, str], str | None]) -> None:
         self._directories = directories
         self._member = member
 
     async def answer(self, peer: str, request: bytes) -> bytes:
-        """Answer the authenticated peer that asks for the identity of the incarnation in
-        ``request``. Never raises: a wrong question gets a refusal. (The transport calls this; it
-        waits for nothing.)"""
+        """Handle the request of an authenticated ``peer`` for the incarnation in ``request``. Never
+        raises: an invalid request gets an error response."""
         await trio.lowlevel.checkpoint()
         incarnation = request[:_INCARNATION].decode(errors="replace")
         name = self._member(peer, incarnation)
@@ -156,8 +157,8 @@ def fetcher(
     request: Callable[[str, str, bytes, float], Awaitable[bytes]],
     failures: tuple[type[Exception], ...] = (OSError,),
 ) -> Fetch:
-    """The asking side. ``request`` is the transport's (peer, kind, question, seconds) → answer. It
-    raises one of ``failures`` if no answer comes."""
+    """Adapt the transport's ``request(peer, kind, payload, seconds)``, which raises one of
+    ``failures`` if there is no response."""
 
     async def fetch(peer: str, incarnation: str) -> bytes:
         try:
@@ -174,9 +175,8 @@ def fetcher(
 
 
 async def obtain(fetch: Fetch, sources: Sequence[str], incarnation: str, within: float) -> bytes:
-    """The identity of an incarnation from the first of ``sources`` (peers) that has a good one.
-    They are asked in this order, again and again for ``within`` seconds. Raises
-    :class:`KeyMissing`."""
+    """Return a valid identity from the first peer in ``sources`` that has one, retrying for
+    ``within`` seconds. Raises :class:`KeyMissing`."""
     reasons = dict.fromkeys(sources, "no answer yet")
     found: list[bytes] = []
 

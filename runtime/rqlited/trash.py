@@ -1,12 +1,9 @@
-"""Bounds how much the dropped databases of an application hold.
+"""Limits the disk space of an application's dropped databases.
 
-A drop can be undone for 7 days (R8). Until then its data takes room on the disk, and counts for no
-living database. So whoever fills databases and drops them, again and again, would fill the disk
-(F186). Therefore the dropped databases of an application may together hold as much as its living
-ones may: if there is more, what was dropped first is deleted before its time.
-
-So an application that drops all its databases at once can have all of them back. What it writes
-afterwards deletes none of them, and nothing that another application does."""
+A drop can be undone for 7 days (R8), so repeatedly filling and dropping databases could fill the
+disk (F186). The trash of an application gets the same limit as its live databases; beyond that, the
+oldest is deleted early. So dropping all databases at once can always be undone, and neither later
+writes nor other applications evict anything."""
 
 from __future__ import annotations
 
@@ -25,22 +22,20 @@ from runtime.rqlited.monitors.sizes import MIN_BYTES
 from runtime.rqlited.wal import size
 
 FILES: Final = 4
-"""A copy usually takes twice its size on the disk. One that takes more than this multiple has a
-long log, and counts for more than its size."""
+"""A replica's files usually take twice its size. Beyond this multiple, the files count instead."""
 
 
 @define
 class TrashLimit:
-    """``most(app)``: bytes that the dropped databases of an application may hold; 0: no limit."""
+    """``limit(app)``: bytes that the dropped databases of an application may hold; 0: no limit."""
 
     directories: Directories
     limit: Callable[[str], int]
     _sizes: dict[Path, int] = field(factory=dict[Path, int], init=False)
 
     def apply(self, living: Set[str], needed: Set[str]) -> list[Path]:
-        """Delete what is too much, and return it. ``living``: incarnations that are not dropped. An
-        old copy of one of these goes before any database that was dropped. ``needed``: incarnations
-        of which nothing may be deleted. Raises OSError."""
+        """Delete what exceeds the limits, and return the deleted paths. Old replicas of ``living``
+        incarnations go first. Incarnations in ``needed`` are never deleted. Raises OSError."""
         replicas = defaultdict[str, list[ReplicaFiles]](list)
         for replica in self.directories.in_trash():
             with suppress(InvalidName):
@@ -64,8 +59,7 @@ class TrashLimit:
     def _over_limit(
         self, replicas: list[ReplicaFiles], living: Set[str], limit: int
     ) -> Iterator[ReplicaFiles]:
-        """All copies of one application that have no room beside those that come before them. The
-        first one always stays."""
+        """Yield the replicas of one application that do not fit. The first always stays."""
         held = 0
         for number, replica in enumerate(
             sorted(replicas, key=lambda one: one.incarnation in living)

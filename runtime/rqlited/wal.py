@@ -1,11 +1,8 @@
-"""Reads the size of a database from its files, whether it runs or sleeps.
+"""Reads the size of a database and its active readers from SQLite's files.
 
-This is the size of the pages in use. Pages that deleted rows have left are filled again before the
-file grows, so they do not count.
-
-The first page of a database says how many pages there are, and how many of them are free. Its
-newest version may be in the write-ahead log, and the index of that log tells where. SQLite does not
-notice these looks, as in :mod:`runtime.rqlited.wal`. See https://sqlite.org/walformat.html."""
+Opening the database would itself create a reader, which can make a snapshot fail (P36). So this
+module parses the WAL index (``db.sqlite-shm``) and tests its locks without taking any. See
+https://sqlite.org/walformat.html, "The WAL-Index File Format"."""
 
 from __future__ import annotations
 
@@ -23,7 +20,7 @@ from runtime.machine.directories import ReplicaFiles
 _INDEX: Final = struct.Struct("=14xHI")
 """From the index: page size, last frame."""
 _FIRST_PAGE: Final = struct.Struct(">16sH10xI4xI")
-"""From the first page: its first words, page size, pages, free pages."""
+"""From the first page: magic string, page size, pages, free pages."""
 _MAGIC: Final = b"SQLite format 3\0"
 _NUMBERS: Final = 4_096
 """Each block of the index begins with the page numbers of so many frames."""
@@ -36,7 +33,8 @@ _FRAME_HEADER: Final = 24
 
 
 def size(files: ReplicaFiles) -> int:
-    """In bytes. Raises OSError when there is no database, or when it changes just now."""
+    """Return the bytes of the pages in use, running or not. Free pages do not count, since they are
+    reused first. Raises OSError if there is no database, or if it changes during the read."""
     frame, page = _newest_first_page(files.wal_index) if files.wal_bytes else (0, 0)
     if frame:
         at = _LOG_HEADER + (frame - 1) * (_FRAME_HEADER + page) + _FRAME_HEADER
@@ -94,7 +92,7 @@ _FLOCK: Final = struct.Struct("hhqqi4x")
 
 @frozen
 class Readers:
-    """Who reads a database at one moment."""
+    """The readers of a database at one moment. Each holds a lock on one read mark."""
 
     newest: int
     """The last frame of the write-ahead log."""

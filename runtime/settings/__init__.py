@@ -1,5 +1,4 @@
-"""The node's settings: their sections, what a value may be, and the page
-``specs/reference/settings.md`` (``python -m runtime.settings``).
+"""The node's settings: declared once, validated completely before anything is changed.
 
-Read ``sections`` first.
-"""
+Read ``sections`` (every setting) and ``load`` (the entry point) first. ``file`` parses YAML, and
+``kinds``, ``security`` and ``tls_pair`` validate values. ``__main__`` writes the reference page."""

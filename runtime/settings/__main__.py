@@ -1,7 +1,7 @@
-"""The table of all settings, made from their declarations so that it cannot lie: ``python -m
-runtime.settings --markdown`` writes ``specs/reference/settings.md``; with ``--check`` it fails when
-the page is stale; with a file name it validates that file.
-"""
+"""Generates ``specs/reference/settings.md`` from the declarations, so that it cannot drift.
+
+``--markdown`` writes the page, and ``--markdown --check`` fails if it is stale. Given a file name,
+the command validates that file instead."""
 
 from __future__ import annotations
 
@@ -44,14 +44,13 @@ def page() -> str:
         for name, kind, default, text in settings.fields_of(section.default):
             parts.append(f"| `{name}` | `{kind.write(default)}` | {kind.name} | {text} |\n")
         parts.append("\n")
-    parts.append("## Keys of the single-cluster mode\nThey are refused (R81):\n\n")
+    parts.append("## Keys of the single-cluster mode\nThey are rejected (R81):\n\n")
     parts += [f"- `{key}`: {reason}.\n" for key, reason in settings.DEPRECATED.items()]
     return "".join(parts)
 
 
 def main(arguments: Sequence[str]) -> int:
-    """``--markdown [--check]``, or the name of a file to validate. 0, or 1 with one line on
-    standard error."""
+    """Return the exit status: 1 for a stale page or an invalid file, 2 for wrong usage."""
     match list(arguments):
         case ["--markdown"]:
             PAGE.parent.mkdir(exist_ok=True)

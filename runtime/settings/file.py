@@ -1,11 +1,7 @@
-"""A configuration file as values that know their line. The law kept here is R13: whatever is wrong
-with a file gives one clear error that names the key and the line, so nothing is turned into plain
-dictionaries before everything was looked at.
+"""Parses a YAML file into values that keep their line number, for precise errors (R13).
 
-Scalars are read by the core schema of YAML 1.2, by the few lines below (``yes`` is text, ``5:30``
-is text), not by PyYAML's 1.1. A key that stands twice is an error, not the last one winning; merge
-keys and tags are refused.
-"""
+Scalars follow the YAML 1.2 core schema instead of PyYAML's 1.1, so ``yes`` and ``5:30`` are
+strings. Duplicate keys, merge keys and tags are errors."""
 
 from __future__ import annotations
 
@@ -39,8 +35,7 @@ class SettingsError(Exception):
 
 @frozen
 class Location:
-    """Where something was written: a file and its line, counted from 1, or (line 0) a source
-    without lines."""
+    """A file and a line counted from 1. Line 0 is a source without lines, such as ``--set``."""
 
     source: str
     line: int = 0
@@ -51,8 +46,8 @@ class Location:
 
 @frozen
 class Value:
-    """``data`` as YAML reads it; ``written`` as it stands there, for messages. A mapping's entries
-    have their key's place."""
+    """``data`` is the parsed value, and ``written`` its source text for error messages. An entry of
+    a mapping has the location of its key."""
 
     location: Location
     data: bool | int | float | str | tuple[Value, ...] | Mapping[str, Value] | None

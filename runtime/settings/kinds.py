@@ -1,10 +1,7 @@
-"""The kinds of values that a setting can have: how one is read, what is refused, and how it is
-written. The law kept here is R13: a bad value gives one error that says what it is not, and what to
-write instead.
+"""The types of settings: how each is parsed, validated and formatted.
 
-A kind's ``read`` raises :class:`InvalidValue` with the reason alone; who calls knows the key and
-adds key and line.
-"""
+An error says what is wrong and what to write instead (R13). ``read`` raises :class:`InvalidValue`
+with only that reason; the caller adds the key and the line."""
 
 from __future__ import annotations
 
@@ -32,8 +29,7 @@ _ORIGIN: Final = re.compile(r"https?://[a-z0-9](?:[a-z0-9.-]*[a-z0-9])?(?::\d{1,
 
 
 class InvalidValue(ValueError):
-    """A value that its setting does not take. ``location``: of the part that is wrong, None for the
-    whole value."""
+    """A value is not allowed. ``location`` is that of the wrong part, or None for all of it."""
 
     def __init__(self, reason: str, location: Location | None = None) -> None:
         super().__init__(reason)
@@ -42,8 +38,8 @@ class InvalidValue(ValueError):
 
 @frozen
 class Kind(Generic[T]):
-    """``name``: for the table of settings. ``write``: the value as YAML. ``collection``: a list, or
-    a mapping."""
+    """A type of setting. ``name`` appears on the reference page, ``write`` formats a value as YAML,
+    and ``collection`` is true for lists and mappings."""
 
     name: str
     read: Callable[[Value], T]
@@ -52,8 +48,7 @@ class Kind(Generic[T]):
 
 
 def setting(kind: Kind[T], default: T, text: str) -> T:
-    """A field of a section: its kind, its default, and what it is for (one sentence, shown in the
-    generated table)."""
+    """Declare a field of a section. ``text`` is its description on the reference page."""
     return field(default=default, metadata={"kind": kind, "text": text})
 
 
@@ -68,8 +63,8 @@ class Address(NamedTuple):
 
     @property
     def local(self) -> bool:
-        """Whether only this machine reaches it. Of names only ``localhost`` is certain: what
-        another one stands for may change after the check."""
+        """Whether this is a loopback address. Of host names only ``localhost`` counts, since others
+        may resolve differently later."""
         try:
             address = ipaddress.ip_address(self.host)
         except ValueError:
@@ -102,7 +97,7 @@ def integer(minimum: int, maximum: int) -> Kind[int]:
 
 
 def duration(minimum: float, maximum: float, *, zero: str = "") -> Kind[float]:
-    """Seconds. ``zero``: what 0 means, if it is allowed beside the bounds."""
+    """A duration in seconds. If ``zero`` describes its meaning, 0 is allowed as well."""
 
     def read(value: Value) -> float:
         advice = "write 60s, 500ms, 5m, 1h or 0" if zero else "write 60s, 500ms, 5m or 1h"

@@ -1,11 +1,7 @@
-"""What an operator decides (R10–R13). The law kept here: a configuration is right as a whole or
-nothing is touched. A missing key takes its default; an unknown key, a bad value, port ranges that
-cannot serve ``max_databases``, and the deprecated keys of R81 each end in one
-:class:`SettingsError` that names file, line and key.
+"""Loads and validates a configuration as a whole, before the node changes anything (R10–R13).
 
-What there is to decide stands in :mod:`runtime.settings.sections`; ``python -m runtime.settings
---markdown`` writes its page.
-"""
+Missing keys get their defaults. Unknown or deprecated keys (R81), invalid values and conflicts
+between settings raise one :class:`SettingsError` that names the file, the line and the key."""
 
 from __future__ import annotations
 
@@ -55,9 +51,16 @@ def fields_of(section: Any) -> Iterator[tuple[str, Kind[Any], Any, str]]:
 
 
 def load(path: Path | None, overrides: Sequence[str] = (), *, files: bool = False) -> Settings:
-    """The settings of a file, or the defaults; each override ``section.key=value`` comes after the
-    file and is checked alike. ``files``: read what they name too, as the node itself will have to.
-    Touches nothing. Raises :class:`SettingsError` for the first thing that is wrong."""
+    """Return validated settings.
+
+    Args:
+        path: A YAML file, or None for the defaults.
+        overrides: Strings ``section.key=value``, applied after the file.
+        files: Also read and validate the TLS certificate and key.
+
+    Raises:
+        SettingsError: For the first problem found.
+    """
     given: dict[str, tuple[Location, Any]] = {}  # dotted key -> where it was written, and its value
     if path is not None:
         for section, value in read_file(path).items():
@@ -163,9 +166,8 @@ OVERRIDES: Final = "--set"
 
 
 def check_ports(settings: Settings, locations: Mapping[str, Location], whole: Location) -> None:
-    """Ranges the right way round, apart from each other, large enough, and free of the ports
-    that the node itself uses: all the port conflicts that a configuration can show by itself
-    (R13, R61)."""
+    """Reject port ranges that are reversed, overlap, are too small, or contain one of the node's
+    own ports (R13, R61)."""
     database = settings.database
 
     def fail(reason: str, *keys: str) -> None:
@@ -227,7 +229,7 @@ def check_ports(settings: Settings, locations: Mapping[str, Location], whole: Lo
 def check_tls(
     gateway: GatewaySettings, locations: Mapping[str, Location], whole: Location, *, files: bool
 ) -> None:
-    """The pair that clients are shown. ``files``: it is looked at."""
+    """Validate the gateway's certificate and key. Their contents are read only if ``files``."""
     try:
         tls_pair.check(gateway.tls_certificate, gateway.tls_key, files=files)
     except InvalidPair as invalid:
@@ -238,8 +240,7 @@ def check_tls(
 def check_clear_text(
     gateway: GatewaySettings, locations: Mapping[str, Location], whole: Location
 ) -> None:
-    """Whoever reads the traffic of clients without TLS has their keys. So a listener is open to
-    other machines only under a certificate, or behind a proxy that somebody has declared."""
+    """Reject a public listener without TLS or a declared proxy, since it would expose API keys."""
 
     def fail(name: str, reason: str) -> None:
         key = f"gateway.{name}"

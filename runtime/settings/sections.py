@@ -1,8 +1,7 @@
-"""The sections of a configuration, each setting with its kind, its default and what it is for
-(R10–R13). The law kept here: these classes are the reference, for the reader and for the machine:
-``specs/reference/settings.md`` is generated from them, and a test holds ``configs/node.yaml`` equal
-to their defaults. Times are seconds, sizes bytes.
-"""
+"""Declares every setting with its type, default and description (R10–R13), in seconds and bytes.
+
+This is the only source: the reference page is generated from it, and a test compares
+``configs/node.yaml`` with the defaults."""
 
 from __future__ import annotations
 
@@ -41,7 +40,7 @@ class NodeSettings:
     data_dir: Path = setting(
         PATH,
         Path("data"),
-        "The directory for everything that the node stores. A relative path begins at the working "
+        "The directory for all of the node's data. A relative path starts at the working "
         "directory. Two nodes cannot share it.",
     )
     listen_addresses: tuple[str, ...] = setting(
@@ -52,20 +51,20 @@ class NodeSettings:
     max_connections: int = setting(
         integer(1, 10_000),
         50,
-        "How many connections to other nodes there may be at the same time.",
+        "The maximum number of connections to other nodes.",
     )
     disk_reserve: int = setting(
         size(0, 1 << 40),
         256 << 20,
-        "This much of the disk of `data_dir` stays free. If less is free, the node accepts no "
-        "writes. If less than half of it is free, the node also stops its rqlited processes of "
-        "replicated databases, until there is room. 0: no reserve.",
+        "Disk space to keep free in `data_dir`. Below it, the node rejects writes. Below half of "
+        "it, the node also stops its replicas of replicated databases until there is space. 0: no "
+        "reserve.",
     )
     maintenance: float = setting(
         duration(1.0, 30 * 86400.0, zero="nobody waits"),
         600.0,
-        "When this node is told to stop, the others wait for it for this time, before they replace "
-        "it.",
+        "After a graceful stop of this node, such as for an upgrade, the others wait this long "
+        "before they replace it.",
     )
     advertise_host: str = setting(
         HOST_OR_NOTHING,
@@ -74,7 +73,7 @@ class NodeSettings:
         "first address in `listen_addresses`, or for 0.0.0.0 the address of the default route. It "
         "has to belong to this machine, because databases listen there for their other members.",
     )
-    name: str = setting(NODE_NAME, "", "What commands, the console and logs call this node.")
+    name: str = setting(NODE_NAME, "", "The name of this node in commands, the console and logs.")
     zone: str = setting(
         ZONE,
         "",
@@ -90,20 +89,19 @@ class DatabaseSettings:
     engine: Literal["rqlite"] = setting(
         choice("rqlite"),
         "rqlite",
-        "What stores the data and runs the SQL.",
+        "The storage engine.",
     )
     replication_factor: int = setting(
         integer(1, limits.MEMBERS),
         3,
-        "How many nodes have a copy of each new database. 3 copies survive the failure of one "
+        "How many nodes have a replica of each new database. 3 survive the failure of one "
         "node, 5 of two, 1 of none.",
     )
     hibernation_timeout: float = setting(
         duration(0.1, 30 * 86400.0, zero="never"),
         60.0,
-        "A database that nobody has used for this time falls asleep. On a node that is late with "
-        "its work, a quarter of it is enough. A large database waits this time once more for each "
-        "100 MiB, and at most 30 times.",
+        "A database hibernates after it has been idle for this long, or for a quarter of it on an "
+        "overloaded node. Each 100 MiB of size adds this time again, at most 30 times.",
     )
     create: Literal["write", "explicit"] = setting(
         choice("write", "explicit"),
@@ -115,34 +113,34 @@ class DatabaseSettings:
     wake_on: Literal["query", "write"] = setting(
         choice("query", "write"),
         "query",
-        "A sleeping database answers reads at once, and writes when it is awake. With `query`, a "
-        "read wakes it a second later, because a write usually follows. With `write`, reads never "
-        "wake it.",
+        "A hibernating database answers reads at once, and must wake for writes. With `query`, a "
+        "read also wakes it a second later, because a write usually follows. With `write`, reads "
+        "never wake it.",
     )
     replace_after: float = setting(
         duration(1.0, 30 * 86400.0, zero="never"),
         600.0,
-        "When a node was silent for this time, others take its place in its databases. With 0 "
-        "they do so only after `torpor node retire`.",
+        "The replicas of a node that has been down for this long are replaced on other nodes. "
+        "With 0, that happens only after `torpor node retire`.",
     )
     max_databases: int = setting(
         integer(1, 10_000),
         100,
-        "How many databases may be awake on this node at the same time. Of one application, up to "
-        "a tenth fewer, if others have databases here.",
+        "The maximum number of awake databases on this node. One application gets up to a tenth "
+        "fewer if others have databases here.",
     )
     max_size: int = setting(
         size(0, 1 << 50),
         10 << 30,
-        "How much one database may hold. At the limit only writes that make room are accepted. "
+        "The maximum size of a database. At the limit, only writes that free space are accepted. "
         "0: no limit.",
     )
     max_size_per_app: int = setting(
         size(0, 1 << 50),
         0,
-        "How much all databases of one application may hold together on this node, including "
-        "those that sleep. At the limit it can also create no more databases. Its dropped "
-        "databases may hold as much again. 0: no limit.",
+        "The maximum total size of one application's databases on this node, awake or "
+        "hibernating. At the limit it also cannot create databases. Its dropped databases may "
+        "take as much again. 0: no limit.",
     )
     port_range_http_start: int = setting(
         integer(1, 65535),
@@ -181,13 +179,12 @@ class DiscoverySettings:
     discovery_interval: float = setting(
         duration(1.0, 3600.0),
         30.0,
-        "The time between two searches for nodes that are missing.",
+        "The longest backoff between two attempts to connect to a node.",
     )
     health_check_interval: float = setting(
         duration(0.5, 600.0),
         10.0,
-        "The time between two heartbeats. A node that is silent for three of them counts as "
-        "unhealthy.",
+        "The interval between heartbeats. A node that misses three counts as down.",
     )
 
 
@@ -237,7 +234,7 @@ class GatewaySettings:
     workers: int = setting(
         integer(1, 64),
         1,
-        "How many processes answer queries. Each of them can use about one core.",
+        "The number of processes that serve queries. Each can use about one CPU core.",
     )
     query_timeout: float = setting(
         duration(0.1, 3600.0),
@@ -257,24 +254,24 @@ class GatewaySettings:
     idempotency_ttl: float = setting(
         duration(900.0, 30 * 86400.0),
         86400.0,
-        "How long the idempotency key of a write is kept. If the write is repeated in this time, "
-        "it does not happen again. The outcome of a transaction is told for half of this time.",
+        "How long idempotency keys are kept. A write that is retried within this time is not "
+        "applied twice. The outcome of a transaction is available for half of this time.",
     )
     wake_timeout: float = setting(
         duration(0.5, 600.0),
         8.0,
-        "A query that has waited for this time for a sleeping database fails. While a large "
-        "database is being restored, the time counts from the last progress.",
+        "How long a query waits for a database to wake. While a large database is being restored, "
+        "the time counts from its last progress.",
     )
     max_body: int = setting(
         size(1 << 10, 64 << 20),
         32 << 20,
-        "The largest body of a request. Bytes take a third more in it, as base64.",
+        "The maximum size of a request body. Blobs take a third more, as base64.",
     )
     max_sql: int = setting(
         size(1 << 10, 8 << 20),
         1 << 20,
-        "The longest text of a statement or a script.",
+        "The maximum length of a statement or script.",
     )
     max_depth: int = setting(
         integer(10, 1_000),
@@ -284,12 +281,12 @@ class GatewaySettings:
     max_rows: int = setting(
         integer(1, 10_000_000),
         10_000,
-        "The most rows of one answer. A cursor has no limit.",
+        "The maximum number of rows in a response. Cursors have no limit.",
     )
     max_result: int = setting(
         size(1 << 10, 1 << 30),
         32 << 20,
-        "The largest answer. A cursor has no limit.",
+        "The maximum size of a response. Cursors have no limit.",
     )
     max_change: int = setting(
         size(1 << 10, 512 << 20),
@@ -306,17 +303,17 @@ class GatewaySettings:
     max_parameters: int = setting(
         integer(1, 32_766),
         32_766,
-        "The most arguments of one statement. SQLite itself allows 32766.",
+        "The maximum number of parameters of a statement. SQLite allows 32766.",
     )
     max_statements: int = setting(
         integer(1, 100_000),
         1_000,
-        "The most statements of one transaction.",
+        "The maximum number of statements in a transaction.",
     )
     max_transfers: int = setting(
         integer(1, 64),
         4,
-        "How many exports one worker carries out at the same time, and how many imports. Further "
+        "The maximum number of concurrent exports per worker, and separately of imports. Further "
         "ones get the error `busy`.",
     )
     max_import: int = setting(
@@ -340,14 +337,13 @@ class GatewaySettings:
     max_concurrent_requests: int = setting(
         integer(0, 100_000),
         0,
-        "How many requests of one key each worker carries out at the same time. Further ones get "
-        "the error `rate-limited`. 0: no limit.",
+        "The maximum number of concurrent requests per key and worker. Further ones get the error "
+        "`rate-limited`. 0: no limit.",
     )
     max_in_flight: int = setting(
         integer(1, 100_000),
         4_000,
-        "How many queries one worker carries out at the same time. Further ones get the error "
-        "`busy`.",
+        "The maximum number of concurrent queries per worker. Further ones get the error `busy`.",
     )
     max_connections: int = setting(
         integer(16, 100_000),
@@ -364,8 +360,8 @@ class GatewaySettings:
     client_timeout: float = setting(
         duration(1.0, 600.0),
         20.0,
-        "How long a client may take to send the head of a request. To send the body, or to read "
-        "the answer, it has one more second for each 32 KiB.",
+        "How long a client may take to send the request headers. It gets one more second for each "
+        "32 KiB of request body or response.",
     )
 
 
@@ -402,19 +398,19 @@ class RqliteSettings:
     stop_timeout: float = setting(
         duration(0.1, 600.0),
         5.0,
-        "When a database falls asleep, its rqlited has this time to end. After that it is killed.",
+        "The time from SIGTERM to SIGKILL when a database hibernates.",
     )
     max_memory: int = setting(
         size(256 << 20, 1 << 40),
         2 << 30,
-        "The most memory of one rqlited. One statement can ask for gigabytes, and all databases "
-        "share the machine. A process that uses more is ended, and starts again.",
+        "The memory limit of one rqlited, since a single statement can take gigabytes. A process "
+        "that exceeds it is killed and restarted.",
     )
 
 
 @frozen
 class SecuritySettings:
-    """Who may call (R36), and who may join."""
+    """Authentication of clients (R36) and of joining nodes."""
 
     api_keys: tuple[ApiKey, ...] = setting(
         API_KEYS,
@@ -447,8 +443,8 @@ class ConsoleSettings:
     listen: Address | None = setting(
         ADDRESS_OR_NOTHING,
         None,
-        "Where a browser finds the console, and Prometheus `/metrics`. Whoever reaches it sees the "
-        "names and sizes of all databases, without a key, but no rows.",
+        "The address of the web console and of Prometheus's `/metrics`. It needs no key, and "
+        "shows the names and sizes of all databases, but no rows.",
     )
 
 
@@ -459,7 +455,7 @@ class LoggingSettings:
     level: Literal["debug", "info", "warning", "error"] = setting(
         choice("debug", "info", "warning", "error"),
         "info",
-        "Lines that are less important than this are not written.",
+        "The lowest level that is logged.",
     )
     format: Literal["console", "json"] = setting(
         choice("console", "json"),
@@ -495,7 +491,7 @@ class RecorderSettings:
     segment_bytes: int = setting(
         size(64 << 10, 1 << 30),
         8 << 20,
-        "The size at which a file is full, and the next one begins.",
+        "The size at which the recorder starts a new file.",
     )
     segments: int = setting(
         integer(4, 1_000),

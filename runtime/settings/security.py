@@ -1,6 +1,6 @@
-"""Who may call, as settings say it (R36): API keys by their digests, and issuers of JSON Web
-Tokens. Law: no secret stands in a settings file, and no message about one repeats it (F87).
-"""
+"""The settings for authentication (R36): API key digests, and issuers of JSON Web Tokens.
+
+A settings file never contains a secret, and errors do not echo what might be one (F87)."""
 
 from __future__ import annotations
 
@@ -32,8 +32,7 @@ class ApiKey:
 
 @frozen
 class JwtIssuer:
-    """Whose tokens the gateway believes. ``key_file``: of EdDSA the public key in PEM, of HS256 the
-    secret, mode 0600."""
+    """A trusted issuer. ``key_file`` has the PEM public key (EdDSA) or the secret (HS256)."""
 
     algorithm: str
     key_file: Path

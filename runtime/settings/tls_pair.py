@@ -1,11 +1,7 @@
-"""The certificate and key that the gateway shows to clients, as PEM. The law kept here: a pair is
-whole and fits together before anybody uses it, and what is wrong with one is said of the file that
-has to be mended (R13).
+"""Loads and validates the gateway's TLS certificate and key. Errors name the faulty file (R13).
 
-A pair is held in memory, and every context is made of one such value: a worker never sees one file
-of today beside one of yesterday, and a worker that starts while the files are broken still has what
-served so far.
-"""
+A validated pair is kept in memory. So a worker never mixes files from before and after a renewal,
+and one that starts while the files are broken still gets the last good pair."""
 
 from __future__ import annotations
 
@@ -24,8 +20,7 @@ _BEGIN: Final = b"-----BEGIN CERTIFICATE-----"
 
 
 class InvalidPair(Exception):
-    """The pair cannot be used. ``of``: the file that is at fault. Its text has no name of a
-    file."""
+    """The pair cannot be used. ``of`` says which file is at fault; the message omits its path."""
 
     def __init__(self, of: Literal["certificate", "key"], reason: str) -> None:
         super().__init__(reason)
@@ -45,8 +40,8 @@ class Pair:
 
 
 def check(certificate: Path | None, key: Path | None, *, files: bool) -> None:
-    """What settings name: both or neither, and a pair that can be served, if ``files`` may be read.
-    Raises :class:`InvalidPair`, with the file's name."""
+    """Require both paths or neither, and validate the contents if ``files``. Raises
+    :class:`InvalidPair`, with the path in its message."""
     if (certificate is None) != (key is None):
         raise (
             InvalidPair("key", "needs gateway.tls_certificate beside it")
@@ -91,8 +86,7 @@ def context(pair: Pair) -> ssl.SSLContext:
 
 
 def _check_certificate(pem: bytes) -> None:
-    """Apart from the key: OpenSSL's error for the two together does not say which of them is
-    none."""
+    """Checked separately, since OpenSSL's error for the pair does not name the faulty part."""
     if _BEGIN not in pem:
         raise InvalidPair("certificate", f"holds no certificate in PEM ({_BEGIN.decode()})")
     try:
@@ -124,8 +118,7 @@ def _content(of: Literal["certificate", "key"], path: Path) -> bytes:
 
 @contextlib.contextmanager
 def _named(content: bytes) -> Generator[str]:
-    """A name for bytes in memory, since OpenSSL takes names alone: the key is not written to any
-    disk."""
+    """Give bytes in memory a path, which OpenSSL requires, without writing the key to disk."""
     fd = os.memfd_create("torpor-tls", os.MFD_CLOEXEC)
     try:
         with os.fdopen(os.dup(fd), "wb") as file:

@@ -1,9 +1,8 @@
-"""How nodes talk to each other, over libp2p (R7).
+"""Messages between nodes, over libp2p (R7). The rest of the node uses only ``network``.
 
-The rest of the node sees one small interface (:mod:`runtime.transport.network`). Every fault of
-py-libp2p that was measured is handled behind it, in the file that its line in
-``specs/design/architecture.md`` names.
+- Three channels: ``direct`` (one peer), ``gossip`` (all peers; with ``duplicates``) and ``rpc``.
+- Queues and framing: ``outbox``, ``inbox``, ``framing``. Limits: ``bounds``, ``admission``.
+- Peers: ``identity``, ``addresses``, ``book``.
+- libp2p itself, with workarounds for its measured faults: ``session``, ``host``, ``muxer``.
 
-Importing this package does not import libp2p. That takes 0.5-0.9 s, and a start does it while the
-gateway's workers start.
-"""
+Importing this package does not import libp2p, which takes 0.5-0.9 s and is loaded in a thread."""

@@ -23,7 +23,7 @@ _FORM: Final = re.compile(
 _DNS_FAMILIES: Final = {"dns": socket.AF_UNSPEC, "dns4": socket.AF_INET, "dns6": socket.AF_INET6}
 _PRIMARY: Final = {socket.AF_INET: "192.0.2.1", socket.AF_INET6: "2001:db8::1"}
 """Documentation addresses (RFC 5737, RFC 3849). Connecting a datagram socket sends nothing: it only
-asks the system for the route."""
+selects a route."""
 
 
 class CannotListen(Exception):
@@ -82,8 +82,8 @@ def dialable(texts: Iterable[str], peer: str) -> tuple[str, ...]:
 
 
 async def numeric(text: str) -> list[str]:
-    """The addresses for which a multiaddr stands, as the system resolves its name. libp2p would ask
-    only DNS, and never find a name of ``/etc/hosts``. Raises OSError."""
+    """The addresses for which a multiaddr stands, as the system resolves its name. libp2p would
+    query only DNS, and never find a name of ``/etc/hosts``. Raises OSError."""
     address = parse(text)
     if address is None or address.family not in _DNS_FAMILIES:
         return [text]

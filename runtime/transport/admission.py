@@ -1,11 +1,7 @@
-"""Decides which peers may have a connection to this node.
+"""Connection limits, so that neither idle sockets nor one peer can lock others out (F92).
 
-A peer has few places, however often it dials. Connections without a proven identity have places of
-their own. Most places are kept for known peers. So neither silent sockets nor a hundred connections
-of one peer lock anybody out (F92).
-
-Nothing here touches libp2p: connections are handles that only the caller understands.
-"""
+Unauthenticated connections have a pool of their own. Each peer gets a few slots, and most are
+reserved for known peers. Connections are opaque handles, so this does not depend on libp2p."""
 
 from __future__ import annotations
 
@@ -24,7 +20,7 @@ class Rejected(Exception):
 
 
 class Pending:
-    """Connections that are accepted and have not proved anything yet."""
+    """Accepted connections that are not authenticated yet."""
 
     def __init__(self) -> None:
         self._by_address: dict[str, deque[Close]] = {}
@@ -32,8 +28,8 @@ class Pending:
 
     @contextmanager
     def one(self, address: str, evict: Close) -> Generator[None]:
-        """Count one more connection from ``address`` while the block lasts. ``evict`` ends it
-        early when others need the place."""
+        """Count a connection from ``address`` during the block. ``evict`` is called to close it if
+        the pool overflows."""
         while self._count >= bounds.PENDING:
             busiest = max(self._by_address, key=lambda each: len(self._by_address[each]))
             oldest = self._by_address[busiest][0]
@@ -59,8 +55,8 @@ class Pending:
 
 
 class Slots:
-    """Connections of peers that have proved their identity. ``known`` returns the peers for which
-    places are kept; it is called each time."""
+    """At most ``limit`` authenticated connections. ``known`` returns the peers for which slots are
+    reserved."""
 
     def __init__(self, limit: int, known: Callable[[], Collection[str]]) -> None:
         self._limit: Final = limit
@@ -69,8 +65,7 @@ class Slots:
         self._held: dict[Any, tuple[str, Close]] = {}  # in the order of arrival
 
     def enter(self, handle: Any, peer: str, close: Close) -> None:
-        """Give a connection its place. Others may lose theirs, and are closed by their own
-        ``close``. Raises :class:`Rejected`."""
+        """Admit a connection, evicting another if needed. Raises :class:`Rejected`."""
         known = self._known()
         own = [each for each, (whose, _) in self._held.items() if whose == peer]
         if len(own) >= bounds.CONNECTIONS_PER_PEER:
@@ -80,7 +75,7 @@ class Slots:
             if unknown >= self._max_unknown or len(self._held) >= self._limit:
                 raise Rejected(
                     f"{unknown} connections of unknown peers are open, the other "
-                    "places are kept for known ones"
+                    "slots are kept for known ones"
                 )
         elif len(self._held) >= self._limit:
             self._evict(self._victim(known))
@@ -90,12 +85,11 @@ class Slots:
         self._held.pop(handle, None)
 
     def handles(self) -> tuple[Any, ...]:
-        """All connections that hold a place."""
         return tuple(self._held)
 
     def _victim(self, known: Collection[str]) -> Any:
-        """The connection that is missed least: a stranger's, or else the second one of some peer. A
-        known peer keeps its only connection."""
+        """Choose a connection to evict: an unknown peer's, or else a duplicate. A known peer keeps
+        its only connection."""
         counts: dict[str, int] = {}
         for whose, _ in self._held.values():
             counts[whose] = counts.get(whose, 0) + 1

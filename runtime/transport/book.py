@@ -1,12 +1,7 @@
-"""The address book: at which addresses each peer is reached.
+"""The address book, stored so that a node can rejoin without its bootstrap peers.
 
-A peer is only believed about its own addresses, so a liar misleads nobody about others (F81). The
-book outlives the process, so a node comes back even without its bootstrap peers. Its size is
-bounded, whatever peers send.
-
-``<data_dir>/peers.json`` is a convenience: when it is lost, the node asks its bootstrap peers
-again. So it is replaced as a whole, and not synced.
-"""
+A peer is trusted only about its own addresses (F81), and the size is bounded. ``peers.json`` is
+only a cache of what peers send, so it is not synced to disk."""
 
 from __future__ import annotations
 
@@ -89,8 +84,8 @@ class AddressBook:
         return True
 
     def save(self) -> None:
-        """Save the book if it has changed. This blocks. If the disk refuses, there is only a
-        warning: the store reports a bad disk first."""
+        """Save the book if it has changed. This blocks. A disk error is only a warning: the store
+        reports a bad disk first."""
         if not self._unsaved:
             return
         self._unsaved = False

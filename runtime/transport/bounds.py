@@ -14,9 +14,8 @@ from protocol import limits
 
 # Connections.
 PENDING: Final = 256
-"""Connections that have not yet proved the secret and their peer id. When there are more, the
-oldest one of the address with the most connections is closed. So silent sockets never lock out a
-newcomer, which needs some 50 ms."""
+"""Unauthenticated connections. Beyond this, the oldest one from the busiest address is closed, so
+idle sockets cannot lock out a new peer, which needs about 50 ms."""
 UPGRADE_TIMEOUT: Final = 5.0
 CONNECTIONS_PER_PEER: Final = 3
 """Two nodes that dial each other at once have two for a while. When a peer has more, its own oldest
@@ -27,8 +26,7 @@ peers."""
 CLOSE_TIMEOUT: Final = 5.0
 """py-libp2p's ``close`` can hang for more than 10 s when the peer was stopped."""
 GRACEFUL_CLOSE: Final = 0.5
-"""The time for a polite end of one stream, or of all connections when the node ends. The peers
-notice the end anyway."""
+"""Timeout for closing a stream, or all connections at shutdown. Peers notice anyway."""
 KEEPALIVE: Final = (5, 3, 3)
 """TCP keepalive: seconds idle, seconds between probes, number of probes. By default a hung or
 vanished peer is never noticed."""
@@ -37,7 +35,7 @@ USER_TIMEOUT: Final = 10.0
 READ_BYTES: Final = 16 << 10
 """So much is read from a connection at once."""
 YIELD_BYTES: Final = 1 << 10
-"""After so much from one stream, some messages, all other tasks have their turn."""
+"""A reader yields to other tasks after this many bytes from one stream."""
 
 # Streams.
 STREAMS_PER_PEER: Final = 24
@@ -68,11 +66,11 @@ UNKNOWN_AUTHOR_BURST: Final = 200.0
 """Broadcasts of unknown authors that one peer passes on. The authors are new nodes, or names that
 were made up."""
 REORDERED: Final = 1024
-"""A broadcast is refused once its author has made so many later ones."""
+"""A broadcast is rejected once its author has made so many later ones."""
 SERIES: Final = 64
 """For so many starts of each author, a node remembers which broadcasts it has had."""
 FLOOD: Final = 500
-"""So many refused broadcasts within :data:`BAN` seconds are a flood. The peer is disconnected for
+"""So many rejected broadcasts within :data:`BAN` seconds are a flood. The peer is disconnected for
 that long, and twice as long the next time."""
 BAN: Final = 10.0
 BAN_MAX: Final = 600.0
@@ -126,7 +124,7 @@ assert limits.MESSAGE_BYTES + 4096 < RPC_BYTES, (
 )
 assert limits.MESSAGE_BYTES + 4 <= WRITE_BYTES
 assert 2 * CONNECTIONS_PER_PEER + SERVED_PER_PEER < STREAMS_PER_PEER, (
-    "requests leave room for the two standing streams"
+    "requests leave room for the two persistent streams"
 )
 assert REQUEST_BYTES + 4096 < 4 << 20
 assert AUTHOR_BURST < REORDERED, "a burst may arrive in any order"

@@ -1,4 +1,4 @@
-"""Messages to one peer, over one standing stream in each direction.
+"""Messages to one peer, over one persistent stream in each direction.
 
 The sender is the authenticated peer at the other end (F81). When a peer sends more than its share,
 its stream is read more slowly, so that it waits and not the others (F92).
@@ -28,7 +28,7 @@ log = structlog.stdlib.get_logger("transport")
 
 class Direct:
     """``open_stream`` opens a new stream to a connected peer. ``hung`` is called with the
-    connection of a stream that takes no more data: the peer was stopped, or its machine is gone."""
+    connection of a stream that takes no more data: the peer was stopped, or its machine is down."""
 
     def __init__(
         self,

@@ -1,12 +1,10 @@
-"""Tells whether a broadcast has been here before, however long ago that was (F351).
+"""Detects duplicate broadcasts of any age, with a sliding window per author (F351).
 
-libp2p forgets a broadcast after two minutes. In an overloaded cluster a copy can be under way for
-longer. Each node then takes it for a new one, and passes it on again. So old broadcasts go round
-for ever, and keep the cluster overloaded.
+libp2p forgets a broadcast after two minutes. In an overloaded cluster a duplicate can be in flight
+for longer, so old broadcasts would circulate for ever and sustain the overload.
 
-An author numbers its broadcasts. The upper half of a number is drawn when its network starts, and
-names this series. The lower half counts. So it is enough to remember the last ones of each series:
-whatever is older than those is refused."""
+The upper half of a sequence number is a random *series*, drawn at each start of the network. The
+lower half counts. Anything older than the window of its series is rejected."""
 
 from __future__ import annotations
 
@@ -26,7 +24,7 @@ def new_series() -> int:
 
 
 class SeenBroadcasts:
-    """Of each series the highest number, and one bit for it and for each of those just below."""
+    """For each series, the highest number seen and a bitmap of those just below it."""
 
     def __init__(self) -> None:
         self._authors: OrderedDict[bytes, OrderedDict[int, tuple[int, int]]] = OrderedDict()

@@ -41,7 +41,7 @@ log = structlog.stdlib.get_logger("transport")
 
 
 def _ignore_peer_record(_frame: rpc_pb2.RPC, _host: IHost, _peer: ID) -> bool:
-    """Replaces libp2p's function. The frame is read on."""
+    """Replaces libp2p's function. True lets it process the rest of the frame."""
     return True
 
 
@@ -72,7 +72,7 @@ def router(limit: int) -> GossipSub:
         adaptive_gossip_enabled=False,  # stretches a heartbeat of 1 s to 30 s
         # drops a node's own broadcasts above 10/s; our own limits are below
         spam_protection_enabled=False,
-        # refuses several peers of one address: three nodes on one machine
+        # rejects several peers of one address: three nodes on one machine
         eclipse_protection_enabled=False,
         prune_back_off=5,
         unsubscribe_back_off=1,  # 10 s by default: 8 s of loss after subscribing again

@@ -137,14 +137,13 @@ class Host:
         self.network._handle_inbound_connection = self._accept
         self.network.set_stream_handler(self._serve)
         # Identify runs in a system task, where an exception ends the process. It sends addresses
-        # that our own signed heartbeats carry anyway. The questions of a foreign libp2p are still
-        # answered.
+        # that our own signed heartbeats carry anyway. Inbound identify requests are still answered.
         self.libp2p._schedule_identify = _no_identify
         self.libp2p.remove_stream_handler(ID_PUSH)
         assert IDENTIFY in self.libp2p.multiselect.handlers
 
     async def _accept(self, stream: Any, maddr: Multiaddr) -> None:
-        """Handle an inbound connection until it ends. libp2p's own method keeps a place for each
+        """Handle an inbound connection until it ends. libp2p's own method keeps a slot for each
         connection until the node ends, so a node could have no more than 250 in its life."""
         address = stream.get_remote_address()
         muxed: Any = None
@@ -163,7 +162,7 @@ class Host:
             await muxed.event_closed.wait()
 
     async def _admit(self, muxed: Any, direction: str = "unknown") -> Any:
-        """Give a connection its place, or close it. The authenticated peer at its other end is
+        """Give a connection its slot, or close it. The authenticated peer at its other end is
         known now."""
         peer = str(muxed.peer_id)
         try:
@@ -213,7 +212,7 @@ class Host:
         connections = self.connections(peer)
         if not connections:
             raise SwarmException(f"{peer} is not connected")
-        # libp2p forgets a stream that is given up while it opens. It would keep its place at both
+        # libp2p forgets a stream that is given up while it opens. It would keep its slot at both
         # ends for seconds.
         with trio.fail_after(bounds.WRITE_TIMEOUT, shield=True):
             stream = await connections[-1].new_stream()
@@ -274,7 +273,7 @@ class Host:
             await self.libp2p.close()
 
     def tidy(self) -> None:
-        """Free the places of connections that ended silently, and close connections with too much
+        """Free the slots of connections that ended silently, and close connections with too much
         unread data. This is called at intervals."""
         for muxed in self._slots.handles():
             if muxed.is_closed:

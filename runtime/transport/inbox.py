@@ -1,8 +1,7 @@
-"""Passes received messages on to the engine.
+"""Passes received messages to the engine, and bans peers that flood.
 
-The sender of a message is the peer that signed it, or the authenticated peer of its stream (F81).
-The network never fills the engine's queue: what the engine cannot take is dropped and counted.
-"""
+The network never blocks on the engine's queue: what does not fit is dropped and counted. A peer
+that keeps exceeding its rate is disconnected, for twice as long each time (F92)."""
 
 from __future__ import annotations
 
@@ -41,7 +40,7 @@ class Bans:
         return offence is not None and now < offence.until
 
     def refused(self, peer: str, now: float) -> bool:
-        """One message of ``peer`` was refused for its rate. Returns whether this very message makes
+        """One message of ``peer`` exceeded its rate limit. Returns whether this very message makes
         it a flood."""
         offence = self._offences.get(peer)
         if offence is None:
@@ -105,7 +104,7 @@ class Inbox:
         return self._bans.banned(peer, trio.current_time())
 
     def rate_limited(self, peer: str) -> None:
-        """A message of an authenticated peer was refused for its rate."""
+        """A message of an authenticated peer exceeded its rate limit."""
         self.count("gossip_limited")
         if self._bans.refused(peer, trio.current_time()):
             log.warning("peer disconnected", peer=peer, because="it floods")

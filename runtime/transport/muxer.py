@@ -1,10 +1,7 @@
-"""How libp2p's connections read and write frames, without faults that were measured in it.
+"""Patches libp2p's frame I/O, so that a frame that has arrived is read without yielding.
 
-A node's loop serves many tasks in turn. libp2p waits for its next turn again and again while it
-reads one frame: for each lock, even a free one, and for each few bytes, even if they have arrived
-long ago. With a busy loop, a few messages in a second were seconds late, and nodes could not agree
-on anything any more (F150). Here a frame that has arrived is read within one turn.
-"""
+libp2p yields to the scheduler for every lock, even a free one, and for every few bytes. On a busy
+event loop that delayed messages by seconds, and nodes could no longer agree on anything (F150)."""
 
 from __future__ import annotations
 
@@ -128,7 +125,7 @@ class Muxer(yamux.Yamux):
             await self.secured_conn.close()
 
 
-# libp2p makes its own classes, whatever it is told.
+# libp2p makes its own classes, whatever it is configured with.
 _muxers: Any = muxer_multistream
 _muxers.Yamux = Muxer
 _yamux: Any = yamux

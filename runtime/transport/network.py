@@ -31,9 +31,17 @@ log = structlog.stdlib.get_logger("transport")
 
 
 class Network:
-    """A :class:`runtime.node.execute.Transport`. ``offer`` is
-    :meth:`runtime.node.driver.Driver.offer`. ``known`` returns the engine's known peers, for which
-    places are kept."""
+    """The node's :class:`runtime.node.execute.Transport`.
+
+    Args:
+        identity: This node's key and the cluster secret.
+        listen: The addresses to bind, from ``addresses.check_listen``.
+        book: The addresses to dial.
+        offer: Queues an input for the engine. Returns False if the queue is full.
+        known: Returns the peers for which connection slots are reserved.
+        max_connections: The limit on connections to other nodes.
+        discovery_interval: The longest backoff between two dials of a peer, in seconds.
+    """
 
     def __init__(
         self,
@@ -59,22 +67,22 @@ class Network:
         self._session: Any = None
 
     def send(self, to: str, message: Message) -> None:
-        """Send to one peer, over its standing stream. While the peer is not connected, the message
-        waits for a moment."""
+        """Send to one peer, over its persistent stream. While the peer is not connected, the
+        message waits for a moment."""
         if to not in self._outboxes and len(self._outboxes) >= bounds.PEERS:
             self._inbox.count("unsent")
             return
         self._outbox(to).put(message, trio.current_time())
 
     def broadcast(self, message: Message) -> None:
-        """Send to all peers: first over the standing stream to each that is connected, then by
+        """Send to all peers: first over the persistent stream to each that is connected, then by
         gossip, if one of the known peers is not.
 
         Gossip alone is not enough. It is slower, because it signs, and it silently loses messages
         while its mesh forms. And a node's direct answer must not overtake the request that the node
         broadcast a moment before. Where everybody is connected, gossip would only bring everything
         a second time, and on a busy node a minute later (F177). Heartbeats always go both ways:
-        nodes that this one does not know yet hear them, too.
+        nodes that this one does not know yet receive them, too.
         """
         now, connected = trio.current_time(), self.connected()
         for peer in connected:
@@ -84,14 +92,13 @@ class Network:
             self._broadcasts.put(message, now)
 
     async def request(self, peer: str, kind: str, payload: bytes, within: float) -> bytes:
-        """Ask one peer and wait for its answer, ``within`` seconds in all. Payload and answer have
-        at most ``bounds.REQUEST_BYTES`` each. Raises :class:`PeerUnreachable`,
-        :class:`PeerRejected`."""
+        """Send a request, and return the response within ``within`` seconds. Each has at most
+        ``bounds.REQUEST_BYTES``. Raises :class:`PeerUnreachable` or :class:`PeerRejected`."""
         return await self._rpc.request(self._open_request, peer, kind, payload, within)
 
     def serve(self, kind: str, handler: Handler) -> None:
         """Answer requests of ``kind`` with the result of ``await handler(sender, payload)``. The
-        handler raises :class:`PeerRejected` to refuse."""
+        handler raises :class:`PeerRejected` to reject one."""
         self._rpc.serve(kind, handler)
 
     @property
@@ -109,7 +116,7 @@ class Network:
 
     @property
     def slots(self) -> int:
-        """The number of connections that have a place now."""
+        """The number of connections that hold a slot now."""
         return 0 if self._session is None else self._session.slots
 
     def _outbox(self, peer: str) -> Outbox:

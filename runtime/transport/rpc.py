@@ -1,11 +1,8 @@
-"""Requests to one peer, each with one answer: keys for a joining node, backups.
+"""Request and response between two peers, for what bypasses the engine, such as TLS identities.
 
-The sender of a request is the authenticated peer of its stream (F81). Sizes, times and numbers are
-bounded for each peer (F92). A caller gets an answer or an exception, never silence.
-
-A request is a frame ``[length of kind][kind][payload]`` on a stream of its own; a response is ``[0
-or 1][payload or reason]``.
-"""
+Each request has its own stream, whose authenticated peer is the sender (F81). Sizes, times and
+concurrency are limited per peer (F92). A request is the frame ``[length of kind][kind][payload]``;
+a response is ``[0][payload]`` or ``[1][reason]``."""
 
 from __future__ import annotations
 
@@ -29,17 +26,15 @@ log = structlog.stdlib.get_logger("transport")
 
 
 class PeerUnreachable(Exception):
-    """No answer came: the peer is not connected, the connection broke, or it took too long. The
-    request may have been carried out."""
+    """No response arrived in time. The request may have been executed."""
 
 
 class PeerRejected(Exception):
-    """The peer refused, for the reason in the text. A handler raises this to refuse."""
+    """The peer rejected the request. Handlers raise this with the reason."""
 
 
 class Rpc:
-    """``serve`` registers what this node answers. ``request`` takes ``open_stream``, which opens a
-    new stream to a connected peer."""
+    """Both sides of the protocol. ``open_stream(peer)`` opens a stream to a connected peer."""
 
     def __init__(self) -> None:
         self._handlers: dict[str, Handler] = {}
@@ -74,7 +69,7 @@ class Rpc:
         except trio.TooSlowError:
             raise PeerUnreachable(f"{peer} did not answer {kind} within {within:g} s") from None
         except Exception as error:
-            raise PeerUnreachable(f"{peer} cannot be asked for {kind}: {error!r:.200}") from error
+            raise PeerUnreachable(f"{peer} is unreachable for {kind}: {error!r:.200}") from error
         if response[:1] == _REJECTED:
             raise PeerRejected(response[1 : 1 + bounds.DETAIL].decode(errors="replace"))
         if response[:1] != _DONE:

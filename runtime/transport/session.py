@@ -161,7 +161,7 @@ class Session:
         if self._host.connections(peer):  # the peer came back while the writer ended
             self.on_connected(peer, streams)
 
-    # Standing tasks.
+    # Background tasks.
 
     async def _publish(self, gossip: Gossip) -> None:
         own = Rates[str](bounds.AUTHOR_RATE, bounds.OWN_BURST, 1)
@@ -213,7 +213,7 @@ class Session:
                             return
         finally:
             self._dialling.discard(peer)
-            # The pause is partly random: two nodes that refuse each other's simultaneous dials
+            # With jitter: two nodes that reject each other's simultaneous dials
             # would otherwise go on so for ever.
             backoff.until = trio.current_time() + backoff.length * random.uniform(0.5, 1.0)
             backoff.length = min(self._max_backoff, 2 * backoff.length)

@@ -144,7 +144,7 @@ async def test_F163_the_leader_s_disk_hangs_and_the_others_elect_another_one(
                         assert await write(client, n, key=f"key-{n}")
 
                 nursery.start_soon(writes)
-                await leader.until(event("rqlited stands still"), since=since, within=60)
+                await leader.until(event("rqlited stalled"), since=since, within=60)
                 assert await write(client, -1, key="last")
                 nursery.cancel_scope.cancel()
         await leader.until(event("instance died"), since=since)

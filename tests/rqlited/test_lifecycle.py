@@ -107,7 +107,7 @@ async def test_F60_an_exit_that_nobody_asked_for_is_a_crash_even_with_status_0(
         psutil.Process(run.ready.pid).terminate()
         ended = await run.until_ended()
         assert (ended.cause, ended.code) == ("crashed", 0)
-        assert "without being asked" in ended.detail
+        assert "exited unexpectedly" in ended.detail
 
 
 async def test_F60_cancelling_the_supervisor_kills_and_reaps(tmp_path: Path) -> None:

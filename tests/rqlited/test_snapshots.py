@@ -51,7 +51,7 @@ async def test_F46_a_snapshot_that_was_cut_off_is_mended_and_no_row_is_lost(
         made.joinpath("meta.json").write_text(half)
 
         with monkeypatch.context() as without:
-            without.setattr(preparation, "mend", lambda _place: None)
+            without.setattr(preparation, "repair", lambda _place: None)
             ended = await w.launch(w.spec("restart")).until_ended()
             assert (ended.cause, "failed to read meta" in ended.detail) == ("crashed", True)
 

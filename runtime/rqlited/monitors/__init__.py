@@ -1,3 +1,5 @@
-"""Regular checks of the running rqlited processes.
+"""Periodic checks of the running rqlited processes, for faults that rqlited does not report.
 
-Each file is one reason to step in."""
+``bounds``: memory and disk. ``cpu_share``: CPU fairness. ``deleted``: missing files. ``logs``:
+snapshots. ``sizes``: quotas. ``stall``: frozen processes. ``stuck``: endless writes. Each monitor
+has ``check``, which makes one pass, and ``run``, which repeats it until cancelled."""

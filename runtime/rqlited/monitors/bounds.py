@@ -1,17 +1,13 @@
-"""Ends an rqlited that needs more memory or disk than the machine has for it.
+"""Kills an rqlited that uses too much memory or disk.
 
-A limit ends a process, never a statement (P37). If a statement meets *out of memory* or *disk
-full*, rqlited notes that as its outcome and applies the next one. If this happens on one member
-only, its copy lacks a row from then on. A process that was killed applies its log again at its next
-start, and misses nothing.
+A limit must end a process, never a statement (P37): a statement that fails on one replica makes it
+diverge, whereas a killed process replays its log and misses nothing.
 
-One statement can take gigabytes of the disk, for its changes or for temporary files. So where the
-disk runs short, the processes that took it end first, and what they leave behind is removed. The
-others serve meanwhile (F146). Only if there is none, all members of replicated databases end before
-the disk is full.
+One statement can take gigabytes of disk. So when space is short, the processes that took it are
+killed first and their files removed, while the others keep serving (F146). If there are none, all
+replicas of replicated databases are killed before the disk is full.
 
-Memory is bounded only once a process is ready. Before that it has to apply its log, whatever that
-takes, or it would never come back."""
+Memory is limited only once a process is ready, since it must be able to replay its log."""
 
 from __future__ import annotations
 
@@ -28,21 +24,20 @@ from runtime.rqlited.running import Run
 from runtime.rqlited.supervisor import Supervisor
 
 INTERVAL_S: Final = 0.25
-"""Seconds between two looks. In this time a statement can take half a gigabyte of memory, and a
-copy as much of the disk, so the reserve has to be larger."""
+"""In this time a statement can take half a gigabyte, so the reserve must be larger."""
 GROWTH: Final = 1.5
 """A process may always have this many times the memory that it has when it is ready."""
 REPORT_CHANGE: Final = 1 / 32
-"""By this part the room on the disk has to change before the engine is told."""
+"""The engine is notified when free space has changed by this fraction."""
 
 log = structlog.stdlib.get_logger("rqlited")
 
 
 class BoundsMonitor:
-    """Watches all processes of a supervisor. ``max_memory`` is in bytes for one process.
-    ``on_shortage`` gets the reason why no writes are taken here, or an empty text, whenever that
-    changes. ``on_room`` gets whether there is one, the bytes that are free beyond the reserve, and
-    the bytes of all replicas (``stored``), also when these have changed by much."""
+    """Enforces the disk reserve, and ``max_memory`` bytes per process. ``on_shortage(reason)`` is
+    called when writes must be rejected, and with "" when that ends. ``on_room(short, spare,
+    stored)`` reports notable changes of the free bytes beyond the reserve, and of ``stored()``, the
+    bytes of all replicas."""
 
     def __init__(
         self,
@@ -61,24 +56,22 @@ class BoundsMonitor:
         self._stored = stored
         self._reported: tuple[bool, int, int] | None = None
         self.shortage = ""
-        """Why no writes were taken at the last look, or empty."""
+        """Why writes are rejected, or empty."""
 
     async def run(self) -> None:
-        """Watch until cancelled."""
         while True:
             self.check()
             await trio.sleep(INTERVAL_S)
 
     def check(self) -> None:
-        """Look once at the disk and at all processes."""
         shortage = self._reserve.shortage()
         if shortage and self._kill_disk_hogs(shortage):
-            return  # there may be enough room again at the next look
+            return  # there may be enough room again at the next check
         if bool(shortage) != bool(self.shortage):
             if shortage:
-                log.warning("no writes are taken", because=shortage, invariant="P37")
+                log.warning("writes rejected", because=shortage, invariant="P37")
             else:
-                log.info("writes are taken again")
+                log.info("writes accepted again")
             self._on_shortage(shortage)
         self.shortage = shortage
         self._report_space(bool(shortage))

@@ -1,13 +1,11 @@
-"""Lets the databases of an application that computes all the time step behind those of others.
+"""Lowers the priority of an application's databases while it uses the CPU heavily.
 
-The kernel shares the processor between processes or threads, and knows no applications. So six
-reads without end would get six shares, and the lookup of a neighbour would wait for its one (F278).
+The kernel shares CPU time between threads, not applications, so six endless reads would get six
+times the share of a neighbour's lookup (F278). A lowered application still gets all idle time, and
+is restored when its use falls, so it cannot starve. A node's only application is left alone.
 
-Who has stepped back still gets all the time that nobody else wants. If that is too little, it comes
-forward again, so it never starves. An application that is alone on its node is left as it is.
-
-Fifty databases have fifty shares too, even if they only exchange heartbeats, and their node has
-one. So while it is choked, all step back. Otherwise it could never put them to sleep (F284)."""
+Fifty idle databases also outweigh their node. So while the node is overloaded all are lowered;
+otherwise it could never hibernate them (F284)."""
 
 from __future__ import annotations
 
@@ -23,18 +21,18 @@ from runtime.rqlited.supervisor import Supervisor
 
 INTERVAL_S: Final = 1.0
 IDLE_CORES: Final = 0.03
-"""Cores that a database may use without any query. Such ones do not count."""
+"""A database that uses less is idle, and does not count."""
 HEAVY_CORES: Final = 0.25
-"""Cores from which on an application steps back."""
+"""An application is lowered above this."""
 LIGHT_CORES: Final = 0.1
-"""Cores below which it comes forward again."""
+"""It is restored below this."""
 OVERLOAD_HOLD_S: Final = 20.0
-"""For so long after its node was choked, all stay behind: that may be why it no longer is."""
+"""Priorities stay low for this long after overload, since that may be what ended it."""
 
 
 class CpuShareMonitor:
-    """Watches all processes of a supervisor. ``app_of``: the application of an incarnation.
-    ``overloaded``: whether the node is too late to begin anything."""
+    """``app_of`` maps an incarnation to its application. ``overloaded`` reports whether the node's
+    control loop is too far behind to start new work."""
 
     def __init__(
         self, supervisor: Supervisor, app_of: Callable[[str], str], overloaded: Callable[[], bool]
@@ -48,13 +46,11 @@ class CpuShareMonitor:
         self._steps: dict[Run, int] = {}
 
     async def run(self) -> None:
-        """Watch until cancelled."""
         while True:
             await trio.sleep(INTERVAL_S)
             await self.check()
 
     async def check(self) -> None:
-        """Look once at all processes."""
         apps = {
             run: self._app_of(run.spec.incarnation)
             for run in self._supervisor.running()
@@ -84,7 +80,7 @@ class CpuShareMonitor:
                 yield from runs
 
     def _cores(self, runs: list[Run]) -> dict[Run, float]:
-        """What each has used since the last look."""
+        """Return the average cores used by each since the last check."""
         before, since = self._used, self._at
         self._used = {run: processes.cpu_seconds(run.process.pid) for run in runs if run.process}
         self._at = trio.current_time()
@@ -96,7 +92,7 @@ class CpuShareMonitor:
 
 
 async def _adjusted(run: Run, steps: int) -> bool:
-    """False: it is tried again at the next look."""
+    """On failure, the next check tries again."""
     for _ in range(2):
         if (
             run.process

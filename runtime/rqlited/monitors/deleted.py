@@ -1,10 +1,8 @@
-"""Finds an rqlited whose files were deleted while it runs.
+"""Detects an rqlited whose files were deleted while it runs (F120).
 
-Such a process must not continue as if nothing had happened (F120). It keeps the files that it has
-open. But no session can read them, it can take no snapshot, and it loses everything when it ends.
-
-If enough other members can make its copy anew (P54), the process is ended so that they do. If not,
-it may hold the last copy. So it is left alone, and the log asks an operator to act."""
+It keeps its open files, but cannot serve sessions or take snapshots, and loses everything when it
+exits. If enough other members can rebuild it (P54), it is killed. Otherwise it may hold the last
+data, so it is left running and an error is logged."""
 
 from __future__ import annotations
 
@@ -19,31 +17,25 @@ from runtime.rqlited.supervisor import Supervisor
 
 INTERVAL_S: Final = 1.0
 CONFIRMATIONS: Final = 2
-"""How many looks in a row must find its files gone. An import replaces them, which takes a
-moment."""
+"""Consecutive checks that must find files missing. An import replaces them briefly."""
 STAGGER: Final = 5
-"""If several members have lost their files, each next one waits so many looks longer. So the first
-copy can be made anew before the next process ends."""
+"""Extra checks per member rank, so that one replica is rebuilt before the next is killed."""
 
 log = structlog.stdlib.get_logger("rqlited")
 
 
 class DeletedFilesMonitor:
-    """Watches all processes of a supervisor."""
-
     def __init__(self, supervisor: Supervisor) -> None:
         self._supervisor = supervisor
         self._checks: dict[int, int] = {}
-        """Run → how many looks in a row found its files gone."""
+        """Run → consecutive checks that found files missing."""
 
     async def run(self) -> None:
-        """Watch until cancelled."""
         while True:
             await trio.sleep(INTERVAL_S)
             self.check()
 
     def check(self) -> None:
-        """Look once at all processes."""
         damaged = [run for run in self._supervisor.running() if run.ready and _missing(run.files)]
         self._checks = {run.spec.run: self._checks.get(run.spec.run, 0) + 1 for run in damaged}
         for run in damaged:

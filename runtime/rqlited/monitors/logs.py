@@ -1,20 +1,15 @@
-"""Keeps the logs of a database short while it stays awake.
+"""Takes snapshots of awake databases, to keep their WAL and Raft log short.
 
-rqlited takes no snapshot by itself, since it would take one also during a long read. This watch
-asks for one when no long read is under way (P36).
+A snapshot waits for readers of older states, and blocks writes meanwhile. rqlited would take one
+even during a long read, so its own trigger is disabled, and this monitor picks a moment without one
+(P36).
 
-While a database serves, its write-ahead log and Raft's log grow. A snapshot folds the first into
-the database file and shortens the second, so that less has to be replayed after a crash. It has to
-wait for readers of a state that it wants to fold in, and all writes wait with it. Short reads do
-not matter, but a report of half a minute does. So each look waits a while for a moment without one.
+A snapshot also makes each statement's result permanent. If one has failed since the last snapshot,
+possibly on this replica only, the log may grow longer, so that it can repair the replica after the
+next comparison (P38).
 
-A snapshot also makes the result of each statement on this copy final. If SQLite has refused one
-since the last snapshot, that may have happened only on this member. Then the log may become longer,
-so that it can repair the copy when the copies are compared (P38).
-
-If long reads follow each other without a gap until the log is very long, the process is ended. The
-other members serve meanwhile, and its reads are tried again. At its next start it takes the
-snapshot before it is ready."""
+If long reads overlap until the log is very long, the process is killed. The other members serve
+meanwhile, and it takes the snapshot at its next start, before it is ready."""
 
 from __future__ import annotations
 
@@ -33,14 +28,13 @@ from runtime.rqlited.wal import Readers, readers
 
 INTERVAL_S: Final = 5.0
 ENTRIES_EVERY: Final = 12
-"""Every so many looks rqlited is asked for its applied index. It walks through its directory to
-answer that."""
+"""The applied index is read at every nth check only, since ``/status`` is expensive."""
 LONG_ENTRIES: Final = 8_192
 """Log entries since the last snapshot. Strong reads make some too, although they write nothing."""
 TOO_LONG: Final = 16
 """At this multiple of a long log the reads give way to the snapshot."""
 READER_WAIT_S: Final = 4.0
-"""Seconds that each look waits for a moment without a long read."""
+"""How long each check waits for a moment without a long read."""
 SNAPSHOT_S: Final = 8.0
 _POLL_S: Final = 0.02
 
@@ -48,8 +42,8 @@ log = structlog.stdlib.get_logger("rqlited")
 
 
 class LogMonitor:
-    """Watches all processes of a supervisor. ``unpinned``: waits for a moment in which no session
-    reads an old state of the database at a path, and says whether there was one."""
+    """``unpinned(path)`` waits until no session reads an old state of that database file, and
+    returns False if it timed out."""
 
     def __init__(
         self,
@@ -61,13 +55,11 @@ class LogMonitor:
         self._checks = 0
 
     async def run(self) -> None:
-        """Watch until cancelled."""
         while True:
             await trio.sleep(INTERVAL_S)
             await self.check()
 
     async def check(self) -> None:
-        """Look once at all processes."""
         self._checks += 1
         async with trio.open_nursery() as nursery:
             for run in self._supervisor.running():
@@ -109,7 +101,7 @@ async def _many_entries(run: Run) -> bool:
 
 
 async def _wait_for_short_readers(files: ReplicaFiles) -> bool:
-    """Wait until nobody reads, or until all present readers have begun after this look did. While
+    """Wait until nobody reads, or until all present readers have begun after this check did. While
     nothing is written the second case cannot be recognised, but then there is no hurry either."""
     first: Readers | None = None
     with trio.move_on_after(READER_WAIT_S):

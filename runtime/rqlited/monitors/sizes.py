@@ -1,8 +1,7 @@
-"""Watches how much databases and applications hold, and tells the gateway which are full.
+"""Measures databases and applications, and notifies the gateway of those at their limit.
 
-A database that runs is looked at only when its write-ahead log has changed, and one that sleeps
-once. So the limits cost nothing for each query. In return, what is written between two looks can
-exceed them."""
+A running database is measured only when its WAL has changed, and a hibernating one once. So limits
+cost nothing per query, but writes between two checks can exceed them."""
 
 from __future__ import annotations
 
@@ -28,15 +27,15 @@ FILE_DIVISOR: Final = 4
 """Only its own database can use a free page again. So for its application, a file counts at least
 with this fraction of its size (F316)."""
 SLEEPING_BATCH: Final = 500
-"""How many sleeping databases are looked at in one look. After a start none is known."""
+"""Hibernating databases measured per check. After a start, none is known."""
 MAX_REPORTED: Final = 10_000
-"""How many full databases the gateway is told of, so that a message to it stays small."""
+"""The most full databases in one message to the gateway."""
 REQUEST_TIMEOUT_S: Final = 1.0
 
 
 class SizeMonitor:
-    """Watches all databases that have a copy here. ``replicas``: these, by incarnation. ``on_full``
-    is called whenever somebody becomes full, or has room again."""
+    """``replicas`` is the engine's live mapping by incarnation. ``on_full`` is called whenever the
+    set of full databases or applications changes."""
 
     def __init__(
         self,
@@ -54,10 +53,9 @@ class SizeMonitor:
         self._applications = applications
         self._on_full = on_full
         self._logs: dict[str, tuple[int, int]] = {}
-        """The write-ahead logs of those that ran at the last look: size, and time of the last
-        write."""
+        """Incarnation → size and modification time of its WAL at the last check."""
         self._triggers: set[str] = set()
-        """Databases that had triggers when they were last asked."""
+        """Databases that had triggers when last queried."""
         self.sizes: dict[str, int] = {}
         """Incarnation → bytes. What was written last comes last."""
         self._large: dict[str, int] = {}
@@ -73,13 +71,11 @@ class SizeMonitor:
         self.full = Full()
 
     async def run(self) -> None:
-        """Watch until cancelled."""
         while True:
             await self.check()
             await trio.sleep(INTERVAL_S)
 
     async def check(self) -> None:
-        """Look once at all databases."""
         running = {
             run.spec.incarnation: run
             for run in self._supervisor.running()
@@ -98,7 +94,7 @@ class SizeMonitor:
 
     def _measure_running(self, running: Mapping[str, Run]) -> None:
         for key, run in running.items():
-            with contextlib.suppress(OSError):  # it has only just begun, or changes: look again
+            with contextlib.suppress(OSError):  # it has only just begun, or changes: check again
                 log = run.files.wal.stat()
                 written = (log.st_size, log.st_mtime_ns)
                 if written != self._logs.get(key):
@@ -119,7 +115,7 @@ class SizeMonitor:
             files = self._directories.replica(one.internal, key)
             try:
                 found = await trio.to_thread.run_sync(size, files)
-            except OSError:  # it has no copy yet, or its process was killed
+            except OSError:  # it has no data yet, or its process was killed
                 found = self.sizes.get(key, 0)
             if key in self._replicas:
                 self._record(key, found)
@@ -177,5 +173,5 @@ class SizeMonitor:
 
 
 def _last(full: dict[str, int]) -> dict[str, int]:
-    """Those that were written last, if there are more than the gateway is told of."""
+    """Keep the most recently written ones, up to :data:`MAX_REPORTED`."""
     return full if len(full) <= MAX_REPORTED else dict([*full.items()][-MAX_REPORTED:])

@@ -1,14 +1,12 @@
-"""Finds an rqlited that stands still, or whose disk hangs, and ends it.
+"""Kills an rqlited that is frozen, or whose disk hangs.
 
-The other members answer its clients (F160). But its database lacks a copy, and cannot fall asleep
-(F161). If only its disk hangs and it leads, this is worse: it still tells the others that it leads,
-so they elect nobody, and no write of any client is answered (F163). So the process is killed. All
-that it has acknowledged is on the disk, and at its next start it applies its log.
+Other members serve its clients (F160), but the database is a replica short and cannot hibernate
+(F161). A leader with a hung disk is worse: it still sends heartbeats, so no election happens and no
+write completes (F163). Killing is safe, since all acknowledged writes are on disk.
 
-Such a process is recognised by its threads. One of them was stopped or waits for a disk, and has
-been in this same wait all the time. A thread that carries out a long statement runs, or waits for
-the processor. One that writes much to a slow disk goes on from one wait to the next. In the end a
-strong read decides: as long as one passes, the process is only named, and goes on."""
+A stall is a thread that stays in one and the same stop or disk wait. A long statement is runnable
+instead, and a slow disk causes many separate waits. As long as a strong read passes, the process is
+only reported."""
 
 from __future__ import annotations
 
@@ -27,7 +25,7 @@ from runtime.rqlited.supervisor import Supervisor
 INTERVAL_S: Final = 2.5
 REPORT_AFTER_S: Final = 5.0
 KILL_AFTER_S: Final = 10.0
-"""Seconds in one wait until the process has to answer a strong read, or ends."""
+"""After this long in one wait, the process must pass a strong read or is killed."""
 REQUEST_TIMEOUT_S: Final = 3.0
 
 log = structlog.stdlib.get_logger("rqlited")
@@ -35,7 +33,7 @@ log = structlog.stdlib.get_logger("rqlited")
 
 @frozen
 class Stall:
-    """A process of which a part stands still."""
+    """A process with a blocked thread."""
 
     pid: int
     seconds: float
@@ -44,21 +42,18 @@ class Stall:
 
 
 class StallMonitor:
-    """Watches all processes of a supervisor."""
-
     def __init__(self, supervisor: Supervisor) -> None:
         self._supervisor = supervisor
         self._waits: dict[tuple[Run, BlockedThread], float] = {}
         """When each wait was first seen."""
 
     async def run(self) -> None:
-        """Watch until cancelled."""
         while True:
             await self.check()
             await trio.sleep(INTERVAL_S)
 
     def found(self) -> dict[str, Stall]:
-        """The processes that stand still, by incarnation."""
+        """Return the stalled processes, by incarnation."""
         now, runs = trio.current_time(), set(self._supervisor.running())
         return {
             run.spec.incarnation: Stall(run.process.pid, now - since, run.killed)
@@ -67,7 +62,6 @@ class StallMonitor:
         }
 
     async def check(self) -> None:
-        """Look once at all processes."""
         now = trio.current_time()
         self._waits = {
             (run, wait): self._waits.get((run, wait), now)
@@ -81,7 +75,7 @@ class StallMonitor:
                     nursery.start_soon(self._kill_if_unresponsive, run, now - since)
 
     def _since(self) -> dict[Run, float]:
-        """Since when each process has stood still."""
+        """Return when each stall began."""
         found: dict[Run, float] = {}
         for (run, _wait), since in self._waits.items():
             found[run] = min(since, found.get(run, since))
@@ -91,9 +85,9 @@ class StallMonitor:
         try:
             await run.strong_read(REQUEST_TIMEOUT_S)
         except RqliteError as error:
-            because = f"it stood still for {seconds:.0f} s, or its disk did not answer"
+            because = f"it stalled for {seconds:.0f} s, or its disk did not answer"
             log.warning(
-                "rqlited stands still",
+                "rqlited stalled",
                 database=run.files.name,
                 because=f"{because}; {error}",
                 invariant="F161",

@@ -1,12 +1,8 @@
-"""Finds an rqlited that works but does not answer.
+"""Reports an rqlited that uses the CPU but does not respond, as in an endless write (F90).
 
-The reason may be a write without end, or a log that holds one and is replayed (F90). This watch
-reports the process and what can be seen of it. It ends nothing, since a write that only takes long
-looks the same. Nor does it cost a database anything that sleeps or idles.
-
-A process that keeps using the processor is asked for a strong read, which passes only after
-everything before it was applied. An idle process is never asked, since each such read adds an entry
-to its log."""
+It kills nothing, since a merely slow write looks the same. A busy process is probed with a strong
+read, which passes only after all earlier entries are applied. Idle ones are not probed, since each
+probe adds a log entry."""
 
 from __future__ import annotations
 
@@ -20,8 +16,7 @@ from runtime.rqlited.supervisor import Supervisor
 
 INTERVAL_S: Final = 5.0
 CORES: Final = 0.2
-"""Processors in use between two looks that make a process suspicious. (An idle one uses 0.01 to
-0.12.)"""
+"""A process that uses this many cores is probed. An idle one uses 0.01 to 0.12."""
 REQUEST_TIMEOUT_S: Final = 3.0
 REPORT_AFTER_S: Final = 10.0
 """Seconds without an answer until the process is reported."""
@@ -37,7 +32,7 @@ class Stuck:
     seconds: float
     """For how long it has answered nothing that must wait for its writes."""
     cores: float
-    """Processors that it uses."""
+    """The number of cores that it uses."""
 
 
 @define(eq=False)
@@ -51,14 +46,11 @@ class _Sample:
 
 
 class StuckMonitor:
-    """Watches all processes of a supervisor."""
-
     def __init__(self, supervisor: Supervisor) -> None:
         self._supervisor = supervisor
         self._seen: dict[str, _Sample] = {}
 
     async def run(self) -> None:
-        """Watch until cancelled."""
         while True:
             await self.check()
             await trio.sleep(INTERVAL_S)
@@ -73,7 +65,6 @@ class StuckMonitor:
         }
 
     async def check(self) -> None:
-        """Look once at all processes."""
         now, pids = trio.current_time(), self._supervisor.pids()
         used = self._supervisor.resources()
         for run in self._supervisor.running():
@@ -110,7 +101,7 @@ class StuckMonitor:
                 incarnation=incarnation,
                 pid=seen.pid,
                 cores=round(seen.cores, 1),
-                because="it uses the processor and answers no strong read: a write that takes "
+                because="it uses the CPU and answers no strong read: a write that takes "
                 "very long, or never ends",
                 invariant="F90",
             )
