@@ -1,5 +1,5 @@
 """What every test may rely on: a real rqlited or a plain word that there is none, hypothesis
-profiles that give the same examples everywhere, and the law that a test run leaves no process
+profiles that give the same examples everywhere, and the check that a test run leaves no process
 behind (F61).
 """
 
@@ -35,7 +35,7 @@ MARK = "TORPOR_TEST_SESSION"
 """In the environment of this process, and so of the programs that tests start, their children
 included."""
 
-PATIENCE = 5.0
+TIMEOUT_S = 5.0
 """Seconds in which a process that was told to end may still do so after the last test."""
 
 
@@ -100,7 +100,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     ones, so that at the end nobody waits for one long test.
 
     Each of several processes begins with a block of this order, and takes over from the others what
-    they have not come to. The last one begins with tests that only compute: they use the processors
+    they have not come to. The last one begins with tests that only compute: they use the cores
     while the others wait."""
     tiers = config.getoption("tier") or ("quick", "ci")
     config.hook.pytest_deselected(items=[item for item in items if tier(item) not in tiers])
@@ -161,7 +161,7 @@ def nothing_is_left_behind(tmp_path_factory: pytest.TempPathFactory) -> Iterator
     # Those that Python starts for the nodes' fork server end with this process.
     before |= {process.pid for process in children(os.getpid(), "from multiprocessing.")}
     found = {process.pid: process for process in _ours(temporary) if process.pid not in before}
-    _, alive = psutil.wait_procs(found.values(), timeout=PATIENCE)
+    _, alive = psutil.wait_procs(found.values(), timeout=TIMEOUT_S)
     words = [_words(process) for process in alive]
     for process in alive:
         with suppress(psutil.NoSuchProcess):

@@ -1,4 +1,4 @@
-"""The tests on a machine that stands still now and then: again and again some process below them (a
+"""The tests on a machine that stalls now and then: again and again some process below them (a
 test's, a node's, a gateway worker's, an rqlited) is stopped for a moment, and goes on. What a test
 or the product takes for granted about time shows in minutes, not once in a hundred runs.
 

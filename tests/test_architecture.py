@@ -1,4 +1,4 @@
-"""The shape of the code is a law, too (style.md, habits 4, 5 and 9): the core is pure, dependencies
+"""The structure of the code: the core is pure, dependencies
 point inward, files keep one concern. What import-linter cannot see is seen here: calls of builtins,
 and what a step really touches while it runs.
 """

@@ -213,7 +213,7 @@ async def identify(files: ReplicaFiles, spec: StartSpec, fetch: Fetch | None) ->
     elif fetch is None:
         raise KeyMissing(
             f"the TLS identity of {spec.incarnation} is not here, and this node knows "
-            "no other to ask"
+            "no member that has it"
         )
     else:
         identity = await obtain(fetch, spec.sources, spec.incarnation, KEY_WITHIN)
@@ -222,7 +222,7 @@ async def identify(files: ReplicaFiles, spec: StartSpec, fetch: Fetch | None) ->
 
 
 def identity_of(files: ReplicaFiles) -> bytes | None:
-    """The TLS identity in a directory. Returns None if there is none that is fit: an unfit one
+    """The TLS identity in a directory. Returns None if there is no valid one: an invalid one
     counts as lost. Raises OSError (disk)."""
     try:
         identity = files.tls.read_bytes()

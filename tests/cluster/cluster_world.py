@@ -31,7 +31,7 @@ HEALTH = "1s"
 """Between two heartbeats of a node."""
 RAFT = "200ms"
 """The timeout of rqlite's heartbeats. Three replicas that send them every few milliseconds would use
-more processor time than most of these stories."""
+more CPU time than most of these stories."""
 
 
 def merged(line: Line) -> bool:
@@ -244,7 +244,7 @@ async def until_rows(node: World, rows: Iterable[int]) -> None:
 
 async def until_leader(nodes: list[World], database: str = "users") -> World:
     """The node whose rqlited leads the group, as it says itself, once it serves. Other members may
-    answer clients before the leader's node has heard that the birth or the wake is over."""
+    answer clients before the leader's node has learnt that the creation or the wake is over."""
     with trio.fail_after(20):
         while True:
             for node in nodes:

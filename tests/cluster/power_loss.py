@@ -4,7 +4,7 @@ time without an answer?
     python -m tests.cluster.power_loss [--trials 5] [--seconds 5]
         [--still machine | leader | follower]
 
-With ``--still``, all processes of this machine stand still instead, or only the rqlited of the
+With ``--still``, all processes of this machine stall instead, or only the rqlited of the
 leader or of a follower. This prints one line for each trial, and one JSON object at the end."""
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ _PACE_S: Final = 0.1
 _ALONE: Final = "TORPOR_TEST_NETWORK"
 
 Still = Literal["", "machine", "leader", "follower"]
-"""What stands still; empty: the leader's machine loses its power."""
+"""What stalls; empty: the leader's machine loses its power."""
 
 
 @define(eq=False)

@@ -135,7 +135,7 @@ async def test_R69_limits_reach_a_node_that_was_away_and_one_that_lost_its_disk(
         ((APP, "--max-rate", "fast"), "from 1 on, or none"),
     ],
 )
-def test_R69_a_wrong_limit_is_named(arguments: tuple[str, ...], error: str) -> None:
+def test_R69_a_wrong_limit_is_reported(arguments: tuple[str, ...], error: str) -> None:
     result = CliRunner().invoke(main, ["app", "set", *arguments])
     assert result.exit_code == 2
     assert error in result.output

@@ -29,7 +29,7 @@ most = pytest.mark.parametrize("most", [2, pytest.param(ALL, marks=pytest.mark.l
 
 
 def kinds(nodes: list[World], since: dict[str, int]) -> list[str]:
-    """The kinds of effects that these nodes have carried out, in the order of their first time."""
+    """The kinds of effects that these nodes have executed, in the order of their first time."""
     lines = [
         line
         for node in nodes
@@ -45,7 +45,7 @@ def spread(found: list[str], most: int) -> list[str]:
 
 @contextlib.asynccontextmanager
 async def struck(nodes: list[World], kind: str) -> AsyncGenerator[None]:
-    """Whichever node is the first to carry out such an effect dies at once. An init system starts
+    """Whichever node is the first to execute such an effect dies at once. An init system starts
     it again."""
     victims: list[World] = []
 
@@ -173,8 +173,8 @@ async def test_R8_F165_a_kill_at_each_effect_of_a_drop(tmp_path: Path, most: int
 async def test_R44_P53_a_kill_at_each_effect_of_a_replacement(tmp_path: Path, most: int) -> None:
     """A machine dies, and then a node that replaces it. Afterwards the three that are left have
     every row."""
-    patience = {"replication_factor": 3, "replace_after": "2s"}
-    async with cluster(tmp_path, 4, hibernation_timeout="0", database=patience) as nodes:
+    database_settings = {"replication_factor": 3, "replace_after": "2s"}
+    async with cluster(tmp_path, 4, hibernation_timeout="0", database=database_settings) as nodes:
 
         async def replace(database: str, kind: str) -> list[str]:
             await written(nodes[0], database, 1)

@@ -31,7 +31,7 @@ RECOVERS_WITHIN = 40.0
 CREATE: dict[str, Seen] = {
     "asked": outcome("DatabaseRequest"),
     "ports": action("ReservePorts"),
-    "birth": event("birth confirmed"),
+    "creation": event("birth confirmed"),
     "process": lambda line: (
         line.get("event") == "rqlited" and "launch command" in line.get("line", "")
     ),
@@ -103,7 +103,7 @@ class Client:
         assert len(self.world.rqliteds(internal)) == 1
         assert (
             len(list((self.world.data / internal).iterdir())) == 1
-        )  # one incarnation: nothing was born twice
+        )  # one incarnation: nothing was created twice
 
 
 def rqlited_of(w: World, database: str) -> Callable[[], None]:

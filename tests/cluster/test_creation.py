@@ -1,4 +1,4 @@
-"""Births on a real cluster whose nodes die in the middle of them, and right after: a client gets
+"""Creations on a real cluster whose nodes die in the middle of them, and right after: a client gets
 its database in the end, one and no other, and what was acknowledged is there."""
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from tests.node.node_world import World, event, inspected, until_one
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 
-PATIENCE = 40.0
+TIMEOUT_S = 40.0
 PASSING = {
     "create-timeout",
     "instance-failed",
@@ -33,7 +33,7 @@ PASSING = {
 async def in_the_end(nodes: list[World], sql: str) -> None:
     """A client that tries again, through another node, while it is told of what passes, or by
     nobody."""
-    with trio.fail_after(PATIENCE):
+    with trio.fail_after(TIMEOUT_S):
         for node in itertools.cycle(nodes):
             try:
                 reply = await node.post("exec", "users", sql)
@@ -64,7 +64,7 @@ async def test_F8_F15_the_coordinator_dies_right_after_the_confirm_and_another_n
         # The lowest node coordinates, and a client of its own would lose its gateway.
         highest_first = sorted(nodes, key=lambda node: node.peer, reverse=True)
         await in_the_end(highest_first, "CREATE TABLE IF NOT EXISTS t (n INT)")
-        with trio.fail_after(PATIENCE):
+        with trio.fail_after(TIMEOUT_S):
             await struck.wait()
             (coordinator,) = dead
             await coordinator.node.process.wait()
@@ -86,7 +86,7 @@ async def test_F8_F15_the_coordinator_dies_right_after_the_confirm_and_another_n
         assert running == {view["incarnation"]}  # one Raft group
 
 
-async def test_F16_F34_the_first_node_loses_its_disk_right_after_a_birth_and_joins_again(
+async def test_F16_F34_the_first_node_loses_its_disk_right_after_a_creation_and_joins_again(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     async with cluster(tmp_path, roomy=True) as nodes:

@@ -43,7 +43,7 @@ async def brings_back(node: World, *command: str) -> None:
 
 
 @pytest.mark.long
-async def test_F330_one_of_two_copies_is_damaged(tmp_path: Path) -> None:
+async def test_F330_one_of_two_replicas_is_damaged(tmp_path: Path) -> None:
     async with cluster(tmp_path, 2, hibernation_timeout="2s") as nodes:
         place = await damage(nodes, "**/*.db", GARBAGE, f"move {APP}_users out of this node's data")
         place.rename(tmp_path / "damaged")
@@ -53,7 +53,7 @@ async def test_F330_one_of_two_copies_is_damaged(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("files", "content"), [("rsnapshots/*.db", GARBAGE), ("raft.db", b"")], ids=["snapshot", "log"]
 )
-async def test_F330_an_only_copy_is_damaged(tmp_path: Path, files: str, content: bytes) -> None:
+async def test_F330_an_only_replica_is_damaged(tmp_path: Path, files: str, content: bytes) -> None:
     async with cluster(tmp_path, 1, hibernation_timeout="2s") as nodes:
         place = await damage(nodes, files, content, "import that db.sqlite")
         (file,) = place.glob("*/rqlite/db.sqlite")

@@ -170,8 +170,8 @@ async def test_F46_F47_a_member_whose_raft_port_was_taken_moves_and_all_learn_wh
         mover = nodes[1]
         before = await mover.until(event("instance started"))
         await until_asleep(nodes, sealed=True)
-        with ExitStack() as strangers:
-            listener = strangers.enter_context(socket.socket())
+        with ExitStack() as squatters:
+            listener = squatters.enter_context(socket.socket())
             listener.setsockopt(
                 socket.SOL_SOCKET, socket.SO_REUSEADDR, 1
             )  # closed connections still wait there
@@ -198,7 +198,7 @@ async def test_F46_F47_a_member_whose_raft_port_was_taken_moves_and_all_learn_wh
         assert again["raft_port"] == after["raft_port"]
 
 
-async def test_F54_P54_a_sleeper_whose_disk_was_wiped_hears_the_wake_first_and_founds_nothing(
+async def test_F54_P54_a_sleeper_whose_disk_was_wiped_receives_the_wake_first_and_founds_nothing(
     tmp_path: Path,
 ) -> None:
     async with cluster(tmp_path, hibernation_timeout="800ms") as nodes:
@@ -209,14 +209,14 @@ async def test_F54_P54_a_sleeper_whose_disk_was_wiped_hears_the_wake_first_and_f
         (incarnation,) = (wiped.data / "shop_users").iterdir()
         shutil.rmtree(incarnation)
         rows = await served([wiped, nodes[0], nodes[2]], 1, [0])
-        assert wiped.count(action("Start", mode="found")) <= 1, "none but its birth's"
+        assert wiped.count(action("Start", mode="found")) <= 1, "none but its creation's"
         await until_asleep(nodes)  # it may be rebuilt by then, or sleep without a copy
         await served([wiped, nodes[0], nodes[2]], 10, rows)
 
 
 @contextmanager
 def paused(node: World) -> Iterator[None]:
-    """All processes of a node stand still, as on a machine that swaps, or is being moved."""
+    """All processes of a node stall, as on a machine that swaps, or is being moved."""
     processes = [psutil.Process(node.node.pid), *node.workers(), *node.rqliteds()]
     for process in processes:
         process.suspend()
@@ -241,8 +241,7 @@ async def begun(node: World) -> list[int]:
 
 
 async def patiently(nodes: list[World], n: int, before: list[int]) -> list[int]:
-    """As :func:`served`, by clients that try again: what was on its way to a leader that stands
-    still is answered by nobody, and ends by its own timeout."""
+    """As :func:`served`, by clients that try again: what was on its way to a leader that stalls is answered by nobody, and ends by its own timeout."""
     with trio.fail_after(SERVED_WITHIN):
         for place, node in enumerate(nodes):
             while (

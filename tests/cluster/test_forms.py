@@ -28,7 +28,7 @@ async def test_R7_R12_P60_three_nodes_form_a_cluster_and_create_a_database(tmp_p
 
 
 @pytest.mark.real
-async def test_F24_R45_a_killed_node_returns_and_is_heard_and_served_again(tmp_path: Path) -> None:
+async def test_F24_R45_a_killed_node_returns_and_is_live_and_serves_again(tmp_path: Path) -> None:
     async with cluster(tmp_path) as nodes:
         await nodes[0].execute("users", "CREATE TABLE users (name TEXT)")
         me = nodes[2].node.status()["node_id"]

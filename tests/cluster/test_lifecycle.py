@@ -113,7 +113,7 @@ async def test_F3_F45_F51_three_clients_create_one_database_and_three_hundred_wa
             assert len(node.rqliteds()) <= 1  # it may sleep again by now
 
 
-def door_closes(line: Line) -> bool:
+def gate_closes(line: Line) -> bool:
     return (
         line.get("event") == "action" and line.get("kind") == "Gate" and line.get("open") is False
     )
@@ -121,7 +121,7 @@ def door_closes(line: Line) -> bool:
 
 MOMENTS: dict[str, Seen] = {
     "idle": event("database idle"),
-    "the drain": door_closes,
+    "the drain": gate_closes,
     "the commit": event("falling asleep"),
     "the snapshot": action("Snapshot"),
     "SIGTERM": action("Terminate"),

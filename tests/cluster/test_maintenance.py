@@ -20,7 +20,9 @@ from torpor import AsyncClient
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 
 
-async def test_R68_the_leader_s_machine_drains_and_no_query_fails(tmp_path: Path) -> None:
+async def test_R68_the_leader_s_machine_is_decommissioned_and_no_query_fails(
+    tmp_path: Path,
+) -> None:
     three = {"replication_factor": 3}
     async with cluster(tmp_path, 4, hibernation_timeout="4s", roomy=True, database=three) as nodes:
         leader = nodes[0]

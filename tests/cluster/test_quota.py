@@ -14,7 +14,7 @@ from tests.node.node_world import until_asleep
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 
 
-async def test_F144_P37_a_full_database_is_full_on_every_node_and_its_copies_stay_alike(
+async def test_F144_P37_a_full_database_is_full_on_every_node_and_its_replicas_stay_alike(
     tmp_path: Path,
 ) -> None:
     limit = {"max_size": "2MiB"}

@@ -46,7 +46,7 @@ async def ask_on(node: World) -> None:
         await trio.sleep(0.5)
 
 
-def lose_copy(node: World, *, kills: bool = True) -> None:
+def lose_replica(node: World, *, kills: bool = True) -> None:
     """Its directory is gone, at one moment, and its rqlited dies, or goes on with what it has
     open."""
     running = node.rqliteds("shop_users")
@@ -63,7 +63,7 @@ async def _until_shown(node: World, command: str, text: str) -> None:
 
 @pytest.mark.parametrize("kills", [True, False], ids=["killed", "running"])
 @pytest.mark.parametrize("leads", [False, True], ids=["follower", "leader"])
-async def test_F70_F120_P54_a_member_whose_directory_is_gone_has_every_row_again(
+async def test_F70_F120_P54_a_member_whose_directory_was_deleted_has_every_row_again(
     tmp_path: Path, leads: bool, kills: bool
 ) -> None:
     async with cluster(tmp_path, hibernation_timeout="3s") as nodes:
@@ -73,7 +73,7 @@ async def test_F70_F120_P54_a_member_whose_directory_is_gone_has_every_row_again
         others = [node for node in nodes if node is not lost]
         before = await until_one(lost, lambda one: one["phase"] == "active")
         at = len(lost.lines)
-        acknowledged = await written(others[0], 20, lambda: lose_copy(lost, kills=kills))
+        acknowledged = await written(others[0], 20, lambda: lose_replica(lost, kills=kills))
         async with trio.open_nursery() as nursery:
             nursery.start_soon(ask_on, others[0])  # what sleeps is made anew at the next wake
             await lost.until(event("copy complete"), since=at, within=60)
@@ -117,7 +117,9 @@ async def test_F70_P62_a_node_that_lost_its_disk_has_its_databases_again(tmp_pat
         await until_asleep(nodes, sealed=True)
 
 
-async def test_F296_other_nodes_do_not_count_a_copy_that_is_not_there_yet(tmp_path: Path) -> None:
+async def test_F296_other_nodes_do_not_count_a_replica_that_is_not_there_yet(
+    tmp_path: Path,
+) -> None:
     """The database sleeps, so the node that lost its disk has no new copy before the next wake."""
     async with cluster(tmp_path, hibernation_timeout="2s") as nodes:
         asked, _, lost = nodes
@@ -138,7 +140,7 @@ async def test_F296_other_nodes_do_not_count_a_copy_that_is_not_there_yet(tmp_pa
 
 
 @pytest.mark.parametrize("gone", ["shop_users", "shop_users/*/rqlite"])
-async def test_F300_a_sleeping_database_whose_directory_is_gone_gets_a_new_copy(
+async def test_F300_a_sleeping_database_whose_directory_was_deleted_gets_a_new_replica(
     tmp_path: Path, gone: str
 ) -> None:
     """On a slow machine the others may sleep again before the copy is made. The next try comes
@@ -157,7 +159,7 @@ async def test_F300_a_sleeping_database_whose_directory_is_gone_gets_a_new_copy(
         await until_rows(lost, [7])
 
 
-async def test_F329_a_copy_is_not_begun_on_a_disk_without_room(tmp_path: Path) -> None:
+async def test_F329_a_replica_is_not_begun_on_a_disk_without_room(tmp_path: Path) -> None:
     async with cluster(tmp_path) as (*others, small):
         await others[0].execute("users", "CREATE TABLE t (n INT)")
         await die(small)

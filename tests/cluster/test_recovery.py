@@ -66,7 +66,7 @@ async def lose(survivor: World, *lost: World) -> None:
         assert code == 0, text
 
 
-async def test_F67_F297_F299_a_database_comes_back_from_one_copy_while_its_clients_go_on(
+async def test_F67_F297_F299_a_database_comes_back_from_one_replica_while_its_clients_go_on(
     tmp_path: Path,
 ) -> None:
     async with cluster(tmp_path, 5, database={"replication_factor": 3}) as nodes:
@@ -326,7 +326,9 @@ async def test_F297_an_earlier_database_of_the_name_is_not_taken_for_the_lost_on
         assert (code, "no recovery" in text) == (1, True), text
 
 
-async def test_F301_of_two_copies_that_are_left_only_the_newer_one_is_taken(tmp_path: Path) -> None:
+async def test_F301_of_two_replicas_that_are_left_only_the_newer_one_is_taken(
+    tmp_path: Path,
+) -> None:
     async with cluster(tmp_path, 5) as nodes:
         await fill(nodes[0], 0)
         ahead = await until_leader(nodes)
@@ -350,7 +352,7 @@ async def test_F301_of_two_copies_that_are_left_only_the_newer_one_is_taken(tmp_
 
 
 @pytest.mark.long
-async def test_F311_an_incomplete_copy_that_has_the_last_writes_is_taken(tmp_path: Path) -> None:
+async def test_F311_an_incomplete_replica_that_has_the_last_writes_is_taken(tmp_path: Path) -> None:
     async with cluster(tmp_path) as (one, other, new):
         await fill(one, 0)
         await again(new, wiped=True)
@@ -371,7 +373,7 @@ async def test_F311_an_incomplete_copy_that_has_the_last_writes_is_taken(tmp_pat
 
 
 @pytest.mark.long
-async def test_F263_a_leader_that_stood_still_does_not_take_its_copy_for_the_newest(
+async def test_F263_a_leader_that_stalled_does_not_take_its_replica_for_the_newest(
     tmp_path: Path,
 ) -> None:
     async with cluster(tmp_path) as nodes:

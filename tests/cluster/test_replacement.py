@@ -16,7 +16,7 @@ from tests.node.node_world import LOOK, World, event, until_asleep, until_one
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 
 
-async def test_R44_P51_P53_a_dead_machine_is_replaced_and_its_old_copy_is_set_aside(
+async def test_R44_P51_P53_a_dead_machine_is_replaced_and_its_old_replica_is_set_aside(
     tmp_path: Path,
 ) -> None:
     replaced = {"replication_factor": 3, "replace_after": "3s"}

@@ -14,7 +14,7 @@ from tests.node.node_world import APP, action, event, inspected, until_asleep, u
 pytestmark = pytest.mark.real
 
 
-async def test_R9_one_copy_becomes_three_under_writes_and_the_first_machine_may_die(
+async def test_R9_one_replica_becomes_three_under_writes_and_the_first_machine_may_die(
     tmp_path: Path,
 ) -> None:
     one = {"replication_factor": 1}
@@ -42,7 +42,7 @@ async def test_R9_one_copy_becomes_three_under_writes_and_the_first_machine_may_
         assert [row["n"] for row in rows] == list(range(len(written)))
 
 
-async def test_F174_two_copies_become_one_and_the_only_one_moves(tmp_path: Path) -> None:
+async def test_F174_two_replicas_become_one_and_the_only_one_moves(tmp_path: Path) -> None:
     two = {"replication_factor": 2}
     async with cluster(tmp_path, 2, hibernation_timeout="0", roomy=True, database=two) as nodes:
         first, second = nodes
@@ -59,7 +59,7 @@ async def test_F174_two_copies_become_one_and_the_only_one_moves(tmp_path: Path)
 
 
 @pytest.mark.slow
-async def test_F185_the_second_machine_dies_while_it_copies_and_nobody_needs_it(
+async def test_F185_the_second_machine_dies_while_it_catches_up_and_nobody_needs_it(
     tmp_path: Path,
 ) -> None:
     one = {"replication_factor": 1}
@@ -71,10 +71,10 @@ async def test_F185_the_second_machine_dies_while_it_copies_and_nobody_needs_it(
         await second.node.process.wait()
         for process in second.rqliteds():
             process.kill()
-        (_, newcomer) = (await inspected(first))["members"]
-        if newcomer["raft"]:
+        (_, candidate) = (await inspected(first))["members"]
+        if candidate["raft"]:
             assert second.count(event("copy ready")), "it has a say before it has a copy"
-            pytest.skip("this machine stood still, and the second copy was complete by then")
+            pytest.skip("this machine stalled, and the second copy was complete by then")
         await first.execute("users", "INSERT INTO t VALUES (1)")
         await until_asleep([first])
         assert await first.rows("users", "SELECT n FROM t") == [{"n": 1}]

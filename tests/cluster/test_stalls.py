@@ -1,4 +1,4 @@
-"""One rqlited stands still, while its node and its gateway live: the leader's, or a follower's."""
+"""One rqlited stalls, while its node and its gateway live: the leader's, or a follower's."""
 
 from __future__ import annotations
 
@@ -116,7 +116,7 @@ async def test_F160_F161_an_rqlited_that_stands_still_costs_seconds_and_is_start
                 await trio.sleep(LOOK)
         assert [(one["database"], one["pid"]) for one in shown] == [("shop/users", process.pid)]
         died = await still.until(event("instance died"), since=since, within=40)
-        assert "stood still" in died["because"]
+        assert "stalled" in died["because"]
         await still.until(event("instance started"), since=since)
         assert (await node_rpc(still.node, "status"))["stalled"] == []
         async with still.client() as client:

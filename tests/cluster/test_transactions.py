@@ -123,7 +123,7 @@ async def test_R21_every_gateway_takes_each_step_and_the_database_sleeps_afterwa
         await until_asleep(nodes, sealed=True)
 
 
-async def test_F314_a_gateway_without_a_copy_tells_what_became_of_a_transaction(
+async def test_F314_a_gateway_without_a_replica_reports_the_outcome_of_a_transaction(
     tmp_path: Path,
 ) -> None:
     async with cluster(tmp_path, 4, database={"replication_factor": 3}) as nodes:

@@ -48,7 +48,9 @@ async def test_F11_P15_an_operator_gets_the_rows_of_a_quarantined_database_and_c
         await die(*nodes)
         await put_back(*others)
         await others[0].execute("users", "CREATE TABLE t (n)")
-        await answer(others[0], "drop", NAME, "--yes")  # so the next birth has the higher attempt
+        await answer(
+            others[0], "drop", NAME, "--yes"
+        )  # so the next creation has the higher attempt
         await others[0].execute("users", "CREATE TABLE t AS SELECT 2 AS n")
         new = await until_one(others[0], lambda one: one["phase"] == "active")
         _, (spare,) = members(others, new)

@@ -92,8 +92,8 @@ def test_F80_trash_is_swept_only_after_its_retention_and_only_what_is_ours(
     with_raft_state(directories)
     aim = directories.to_trash(directories.replica(NAME, INCARNATION))
     assert aim is not None
-    stranger = directories.data_dir / ".trash" / "notes"
-    stranger.mkdir()
+    foreign = directories.data_dir / ".trash" / "notes"
+    foreign.mkdir()
     assert directories.sweep_trash(3600) == (0, [])
     entry = aim.parent.parent
     entry.rename(entry.with_name(f"{int(time.time()) - 7200}-0"))
@@ -101,7 +101,7 @@ def test_F80_trash_is_swept_only_after_its_retention_and_only_what_is_ours(
     assert [each.name for each in (directories.data_dir / ".trash").iterdir()] == ["notes"]
 
 
-def test_F80_what_may_be_the_last_copy_stays_in_the_trash(directories: Directories) -> None:
+def test_F80_what_may_be_the_last_replica_stays_in_the_trash(directories: Directories) -> None:
     with_raft_state(directories)
     aim = directories.to_trash(directories.replica(NAME, INCARNATION))
     assert aim is not None
@@ -125,15 +125,15 @@ def test_F80_trash_that_cannot_be_deleted_keeps_none_of_the_rest(
 ) -> None:
     for n in range(3):
         (directories.data_dir / ".trash" / f"{int(time.time()) - 7200}-{n}").mkdir(parents=True)
-    rmtree, refusal = shutil.rmtree, PermissionError(13, "Permission denied")
+    rmtree, denied = shutil.rmtree, PermissionError(13, "Permission denied")
 
     def refuse(path: str) -> None:
         if path.endswith("-1"):
-            raise refusal
+            raise denied
         rmtree(path)
 
     monkeypatch.setattr(shutil, "rmtree", refuse)
-    assert directories.sweep_trash(3600) == (2, [refusal])
+    assert directories.sweep_trash(3600) == (2, [denied])
 
 
 def test_F80_only_what_is_recognisably_ours_is_listed(directories: Directories) -> None:

@@ -104,7 +104,7 @@ def test_R62_resources_of_a_process_and_of_none() -> None:
 
 def test_F161_a_process_that_stands_still_is_in_one_wait_all_the_time() -> None:
     process = started([sys.executable, "-c", "print('up', flush=True)\nwhile True: pass"])
-    assert processes.blocked_threads(process.pid) == frozenset(), "it only waits for the processor"
+    assert processes.blocked_threads(process.pid) == frozenset(), "it only waits for the CPU"
     seen: list[frozenset[processes.BlockedThread]] = []
     for _ in range(2):
         process.send_signal(signal.SIGSTOP)

@@ -1,5 +1,5 @@
 """What is laid over each planted mistake: the tests of the engine, the scenarios that are kept, and
-a seed of every family; then more seeds. The law kept here: a mistake is noticed by what holds
+a seed of every family; then more seeds. A mistake is noticed by what holds
 without it, and by nothing else.
 
 All of it is played once without a mistake, to see what holds, how long it takes, and to which of
@@ -40,7 +40,7 @@ MEMORY: Final = 4 << 30
 """Bytes that an endless loop may take until then."""
 NUMBER: Final = re.compile(r"[FPR]\d+")
 EARLIER: Final = 10
-"""A test of the same law is played as early as one that is so many times shorter."""
+"""A test of the same invariant is played as early as one that is so many times shorter."""
 Planted = tuple[Path, Mistake]
 
 
@@ -62,7 +62,7 @@ def kept() -> Iterator[tuple[str, Scenario]]:
 
 
 def generated(seed: int) -> Iterator[tuple[str, Scenario]]:
-    for profile in ("cluster", "births", *fuzz.GENERATORS):
+    for profile in ("cluster", "creations", *fuzz.GENERATORS):
         yield f"{profile}, seed {seed}", fuzz.scenario(seed, profile)
 
 
@@ -179,7 +179,7 @@ class Net:
     def _reaching(self, number: int) -> Iterator[tuple[str, Callable[[], str]]]:
         """What gets there, the shortest first; then more seeds, without end. Nothing where nothing
         does. Some places are reached by more than there is time for. So a test comes earlier if it
-        proves a law that the file cites."""
+        proves an invariant that the file cites."""
         cited = set(NUMBER.findall(self.planted[number][0].read_text("utf-8")))
         reaching = sorted(
             (look for look in self.looks if number in look.reached),

@@ -1,4 +1,4 @@
-"""Where small mistakes can be made in a source file, and what they look like. The law kept here: a
+"""Where small mistakes can be made in a source file, and what they look like. A
 mistake is one that a person makes and a reviewer overlooks. The file still compiles, and no
 message, name or comment is touched.
 

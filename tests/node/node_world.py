@@ -154,7 +154,9 @@ class World:
         # In one line, since a report that is cut short may keep no more.
         caller = traceback.extract_stack(limit=2)[0]
         said = [line.get("event") for line in self.lines[since:] if line.get("level") != "debug"]
-        raise AssertionError(f"in vain: {caller.line} (line {caller.lineno}); it said {said[-12:]}")
+        raise AssertionError(
+            f"timed out: {caller.line} (line {caller.lineno}); it said {said[-12:]}"
+        )
 
     def count(self, seen: Seen, *, since: int = 0) -> int:
         return sum(1 for line in self.lines[since:] if seen(line))
@@ -277,7 +279,7 @@ async def until_asleep(
     its members stopped at one index, which is told a moment later, when the last of them has
     reported.
 
-    Asked of the nodes, and not looked for in their logs: a machine that stands still for a moment
+    Asked of the nodes, and not looked for in their logs: a machine that stalls for a moment
     may have logged it before the test comes to look, or twice."""
 
     def asleep(one: dict[str, Any]) -> bool:

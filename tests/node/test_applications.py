@@ -92,7 +92,7 @@ async def test_F308_a_new_size_deletes_no_dropped_database_for_an_hour(
     assert other.trash("shop") == MIB
 
 
-async def test_R69_what_cannot_be_stored_or_is_no_limit_is_said(tmp_path: Path) -> None:
+async def test_R69_what_cannot_be_stored_or_is_no_limit_is_reported(tmp_path: Path) -> None:
     node, other, _ = three(tmp_path, Links())
     for wrong in ({"app": "Shop!", "rate": 1}, {"app": "shop"}, {"app": "shop", "rate": "-2"}):
         with pytest.raises(Rejected):
@@ -105,7 +105,7 @@ async def test_R69_what_cannot_be_stored_or_is_no_limit_is_said(tmp_path: Path) 
     assert node.may_create("shop", "no name!"), "the engine says what is wrong with it"
 
 
-async def test_F308_a_damaged_file_is_named_and_deletes_nothing(tmp_path: Path) -> None:
+async def test_F308_a_damaged_file_is_reported_and_deletes_nothing(tmp_path: Path) -> None:
     (tmp_path / "p1").mkdir()
     (tmp_path / "p1" / applications.FILE).write_text('{"shop": {"si')
     node, other, _ = three(tmp_path, Links())

@@ -17,7 +17,7 @@ from runtime.transport.rpc import Rpc
 from tests.protocol.solo import Solo
 
 
-async def test_R61_a_view_that_cannot_be_written_down_is_one_refusal(tmp_path: Path) -> None:
+async def test_R61_a_view_that_cannot_be_written_down_is_one_error(tmp_path: Path) -> None:
     async def restart() -> int:
         return 0
 

@@ -34,7 +34,7 @@ class Counting(Store):
         await super().commit(writes)
 
 
-async def test_P3_when_rqlited_is_started_its_birth_is_on_the_disk(tmp_path: Path) -> None:
+async def test_P3_when_rqlited_is_started_its_creation_is_on_the_disk(tmp_path: Path) -> None:
     with Store(tmp_path, create=True) as store:
         started = trio.Event()
 

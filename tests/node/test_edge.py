@@ -19,7 +19,7 @@ from tests.cli.command import answer, torpor
 from tests.gateway.tls_world import Authority
 from tests.node.command import node
 from tests.node.node_world import World, event, until_asleep, world
-from tests.rqlited.rqlited_world import walls
+from tests.rqlited.rqlited_world import confinement_status
 
 pytestmark = pytest.mark.real
 
@@ -55,7 +55,7 @@ async def test_new_workers_by_command_and_by_SIGHUP_over_TLS_with_a_database_in_
         assert await w.rows("orders", "SELECT n FROM t") == [{"n": 1}]
 
         status = await answer(w, "status")
-        assert status["confinement"] == walls().description
+        assert status["confinement"] == confinement_status().description
         assert status["tls"]["problem"] == ""
         code, text = await torpor(w, "status")
         assert f"certificate until {status['tls']['ends']}" in text
@@ -112,7 +112,7 @@ def test_R13_a_wrong_pair_ends_the_start_with_one_line(tmp_path: Path) -> None:
 
 
 @pytest.mark.skipif(landlock.abi() < landlock.LEAST, reason="this kernel has no Landlock")
-async def test_F85_a_node_confines_its_rqlited_by_default_and_not_when_it_is_told_so(
+async def test_F85_a_node_confines_its_rqlited_by_default_and_not_when_that_is_switched_off(
     tmp_path: Path,
 ) -> None:
     for confine in ("auto", "off"):

@@ -1,4 +1,4 @@
-"""What goes wrong around a real node, and what it makes of it: ports that a stranger took, an
+"""What goes wrong around a real node, and what it makes of it: ports that another process took, an
 rqlited that dies, a binary that vanishes, a sleeping copy that was wiped."""
 
 from __future__ import annotations
@@ -32,14 +32,14 @@ async def asleep_with_a_row(w: World) -> dict[str, int]:
 
 
 @pytest.mark.parametrize("stolen", [("http",), ("raft",), ("http", "raft")])
-async def test_F47_R47_a_wake_finds_other_ports_when_a_stranger_has_its_own(
+async def test_F47_R47_a_wake_finds_other_ports_when_another_process_has_its_own(
     tmp_path: Path, stolen: tuple[str, ...]
 ) -> None:
     async with world(tmp_path, hibernation_timeout="300ms") as w:
         ports = await asleep_with_a_row(w)
-        with ExitStack() as strangers:
+        with ExitStack() as squatters:
             for kind in stolen:
-                listener = strangers.enter_context(socket.socket())
+                listener = squatters.enter_context(socket.socket())
                 listener.setsockopt(
                     socket.SOL_SOCKET, socket.SO_REUSEADDR, 1
                 )  # closed connections still wait there
@@ -61,7 +61,7 @@ async def test_F47_R47_a_wake_finds_other_ports_when_a_stranger_has_its_own(
         )  # what it has now is its own
 
 
-async def test_F60_a_dead_rqlited_is_noticed_and_started_again_without_being_asked(
+async def test_F60_a_dead_rqlited_is_noticed_and_started_again_without_a_request(
     tmp_path: Path,
 ) -> None:
     async with world(tmp_path) as w:
@@ -128,7 +128,7 @@ async def test_F54_P54_a_wiped_sleeper_never_comes_back_as_an_empty_database(
         assert w.count(outcome("ProcessExited", cause="data_missing")) >= 1
 
 
-async def test_F110_data_that_another_major_wrote_is_named_by_status_and_other_databases_serve(
+async def test_F110_data_that_another_major_wrote_is_reported_by_status_and_other_databases_serve(
     tmp_path: Path,
 ) -> None:
     async with world(tmp_path, hibernation_timeout="300ms") as w:

@@ -142,7 +142,7 @@ async def test_a_query_in_flight_is_answered_before_the_node_ends(tmp_path: Path
                 assert await w.rows("a", slow) == [{"n": 300000}]
 
             nursery.start_soon(ask)
-            # The first use of a door is told at once.
+            # The first use of a gate is reported at once.
             await w.until(outcome("Used", in_flight=1), since=since)
             w.node.process.terminate()
         assert await w.node.process.wait() == 0
@@ -158,7 +158,9 @@ async def test_a_second_signal_hurries(tmp_path: Path) -> None:
         assert w.leftovers() == []
 
 
-async def test_R40_too_few_nodes_are_told_with_numbers_and_leave_nothing(tmp_path: Path) -> None:
+async def test_R40_too_few_nodes_are_reported_with_numbers_and_leave_nothing(
+    tmp_path: Path,
+) -> None:
     async with world(tmp_path, database={"replication_factor": 3}) as w:
         reply = await w.post("exec", "orders", "CREATE TABLE t (n INT)")
         assert reply.status_code == 503

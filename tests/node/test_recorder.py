@@ -204,7 +204,7 @@ async def test_R65_a_state_larger_than_the_ring_is_recorded_and_encoded_outside_
 
 
 @pytest.mark.parametrize("sent", [signal.SIGSTOP, signal.SIGKILL])
-async def test_R65_steps_that_wait_for_a_checkpoint_in_vain_go_to_the_previous_segment(
+async def test_R65_steps_that_wait_for_a_checkpoint_without_success_go_to_the_previous_segment(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, sent: signal.Signals
 ) -> None:
     fed = Fed(tmp_path / "recorder", segments=8)

@@ -41,7 +41,7 @@ def stopped(place: ReplicaFiles) -> SealedFiles:
     return resting
 
 
-def test_P34_a_copy_is_told_as_it_was_when_its_run_ended(tmp_path: Path) -> None:
+def test_P34_a_replica_is_described_as_it_was_when_its_run_ended(tmp_path: Path) -> None:
     place = at_rest(tmp_path)
     resting = stopped(place)
     stamp = FileStat.of(str(place.database))

@@ -73,13 +73,13 @@ def test_R13_check_validates_and_touches_nothing(config: Path) -> None:
     assert not (config.parent / "data").exists()
 
 
-def test_R61_a_missing_rqlited_is_named_and_nothing_is_founded(config: Path) -> None:
+def test_R61_a_missing_rqlited_is_reported_and_nothing_is_founded(config: Path) -> None:
     refused(node(config, "--found", **{VARIABLE: "/nowhere/rqlited"}), "/nowhere/rqlited")
     assert not (config.parent / "data").exists()
 
 
 @pytest.mark.parametrize("argument", ["--found", "--check"])
-def test_F110_an_rqlited_of_another_major_is_named_and_nothing_is_touched(
+def test_F110_an_rqlited_of_another_major_is_reported_and_nothing_is_touched(
     config: Path, argument: str
 ) -> None:
     newer = config.parent / "rqlited"
@@ -102,7 +102,7 @@ def test_P60_without_found_and_without_a_store_it_says_so_and_touches_nothing(co
 
 
 @pytest.mark.parametrize("name", ["listen", "internal_listen", "rqlite_listen"])
-def test_R61_a_taken_gateway_port_is_named_before_anything_is_founded(
+def test_R61_a_taken_gateway_port_is_reported_before_anything_is_founded(
     config: Path, taken: int, name: str
 ) -> None:
     refused(
@@ -150,7 +150,7 @@ def test_F141_an_address_that_this_machine_does_not_have_is_one_line_and_touches
     assert not (config.parent / "data").exists()
 
 
-def test_R61_an_unwritable_data_directory_is_named(config: Path) -> None:
+def test_R61_an_unwritable_data_directory_is_reported(config: Path) -> None:
     (config.parent / "data").write_text("a file is in the way")
     refused(node(config, "--found"), str(config.parent / "data"), "node.data_dir")
 

@@ -140,7 +140,7 @@ sys.stdin.read()
 """
 
 
-def test_F61_a_second_process_is_refused_with_the_owners_pid_until_the_owner_is_gone(
+def test_F61_a_second_process_is_refused_with_the_owners_pid_until_the_owner_has_exited(
     tmp_path: Path,
 ) -> None:
     with subprocess.Popen(
@@ -159,7 +159,7 @@ def test_F61_a_second_process_is_refused_with_the_owners_pid_until_the_owner_is_
     DirectoryLock(tmp_path).release()
 
 
-def test_R61_a_directory_that_cannot_be_made_is_named(tmp_path: Path) -> None:
+def test_R61_a_directory_that_cannot_be_made_is_reported(tmp_path: Path) -> None:
     (tmp_path / "file").write_text("in the way")
     with pytest.raises(StoreUnusable) as error:
         DirectoryLock(tmp_path / "file" / "data")

@@ -1,4 +1,4 @@
-"""Traffic and sleep on a real node: what keeps a database awake, and what a crowd before its door
+"""Traffic and sleep on a real node: what keeps a database awake, and what a crowd before its gate
 causes."""
 
 from __future__ import annotations
@@ -94,7 +94,7 @@ async def test_F41_queries_during_the_whole_way_into_sleep_are_answered(tmp_path
         "exited": outcome("ProcessExited"),
         "hibernated": event("hibernated"),
     }
-    moments = {"door": closing} | {moment: _after(closing, step) for moment, step in steps.items()}
+    moments = {"gate": closing} | {moment: _after(closing, step) for moment, step in steps.items()}
     async with world(tmp_path, hibernation_timeout="300ms") as w:
         await w.execute("orders", "CREATE TABLE t (moment TEXT)")
         for moment, seen in moments.items():
@@ -105,7 +105,7 @@ async def test_F41_queries_during_the_whole_way_into_sleep_are_answered(tmp_path
 
 
 def _after(first: Seen, then: Seen) -> Seen:
-    """A line of the second kind, once there was one of the first: a door's opening and a wake have
+    """A line of the second kind, once there was one of the first: a gate's opening and a wake have
     some steps of a sleep as well."""
     begun = False
 

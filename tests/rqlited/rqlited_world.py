@@ -35,7 +35,7 @@ def binary() -> Binary:
 
 
 @cache
-def walls() -> ConfinementStatus:
+def confinement_status() -> ConfinementStatus:
     return choose("auto", binary())
 
 
@@ -147,7 +147,7 @@ async def world(
         of or binary(),
         directories,
         heartbeat_timeout=heartbeat,
-        confine=walls().confine if confine is None else confine,
+        confine=confinement_status().confine if confine is None else confine,
         fetch=fetch,
         on_line=on_line,
         reserve=reserve,

@@ -145,10 +145,10 @@ def test_the_pinned_package_below_the_prefix_is_found(
     assert find_binary() == real
 
 
-def test_R61_unfit_binaries_are_refused_with_their_cause(tmp_path: Path) -> None:
+def test_R61_unsupported_binaries_are_rejected_with_their_cause(tmp_path: Path) -> None:
     assert "is no file" in refused(tmp_path / "missing")
     plain = tmp_path / "plain"
     plain.write_text("")
     assert "chmod +x" in refused(plain)
-    assert "-version" in refused(program(tmp_path / "stranger", "#!/bin/sh\necho hello\n"))
+    assert "-version" in refused(program(tmp_path / "outsider", "#!/bin/sh\necho hello\n"))
     assert "cannot be run" in refused(program(tmp_path / "other", "#!/no/such/interpreter\n"))

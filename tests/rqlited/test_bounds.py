@@ -37,24 +37,24 @@ async def test_F101_P37_a_member_ends_before_the_disk_is_full_and_starts_when_th
     Disk.left = 1 << 30
     disk, advice = Disk(tmp_path, RESERVE), list[str]()
     async with world(tmp_path, reserve=disk) as w:
-        watch = BoundsMonitor(w.supervisor, disk, 1 << 40, advice.append)
+        monitor = BoundsMonitor(w.supervisor, disk, 1 << 40, advice.append)
         run = await w.start("found", sources=("QmOther",))
         await run.insert(1)
-        watch.check()
+        monitor.check()
         assert advice == []
         Disk.left = RESERVE - 1
-        watch.check()
-        watch.check()
+        monitor.check()
+        monitor.check()
         assert ["make room" in text for text in advice] == [True]
         await run.insert(2)  # the others' writes are still applied
         Disk.left = RESERVE // 2 - 1
-        watch.check()
+        monitor.check()
         ended = await run.until_ended()
         assert (ended.cause, "node.disk_reserve" in ended.detail) == ("disk", True)
         refused = w.launch(evolve(run.spec, mode="restart", run=9))
         assert (await refused.until_ended()).cause == "disk"
         Disk.left = RESERVE
-        watch.check()
+        monitor.check()
         assert advice[1:] == [""]
         again = w.launch(evolve(run.spec, mode="restart", run=10))
         await again.until_ready()
@@ -84,7 +84,7 @@ async def test_F146_the_process_that_takes_the_disk_ends_alone_and_leaves_nothin
     Disk.left = 1 << 30
     disk, advice = Disk(tmp_path, 40 << 20), list[str]()
     async with world(tmp_path, reserve=disk) as w:
-        watch = BoundsMonitor(w.supervisor, disk, 1 << 40, advice.append)
+        monitor = BoundsMonitor(w.supervisor, disk, 1 << 40, advice.append)
         calm = await w.start("found", sources=("QmOther",), incarnation="s1-2-abcd")
         run = await w.start("found", sources=("QmOther",))
         await run.insert(1)
@@ -97,7 +97,7 @@ async def test_F146_the_process_that_takes_the_disk_ends_alone_and_leaves_nothin
             while run.files.wal_bytes + processes.unlinked_bytes(pid) < disk.wanted // 2:  # noqa: ASYNC110
                 await trio.sleep(0.01)
             Disk.left = disk.wanted - 1
-            watch.check()
+            monitor.check()
             Disk.left = 1 << 30
         ended = await run.until_ended()
         assert (ended.cause, "its statements took" in ended.detail) == ("disk", True)
@@ -121,7 +121,7 @@ async def test_F101_P37_no_snapshot_is_taken_where_a_statement_may_have_failed(
         assert (await run.until_ended()).cause == "disk"
 
 
-async def test_P37_the_only_copy_goes_on_to_be_read(tmp_path: Path) -> None:
+async def test_P37_the_only_replica_goes_on_to_be_read(tmp_path: Path) -> None:
     Disk.left = 1 << 30
     disk = Disk(tmp_path, RESERVE)
     async with world(tmp_path, reserve=disk) as w:
@@ -136,15 +136,15 @@ async def test_P37_the_only_copy_goes_on_to_be_read(tmp_path: Path) -> None:
 
 async def test_F329_room_that_the_next_snapshot_needs_is_not_spare(tmp_path: Path) -> None:
     Disk.left = RESERVE + (1 << 20)
-    disk, told = Disk(tmp_path, RESERVE), list[int]()
+    disk, reports = Disk(tmp_path, RESERVE), list[int]()
     async with world(tmp_path, reserve=disk) as w:
-        watch = BoundsMonitor(
-            w.supervisor, disk, 1 << 40, print, lambda _, spare, __: told.append(spare)
+        monitor = BoundsMonitor(
+            w.supervisor, disk, 1 << 40, print, lambda _, spare, __: reports.append(spare)
         )
-        watch.check()
-        watch.check()
+        monitor.check()
+        monitor.check()
         run = await w.start("found", sources=("QmOther",))
         for n in range(10):
             await run.insert(n)
-        watch.check()
-        assert told == [1 << 20, (1 << 20) - 2 * run.files.wal_bytes]
+        monitor.check()
+        assert reports == [1 << 20, (1 << 20) - 2 * run.files.wal_bytes]

@@ -1,4 +1,4 @@
-"""F85, the second wall: an rqlited that gets hostile SQL past all vetting, straight to its own
+"""F85, the second defence: an rqlited that gets hostile SQL past all validation, straight to its own
 HTTP, reaches no file but its own."""
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ pytestmark = [
 
 
 async def errors_of(run: Run, endpoint: str, *statements: str) -> str:
-    """What rqlited itself says to statements that nobody vetted: its errors, or nothing."""
+    """What rqlited itself says to statements that nobody validated: its errors, or nothing."""
     async with run.client() as client:
         reply = await client.request(
             "POST", endpoint, 10, json.dumps([[sql] for sql in statements]).encode()
@@ -74,7 +74,7 @@ async def test_F85_no_SQL_writes_or_reads_a_file_outside_its_directory(
         assert (await run.stop()).cause == "stopped"
 
 
-async def test_F85_a_confined_rqlited_does_all_that_its_node_asks_of_it(tmp_path: Path) -> None:
+async def test_F85_a_confined_rqlited_does_all_that_its_node_needs(tmp_path: Path) -> None:
     """Sort and index more than fits in memory, snapshot, sleep, wake, give a backup and take
     one."""
     async with world(tmp_path, confine=True) as w:
@@ -236,9 +236,9 @@ def test_the_setting_the_kernel_and_the_binary_decide(
     monkeypatch.setattr(landlock, "abi", lambda: kernel)
     if not runs:  # as a binary whose libraries are somewhere else
         monkeypatch.setattr(rqlited_confined, "RUN", READ)
-    walls = choose(wanted, binary())
-    assert walls.description.startswith(said)
-    assert walls.confine is said.startswith("confined")
+    status = choose(wanted, binary())
+    assert status.description.startswith(said)
+    assert status.confine is said.startswith("confined")
 
 
 @pytest.mark.parametrize("kernel", [0, landlock.abi()])

@@ -57,7 +57,7 @@ def copy(data: Path, name: str) -> tuple[apsw.Connection, ReplicaFiles]:
     st.lists(st.integers(0, 8), max_size=3),
     st.integers(0, 8),
 )
-def test_P34_copies_that_applied_the_same_are_alike_whenever_each_was_folded(
+def test_P34_replicas_that_applied_the_same_are_alike_whenever_each_was_folded(
     tmp_path_factory: pytest.TempPathFactory,
     statements: list[str],
     folded: list[int],

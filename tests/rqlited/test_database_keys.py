@@ -29,13 +29,13 @@ def service(tmp_path: Path) -> KeyService:
 
 async def test_R36_only_a_member_is_given_the_identity(service: KeyService) -> None:
     assert await service.answer("member", INCARNATION.encode()) == b"+" + MINE
-    for peer, question in (("stranger", INCARNATION), ("member", "s9-9-ffff"), ("member", "")):
+    for peer, question in (("outsider", INCARNATION), ("member", "s9-9-ffff"), ("member", "")):
         assert (
             await service.answer(peer, question.encode()) == b"-not a member of that database here"
         )
 
 
-async def test_F82_whatever_is_asked_the_answer_is_a_refusal_and_no_path(
+async def test_F82_an_invalid_request_gets_an_error_and_never_becomes_a_path(
     service: KeyService,
 ) -> None:
     for question in (b"s1-2-0000", b"s1-4-0000"):
@@ -62,7 +62,7 @@ def answers(
     return request
 
 
-async def test_F7_members_are_asked_in_order_and_again_until_one_has_it(
+async def test_F7_members_are_tried_in_order_and_again_until_one_has_it(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
     asked: list[str] = []
@@ -78,7 +78,7 @@ async def test_F7_members_are_asked_in_order_and_again_until_one_has_it(
     assert trio.current_time() < 0.1
 
 
-async def test_R61_what_is_wrong_is_not_believed_and_each_members_word_is_told(
+async def test_R61_invalid_identities_are_rejected_and_each_members_error_is_reported(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
     wrong: dict[str, list[bytes | BaseException]] = {
@@ -100,7 +100,7 @@ async def test_R61_what_is_wrong_is_not_believed_and_each_members_word_is_told(
     assert trio.current_time() == pytest.approx(5)
 
 
-async def test_F7_a_member_that_never_answers_does_not_keep_the_others_from_being_asked(
+async def test_F7_a_member_that_never_answers_does_not_keep_the_others_from_being_tried(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
     async def fetch(peer: str, _incarnation: str) -> bytes:
@@ -113,7 +113,7 @@ async def test_F7_a_member_that_never_answers_does_not_keep_the_others_from_bein
         await obtain(fetch, ("deaf",), INCARNATION, 3)
 
 
-async def test_F279_the_answer_of_a_busy_member_counts_although_the_next_one_was_asked(
+async def test_F279_the_answer_of_a_busy_member_counts_although_the_next_one_was_tried(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
     async def request(_peer: str, _kind: str, _question: bytes, within: float) -> bytes:
@@ -124,7 +124,7 @@ async def test_F279_the_answer_of_a_busy_member_counts_although_the_next_one_was
     assert await obtain(fetcher(request), ("a", "b"), INCARNATION, 5) == MINE
 
 
-async def test_R61_without_anybody_to_ask_it_says_so(
+async def test_R61_without_other_members_the_error_says_so(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
     async def fetch(_peer: str, _incarnation: str) -> bytes:

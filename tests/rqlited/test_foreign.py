@@ -1,5 +1,5 @@
 """A leader of another database that remembers an address cannot speak to whoever listens there now;
-and without the TLS identity it could, and would overwrite it: the danger is real, and the safeguard
+and without the TLS identity it could, and would overwrite it: the danger is real, and the guard
 is what ends it."""
 
 from contextlib import suppress
@@ -84,5 +84,5 @@ async def test_P42_without_the_identity_it_takes_the_lone_replica_over(
             while 100 not in await alone.rows(0, "none") and 101 not in await alone.rows(0, "none"):
                 with suppress(
                     RqliteError
-                ):  # their leader may be stepping down: the stranger's term can be the higher one
+                ):  # their leader may be stepping down: the foreign group's term can be the higher one
                     await many.insert(101, await many.leader())

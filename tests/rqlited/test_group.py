@@ -60,14 +60,14 @@ async def test_F12_a_joiner_without_its_founder_is_never_ready_and_its_attempts_
         assert g.runs[2].ready is None
 
 
-async def test_P52_a_join_that_meets_a_silent_stranger_ends_in_time(
+async def test_P52_a_join_that_meets_an_unresponsive_process_ends_in_time(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with group(tmp_path) as g:
         await g.create()
         await g.stop(0, 1)
         await lose(g, 2)
-        monkeypatch.setattr(lifecycle, "JOIN_WITHIN", 0.5)  # Not for the joins of the birth.
+        monkeypatch.setattr(lifecycle, "JOIN_WITHIN", 0.5)  # Not for the joins of the creation.
         # rqlited itself would wait for half a minute, and then try again.
         with listener(g.specs[0].raft_port):
             ended = await g.launch(2, "join", join=(g.address(0),)).until_ended()
@@ -141,7 +141,7 @@ async def test_F47_a_member_does_not_move_while_too_few_others_are_there_to_outv
         await g.stop()
         with listener(
             g.specs[2].raft_port
-        ):  # the third member is dead, and a stranger sits on its port
+        ):  # the third member is dead, and another process sits on its port
             g.launch(1)
             await move(g, 0)
             ended = await g.runs[0].until_ended()
@@ -341,7 +341,7 @@ async def test_F295_who_is_back_at_a_port_that_its_group_has_given_up_is_not_rea
         PORTS.release(1001)
 
 
-async def test_F309_a_mended_snapshot_has_the_voters_that_have_joined_since_the_one_before(
+async def test_F309_a_repaired_snapshot_has_the_voters_that_have_joined_since_the_one_before(
     tmp_path: Path,
 ) -> None:
     async def snapshot() -> Path:
@@ -364,9 +364,9 @@ async def test_F309_a_mended_snapshot_has_the_voters_that_have_joined_since_the_
         whole = json.loads(made.read_bytes())
         made.write_text("")
         await g.start()
-        mended = json.loads(made.read_bytes())
+        repaired = json.loads(made.read_bytes())
         for key in ("Configuration", "ConfigurationIndex"):
-            assert mended[key] == whole[key]
+            assert repaired[key] == whole[key]
         assert await g.rows() == [*range(1, 60)]
         await g.stop()
 

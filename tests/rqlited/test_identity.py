@@ -100,7 +100,7 @@ async def test_R61_a_member_that_nobody_gives_the_identity_ends_with_that_cause_
         assert (await g.launch(0).until_ended()).cause == "key_missing"
 
 
-async def test_P32_a_stop_while_the_identity_is_asked_for_ends_the_start_at_once(
+async def test_P32_a_stop_while_the_identity_is_fetched_ends_the_start_at_once(
     tmp_path: Path,
 ) -> None:
     asked = trio.Event()

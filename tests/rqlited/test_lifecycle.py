@@ -98,7 +98,7 @@ async def test_F60_a_killed_rqlited_is_noticed_at_once_and_leaves_no_zombie(tmp_
         await again.stop()
 
 
-async def test_F60_an_exit_that_nobody_asked_for_is_a_crash_even_with_status_0(
+async def test_F60_an_unexpected_exit_is_a_crash_even_with_status_0(
     tmp_path: Path,
 ) -> None:
     async with world(tmp_path) as w:

@@ -47,11 +47,11 @@ async def test_F393_no_snapshot_begins_while_the_files_are_being_compared(tmp_pa
     async with world(tmp_path, long_log=LONG) as w:
         run = await w.start("found")
         await write(run, 3)
-        (running,), watch = w.supervisor.running(), LogMonitor(w.supervisor)
+        (running,), monitor = w.supervisor.running(), LogMonitor(w.supervisor)
         async with w.supervisor.no_snapshot(running.spec.incarnation):
-            await watch.check()
+            await monitor.check()
             assert not running.files.wal_empty
-        await watch.check()
+        await monitor.check()
         assert running.files.wal_empty
 
 
@@ -63,12 +63,12 @@ async def test_P36_a_long_log_is_folded_in_and_rqlited_does_not_do_it_by_itself(
         await write(run, 3)
         assert run.files.wal_bytes > LONG
         assert snapshot_index(run.files) == 0
-        watch = LogMonitor(w.supervisor)
-        await watch.check()
+        monitor = LogMonitor(w.supervisor)
+        await monitor.check()
         assert (run.files.wal_bytes, snapshot_index(run.files) > 3) == (0, True)
         taken = snapshot_index(run.files)
         await run.insert(1)
-        await watch.check()
+        await monitor.check()
         assert snapshot_index(run.files) == taken, "a short log is left alone"
         await run.stop()
         assert await count(await w.start("restart")) == 301
@@ -78,11 +78,11 @@ async def test_F100_P36_the_snapshot_waits_for_a_moment_without_a_long_read(tmp_
     async with world(tmp_path, long_log=LONG) as w:
         run = await w.start("found")
         await write(run, 2)
-        watch, ended = LogMonitor(w.supervisor), trio.Event()
+        monitor, ended = LogMonitor(w.supervisor), trio.Event()
         w.nursery.start_soon(report, run, 3.0, ended)
         await trio.sleep(0.5)
         await write(run, 2)  # the report sees an older state from now on
-        await watch.check()
+        await monitor.check()
         assert ended.is_set()
         assert run.files.wal_bytes == 0
         assert not run.files.rqlite.joinpath("rsnapshots", "FULL_NEEDED").exists(), (
@@ -112,22 +112,22 @@ async def test_F100_P36_where_long_reads_never_end_they_give_way(
 async def test_F103_P38_what_may_have_been_refused_here_alone_stays_in_the_log_for_longer(
     tmp_path: Path,
 ) -> None:
-    """With a snapshot nothing but the others' copies could mend it."""
+    """With a snapshot nothing but the other replicas could repair it."""
     async with world(tmp_path, long_log=LONG) as w:
         run = await w.start("found", sources=("QmOther",))
         await write(run)
         async with run.client() as client:
             with pytest.raises(RqliteError):
                 await client.execute("INSERT INTO nowhere VALUES (1)", within=10)
-        watch = LogMonitor(w.supervisor)
-        await watch.check()
+        monitor = LogMonitor(w.supervisor)
+        await monitor.check()
         assert snapshot_index(run.files) == 0
         await write(run, 3)
-        await watch.check()
+        await monitor.check()
         taken = snapshot_index(run.files)
         assert taken > 0, "but not for ever"
         await write(run)
-        await watch.check()
+        await monitor.check()
         assert snapshot_index(run.files) > taken, "a snapshot is the end of the matter"
 
 
@@ -139,8 +139,8 @@ async def test_F173_statements_that_change_nothing_do_not_fill_the_disk(
     async with world(tmp_path, long_log=LONG) as w:
         run = await w.start("found", sources=("QmOther",))
         await write(run)
-        watch = LogMonitor(w.supervisor)
-        await watch.check()
+        monitor = LogMonitor(w.supervisor)
+        await monitor.check()
         taken = snapshot_index(run.files)
         async with run.client() as client:
             for _ in range(10):
@@ -148,5 +148,5 @@ async def test_F173_statements_that_change_nothing_do_not_fill_the_disk(
                 with contextlib.suppress(RqliteError):
                     await client.execute(f"DELETE FROM {table} WHERE n = '{text}'", within=10)
         assert run.files.wal_bytes < LONG
-        await watch.check()
+        await monitor.check()
         assert snapshot_index(run.files) > taken

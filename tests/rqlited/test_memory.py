@@ -29,12 +29,12 @@ HUNGRY = "length(replace(hex(zeroblob(100000000)), '0', '12'))"
 @asynccontextmanager
 async def bounded(data: Path) -> AsyncIterator[World]:
     async with world(data) as w:
-        watch = BoundsMonitor(w.supervisor, DiskReserve(data, 0), MOST, lambda _short: None)
-        w.nursery.start_soon(watch.run)
+        monitor = BoundsMonitor(w.supervisor, DiskReserve(data, 0), MOST, lambda _short: None)
+        w.nursery.start_soon(monitor.run)
         yield w
 
 
-async def test_F85_P37_a_read_that_asks_for_too_much_ends_its_process_and_nothing_is_lost(
+async def test_F85_P37_a_read_that_needs_too_much_memory_ends_its_process_and_nothing_is_lost(
     tmp_path: Path,
 ) -> None:
     async with bounded(tmp_path) as w:

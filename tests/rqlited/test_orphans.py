@@ -148,18 +148,16 @@ async def test_F120_an_orphan_whose_directory_was_deleted_is_found_by_its_comman
         assert not alive(pid)
 
 
-async def test_F91_the_sweep_stops_neither_strangers_nor_recycled_pids_nor_zombies(
+async def test_F91_the_sweep_stops_neither_other_processes_nor_recycled_pids_nor_zombies(
     tmp_path: Path,
 ) -> None:
     async with world(tmp_path / "data") as w:
         http, raft = w.ports.reserve(2)
         spec = attrs.evolve(w.spec("restart"), http_port=http, raft_port=raft)
-        stranger = background(
-            arguments(binary(), spec, Timers(SPEED), tmp_path / "elsewhere", None)
-        )
+        foreign = background(arguments(binary(), spec, Timers(SPEED), tmp_path / "elsewhere", None))
         zombie = ended_but_not_reaped()
         try:
-            who = processes.identity(stranger.pid)
+            who = processes.identity(foreign.pid)
             assert who is not None
             boot = who.started.partition(":")[0]
             cases = {
@@ -182,14 +180,14 @@ async def test_F91_the_sweep_stops_neither_strangers_nor_recycled_pids_nor_zombi
                 torn.run.write_bytes(text)
                 assert rqlited_orphans.running(torn) == (), n
             assert await w.supervisor.sweep_orphans() == ()
-            assert stranger.poll() is None
+            assert foreign.poll() is None
             assert processes.alive(who)
             assert not list(
                 w.directories.replica(NAME, "s1-2-recycled").path.parent.glob("*/run.json")
             )
         finally:
-            stranger.kill()
-            stranger.wait()
+            foreign.kill()
+            foreign.wait()
             zombie.wait()
 
 

@@ -1,4 +1,4 @@
-"""The processor goes first to what everybody waits for (F175)."""
+"""The CPU goes first to what everybody waits for (F175)."""
 
 from __future__ import annotations
 
@@ -40,24 +40,24 @@ def behind(run: Run, wanted: int = priority.HEAVY) -> bool:
     return bounded(wanted) in (steps(run), by_session)
 
 
-async def test_F278_who_computes_steps_behind_another_application_and_comes_back(
+async def test_F278_a_cpu_heavy_application_is_lowered_and_restored(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def compute() -> None:
         count = "WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c LIMIT 1e6)"
         async with busy.client() as client:
             await client.query(f"{count} SELECT max(x) FROM c", 60)
-        await watch.check()
+        await monitor.check()
 
     monkeypatch.setattr(
         cpu_share, "HEAVY_CORES", cpu_share.LIGHT_CORES
     )  # a busy machine gives it no more
     async with world(tmp_path) as w:
-        watch = cpu_share.CpuShareMonitor(
+        monitor = cpu_share.CpuShareMonitor(
             w.supervisor, lambda incarnation: incarnation, lambda: False
         )
         busy = await w.start("found")
-        await watch.check()
+        await monitor.check()
         await compute()
         assert not behind(busy), "it is alone"
         http, raft = w.ports.reserve(2)
@@ -68,18 +68,18 @@ async def test_F278_who_computes_steps_behind_another_application_and_comes_back
             assert not behind(other)
             while behind(busy):
                 await trio.sleep(0.2)
-                await watch.check()
+                await monitor.check()
         assert steps(busy) == bounded(priority.RQLITED)
 
 
-async def test_F284_all_step_behind_a_node_that_is_choked(
+async def test_F284_all_databases_of_an_overloaded_node_are_lowered(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(cpu_share, "HEAVY_CORES", 0)  # one stands for fifty
     async with world(tmp_path) as w:
         run = await w.start("found")
-        watch = cpu_share.CpuShareMonitor(w.supervisor, lambda _incarnation: "only", lambda: True)
+        monitor = cpu_share.CpuShareMonitor(w.supervisor, lambda _incarnation: "only", lambda: True)
         with trio.fail_after(60):
             while not behind(run, priority.OVERLOADED):
                 await trio.sleep(0.2)
-                await watch.check()
+                await monitor.check()

@@ -59,7 +59,7 @@ async def test_F89_a_client_that_keeps_its_connection_does_not_hold_up_a_stop(
             assert ended.cause == "stopped"
 
 
-def test_every_place_of_an_error_is_looked_at() -> None:
+def test_every_place_of_an_error_is_checked() -> None:
     assert Reply(200, b'{"results": [{"rows_affected": 1}]}').json() == {
         "results": [{"rows_affected": 1}]
     }
@@ -104,7 +104,7 @@ async def test_a_server_that_is_no_rqlited_is_an_error_within_the_time_given(
         nursery.cancel_scope.cancel()
 
 
-async def test_nobody_listening_is_an_error_that_was_not_heard() -> None:
+async def test_a_closed_port_is_an_error_without_a_response() -> None:
     async with RqliteHttp("127.0.0.1", 1) as client:
         with pytest.raises(RqliteError, match="ConnectionRefused") as caught:
             await client.strong_read(1)

@@ -1,4 +1,4 @@
-"""How much a database holds is read from the files of a real rqlited, and the gateway is told who
+"""How much a database holds is read from the files of a real rqlited, and the gateway learns who
 is full."""
 
 from __future__ import annotations
@@ -25,17 +25,22 @@ IN_USE = "SELECT (c.page_count - f.freelist_count) * 4096 FROM pragma_page_count
 MIB = 1 << 20
 
 
-def hosted(*incarnations: str, app: str = "app") -> dict[str, Any]:
+def replicas(*incarnations: str, app: str = "app") -> dict[str, Any]:
     """What the engine says of databases that have a copy here."""
     record = SimpleNamespace(creation=SimpleNamespace(app=app))
     return {key: SimpleNamespace(internal=NAME, record=record) for key in incarnations}
 
 
-def watch(
-    w: World, here: dict[str, Any], told: list[Full], one: int = 0, app: int = 0
+def monitor(
+    w: World, here: dict[str, Any], reports: list[Full], one: int = 0, app: int = 0
 ) -> SizeMonitor:
     return SizeMonitor(
-        w.supervisor, w.directories, here, Quota(lambda _: one), Quota(lambda _: app), told.append
+        w.supervisor,
+        w.directories,
+        here,
+        Quota(lambda _: one),
+        Quota(lambda _: app),
+        reports.append,
     )
 
 
@@ -75,54 +80,54 @@ async def test_F144_the_size_is_that_of_the_pages_in_use(tmp_path: Path) -> None
 async def test_F144_a_database_is_full_until_rows_are_deleted_and_also_while_it_sleeps(
     tmp_path: Path,
 ) -> None:
-    told: list[Full] = []
+    reports: list[Full] = []
     async with world(tmp_path) as w:
         run = await w.start("found")
-        it = watch(w, hosted(INCARNATION), told, one=3 * MIB // 2)
+        it = monitor(w, replicas(INCARNATION), reports, one=3 * MIB // 2)
         await write(run, "CREATE TABLE t (id INTEGER PRIMARY KEY, b)", ROWS.format(1_000))
         await it.check()
-        assert (told, it.sizes) == ([], {INCARNATION: size(run.files)})
+        assert (reports, it.sizes) == ([], {INCARNATION: size(run.files)})
         assert it.total == size(run.files)
         await write(run, ROWS.format(1_000).replace("x,", "x + 1000,"))
         await it.check()
         full = Full({INCARNATION: KEYED})
-        assert told == [full]
+        assert reports == [full]
         await run.stop()
         await it.check()
-        again = watch(w, hosted(INCARNATION), told, one=3 * MIB // 2)
+        again = monitor(w, replicas(INCARNATION), reports, one=3 * MIB // 2)
         await again.check()
-        assert told == [full, full], "a node that starts learns it from the file"
+        assert reports == [full, full], "a node that starts learns it from the file"
         run = await w.start("restart")
         await write(run, "DELETE FROM t WHERE id > 500")
         await it.check()
-        assert told[2:] == [Full()], "without a VACUUM"
+        assert reports[2:] == [Full()], "without a VACUUM"
 
 
 async def test_F144_all_databases_of_an_application_count_together(tmp_path: Path) -> None:
-    told: list[Full] = []
+    reports: list[Full] = []
     async with world(tmp_path) as w:
         run = await w.start("found")
         await write(run, "CREATE TABLE t (id INTEGER PRIMARY KEY, b)", ROWS.format(1_000))
         await run.stop()
         await w.start("found", incarnation=OTHER)
-        here, most = hosted(INCARNATION, OTHER), size(run.files) + MIN_BYTES
-        apart = hosted(INCARNATION) | hosted(OTHER, app="another")
-        await watch(w, apart, told, app=most).check()
-        assert told == []
-        it = watch(w, here, told, app=most)
+        here, most = replicas(INCARNATION, OTHER), size(run.files) + MIN_BYTES
+        apart = replicas(INCARNATION) | replicas(OTHER, app="another")
+        await monitor(w, apart, reports, app=most).check()
+        assert reports == []
+        it = monitor(w, here, reports, app=most)
         await it.check()
-        assert told == [Full({}, {"app": KEYED})], "one sleeps, and one is empty"
+        assert reports == [Full({}, {"app": KEYED})], "one sleeps, and one is empty"
         del here[INCARNATION]
         await it.check()
-        assert (told[1:], [*it.sizes]) == ([Full()], [OTHER]), "it was dropped"
+        assert (reports[1:], [*it.sizes]) == ([Full()], [OTHER]), "it was dropped"
         assert it.total == it.sizes[OTHER]
 
 
 async def test_F151_deletes_pass_until_triggers_make_the_database_larger(tmp_path: Path) -> None:
-    told: list[Full] = []
+    reports: list[Full] = []
     async with world(tmp_path) as w:
         run = await w.start("found")
-        it = watch(w, hosted(INCARNATION), told, one=MIB)
+        it = monitor(w, replicas(INCARNATION), reports, one=MIB)
         await write(
             run,
             "CREATE TABLE t (id INTEGER PRIMARY KEY, b)",
@@ -133,16 +138,16 @@ async def test_F151_deletes_pass_until_triggers_make_the_database_larger(tmp_pat
         await it.check()
         await write(run, "DELETE FROM t WHERE id = 1")
         await it.check()
-        assert told == [Full({INCARNATION: KEYED})]
+        assert reports == [Full({INCARNATION: KEYED})]
         await write(run, "DELETE FROM t WHERE id < 6")
         await it.check()
-        assert told[1:] == [Full({INCARNATION: NOTHING})]
+        assert reports[1:] == [Full({INCARNATION: NOTHING})]
         await write(run, "DROP TRIGGER more")
         await it.check()
-        assert told[2:] == [Full({INCARNATION: TRIGGERED})], "plain deletes pass again"
+        assert reports[2:] == [Full({INCARNATION: TRIGGERED})], "plain deletes pass again"
         await write(run, "DELETE FROM kept")
         await it.check()
-        assert told[3:] == [Full({INCARNATION: KEYED})]
+        assert reports[3:] == [Full({INCARNATION: KEYED})]
 
 
 async def test_F144_the_log_of_a_small_database_stays_small(

@@ -32,7 +32,7 @@ async def snapshot(w: World, run: Run) -> Path:
 
 @pytest.mark.parametrize("half", ["", '{"Version":1,"ID":"2-'])
 @pytest.mark.parametrize("which", ["first", "next"])
-async def test_F46_a_snapshot_that_was_cut_off_is_mended_and_no_row_is_lost(
+async def test_F46_a_snapshot_that_was_cut_off_is_repaired_and_no_row_is_lost(
     tmp_path: Path, which: str, half: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with world(tmp_path) as w:
@@ -59,9 +59,9 @@ async def test_F46_a_snapshot_that_was_cut_off_is_mended_and_no_row_is_lost(
         expected = [[1], [3]] if which == "first" else [[1], [2], [3]]
         assert await run.rows() == expected
         if which == "next":
-            mended = json.loads(made.joinpath("meta.json").read_bytes())
+            repaired = json.loads(made.joinpath("meta.json").read_bytes())
             for key in ("Version", "ID", "Index", "Term", "Configuration", "ConfigurationIndex"):
-                assert mended[key] == whole[key]
+                assert repaired[key] == whole[key]
         await run.insert(4)
         await snapshot(w, run)
         await run.stop()
@@ -72,7 +72,7 @@ async def test_F46_a_snapshot_that_was_cut_off_is_mended_and_no_row_is_lost(
 
 async def under_a_report(w: World, run: Run) -> Snapshot:
     """A snapshot that is asked for at the worst of moments: the report outlasts rqlited's
-    patience."""
+    timeout."""
 
     async def report() -> None:
         async with run.client() as client:

@@ -1,4 +1,4 @@
-"""F161: an rqlited that stands still is named, and ended. One that still answers goes on."""
+"""F161: an rqlited that stalls is reported, and killed. One that still answers goes on."""
 
 from __future__ import annotations
 
@@ -44,30 +44,30 @@ async def test_F161_an_rqlited_that_stands_still_ends_and_a_busy_one_goes_on(
     async with world(tmp_path) as w, trio.open_nursery() as nursery:
         still: Run = await w.start("found")
         busy: Run = await w.start("found", name="app_other", incarnation="s1-2-abcd")
-        watch = StallMonitor(w.supervisor)
-        nursery.start_soon(watch.run)
+        monitor = StallMonitor(w.supervisor)
+        nursery.start_soon(monitor.run)
         for _ in range(4):
             nursery.start_soon(reads, busy)
         assert still.ready is not None
         await still.insert(1)
         psutil.Process(still.ready.pid).suspend()
         with trio.fail_after(30):
-            while INCARNATION not in watch.found():  # noqa: ASYNC110 (it is what the status shows)
+            while INCARNATION not in monitor.found():  # noqa: ASYNC110 (it is what the status shows)
                 await trio.sleep(0.05)
-        assert watch.found()[INCARNATION].pid == still.ready.pid
+        assert monitor.found()[INCARNATION].pid == still.ready.pid
         ended = await still.until_ended()
-        assert (ended.cause, "stood still" in ended.detail) == ("crashed", True)
+        assert (ended.cause, "stalled" in ended.detail) == ("crashed", True)
         again = w.launch(w.spec("restart"))
         await again.until_ready()
         assert await again.rows() == [[1]]
         assert busy.exit is None
         with trio.fail_after(10):
-            while watch.found():  # noqa: ASYNC110
+            while monitor.found():  # noqa: ASYNC110
                 await trio.sleep(0.05)
         nursery.cancel_scope.cancel()
 
 
-async def test_F161_one_that_answers_strong_reads_is_only_named(
+async def test_F161_one_that_answers_strong_reads_is_only_reported(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The disk of a follower may hang: the others commit without it."""
@@ -75,10 +75,10 @@ async def test_F161_one_that_answers_strong_reads_is_only_named(
     monkeypatch.setattr(processes, "blocked_threads", lambda _pid: frozenset([wait]))
     async with world(tmp_path) as w, trio.open_nursery() as nursery:
         run = await w.start("found")
-        watch = StallMonitor(w.supervisor)
-        nursery.start_soon(watch.run)
+        monitor = StallMonitor(w.supervisor)
+        nursery.start_soon(monitor.run)
         with trio.fail_after(30):
-            while not watch.found() or watch.found()[INCARNATION].seconds < 3:  # noqa: ASYNC110
+            while not monitor.found() or monitor.found()[INCARNATION].seconds < 3:  # noqa: ASYNC110
                 await trio.sleep(0.05)
         assert run.exit is None
         nursery.cancel_scope.cancel()

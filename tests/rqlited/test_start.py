@@ -37,7 +37,7 @@ def listing(directory: Path) -> dict[Path, tuple[int, bytes]]:
 
 
 @pytest.mark.parametrize("which", ["http_port", "raft_port"])
-async def test_F9_a_port_taken_by_a_stranger_is_named_and_the_next_start_works(
+async def test_F9_a_port_taken_by_another_process_is_reported_and_the_next_start_works(
     tmp_path: Path, which: str
 ) -> None:
     async with world(tmp_path) as w:
@@ -155,7 +155,9 @@ async def test_P54_a_founder_never_builds_on_foreign_remains_and_deletes_nothing
     assert len(glob.glob(str(kept), root_dir=tmp_path)) == 1  # noqa: PTH207 (pathlib's own is refused in async code)
 
 
-async def test_F7_a_repeated_founding_of_the_very_same_copy_keeps_its_data(tmp_path: Path) -> None:
+async def test_F7_a_repeated_founding_of_the_very_same_replica_keeps_its_data(
+    tmp_path: Path,
+) -> None:
     async with world(tmp_path) as w:
         run = await w.start("found")
         await run.insert(1)
@@ -165,7 +167,7 @@ async def test_F7_a_repeated_founding_of_the_very_same_copy_keeps_its_data(tmp_p
         await again.stop()
 
 
-async def test_R61_a_binary_that_vanished_or_is_no_program_is_named(tmp_path: Path) -> None:
+async def test_R61_a_binary_that_vanished_or_is_no_program_is_reported(tmp_path: Path) -> None:
     for make in (None, "#!/no/such/interpreter\n"):
         path = tmp_path / "rqlited"
         if make is not None:
@@ -202,7 +204,7 @@ async def test_F9_a_directory_that_rqlited_cannot_use_is_a_fault_of_the_disk(
         assert ended.cause == "disk", ended
 
 
-def test_F9_causes_are_read_from_what_was_said_and_from_what_was_asked() -> None:
+def test_F9_causes_are_read_from_stderr_and_from_the_signals_sent() -> None:
     taken = (
         "failed to listen on 127.0.0.1:7501: listen tcp 127.0.0.1:7501: bind: address "
         "already in use"

@@ -34,7 +34,7 @@ LONG = (
 
 
 async def write(url: str, sql: str) -> None:
-    """Straight to rqlited, past all vetting."""
+    """Straight to rqlited, past all validation."""
     async with httpx.AsyncClient(timeout=None) as client:
         with contextlib.suppress(httpx.TransportError):  # it may be killed meanwhile
             await client.post(f"{url}/db/execute", json=[[sql]])
@@ -51,9 +51,9 @@ def soon(monkeypatch: pytest.MonkeyPatch) -> None:
         monkeypatch.setattr(rqlited_stuck, name, value)
 
 
-async def named(watch: StuckMonitor) -> None:
+async def named(monitor: StuckMonitor) -> None:
     with trio.fail_after(30):
-        while INCARNATION not in watch.found():  # noqa: ASYNC110  it is what `torpor status` shows
+        while INCARNATION not in monitor.found():  # noqa: ASYNC110  it is what `torpor status` shows
             await trio.sleep(0.05)
 
 
@@ -63,36 +63,36 @@ async def test_F393_a_process_that_is_about_to_hibernate_gets_no_entry_in_its_lo
     monkeypatch.setattr(rqlited_stuck, "CORES", 0)
     async with world(tmp_path) as w:
         await w.start("found")
-        watch = StuckMonitor(w.supervisor)
+        monitor = StuckMonitor(w.supervisor)
         for quiet in (True, False):
             w.supervisor.keep_quiet(INCARNATION, quiet=quiet)
             before = await w.supervisor.probe(INCARNATION)
-            await watch.check()
+            await monitor.check()
             after = await w.supervisor.probe(INCARNATION)
             assert (after.applied_index == before.applied_index) == quiet
 
 
 @pytest.mark.usefixtures("soon")
-async def test_F90_a_write_without_end_is_named_after_a_restart_too_and_a_busy_neighbour_is_not(
+async def test_F90_a_write_without_end_is_reported_after_a_restart_too_and_a_busy_neighbour_is_not(
     tmp_path: Path,
 ) -> None:
     async with world(tmp_path) as w, trio.open_nursery() as nursery:
         run = await w.start("found")
         other: Run = await w.start("found", name="app_other", incarnation="s1-2-abcd")
         assert run.ready is not None
-        watch = StuckMonitor(w.supervisor)
-        nursery.start_soon(watch.run)
+        monitor = StuckMonitor(w.supervisor)
+        nursery.start_soon(monitor.run)
         nursery.start_soon(busy, other)
         async with run.client() as client:
             await client.execute("CREATE TABLE t (n)", within=5)
-        assert watch.found() == {}
+        assert monitor.found() == {}
         with capture_logs() as said:
             nursery.start_soon(write, run.ready.http_url, ENDLESS)
-            await named(watch)
-        (stuck,) = watch.found().values()
+            await named(monitor)
+        (stuck,) = monitor.found().values()
         assert (stuck.pid, stuck.seconds >= 0.6, stuck.cores > 0) == (run.ready.pid, True, True)
         (line,) = [line for line in said if line["event"] == "database stuck"]
-        assert (line["incarnation"], line["law"]) == (INCARNATION, "F90")
+        assert (line["incarnation"], line["invariant"]) == (INCARNATION, "F90")
         async with other.client() as client:
             await client.strong_read(5)
 
@@ -100,11 +100,11 @@ async def test_F90_a_write_without_end_is_named_after_a_restart_too_and_a_busy_n
         await run.until_ended()
         again = w.launch(w.spec("restart"))  # it replays what it had logged
         with trio.fail_after(30):
-            while watch.found():  # noqa: ASYNC110
+            while monitor.found():  # noqa: ASYNC110
                 await trio.sleep(0.05)
-        await named(watch)
+        await named(monitor)
         assert again.ready is None
-        assert watch.found().keys() == {INCARNATION}
+        assert monitor.found().keys() == {INCARNATION}
         nursery.cancel_scope.cancel()
 
 
@@ -119,19 +119,19 @@ async def busy(run: Run) -> None:
 
 
 @pytest.mark.usefixtures("soon")
-async def test_F90_a_write_that_ends_after_all_is_named_no_more(tmp_path: Path) -> None:
+async def test_F90_a_write_that_ends_after_all_is_reported_no_more(tmp_path: Path) -> None:
     async with world(tmp_path) as w, trio.open_nursery() as nursery:
         run = await w.start("found")
         assert run.ready is not None
         async with run.client() as client:
             await client.execute("CREATE TABLE t (n)", within=5)
-        watch = StuckMonitor(w.supervisor)
-        nursery.start_soon(watch.run)
+        monitor = StuckMonitor(w.supervisor)
+        nursery.start_soon(monitor.run)
         with capture_logs() as said:
             nursery.start_soon(write, run.ready.http_url, LONG.format(rows=20_000_000))
-            await named(watch)
+            await named(monitor)
             with trio.fail_after(60):
-                while watch.found():  # noqa: ASYNC110
+                while monitor.found():  # noqa: ASYNC110
                     await trio.sleep(0.05)
         assert [line["event"] for line in said] == ["database stuck", "database answers again"]
         nursery.cancel_scope.cancel()

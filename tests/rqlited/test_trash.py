@@ -44,7 +44,7 @@ def test_F186_what_was_dropped_first_goes_early(directories: Directories) -> Non
     assert limit.apply(set(), set()) == []
 
 
-def test_F186_the_last_one_stays_and_so_does_what_may_be_a_last_copy(
+def test_F186_the_last_one_stays_and_so_does_what_may_be_a_last_replica(
     directories: Directories,
 ) -> None:
     (needed, _) = dropped(directories, "a_1", "a_2")
@@ -53,7 +53,7 @@ def test_F186_the_last_one_stays_and_so_does_what_may_be_a_last_copy(
     assert left(directories) == {"a_1", "a_3"}
 
 
-def test_F186_an_old_copy_of_a_living_database_goes_before_a_dropped_one(
+def test_F186_an_old_replica_of_a_living_database_goes_before_a_dropped_one(
     directories: Directories,
 ) -> None:
     dropped(directories, "a_1")

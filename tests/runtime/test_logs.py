@@ -118,7 +118,7 @@ def test_R60_libp2p_writes_nothing_past_the_settings(
     assert capsys.readouterr().err == ""
 
 
-def test_R61_a_log_file_that_cannot_be_opened_is_named(tmp_path: Path) -> None:
+def test_R61_a_log_file_that_cannot_be_opened_is_reported(tmp_path: Path) -> None:
     with pytest.raises(SettingsError) as caught:
         logs.configure(LoggingSettings(file=tmp_path / "absent" / "torpor.log"))
     assert str(caught.value).endswith(

@@ -462,7 +462,7 @@ def test_R13_an_empty_file_is_all_defaults(tmp_path: Path) -> None:
         assert load(path) == Settings()
 
 
-def test_R13_a_file_that_is_no_configuration_is_named(tmp_path: Path) -> None:
+def test_R13_a_file_that_is_no_configuration_is_reported(tmp_path: Path) -> None:
     path = tmp_path / "node.yaml"
     for raw, reason in (
         (b"\xff\xfe\n", f"{path}:1: is not UTF-8 text"),

@@ -93,48 +93,48 @@ def test_F92_the_oldest_of_the_most_crowded_address_gives_way() -> None:
     kept += [hold("crowd", f"crowd {number}") for number in range(bounds.PENDING + 1)]
     assert gone == ["crowd 0", "crowd 1"]
     assert len(pending) == bounds.PENDING
-    with pending.one("newcomer", lambda: gone.append("newcomer")):
+    with pending.one("new", lambda: gone.append("new")):
         assert gone[2:] == ["crowd 2"]
     assert len(pending) == bounds.PENDING - 1
     kept.clear()
 
 
-class Doorkeeper:
+class Admitting:
     def __init__(self, most: int, *known: str) -> None:
-        self.places = Slots(most, lambda: known)
+        self.slots = Slots(most, lambda: known)
         self.closed: list[str] = []
 
     def enter(self, handle: str, peer: str) -> None:
-        self.places.enter(handle, peer, lambda: self.closed.append(handle))
+        self.slots.enter(handle, peer, lambda: self.closed.append(handle))
 
 
 def test_F92_a_peers_own_oldest_connection_gives_way_to_its_newest() -> None:
-    door = Doorkeeper(50, "a")
+    node = Admitting(50, "a")
     for number in range(250):
-        door.enter(f"a{number}", "a")
-    assert len(door.places) == bounds.CONNECTIONS_PER_PEER
-    assert door.closed == [f"a{number}" for number in range(250 - bounds.CONNECTIONS_PER_PEER)]
+        node.enter(f"a{number}", "a")
+    assert len(node.slots) == bounds.CONNECTIONS_PER_PEER
+    assert node.closed == [f"a{number}" for number in range(250 - bounds.CONNECTIONS_PER_PEER)]
 
 
 def test_F92_places_are_kept_for_known_peers_and_each_keeps_one() -> None:
-    door = Doorkeeper(8, *"abcdefghi")
-    door.enter("s1", "stranger 1")
-    door.enter("s2", "stranger 2")
+    node = Admitting(8, *"abcdefghi")
+    node.enter("s1", "outsider 1")
+    node.enter("s2", "outsider 2")
     with pytest.raises(Rejected, match="unknown"):
-        door.enter("s3", "stranger 3")
+        node.enter("s3", "outsider 3")
     for peer in "abcdef":
-        door.enter(peer, peer)
-    door.enter("g", "g")
-    door.enter("h", "h")
-    assert door.closed == ["s1", "s2"]
+        node.enter(peer, peer)
+    node.enter("g", "g")
+    node.enter("h", "h")
+    assert node.closed == ["s1", "s2"]
     with pytest.raises(Rejected, match="max_connections"):
-        door.enter("i", "i")
-    door.places.leave("a")
-    door.enter("h2", "h")
-    door.enter("i", "i")
-    assert door.closed[2:] == ["h"]
+        node.enter("i", "i")
+    node.slots.leave("a")
+    node.enter("h2", "h")
+    node.enter("i", "i")
+    assert node.closed[2:] == ["h"]
     with pytest.raises(Rejected):
-        door.enter("s4", "stranger 4")
+        node.enter("s4", "outsider 4")
 
 
 @pytest.mark.parametrize(
@@ -194,7 +194,9 @@ def test_R12_the_address_book_outlives_the_process_and_a_damaged_one_is_no_obsta
         assert AddressBook(path, ME).peers() == ()
 
 
-def test_R10_free_ports_are_chosen_taken_ones_are_named_and_wildcards_are_not_advertised() -> None:
+def test_R10_free_ports_are_chosen_taken_ones_are_reported_and_wildcards_are_not_advertised() -> (
+    None
+):
     import socket
 
     (chosen,) = check_listen(["/ip4/127.0.0.1/tcp/0"])
@@ -269,7 +271,7 @@ def test_F351_a_broadcast_is_new_once_and_only_if_it_is_not_far_behind(counts: l
         had.add(count)
 
 
-def test_F351_each_start_of_an_author_is_heard_and_the_oldest_ones_are_forgotten() -> None:
+def test_F351_each_start_of_an_author_is_accepted_and_the_oldest_ones_are_forgotten() -> None:
     repeats = SeenBroadcasts()
     firsts = [(series << 32) + 1 for series in range(bounds.SERIES + 1, 0, -1)]
     for number in firsts:

@@ -30,7 +30,7 @@ async def test_F150_a_message_is_read_in_a_few_turns(tmp_path: Path) -> None:
         trio.lowlevel.add_instrument(turns)
         for number in range(MESSAGES):
             a.network.send(b.peer, beat(f"direct {number}"))
-            await b.until(lambda number=number: b.heard(f"direct {number}"))
+            await b.until(lambda number=number: b.senders_of(f"direct {number}"))
         trio.lowlevel.remove_instrument(turns)
         # One turn for the connection and one for the stream; others now and then, for gossip.
         assert turns.taken < 4 * MESSAGES

@@ -30,7 +30,7 @@ async def test_F131_streams_are_given_up_and_every_later_message_arrives(tmp_pat
                 stream = await host.open_stream(b.peer, rpc.PROTOCOL)
                 await stream.reset()
             a.network.send(b.peer, beat(f"after {number}"))
-            await b.until(lambda number=number: b.heard(f"after {number}"))
+            await b.until(lambda number=number: b.senders_of(f"after {number}"))
         # The streams that were given up are gone on both sides, so no later one is refused.
         assert b.network.counters["streams_refused"] == 0
 

@@ -32,21 +32,21 @@ async def a_pair(directory: Path) -> AsyncGenerator[tuple[Station, Station]]:
 async def served(a: Station, b: Station, word: str) -> None:
     """``a`` serves ``b`` in every way: direct, broadcast, request."""
     b.network.send(a.peer, beat(f"direct {word}"))
-    await a.until(lambda: a.heard(f"direct {word}") == [b.peer])
+    await a.until(lambda: a.senders_of(f"direct {word}") == [b.peer])
     await b.says(beat(f"broadcast {word}"), a)
     assert await b.network.request(a.peer, "echo", word.encode(), 30) == word.encode()
 
 
-async def newcomer(directory: Path, a: Station, *, known: bool) -> None:
+async def connect_new_peer(directory: Path, a: Station, *, known: bool) -> None:
     """Someone new connects to ``a`` meanwhile, and is heard."""
-    c = station(directory, "newcomer", a)
+    c = station(directory, "new", a)
     if known:
         a.known = tuple(sorted((*a.known, c.peer)))
     async with trio.open_nursery() as nursery:
         await c.start(nursery)
         await c.meets(a)
         c.network.send(a.peer, beat("new"))
-        await a.until(lambda: a.heard("new") == [c.peer])
+        await a.until(lambda: a.senders_of("new") == [c.peer])
         await c.stop()
 
 
@@ -61,12 +61,12 @@ async def test_F92_without_the_secret_nobody_gets_past_the_handshake(tmp_path: P
 async def test_F92_with_another_clusters_secret_two_nodes_never_meet(tmp_path: Path) -> None:
     assert bytes(32) != SECRET
     async with a_pair(tmp_path) as (a, b), trio.open_nursery() as nursery:
-        stranger = station(tmp_path, "stranger", a, secret=bytes(32))
-        await stranger.start(nursery)
+        outsider = station(tmp_path, "outsider", a, secret=bytes(32))
+        await outsider.start(nursery)
         await a.counts("connections_refused")
-        assert stranger.network.connected() == frozenset()
+        assert outsider.network.connected() == frozenset()
         await served(a, b, "x")
-        await stranger.stop()
+        await outsider.stop()
 
 
 @pytest.mark.parametrize("attack", ["silent", "noise"])
@@ -75,7 +75,7 @@ async def test_F92_connections_that_prove_nothing_lock_nobody_out(
 ) -> None:
     async with a_pair(tmp_path) as (a, b), hostile(attack, a, b) as says:
         assert await says() == "ready"
-        await newcomer(tmp_path, a, known=False)
+        await connect_new_peer(tmp_path, a, known=False)
         await served(a, b, "x")
 
 
@@ -94,7 +94,7 @@ async def test_F92_garbage_on_every_protocol_ends_its_streams_and_nothing_else(
 async def test_F92_three_hundred_streams_of_one_peer_are_cut_to_a_few(tmp_path: Path) -> None:
     async with a_pair(tmp_path) as (a, b), hostile("streams", a, b) as says:
         assert await says() == "ready"
-        await newcomer(tmp_path, a, known=False)
+        await connect_new_peer(tmp_path, a, known=False)
         await served(a, b, "x")
         assert a.network.counters["streams_refused"] >= 1
 
@@ -104,7 +104,7 @@ async def test_F92_two_hundred_and_fifty_connections_of_one_peer_leave_it_three(
 ) -> None:
     async with a_pair(tmp_path) as (a, b), hostile("connections", a, b) as says:
         assert (await says()).startswith("ready")
-        await newcomer(tmp_path, a, known=False)
+        await connect_new_peer(tmp_path, a, known=False)
         await served(a, b, "x")
         assert a.network.slots <= bounds.CONNECTIONS_PER_PEER * 3
 
@@ -113,7 +113,7 @@ async def test_F92_a_crowd_of_unknown_peers_leaves_the_places_of_known_ones(tmp_
     async with a_pair(tmp_path) as (a, b), hostile("crowd", a, b) as says:
         assert await says() == "ready"
         assert len(a.network.connected()) <= 50 // bounds.UNKNOWN_SHARE + 1
-        await newcomer(tmp_path, a, known=True)
+        await connect_new_peer(tmp_path, a, known=True)
         await served(a, b, "x")
 
 
@@ -146,8 +146,8 @@ async def test_F81_nobody_speaks_in_anothers_name(tmp_path: Path) -> None:
         with trio.fail_after(60):
             while a.network.counters["gossip_unsigned"] < 2:  # noqa: ASYNC110 (nobody tells)
                 await trio.sleep(0.05)
-        assert not a.heard("forged")
-        assert not a.heard("tampered")
+        assert not a.senders_of("forged")
+        assert not a.senders_of("tampered")
         await served(a, b, "x")
 
 

@@ -40,7 +40,7 @@ def test_P60_minting_twice_keeps_what_is_there_and_only_the_owner_reads_it(tmp_p
         (SECRET, b"/key/other\n", "no cluster secret"),
     ],
 )
-def test_R61_missing_and_damaged_keys_are_named(
+def test_R61_missing_and_damaged_keys_are_reported(
     tmp_path: Path, file: str, content: bytes | None, reason: str
 ) -> None:
     mint(tmp_path)

@@ -20,8 +20,8 @@ async def test_R7_F81_messages_go_both_ways_in_order_and_name_their_speaker(tmp_
         for number in range(500):  # a burst that libp2p's own queues of 32 would lose
             a.network.send(b.peer, beat(f"to b {number}"))
             b.network.send(a.peer, beat(f"to a {number}"))
-        await b.until(lambda: b.heard("to b 499"))
-        await a.until(lambda: a.heard("to a 499"))
+        await b.until(lambda: b.senders_of("to b 499"))
+        await a.until(lambda: a.senders_of("to a 499"))
         said = [one.message.cluster for one in b.inputs if hasattr(one, "message")]
         assert [word for word in said if word.startswith("to b")] == [
             f"to b {number}" for number in range(500)
@@ -39,16 +39,16 @@ async def test_R7_a_broadcast_burst_reaches_everyone_before_what_was_sent_after_
             b.network.broadcast(beat(f"burst {number}"))
         for one in (a, c):
             await one.until(
-                lambda one=one: all(one.heard(f"burst {number}") for number in range(200))
+                lambda one=one: all(one.senders_of(f"burst {number}") for number in range(200))
             )
-            assert {sender for number in range(200) for sender in one.heard(f"burst {number}")} == {
-                b.peer
-            }
-        assert not b.heard("burst 0")
+            assert {
+                sender for number in range(200) for sender in one.senders_of(f"burst {number}")
+            } == {b.peer}
+        assert not b.senders_of("burst 0")
         b.network.broadcast(beat("asked by all"))
         b.network.send(a.peer, beat("answered by one"))
-        await a.until(lambda: a.heard("answered by one"))
-        assert a.heard("asked by all")
+        await a.until(lambda: a.senders_of("answered by one"))
+        assert a.senders_of("asked by all")
 
 
 async def test_F177_where_all_are_connected_only_heartbeats_go_by_gossip_too(
@@ -60,7 +60,7 @@ async def test_F177_where_all_are_connected_only_heartbeats_go_by_gossip_too(
         for _ in range(100):
             a.network.broadcast(Dropped("i"))
         a.network.broadcast(beat("the last one"))
-        await b.until(lambda: b.heard("the last one"))
+        await b.until(lambda: b.senders_of("the last one"))
         await a.counts("broadcast")
         assert a.network.counters["broadcast"] == 1
         a.known = (*a.known, "one that is away")
@@ -95,11 +95,11 @@ async def test_F351_F353_a_broadcast_does_not_go_round_when_one_memory_has_lost_
             a.network.broadcast(beat(word))
             await trio.sleep(0.1)
         await a.says(beat("the end"), *others)
-        times = [len(one.heard(word)) for one in others for word in words]
+        times = [len(one.senders_of(word)) for one in others for word in words]
         assert max(times) == 2, "directly, and by gossip"
 
 
-async def test_R12_who_knows_one_peer_hears_all_and_dials_them(tmp_path: Path) -> None:
+async def test_R12_who_knows_one_peer_learns_of_all_and_dials_them(tmp_path: Path) -> None:
     a = station(tmp_path, "a")
     b = station(tmp_path, "b", a)
     c = station(tmp_path, "c", b)  # never told of a
@@ -111,7 +111,7 @@ async def test_R12_who_knows_one_peer_hears_all_and_dials_them(tmp_path: Path) -
         await c.meets(a)
         await b.stop()
         a.network.send(c.peer, beat("without b"))
-        await c.until(lambda: c.heard("without b"))
+        await c.until(lambda: c.senders_of("without b"))
         # What was learned outlives the process: c comes back without any bootstrap peer.
         await c.stop()
         again = Station(c.who, c.listen, c.directory)
@@ -143,7 +143,7 @@ async def test_a_peer_that_went_away_and_returned_is_spoken_to_again(tmp_path: P
         await again.start(nursery)
         await again.meets(a)
         a.network.send(again.peer, beat("again"))
-        await again.until(lambda: again.heard("again"))
+        await again.until(lambda: again.senders_of("again"))
         await again.says(
             beat("broadcast again"), a
         )  # with a counter that only grows, these are no duplicates
@@ -203,8 +203,8 @@ async def test_F92_what_the_engine_cannot_take_is_dropped_and_counted(tmp_path: 
         await b.counts("engine_busy")
         b.full = False
         a.network.send(b.peer, beat("taken"))
-        await b.until(lambda: b.heard("taken"))
-        assert not b.heard("lost")
+        await b.until(lambda: b.senders_of("taken"))
+        assert not b.senders_of("lost")
 
 
 async def test_R7_a_peer_is_dialled_by_a_name_that_only_the_system_knows(tmp_path: Path) -> None:

@@ -91,7 +91,7 @@ class Station:
             while not seen():
                 await self._news.wait()
 
-    def heard(self, word: str) -> list[str]:
+    def senders_of(self, word: str) -> list[str]:
         """Senders of a word."""
         return [
             one.sender
@@ -126,7 +126,7 @@ class Station:
         may still be forming."""
         assert isinstance(message, Heartbeat)
         with trio.fail_after(WITHIN):
-            while not all(self.peer in other.heard(message.cluster) for other in others):
+            while not all(self.peer in other.senders_of(message.cluster) for other in others):
                 self.network.broadcast(message)
                 await trio.sleep(0.2)
 

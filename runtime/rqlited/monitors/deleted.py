@@ -48,7 +48,7 @@ class DeletedFilesMonitor:
                     "files deleted",
                     database=run.files.name,
                     directory=str(run.files.path),
-                    because="its process may have the only whole copy, until it ends: copy "
+                    because="its process may have the only complete data, until it exits: copy "
                     "db.sqlite and db.sqlite-wal from its /proc/PID/fd now, and import them",
                     invariant="F120",
                 )
