@@ -36,7 +36,7 @@ MARK = "TORPOR_TEST_SESSION"
 included."""
 
 TIMEOUT_S = 5.0
-"""Seconds in which a process that was told to end may still do so after the last test."""
+"""Seconds in which a process that was signalled may still do so after the last test."""
 
 
 TIERS = {
@@ -90,7 +90,7 @@ class Failures:
 @pytest.hookimpl(trylast=True)  # the terminal comes first
 def pytest_configure(config: pytest.Config) -> None:
     terminal = config.pluginmanager.get_plugin("terminalreporter")
-    if terminal is not None:  # one of several processes has none, and tells the first one
+    if terminal is not None:  # one of several processes has none, and reports to the first one
         config.pluginmanager.register(Failures(terminal))
 
 

@@ -64,7 +64,7 @@ async def cluster(
     each: Sequence[dict[str, Any]] = (),
     **overrides: dict[str, Any],
 ) -> AsyncGenerator[list[World]]:
-    """``size`` nodes that have heard each other, and whose listening is over (P61). ``roomy``: the
+    """``size`` nodes that see each other as live, and whose listening is over (P61). ``roomy``: the
     first one has the most room, and so founds every database. ``each``: more settings, node by node."""
     database = {"replication_factor": size} | overrides.pop("database", {})
     async with AsyncExitStack() as stack:
@@ -98,9 +98,9 @@ async def cluster(
             await one.until(is_live(*(other for other in running if other is not one)))
         for joiner in running[1:]:
             await joiner.until(merged)
-        for (
-            one
-        ) in running:  # who joined last may have been heard by all, and not yet have told so itself
+        for one in (
+            running
+        ):  # who joined last may have been seen by all, and not yet have reported so itself
             await _until_nodes(one, lambda views: all(it["eligible"] for it in views))
         yield running
     for node in running:
@@ -144,7 +144,7 @@ def shared_cluster(directory: Path, size: int = 3, **options: Any) -> Generator[
 
 
 def is_live(*others: World) -> Callable[[Line], bool]:
-    """Whether the node has heard all of these; for one :meth:`World.until`."""
+    """Whether the node sees all of these as live; for one :meth:`World.until`."""
     left = {other.peer for other in others}
 
     def seen(line: Line) -> bool:
@@ -172,7 +172,7 @@ def replays(node: World) -> None:
 
 
 def members(nodes: list[World], view: dict[str, Any]) -> tuple[list[World], list[World]]:
-    """The nodes that are members of what :func:`inspected` told of, and those that are not."""
+    """The nodes that are members of what :func:`inspected` listed, and those that are not."""
     peers = {member["peer"] for member in view["members"]}
     return [node for node in nodes if node.peer in peers], [
         node for node in nodes if node.peer not in peers
@@ -192,7 +192,7 @@ async def die(*nodes: World) -> None:
 
 
 def lose_disk(node: World) -> None:
-    """All but its identity is gone."""
+    """All but its identity is lost."""
     for path in node.data.iterdir():
         if path.name != "identity":
             shutil.rmtree(path) if path.is_dir() else path.unlink()
@@ -224,7 +224,7 @@ async def answer(node: World, sql: str, **members: object) -> dict[str, object]:
 
 
 async def own_rows(node: World) -> list[int]:
-    """What this member's own copy holds, whatever the others have."""
+    """What this member's own replica holds, whatever the others have."""
     async with node.client() as client:
         asked = {"database": "users", "sql": "SELECT n FROM t ORDER BY n", "consistency": "none"}
         reply = await client.post("/v1/database/query", json=asked)
@@ -233,7 +233,7 @@ async def own_rows(node: World) -> list[int]:
 
 
 async def until_rows(node: World, rows: Iterable[int]) -> None:
-    """This member's own copy holds them. A follower hears of the last commits with the leader's
+    """This member's own replica holds them. A follower learns of the last commits with the leader's
     next heartbeat."""
     missing = set(rows)
     with trio.fail_after(20):
@@ -254,7 +254,7 @@ async def until_leader(nodes: list[World], database: str = "users") -> World:
             await trio.sleep(LOOK)
 
 
-async def until_silent(node: World, other: World, seconds: float) -> None:
+async def until_no_heartbeat(node: World, other: World, seconds: float) -> None:
     """``node`` has had no heartbeat of ``other`` for so long."""
 
     def silent(views: list[dict[str, Any]]) -> bool:
@@ -264,18 +264,18 @@ async def until_silent(node: World, other: World, seconds: float) -> None:
     await _until_nodes(node, silent)
 
 
-async def until_unheard(node: World, other: World) -> None:
-    """``node`` does not count ``other`` among those that it hears."""
+async def until_down(node: World, other: World) -> None:
+    """``node`` does not count ``other`` as live."""
 
-    def unheard(views: list[dict[str, Any]]) -> bool:
+    def down(views: list[dict[str, Any]]) -> bool:
         (seen,) = [one for one in views if one["peer"] == other.peer]
         return not seen["live"]
 
-    await _until_nodes(node, unheard)
+    await _until_nodes(node, down)
 
 
 async def until_heard(nodes: list[World]) -> None:
-    """Each of them hears all nodes that it knows."""
+    """Each of them has heartbeats of all nodes that it knows."""
     for node in nodes:
         await _until_nodes(node, lambda views: all(one["live"] for one in views))
 

@@ -34,7 +34,7 @@ class Machine:
     peer: str
 
     def leads(self) -> bool:
-        """Whether its rqlited leads its group, as it says itself now. The node asks it rarely."""
+        """Whether its rqlited leads its group, as it says itself now. The node polls it rarely."""
         for process in self.node.rqliteds():
             (address,) = [
                 part.partition("=")[2]
@@ -55,7 +55,7 @@ class Machine:
 async def machines(
     directory: Path, size: int, **overrides: dict[str, Any]
 ) -> AsyncGenerator[tuple[list[Machine], str]]:
-    """Nodes that hear each other, and a key for their gateways. ``overrides``: sections of their
+    """Nodes that are connected, and a key for their gateways. ``overrides``: sections of their
     settings."""
     key, digest = new_key()
     switch()

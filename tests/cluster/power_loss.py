@@ -1,4 +1,4 @@
-"""The machine of a database's leader loses its power while clients ask: how long is the longest
+"""The machine of a database's leader loses its power while clients send requests: how long is the longest
 time without an answer?
 
     python -m tests.cluster.power_loss [--trials 5] [--seconds 5]
@@ -41,7 +41,7 @@ Still = Literal["", "machine", "leader", "follower"]
 
 @define(eq=False)
 class Client:
-    """It asks one gateway, one request after the other or one each tenth of a second."""
+    """It uses one gateway, one request after the other or one each tenth of a second."""
 
     name: str
     http: httpx.AsyncClient
@@ -53,16 +53,16 @@ class Client:
     """The longest time of one request."""
     failures: Counter[str] = Factory(Counter[str])
     begun: float = 0.0
-    _asked: int = 0
+    _sent: int = 0
 
-    async def ask(self) -> None:
-        self._asked += 1
+    async def send_request(self) -> None:
+        self._sent += 1
         begun = trio.current_time()
         sql, headers = "SELECT count(*) AS n FROM t", dict[str, str]()
         if self.what != "read":
             sql = "INSERT INTO t VALUES (1)"
         if self.what == "keyed":
-            headers["Idempotency-Key"] = f"{self.name}-{self._asked}-{begun}".replace(" ", "-")
+            headers["Idempotency-Key"] = f"{self.name}-{self._sent}-{begun}".replace(" ", "-")
         endpoint = "query" if self.what == "read" else "exec"
         try:
             reply = await self.http.post(
@@ -82,10 +82,10 @@ class Client:
         async with trio.open_nursery() as nursery:
             while trio.current_time() < until:
                 if self.paced:
-                    nursery.start_soon(self.ask)
+                    nursery.start_soon(self.send_request)
                     await trio.sleep(_PACE_S)
                 else:
-                    await self.ask()
+                    await self.send_request()
         if not self.answered or self.answered[-1] < until:
             self.answered.append(trio.current_time())  # not before now, if at all
 
@@ -112,7 +112,7 @@ async def leader(cluster: list[Machine]) -> tuple[Machine, list[Machine], list[M
             await trio.sleep(0.1)
 
 
-def fall_silent(machine: Machine, still: Still) -> None:
+def freeze(machine: Machine, still: Still) -> None:
     if not still:
         machine.cable.pull()
     for one in _processes(machine, still):
@@ -135,7 +135,7 @@ def _processes(machine: Machine, still: Still) -> list[psutil.Process]:
 
 
 async def trial(cluster: list[Machine], key: str, still: Still, after: float) -> dict[str, Any]:
-    """What each client saw. They go on to ask for ``after`` seconds. Then each request that is on
+    """What each client saw. They go on for ``after`` seconds. Then each request that is on
     its way may end."""
     lost, followers, others = await leader(cluster)
     if still == "follower":
@@ -163,7 +163,7 @@ async def trial(cluster: list[Machine], key: str, still: Still, after: float) ->
         for client in clients:
             nursery.start_soon(client.run, until)
         await trio.sleep(_BEFORE_S)
-        fall_silent(lost, still)
+        freeze(lost, still)
     return_(lost, still)
     for client in clients:
         await client.http.aclose()

@@ -63,7 +63,7 @@ WAKE: dict[str, Seen] = {
 
 @define(eq=False)
 class Client:
-    """A client of one database, and what it was told."""
+    """A client of one database, and what was acknowledged."""
 
     world: World
     database: str
@@ -156,7 +156,7 @@ async def story(
 
 
 def strike(client: Client, victim: str, seen: Seen) -> trio.Event:
-    """Kill the victim the moment that the step is seen; the event tells of it."""
+    """Kill the victim the moment that the step is seen; the event reports it."""
     w, struck = client.world, trio.Event()
     kill = victim_of(w, victim, client.database)
 

@@ -31,7 +31,7 @@ PASSING = {
 
 
 async def in_the_end(nodes: list[World], sql: str) -> None:
-    """A client that tries again, through another node, while it is told of what passes, or by
+    """A client that tries again, through another node, while it is notified of what passes, or by
     nobody."""
     with trio.fail_after(TIMEOUT_S):
         for node in itertools.cycle(nodes):
@@ -128,7 +128,7 @@ async def test_F16_F34_the_first_node_loses_its_disk_right_after_a_creation_and_
         expected = f"torpor node retire PEER (silent: {before})"
         with trio.fail_after(
             20
-        ):  # its old self is known, and missed, as soon as the others have told of it
+        ):  # its old self is known, and missed, as soon as the others have reported it
             while not any(
                 expected in advice for advice in (await node_rpc(first.node, "status"))["advice"]
             ):

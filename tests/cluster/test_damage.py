@@ -1,4 +1,4 @@
-"""The files of a copy are damaged, and too few others are left to make it anew (F330). An operator
+"""The files of a replica are damaged, and too few others are left to make it anew (F330). An operator
 does what the status says."""
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ GARBAGE = 20_000 * b"x"
 
 
 async def damage(nodes: list[World], files: str, content: bytes, advice: str) -> Path:
-    """The first node's copy, which has one row. Returns when the last node gives this advice."""
+    """The first node's replica, which has one row. Returns when the last node gives this advice."""
     await nodes[0].execute("users", "CREATE TABLE t (n INT)")
     await nodes[0].execute("users", "INSERT INTO t VALUES (1)")
     await until_asleep(nodes, sealed=True)

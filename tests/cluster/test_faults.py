@@ -13,7 +13,7 @@ import psutil
 import pytest
 import trio
 
-from tests.cluster.cluster_world import cluster, die, until_leader, until_silent, until_unheard
+from tests.cluster.cluster_world import cluster, die, until_down, until_leader, until_no_heartbeat
 from tests.node.node_world import World, action, event, inspected, until_asleep, until_one
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
@@ -27,7 +27,7 @@ async def numbers(node: World) -> list[int]:
 
 
 async def insert(node: World, n: int) -> bool:
-    """Whether the write was acknowledged; if not, its client was told that it may have happened."""
+    """Whether the write was acknowledged; if not, its client got the error that it may have happened."""
     reply = await node.post("exec", "users", "INSERT INTO t VALUES (?)", [n])
     if reply.status_code == 200:
         return True
@@ -40,13 +40,13 @@ async def kept_awake(node: World) -> AsyncIterator[None]:
     """Queries through ``node`` all the time: however slowly the rest happens, the database does not
     fall asleep meanwhile."""
 
-    async def ask() -> None:
+    async def run_queries() -> None:
         while True:
             await node.rows("users", "SELECT 1 AS x")
             await trio.sleep(0.1)
 
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(ask)
+        nursery.start_soon(run_queries)
         yield
         nursery.cancel_scope.cancel()
 
@@ -75,7 +75,7 @@ async def test_F24_F28_F50_a_dead_member_costs_seconds_and_follows_when_it_retur
         await die(dead)
         rows = await served(others, 1, [0])
         for node in others:
-            await until_unheard(node, dead)
+            await until_down(node, dead)
         view = await until_asleep(others)
         assert view["seal"] is None  # not all are known to have stopped
         with trio.fail_after(SERVED_WITHIN):
@@ -100,7 +100,7 @@ async def test_F24_F28_F50_a_dead_member_costs_seconds_and_follows_when_it_retur
         await until_one(dead, lambda one: one["epoch"] > view["epoch"])
         await die(dead)
         for node in others:
-            await until_unheard(node, dead)
+            await until_down(node, dead)
         await until_asleep(others)
         await dead.start()
         await until_asleep(nodes)
@@ -132,7 +132,7 @@ async def test_F110_a_member_whose_data_another_major_wrote_leaves_the_others_to
 async def test_F60_F61_an_rqlited_and_then_a_node_process_die_and_nothing_is_doubled(
     tmp_path: Path,
 ) -> None:
-    # A node looks four times in this time whether it leads.
+    # A node checks four times in this time whether it leads.
     async with cluster(tmp_path, hibernation_timeout="20s") as nodes:
         await nodes[0].execute("users", "CREATE TABLE t (n INT)")
         await nodes[0].execute("users", "INSERT INTO t VALUES (0)")
@@ -210,7 +210,7 @@ async def test_F54_P54_a_sleeper_whose_disk_was_wiped_receives_the_wake_first_an
         shutil.rmtree(incarnation)
         rows = await served([wiped, nodes[0], nodes[2]], 1, [0])
         assert wiped.count(action("Start", mode="found")) <= 1, "none but its creation's"
-        await until_asleep(nodes)  # it may be rebuilt by then, or sleep without a copy
+        await until_asleep(nodes)  # it may be rebuilt by then, or sleep without a replica
         await served([wiped, nodes[0], nodes[2]], 10, rows)
 
 
@@ -269,7 +269,7 @@ async def test_F66_a_paused_node_is_missed_by_nobody_and_follows_afterwards(tmp_
             since = [len(node.lines) for node in nodes]
             with paused(slow):
                 rows = await patiently(others, first, rows)
-                await until_silent(others[0], slow, silence)
+                await until_no_heartbeat(others[0], slow, silence)
                 rows = await patiently(others, first + 3, rows)
             rows = await patiently([slow], first + 6, rows)
             if silence > 3:

@@ -24,7 +24,7 @@ WITHIN = 15.0
 twenty times as often here."""
 
 
-async def asked(node: World, key: str) -> httpx.Response:
+async def query_with_key(node: World, key: str) -> httpx.Response:
     async with httpx.AsyncClient(
         base_url=node.node.gateway, headers={"X-API-Key": key}, verify=False
     ) as client:
@@ -37,7 +37,7 @@ async def until_answered(
     """The first answer of this status: what the node knows comes over its channel to the worker."""
     with trio.fail_after(within):
         while True:
-            said = await asked(node, key)
+            said = await query_with_key(node, key)
             if said.status_code == status:
                 return said
             await trio.sleep(0.02)
@@ -73,7 +73,9 @@ async def test_R36_F87_F128_a_key_is_shown_once_known_everywhere_and_revoked_eve
             read = {"database": "d", "sql": "SELECT 1"}
             unknown = await client.post("/v1/database/query", json=read)
             assert (unknown.status_code, kind_of(unknown)) == (404, "no-such-database")
-            assert (await asked(first, key)).json() == {"databases": []}, "F128: it creates none"
+            assert (await query_with_key(first, key)).json() == {"databases": []}, (
+                "F128: it creates none"
+            )
             async with first.client() as owner:
                 assert (await owner.post("/v1/database/create", json={"database": "d"})).is_success
             assert (await client.post("/v1/database/query", json=read)).status_code == 200
@@ -89,7 +91,7 @@ async def test_R36_F87_F128_a_key_is_shown_once_known_everywhere_and_revoked_eve
         code, text = await torpor(second, "key", "list")
         assert (code, "good" in text, made["id"] in text, key in text) == (0, True, True, False)
 
-        await third.killed()  # it will not hear of it
+        await third.killed()  # it will not learn of it
         code, text = await torpor(second, "key", "revoke", made["id"])
         assert (code, f"key {made['id']} of {APP} is revoked" in text) == (0, True), text
         for node in (first, second):
@@ -99,7 +101,7 @@ async def test_R36_F87_F128_a_key_is_shown_once_known_everywhere_and_revoked_eve
         before = len(first.lines)
         os.kill(worker.pid, signal.SIGKILL)
         await first.until(event("gateway worker serves"), since=before)
-        assert kind_of(await asked(first, key)) == "unauthorized"
+        assert kind_of(await query_with_key(first, key)) == "unauthorized"
         await third.start()
         await until_answered(third, key, 401)
         assert [one["revoked"] for one in await answer(third, "key", "list")] == [True]

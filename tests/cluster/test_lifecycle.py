@@ -75,7 +75,7 @@ async def test_R1_R2_R3_R40_R41_R42_R43_two_databases_live_their_lives_on_three_
             woken = await node.until(event("woken", database="shop_users"), since=seen)
             before = await node.until(event("instance started", database="shop_users"))
             assert woken["http_port"] == before["http_port"]  # R43: the original ports
-            assert node.rqliteds("bakery_users") == []  # nobody asked for that one
+            assert node.rqliteds("bakery_users") == []  # nobody requested that one
             async with node.client() as client:
                 assert (await client.get("/v1/database/list")).json() == {"databases": ["users"]}
 

@@ -15,8 +15,7 @@ from tests.harness.network import unshare
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 
 UNNOTICED_S = 10.0
-"""It takes two or three seconds, and a busy machine some more. An rqlited waits for a leader that
-is gone for thirty."""
+"""It takes two or three seconds, and a busy machine some more. An rqlited waits for a leader that is dead for thirty."""
 
 
 async def test_F50_the_leader_s_machine_loses_its_power_and_clients_wait_for_seconds() -> None:

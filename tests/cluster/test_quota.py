@@ -1,4 +1,4 @@
-"""A limit on three nodes: each of them refuses by the size of its own copy, and the copies stay
+"""A limit on three nodes: each of them refuses by the size of its own replica, and the replicas stay
 alike."""
 
 from __future__ import annotations

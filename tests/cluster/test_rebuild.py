@@ -40,14 +40,14 @@ async def written(node: World, enough: int, meanwhile: Callable[[], object]) -> 
     return acknowledged
 
 
-async def ask_on(node: World) -> None:
+async def keep_querying(node: World) -> None:
     while True:
         await node.post("query", "users", "SELECT 1")
         await trio.sleep(0.5)
 
 
 def lose_replica(node: World, *, kills: bool = True) -> None:
-    """Its directory is gone, at one moment, and its rqlited dies, or goes on with what it has
+    """Its directory is deleted, at one moment, and its rqlited dies, or goes on with what it has
     open."""
     running = node.rqliteds("shop_users")
     (node.data / "shop_users").rename(node.directory / "gone")
@@ -75,7 +75,9 @@ async def test_F70_F120_P54_a_member_whose_directory_was_deleted_has_every_row_a
         at = len(lost.lines)
         acknowledged = await written(others[0], 20, lambda: lose_replica(lost, kills=kills))
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(ask_on, others[0])  # what sleeps is made anew at the next wake
+            nursery.start_soon(
+                keep_querying, others[0]
+            )  # what sleeps is made anew at the next wake
             await lost.until(event("copy complete"), since=at, within=60)
             nursery.cancel_scope.cancel()
         await until_rows(lost, acknowledged)
@@ -88,7 +90,7 @@ async def test_F70_F120_P54_a_member_whose_directory_was_deleted_has_every_row_a
 
 
 async def test_F70_P62_a_node_that_lost_its_disk_has_its_databases_again(tmp_path: Path) -> None:
-    """All but its identity is gone. The copy is begun, and the node is killed in the middle of
+    """All but its identity is lost. The rebuild is begun, and the node is killed in the middle of
     it."""
     async with cluster(tmp_path, hibernation_timeout="4s") as nodes:
         await nodes[0].execute("users", "CREATE TABLE t (n INT)")
@@ -100,12 +102,12 @@ async def test_F70_P62_a_node_that_lost_its_disk_has_its_databases_again(tmp_pat
         lost.trap(action("Start", mode="join"), lost.kill)
         async with trio.open_nursery() as nursery:
 
-            async def ask() -> None:
+            async def run_queries() -> None:
                 while True:
                     await nodes[0].execute("users", "INSERT INTO t VALUES (8)")
                     await trio.sleep(0.1)
 
-            nursery.start_soon(ask)
+            nursery.start_soon(run_queries)
             await lost.start()
             await lost.until(merged, since=at)
             await lost.node.process.wait()
@@ -120,7 +122,7 @@ async def test_F70_P62_a_node_that_lost_its_disk_has_its_databases_again(tmp_pat
 async def test_F296_other_nodes_do_not_count_a_replica_that_is_not_there_yet(
     tmp_path: Path,
 ) -> None:
-    """The database sleeps, so the node that lost its disk has no new copy before the next wake."""
+    """The database sleeps, so the node that lost its disk has no new replica before the next wake."""
     async with cluster(tmp_path, hibernation_timeout="2s") as nodes:
         asked, _, lost = nodes
         await asked.execute("users", "CREATE TABLE t (n INT)")
@@ -133,7 +135,7 @@ async def test_F296_other_nodes_do_not_count_a_replica_that_is_not_there_yet(
         await _until_shown(asked, "status", "no complete copy yet of 1")
         await _until_shown(asked, "databases", "2/3")
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(ask_on, asked)
+            nursery.start_soon(keep_querying, asked)
             await _until_shown(asked, "databases", "3/3")
             nursery.cancel_scope.cancel()
         await lost.until(event("copy complete"), since=at)
@@ -143,7 +145,7 @@ async def test_F296_other_nodes_do_not_count_a_replica_that_is_not_there_yet(
 async def test_F300_a_sleeping_database_whose_directory_was_deleted_gets_a_new_replica(
     tmp_path: Path, gone: str
 ) -> None:
-    """On a slow machine the others may sleep again before the copy is made. The next try comes
+    """On a slow machine the others may sleep again before the replica is rebuilt. The next try comes
     after ``replace_after``."""
     async with cluster(
         tmp_path, hibernation_timeout="2s", database={"replace_after": "5s"}

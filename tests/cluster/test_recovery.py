@@ -1,4 +1,4 @@
-"""Most copies of a database are lost for good, and an operator brings it back (F67)."""
+"""Most replicas of a database are lost for good, and an operator brings it back (F67)."""
 
 from __future__ import annotations
 
@@ -30,10 +30,10 @@ from tests.cluster.cluster_world import (
     lose_disk,
     members,
     merged,
+    until_down,
     until_heard,
     until_leader,
     until_rows,
-    until_unheard,
 )
 from tests.node import features
 from tests.node.node_world import APP, World, event, inspected, until_asleep, until_one
@@ -142,7 +142,7 @@ async def test_F297_F298_a_recovery_goes_on_after_its_end_where_two_disks_were_l
             assert (reply.status_code, "is recovering" in reply.text) == (503, True), reply.text
         assert f"torpor recover {NAME}" in (await torpor(wiped[0], "status"))[1]
         await die(wiped[1])
-        await until_unheard(one, wiped[1])
+        await until_down(one, wiped[1])
         await node_rpc(one.node, "recovery imports", database=NAME)
         copy = Directories(one.data).in_trash()[0]
         where = Target(APP, "users", one.node.gateway, one.key)
@@ -167,7 +167,7 @@ async def test_F320_a_database_that_serves_and_cannot_be_repaired_comes_back_wit
         await answer(one, "set", NAME, "--sleep-after", "never")
         await lose_stores(forgetful, third)
         await until_advised(one, f"are not repaired; if this lasts: torpor recover {NAME}")
-        with trio.fail_after(60):  # until this node has heard from both how they stand
+        with trio.fail_after(60):  # until this node has learnt from both how they stand
             while "could go on writing meanwhile" not in (text := (await recover(one))[1]):
                 assert "it can serve" in text or "may come back" in text, text
         await lose(one, third)
@@ -206,7 +206,7 @@ async def test_F324_F325_the_only_node_with_the_last_writes_is_not_retired_and_r
         await rows_of(first)  # the others have a leader
         await first.execute("users", "INSERT INTO t VALUES (1)")
         for node in (first, last):
-            await until_unheard(node, behind)
+            await until_down(node, behind)
         await answer(first, "sleep", NAME)
         await until_asleep([first, last])
         await again(behind)
@@ -402,7 +402,7 @@ async def test_F263_a_leader_that_stalled_does_not_take_its_replica_for_the_newe
 
 
 async def undropped(node: World, file: Path) -> str:
-    """What ``torpor undrop`` says, once the copy is in the trash, and all nodes answer."""
+    """What ``torpor undrop`` says, once the replica is in the trash, and all nodes answer."""
     with trio.fail_after(60):
         while True:
             _, text = await torpor(node, "undrop", NAME, "--file", str(file))

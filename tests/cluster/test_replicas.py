@@ -1,4 +1,4 @@
-"""Somebody began with one machine, has three by now, and wants three copies (R9)."""
+"""Somebody began with one machine, has three by now, and wants three replicas (R9)."""
 
 from __future__ import annotations
 

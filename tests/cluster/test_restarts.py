@@ -14,7 +14,7 @@ import psutil
 import pytest
 import trio
 
-from tests.cluster.cluster_world import cluster, die, is_live, merged, until_named, until_unheard
+from tests.cluster.cluster_world import cluster, die, is_live, merged, until_down, until_named
 from tests.node.node_world import World, event, until_asleep, until_one
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
@@ -105,7 +105,7 @@ async def readiness(node: World, kind: str) -> dict[str, Any]:
     """What ``/readyz`` says, once it is of this problem's type, or ``ready``."""
     async with node.client() as client:
         with trio.fail_after(20):
-            while True:  # the worker hears of it a moment after the log
+            while True:  # the worker learns of it a moment after the log
                 said = (await client.get("/readyz")).json()
                 if kind in (said.get("status"), str(said.get("type")).rpartition(":")[2]):
                     return said
@@ -146,7 +146,7 @@ async def test_F33_R61_two_nodes_lose_one_and_the_other_says_what_to_do(tmp_path
         await left.execute("users", "INSERT INTO t VALUES (7)")
         await die(lost)
         await until_named(left, "node0", "node1")
-        await until_unheard(left, lost)
+        await until_down(left, lost)
         said = await torpor(left, "status")
         assert "hears 1 of 2 known nodes, 2 are needed: nothing is created or replaced" in said
         assert f"torpor node retire PEER (silent: {lost.directory.name})" in said

@@ -46,7 +46,7 @@ async def read(client: httpx.AsyncClient, consistency: str) -> Counter[int]:
 
 
 async def until_applied(node: World) -> None:
-    """Its own copy has the table: a follower may apply the leader's last entry a moment later."""
+    """Its own replica has the table: a follower may apply the leader's last entry a moment later."""
     asked = {"database": "users", "sql": "SELECT n FROM t", "consistency": "none"}
     async with node.client() as client:
         while (  # noqa: ASYNC110 (a node calls nobody back)
@@ -67,7 +67,7 @@ def hanging_disk(process: psutil.Process) -> Generator[None]:
             tracer.kill()
 
 
-async def ask_all(nodes: list[World], first: int) -> dict[int, bool]:
+async def request_from_all(nodes: list[World], first: int) -> dict[int, bool]:
     """Each gateway gets one request of each kind, all at the same time. The number of each write,
     and whether it was acknowledged."""
     written: dict[int, bool] = {}
@@ -106,8 +106,8 @@ async def test_F160_F161_an_rqlited_that_stands_still_costs_seconds_and_is_start
         (process,) = still.rqliteds()
         since = len(still.lines)
         process.suspend()
-        written = await ask_all(nodes, 0)
-        later = await ask_all(nodes, 100)
+        written = await request_from_all(nodes, 0)
+        later = await request_from_all(nodes, 100)
         assert all(later.values()), "no write is in doubt any more"
         written |= later
 

@@ -42,7 +42,7 @@ async def transfer(transaction: AsyncTransaction, chance: random.Random) -> None
 
 
 async def test_R21_a_transaction_wakes_its_database(tmp_path: Path) -> None:
-    """Each gateway is asked alone, so none can leave the question to another one."""
+    """Each gateway is used alone, so none can leave the question to another one."""
     async with cluster(tmp_path, hibernation_timeout="1s") as nodes:
         for node in nodes:
             async with AsyncClient(APP, [node.node.gateway], node.key) as made:
@@ -59,7 +59,7 @@ async def test_R21_a_transaction_wakes_its_database(tmp_path: Path) -> None:
 
 
 async def test_F196_no_money_is_lost_when_the_leader_and_a_gateway_die(tmp_path: Path) -> None:
-    """Each of four clients counts its transfers. All who were told that theirs has happened are
+    """Each of four clients counts its transfers. All whose commit was acknowledged are
     right, and nothing has happened twice."""
     async with cluster(tmp_path) as nodes, client(nodes) as made:
         database = made.database("users")

@@ -9,7 +9,7 @@ import pytest
 from runtime.node.rpc import Rejected
 from runtime.node_names import with_names
 from runtime.spawned_cluster import node_rpc
-from tests.cluster.cluster_world import cluster, until_named, until_unheard
+from tests.cluster.cluster_world import cluster, until_down, until_named
 
 PEER = "12D3KooWBtg3aaRMjxwedh83aGiUkwSxDwUZkzuJcfaqUmo7R3pq"
 
@@ -31,7 +31,7 @@ async def test_F202_a_name_that_two_nodes_have_retires_neither(tmp_path: Path) -
         ours, theirs = (f"node0@{one.peer[-8:]}" for one in (first, second))
         await until_named(first, ours, theirs)
         await second.killed()
-        await until_unheard(first, second)
+        await until_down(first, second)
         with pytest.raises(Rejected, match=f"2 nodes are called node0: .*{theirs}"):
             await node_rpc(first.node, "retire", peer="node0")
         await node_rpc(first.node, "retire", peer=theirs)

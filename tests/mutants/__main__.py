@@ -97,7 +97,7 @@ class Search:
         )
         net = Net(planted, session.items, given.seconds, given.jobs, not given.tests)
 
-        def tell(place: int, why: str) -> None:
+        def report(place: int, why: str) -> None:
             path, mistake = planted[place]
             label = f"{given.first + place} {path.relative_to(ROOT)}:{mistake.line}: {mistake}"
             print(
@@ -106,7 +106,7 @@ class Search:
             )
             self.passed += not why
 
-        net.judge(tell)
+        net.judge(report)
         count = len(planted)
         caught = count - self.passed
         print(f"\n{count} mistakes, {caught} caught: {caught / count:.0%}", flush=True)

@@ -45,7 +45,7 @@ Planted = tuple[Path, Mistake]
 
 
 @define
-class Look:
+class Check:
     """One test or scenario. ``play``: says what it noticed, or nothing."""
 
     name: str
@@ -98,7 +98,7 @@ class Net:
     seconds: float
     jobs: int
     scenarios: bool = True
-    looks: list[Look] = field(factory=list[Look])
+    checks: list[Check] = field(factory=list[Check])
     mistaken: list[CodeType] = field(factory=list[CodeType])
     """The module of each, made at the beginning: somebody may edit the files meanwhile."""
 
@@ -107,10 +107,10 @@ class Net:
             compile(mistake.planted(path.read_bytes()), str(path), "exec")
             for path, mistake in self.planted
         ]
-        self.looks = [Look(item.name, partial(test, item)) for item in self.tests]
+        self.checks = [Check(item.name, partial(test, item)) for item in self.tests]
         if self.scenarios:
-            self.looks += [
-                Look(name, partial(verdict, one)) for name, one in (*kept(), *generated(1))
+            self.checks += [
+                Check(name, partial(verdict, one)) for name, one in (*kept(), *generated(1))
             ]
         self._play_all()
 
@@ -122,19 +122,19 @@ class Net:
                 os.close(out)
                 mark(self.planted)
                 with os.fdopen(into, "wb") as pipe:
-                    pickle.dump([_reach(look) for look in self.looks[part :: self.jobs]], pipe)
+                    pickle.dump([_reach(check) for check in self.checks[part :: self.jobs]], pipe)
                 os._exit(0)
             os.close(into)
         for part, (out, _into) in enumerate(pipes):
             with os.fdopen(out, "rb") as pipe:
-                for look, (why, look.took, look.reached) in zip(
-                    self.looks[part :: self.jobs], pickle.load(pipe), strict=True
+                for check, (why, check.took, check.reached) in zip(
+                    self.checks[part :: self.jobs], pickle.load(pipe), strict=True
                 ):
-                    assert not why, f"{look.name} does not hold without any mistake: {why}"
+                    assert not why, f"{check.name} does not hold without any mistake: {why}"
         for _ in pipes:
             os.wait()
 
-    def judge(self, tell: Callable[[int, str], None]) -> None:
+    def judge(self, report: Callable[[int, str], None]) -> None:
         """Say of each mistake, by its number in the list, who noticed it and how, or nothing."""
         waiting, running = list(range(len(self.planted))), dict[int, tuple[int, int]]()
         while waiting or running:
@@ -149,7 +149,7 @@ class Net:
             pid, status = os.wait()
             number, out = running.pop(pid)
             with os.fdopen(out) as said:
-                tell(number, "an endless loop" if status else said.read())
+                report(number, "an endless loop" if status else said.read())
 
     def _judge(self, number: int, into: int) -> None:
         """In a process of its own, which ends here."""
@@ -168,11 +168,11 @@ class Net:
 
     def noticed(self, number: int) -> str:
         begun = process_time()
-        for name, looks in self._reaching(number):
+        for name, checks in self._reaching(number):
             if process_time() - begun > self.seconds:
                 break
             signal.setitimer(signal.ITIMER_VIRTUAL, LONGEST)
-            if why := looks():
+            if why := checks():
                 return f"{name}: {why}"
         return ""
 
@@ -182,10 +182,12 @@ class Net:
         proves an invariant that the file cites."""
         cited = set(NUMBER.findall(self.planted[number][0].read_text("utf-8")))
         reaching = sorted(
-            (look for look in self.looks if number in look.reached),
-            key=lambda look: look.took / (EARLIER if cited & {*NUMBER.findall(look.name)} else 1),
+            (check for check in self.checks if number in check.reached),
+            key=lambda check: (
+                check.took / (EARLIER if cited & {*NUMBER.findall(check.name)} else 1)
+            ),
         )
-        yield from ((look.name, look.play) for look in reaching)
+        yield from ((check.name, check.play) for check in reaching)
         for seed in count(2) if reaching and self.scenarios else ():
             yield from ((name, partial(verdict, one)) for name, one in generated(seed))
 
@@ -193,11 +195,11 @@ class Net:
 _REACHED: Final = set[int]()
 
 
-def _reach(look: Look) -> tuple[str, float, set[int]]:
+def _reach(check: Check) -> tuple[str, float, set[int]]:
     """What it says, how long it takes, where it gets."""
     _REACHED.clear()
     begun = process_time()
-    why = look.play()
+    why = check.play()
     return why, process_time() - begun, set(_REACHED)
 
 

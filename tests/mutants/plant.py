@@ -52,7 +52,7 @@ NEIGHBOURS: Final[dict[str, tuple[str, ...]]] = {
 }
 """A set, a field or a function, and what stands beside it."""
 SILENT: Final = frozenset(("decide", "assert"))
-"""Calls that only tell."""
+"""Calls that only report."""
 
 
 @frozen
@@ -175,13 +175,13 @@ def _functions(tree: ast.Module) -> Iterator[ast.FunctionDef]:
 
 
 def _inside(function: ast.FunctionDef) -> Iterator[ast.AST]:
-    """What is decided or done in it: not its signature, nor what is only told."""
+    """What is decided or done in it: not its signature, nor what is only reported."""
     todo: list[ast.AST] = list(function.body)
     places = [part.slice for part in ast.walk(function) if isinstance(part, ast.Subscript)]
     places += [part.upper for part in places if isinstance(part, ast.Slice) and part.upper]
     while todo:
         node = todo.pop()
-        if isinstance(node, (ast.Assert, ast.Raise, ast.JoinedStr)) or _tells(node):
+        if isinstance(node, (ast.Assert, ast.Raise, ast.JoinedStr)) or _only_reports(node):
             continue
         if isinstance(node, ast.UnaryOp) and isinstance(node.op, ast.USub) and node not in places:
             continue  # -1 stands for none, and -2 would as well: both are looked for by `< 0`
@@ -194,12 +194,12 @@ def _inside(function: ast.FunctionDef) -> Iterator[ast.AST]:
             todo += ast.iter_child_nodes(node)
 
 
-def _tells(node: ast.AST) -> bool:
+def _only_reports(node: ast.AST) -> bool:
     value = node.value if isinstance(node, ast.Expr) else None
     if isinstance(value, ast.Constant):
         return True
     if isinstance(node, ast.If):
-        return all(_tells(one) for one in (*node.body, *node.orelse))
+        return all(_only_reports(one) for one in (*node.body, *node.orelse))
     if isinstance(value, ast.Call) and isinstance(value.func, ast.Attribute):
         return value.func.attr in SILENT
     names = node.targets if isinstance(node, ast.Assign) else []

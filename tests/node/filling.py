@@ -13,7 +13,7 @@ INSERT = "INSERT INTO t(b) VALUES (zeroblob(100000))"
 
 async def until(w: World, database: str, sql: str, outcome: str) -> int:
     """Write again and again until this is the outcome; how often it was another one. What is
-    written shows in the sizes only at the next look. So the writes have pauses: otherwise a fast
+    written shows in the sizes only at the next check. So the writes have pauses: otherwise a fast
     machine would write much more than the limit, and dropping one table would not make room."""
     for n in range(1000):
         reply = await w.post("exec", database, sql)

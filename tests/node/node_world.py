@@ -103,9 +103,9 @@ class World:
             while chunk := await stream.receive_some(65536):
                 *whole, rest = (rest + chunk).split(b"\n")
                 for text in whole:
-                    self._heard(text)
+                    self._on_line(text)
 
-    def _heard(self, text: bytes) -> None:
+    def _on_line(self, text: bytes) -> None:
         try:
             line = json.loads(text)
         except ValueError:
@@ -220,7 +220,7 @@ class World:
         os.kill(self.node.pid, signal.SIGKILL)
 
     async def killed(self) -> None:
-        """SIGKILL to the node, and wait until it is gone."""
+        """SIGKILL to the node, and wait until it has exited."""
         self.kill()
         await self.node.process.wait()
 
@@ -253,8 +253,7 @@ async def until_all(
     database: str = "users",
     app: str = APP,
 ) -> list[dict[str, Any]]:
-    """What each of these nodes says of the database, as soon as all say so in one round. Asked
-    again and again: of what a node learns of others, its log tells only what it does about it."""
+    """What each of these nodes says of the database, as soon as all say so in one round. Polled: of what a node learns of others, its log shows only what it does about it."""
     views: list[dict[str, Any]] = []
     try:
         with trio.fail_after(20):
@@ -276,10 +275,10 @@ async def until_asleep(
     nodes: list[World], database: str = "users", app: str = APP, *, sealed: bool = False
 ) -> dict[str, Any]:
     """All say that it sleeps, and nothing of it runs; what the first one says. ``sealed``: and that
-    its members stopped at one index, which is told a moment later, when the last of them has
+    its members stopped at one index, which is reported a moment later, when the last of them has
     reported.
 
-    Asked of the nodes, and not looked for in their logs: a machine that stalls for a moment
+    Requested from the nodes, and not looked for in their logs: a machine that stalls for a moment
     may have logged it before the test comes to look, or twice."""
 
     def asleep(one: dict[str, Any]) -> bool:

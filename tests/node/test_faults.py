@@ -1,5 +1,5 @@
 """What goes wrong around a real node, and what it makes of it: ports that another process took, an
-rqlited that dies, a binary that vanishes, a sleeping copy that was wiped."""
+rqlited that dies, a binary that vanishes, a sleeping replica that was wiped."""
 
 from __future__ import annotations
 

@@ -138,10 +138,10 @@ async def test_a_query_in_flight_is_answered_before_the_node_ends(tmp_path: Path
         since = len(w.lines)
         async with trio.open_nursery() as nursery:
 
-            async def ask() -> None:
+            async def run_queries() -> None:
                 assert await w.rows("a", slow) == [{"n": 300000}]
 
-            nursery.start_soon(ask)
+            nursery.start_soon(run_queries)
             # The first use of a gate is reported at once.
             await w.until(outcome("Used", in_flight=1), since=since)
             w.node.process.terminate()

@@ -52,7 +52,7 @@ def test_P34_a_replica_is_described_as_it_was_when_its_run_ended(tmp_path: Path)
 
 
 def test_F53_time_in_which_the_machine_was_suspended_counts(tmp_path: Path) -> None:
-    """An hour before the run is over and forgotten; one since it began makes the copy an hour
+    """An hour before the run is over and forgotten; one since it began makes the replica an hour
     older, whenever it was."""
     place, resting = at_rest(tmp_path), SealedFiles()
     hour = 3_600_000_000

@@ -29,13 +29,13 @@ async def test_F51_a_thousand_queries_on_a_sleeping_database_cause_one_wake(
         at = len(w.lines)
         answers: list[Any] = []
 
-        async def ask() -> None:
-            answer = await _asked_alone(w, "orders", "SELECT n FROM t", wake)
+        async def run_queries() -> None:
+            answer = await _query_on_own_connection(w, "orders", "SELECT n FROM t", wake)
             answers.append(answer.get("items", answer))
 
         async with trio.open_nursery() as nursery:
             for _ in range(1000):
-                nursery.start_soon(ask)
+                nursery.start_soon(run_queries)
         assert answers == [[{"n": 1}]] * 1000
         await w.until(event("woken"), since=at)
         sleeps = w.count(event("hibernated"), since=at)
@@ -43,7 +43,7 @@ async def test_F51_a_thousand_queries_on_a_sleeping_database_cause_one_wake(
         assert w.count(event("wakeup request received"), since=at) <= 1 + sleeps
 
 
-async def _asked_alone(w: World, database: str, sql: str, wake: bool | None) -> Any:
+async def _query_on_own_connection(w: World, database: str, sql: str, wake: bool | None) -> Any:
     """The answer to a query on a connection of its own. A client of httpx goes through all its
     connections for each request, which takes half a minute with a thousand of them."""
     host, port = w.node.gateway.removeprefix("http://").split(":")
@@ -67,7 +67,7 @@ async def test_F40_direct_connections_to_rqlite_keep_it_awake(tmp_path: Path) ->
         async with RqliteHttp("127.0.0.1", port, credentials.password_of(place)) as direct:
             for n in range(12):
                 await direct.execute(f"INSERT INTO t VALUES ({n})", within=5)
-                # Until the node has looked at rqlite's counters again: a quarter of the timeout.
+                # Until the node has read rqlite's counters again: a quarter of the timeout.
                 await w.until(samples, since=len(w.lines))
         assert w.count(event("hibernated")) == 0
         await w.until(event("hibernated"))

@@ -112,7 +112,7 @@ async def test_F146_the_process_that_takes_the_disk_ends_alone_and_leaves_nothin
 async def test_F101_P37_no_snapshot_is_taken_where_a_statement_may_have_failed(
     tmp_path: Path,
 ) -> None:
-    """The watch looks a few times a second, and a sleep may come between."""
+    """The monitor checks a few times a second, and a sleep may come between."""
     Disk.left = 1 << 30
     async with world(tmp_path, reserve=Disk(tmp_path, RESERVE)) as w:
         run = await w.start("found", sources=("QmOther",))

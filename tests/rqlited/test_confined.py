@@ -43,7 +43,7 @@ async def errors_of(run: Run, endpoint: str, *statements: str) -> str:
 async def test_F85_no_SQL_writes_or_reads_a_file_outside_its_directory(
     tmp_path: Path, confine: bool
 ) -> None:
-    """Unconfined it does all of it: that is the proof that it is this wall which holds."""
+    """Unconfined it does all of it: that is the proof that it is the confinement which holds."""
     other, made, copy = (
         tmp_path / "other.sqlite",
         tmp_path / "made.sqlite",

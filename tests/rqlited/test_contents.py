@@ -1,4 +1,4 @@
-"""What a copy holds, as a digest (P34): equal wherever the same log was applied, whatever else
+"""What a replica holds, as a digest (P34): equal wherever the same log was applied, whatever else
 happened to the process; another one where a row differs."""
 
 from __future__ import annotations
@@ -41,8 +41,7 @@ SCHEMA = (
 
 
 def copy(data: Path, name: str) -> tuple[apsw.Connection, ReplicaFiles]:
-    """A database as rqlited keeps it: with a write-ahead log that is folded in only when somebody
-    asks."""
+    """A database as rqlited keeps it: with a write-ahead log that is folded in only on request."""
     files = Directories(data).replica("app_users", name)
     files.rqlite.mkdir(parents=True)
     connection = apsw.Connection(str(files.database))

@@ -1,4 +1,4 @@
-"""How a TLS identity reaches a member: who is answered, who is asked, what is believed."""
+"""How a TLS identity reaches a member: who is answered, who is tried, what is believed."""
 
 from collections.abc import Awaitable, Callable
 from pathlib import Path

@@ -117,14 +117,14 @@ async def test_F47_one_member_of_three_comes_back_at_another_address_and_all_lea
             await g.insert(2, moved)
             assert [await g.rows(member) for member in range(3)] == [[1, 2]] * 3
         await g.stop()
-        await g.start()  # at the new address, and told to nobody any more
+        await g.start()  # at the new address, and announced to nobody any more
         assert await g.rows(moved) == [1, 2]
         await g.until_addresses(moved, wanted)
         PORTS.release(1000)
 
 
 async def move(g: Group, member: int) -> None:
-    """Start a member at another address, and tell the others."""
+    """Start a member at another address, and notify the others."""
     http, raft = PORTS.reserve(1001)
     others = tuple(g.address(other) for other in range(len(g.worlds)) if other != member)
     g.launch(member, raft_port=raft, http_port=http, join=others)
@@ -185,7 +185,7 @@ async def test_F54_a_wiped_member_never_starts_by_itself_and_joins_again_under_a
         await g.insert(1)
         await g.stop()
         g.worlds[2].directories.to_trash(g.runs[2].files)
-        refused = g.launch(2)  # it hears the wake first
+        refused = g.launch(2)  # it receives the wake first
         assert (await refused.until_ended()).cause == "data_missing"
         assert refused.ready is None
         await g.start(0, 1)

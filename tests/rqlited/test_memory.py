@@ -1,5 +1,5 @@
 """A limit of memory ends a process, never a statement (P37): one that was refused on a single
-member would leave that copy without its row. (Measured without the bound: one ``SELECT
+member would leave that replica without its row. (Measured without the bound: one ``SELECT
 zeroblob(300000000)`` took 8 GB, and went on after its timeout.)"""
 
 from __future__ import annotations

@@ -71,7 +71,7 @@ async def test_F46_a_snapshot_that_was_cut_off_is_repaired_and_no_row_is_lost(
 
 
 async def under_a_report(w: World, run: Run) -> Snapshot:
-    """A snapshot that is asked for at the worst of moments: the report outlasts rqlited's
+    """A snapshot that is requested at the worst of moments: the report outlasts rqlited's
     timeout."""
 
     async def report() -> None:

@@ -281,7 +281,7 @@ def test_R36_secrets_of_the_node_are_not_in_the_environment_of_rqlited(
 
 
 def test_F115_every_rqlited_lives_in_one_time_zone(monkeypatch: pytest.MonkeyPatch) -> None:
-    """``localtime`` that comes from a column would else differ from copy to copy."""
+    """``localtime`` that comes from a column would else differ between replicas."""
     monkeypatch.setenv("TZ", "Asia/Tokyo")
     assert environment({})["TZ"] == "UTC0"
 

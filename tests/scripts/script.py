@@ -1,4 +1,5 @@
-"""Conformance scripts: commands to one rqlited, step by step, with their expected outcomes. The outcome of a step is one short text that means the same on the model and on a
+"""Conformance scripts: commands to one rqlited, step by step, with their expected outcomes. The
+outcome of a step is one short text that means the same on the model and on a
 real process, so that the two lists can be compared.
 
     start found|restart [as other] [with peers] → ready | the cause of its exit     stop → the cause      kill → the cause

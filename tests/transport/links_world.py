@@ -86,7 +86,7 @@ class Link:
 
 
 def _reset(stream: trio.SocketStream) -> None:
-    """End a connection as a machine that is gone does."""
+    """End a connection as a machine that is down does."""
     if stream.socket.fileno() != -1:
         stream.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
         stream.socket.close()
@@ -98,7 +98,7 @@ class Three:
 
     @property
     def urls(self) -> dict[tuple[str, str], str]:
-        """For a gateway: a name for each member, by which its rqlited is asked."""
+        """For a gateway: a name for each member, by which its rqlited is queried."""
         return {("one", f"m{n}"): link.member.url for n, link in enumerate(self.links)}
 
     async def ends(self) -> tuple[Link, str]:

@@ -38,7 +38,7 @@ async def served(a: Station, b: Station, word: str) -> None:
 
 
 async def connect_new_peer(directory: Path, a: Station, *, known: bool) -> None:
-    """Someone new connects to ``a`` meanwhile, and is heard."""
+    """Someone new connects to ``a`` meanwhile, and its messages arrive."""
     c = station(directory, "new", a)
     if known:
         a.known = tuple(sorted((*a.known, c.peer)))
@@ -144,7 +144,7 @@ async def test_F81_nobody_speaks_in_anothers_name(tmp_path: Path) -> None:
     async with a_pair(tmp_path) as (a, b), hostile("forger", a, b) as says:
         assert await says() == "ready"
         with trio.fail_after(60):
-            while a.network.counters["gossip_unsigned"] < 2:  # noqa: ASYNC110 (nobody tells)
+            while a.network.counters["gossip_unsigned"] < 2:  # noqa: ASYNC110 (there is no event for it)
                 await trio.sleep(0.05)
         assert not a.senders_of("forged")
         assert not a.senders_of("tampered")

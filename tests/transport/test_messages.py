@@ -1,4 +1,4 @@
-"""Nodes hear each other over real libp2p: each message with the name of who said it, however they
+"""Nodes exchange messages over real libp2p: each message with the name of who said it, however they
 found each other."""
 
 from __future__ import annotations
@@ -66,7 +66,7 @@ async def test_F177_where_all_are_connected_only_heartbeats_go_by_gossip_too(
         a.known = (*a.known, "one that is away")
         a.network.broadcast(Dropped("i"))
         with trio.fail_after(WITHIN):
-            while a.network.counters["broadcast"] < 2:  # noqa: ASYNC110 (nobody tells)
+            while a.network.counters["broadcast"] < 2:  # noqa: ASYNC110 (there is no event for it)
                 await trio.sleep(0.05)
 
 
@@ -81,7 +81,7 @@ async def test_F177_where_all_are_connected_only_heartbeats_go_by_gossip_too(
 async def test_F351_F353_a_broadcast_does_not_go_round_when_one_memory_has_lost_it(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, memory: str
 ) -> None:
-    """As if each copy were under way for more than two minutes, or its author had begun many series
+    """As if each duplicate were under way for more than two minutes, or its author had begun many series
     since. Four nodes are the fewest that make a ring without the author."""
     monkeypatch.setattr(memory, lambda *_: None)
     async with stations(tmp_path, 4) as everybody:

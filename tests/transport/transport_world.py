@@ -86,7 +86,7 @@ class Station:
         return True
 
     async def until(self, seen: Callable[[], Any]) -> None:
-        """Until it is so; looked at whenever something arrives."""
+        """Until it is so; checked whenever something arrives."""
         with trio.fail_after(WITHIN):
             while not seen():
                 await self._news.wait()
@@ -112,17 +112,17 @@ class Station:
     async def counts(self, counter: str) -> None:
         """Until a counter of the network is above zero."""
         with trio.fail_after(WITHIN):
-            while not self.network.counters[counter]:  # noqa: ASYNC110 (nobody tells)
+            while not self.network.counters[counter]:  # noqa: ASYNC110 (there is no event for it)
                 await trio.sleep(0.05)
 
     async def loses(self, peer: str) -> None:
         """Until there is no connection to a peer."""
         with trio.fail_after(WITHIN):
-            while peer in self.network.connected():  # noqa: ASYNC110 (nobody tells)
+            while peer in self.network.connected():  # noqa: ASYNC110 (there is no event for it)
                 await trio.sleep(0.05)
 
     async def says(self, message: Message, *others: Station) -> None:
-        """Broadcast until all others have heard it, as the engine does with what matters: gossip
+        """Broadcast until all others have received it, as the engine does with what matters: gossip
         may still be forming."""
         assert isinstance(message, Heartbeat)
         with trio.fail_after(WITHIN):
