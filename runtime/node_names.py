@@ -18,7 +18,8 @@ _END: Final = 8
 
 
 class Names:
-    """``known``: all peers, this node included. ``given``: what each calls itself."""
+    """Display names. ``known`` returns all peer ids, ours included; ``given`` maps them to the
+    names that the nodes announce."""
 
     def __init__(self, known: Callable[[], Iterable[str]], given: dict[str, str]) -> None:
         self.known = known

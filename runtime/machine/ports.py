@@ -59,7 +59,7 @@ def listen_error(error: OSError, host: str, setting: str) -> str:
         errno.EACCES: "this port is for privileged users",
         errno.EAFNOSUPPORT: "this machine does not have IPv6",
     }
-    unknown = f"the name {host} leads to no address"
+    unknown = f"the name {host} does not resolve"
     cause = unknown if isinstance(error, socket.gaierror) else causes.get(error.errno or 0)
     return f"{cause or error.strerror}; set {setting}"
 
@@ -105,7 +105,7 @@ class Ports:
         loopback. ``relay_ports`` are those on which the node itself listens at the moment."""
         for first, last in (http_range, raft_range):
             if not 0 < first <= last < 65536:
-                raise ValueError(f"{first}-{last} is no range of ports")
+                raise ValueError(f"{first}-{last} is not a port range")
         self._http_range, self._raft_range, self._raft_host = http_range, raft_range, raft_host
         self._random = rng or random.SystemRandom()
         self._relay_ports = relay_ports

@@ -108,7 +108,9 @@ def _installed() -> Iterator[tuple[Path, str]]:
 
 def _examine(path: Path, source: str, allow_untested: bool) -> Binary:
     if not path.is_file():
-        raise RqlitedMissing(f"{source} names {path}, which is no file; point it at an {REQUIRED}")
+        raise RqlitedMissing(
+            f"{source} names {path}, which is not a file; point it at an {REQUIRED}"
+        )
     if not os.access(path, os.X_OK):
         raise RqlitedMissing(
             f"{source} names {path}, which is not executable; try `chmod +x {path}`"

@@ -98,7 +98,7 @@ class ProcessConfig:
 
 
 class _NotStarted(Exception):
-    """There will be no process. Has the cause for the :class:`Exit`."""
+    """There will be no process. Has the cause for its :class:`Exit`."""
 
     def __init__(self, cause: Cause, detail: str) -> None:
         super().__init__(detail)

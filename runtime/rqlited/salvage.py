@@ -72,7 +72,7 @@ def stopped(directory: Path) -> Generator[None]:
     that of an rqlited 8 that has ended."""
     log = directory / RAFT_LOG
     if not log.is_file() or not log.stat().st_size:
-        raise SalvageFailed(f"{directory} is no data directory of rqlite: it has no {RAFT_LOG}")
+        raise SalvageFailed(f"{directory} is not an rqlite data directory: it has no {RAFT_LOG}")
     backup = "import its backup instead: curl -o backup.sqlite HOST:4001/db/backup"
     if any(directory.joinpath(name).exists() for name in FOREIGN):
         raise SalvageFailed(f"rqlite 9 or 10 has written {directory}; {backup}")
@@ -156,7 +156,7 @@ def _write(http: int, file: Path) -> int:
         ) as response,
     ):
         if response.status_code != 200:
-            raise SalvageFailed(f"rqlited refuses a backup: {response.read()[:300]!r}")
+            raise SalvageFailed(f"rqlited rejected the backup: {response.read()[:300]!r}")
         for piece in response.iter_bytes():
             into.write(piece)
             size += len(piece)

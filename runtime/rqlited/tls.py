@@ -120,7 +120,7 @@ _INCARNATION: Final = 255
 
 
 class KeyDenied(Exception):
-    """One member did not give the identity. The text is one line with the reason."""
+    """One member did not provide the identity. The message is its reason."""
 
 
 class KeyMissing(Exception):

@@ -101,7 +101,7 @@ class Readers:
 
 
 def readers(files: ReplicaFiles) -> Readers:
-    """The readers of this moment. Raises OSError when the database is not open."""
+    """Return the current readers. Raises OSError if the database is not open."""
     descriptor = os.open(files.wal_index, os.O_RDONLY | os.O_CLOEXEC)
     try:
         index = os.pread(descriptor, _MARKS_AT + _MARKS.size, 0)

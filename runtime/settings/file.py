@@ -155,7 +155,7 @@ def _mapping(
             raise SettingsError(
                 here,
                 dotted,
-                f"stands twice, first on line {entries[name].location.line}; remove one of them",
+                f"appears twice, first on line {entries[name].location.line}; remove one of them",
             )
         entries[name] = _value(part, source, here.line, dotted)
     return entries

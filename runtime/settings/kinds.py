@@ -74,7 +74,7 @@ class Address(NamedTuple):
 
 
 def quoted(value: Value) -> str:
-    """A value as a message quotes it."""
+    """Format a value for an error message."""
     return (
         "nothing"
         if value.data is None
@@ -86,7 +86,7 @@ def quoted(value: Value) -> str:
 
 def integer(minimum: int, maximum: int) -> Kind[int]:
     def read(value: Value) -> int:
-        # bool is an int to Python; `max_databases: true` is a mistake all the same.
+        # bool is a subclass of int, but `max_databases: true` is a mistake.
         if not isinstance(value.data, int) or isinstance(value.data, bool):
             raise InvalidValue(f"{quoted(value)} is not a whole number")
         if not minimum <= value.data <= maximum:
@@ -177,7 +177,7 @@ def choice(*words: str) -> Kind[Any]:
 
     def read(value: Value) -> str:
         if value.data not in words:
-            raise InvalidValue(f"{quoted(value)} is none of {', '.join(words)}")
+            raise InvalidValue(f"{quoted(value)} is not one of {', '.join(words)}")
         return str(value.data)
 
     return Kind(" or ".join(f"`{word}`" for word in words), read, str)
@@ -245,7 +245,7 @@ def _read_host_or_nothing(value: Value) -> str:
         )
     if text in ("0.0.0.0", "::"):  # noqa: S104 (compared with, not bound)
         raise InvalidValue(
-            f"{quoted(value)} is no address that others could use (write 192.0.2.7 or "
+            f"{quoted(value)} is not an address that others could use (write 192.0.2.7 or "
             "db1.example.org)"
         )
     return text
@@ -302,7 +302,7 @@ def list_of(read: Callable[[Value], T], what: str) -> Callable[[Value], tuple[T,
             except InvalidValue as invalid:
                 raise InvalidValue(str(invalid), invalid.location or part.location) from None
             if item in items:
-                raise InvalidValue(f"{quoted(part)} stands twice", part.location)
+                raise InvalidValue(f"{quoted(part)} appears twice", part.location)
             items.append(item)
         return tuple(items)
 
@@ -332,7 +332,7 @@ PEER_ADDRESSES: Final = Kind(
 def _origin(value: Value) -> str:
     text = text_of(value, "an origin such as https://app.example.org")
     if text != "*" and not _ORIGIN.fullmatch(text):
-        # A browser compares whole texts: with a path or a slash at the end it would never match.
+        # Browsers compare origins exactly, so a path or a trailing slash would never match.
         raise InvalidValue(
             f"{quoted(value)} is not an origin (write https://app.example.org, without a path)"
         )

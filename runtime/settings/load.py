@@ -106,9 +106,7 @@ def _entries(section: str, value: Value) -> Iterator[tuple[str, Value]]:
     if value.data is None:  # every key of the section is commented out
         return
     if not isinstance(value.data, Mapping):
-        raise SettingsError(
-            value.location, section, "is a section: its keys stand below it, indented"
-        )
+        raise SettingsError(value.location, section, "is a section: indent its keys below it")
     yield from value.data.items()
 
 
@@ -171,8 +169,7 @@ def check_ports(settings: Settings, locations: Mapping[str, Location], whole: Lo
     database = settings.database
 
     def fail(reason: str, *keys: str) -> None:
-        # Of the keys that contradict each other, the last that somebody wrote: defaults do not
-        # contradict each other.
+        # Report the conflicting key that was written last. Defaults never conflict.
         written = [key for key in keys if key in locations]
         key = max(
             written,

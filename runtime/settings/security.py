@@ -22,8 +22,7 @@ _ALGORITHMS: Final = ("EdDSA", "HS256")
 
 @frozen
 class ApiKey:
-    """A key that the gateway accepts, by the SHA-256 of it in hex: the key itself is in no file
-    (R36, F87)."""
+    """An accepted API key, identified by its SHA-256 in hex. The key itself is not stored (F87)."""
 
     application: str
     sha256: str
@@ -53,7 +52,7 @@ def _entries(value: Value, what: str, needed: set[str], optional: set[str]) -> M
 
 def _one_of(value: Value, words: tuple[str, ...]) -> str:
     if value.data not in words:
-        raise InvalidValue(f"{quoted(value)} is none of {', '.join(words)}", value.location)
+        raise InvalidValue(f"{quoted(value)} is not one of {', '.join(words)}", value.location)
     return str(value.data)
 
 
@@ -78,7 +77,7 @@ def _read_key(value: Value) -> ApiKey:
 def _read_keys(value: Value) -> tuple[ApiKey, ...]:
     keys = list_of(_read_key, "API keys")(value)
     if len({key.sha256 for key in keys}) < len(keys):
-        raise InvalidValue("one key stands there twice")
+        raise InvalidValue("one key is listed twice")
     return keys
 
 

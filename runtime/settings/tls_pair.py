@@ -33,7 +33,7 @@ class _Encrypted(Exception):
 
 @frozen
 class Pair:
-    """PEM of the certificate (then those that vouch for it), and of its private key."""
+    """The PEM bytes of the certificate chain and of its private key."""
 
     certificate: bytes = field(repr=False)
     key: bytes = field(repr=False)

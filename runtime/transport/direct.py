@@ -27,8 +27,8 @@ log = structlog.stdlib.get_logger("transport")
 
 
 class Direct:
-    """``open_stream`` opens a new stream to a connected peer. ``hung`` is called with the
-    connection of a stream that takes no more data: the peer was stopped, or its machine is down."""
+    """Reads and writes the direct streams. ``open_stream`` opens one to a connected peer. ``hung``
+    is called with a connection that accepts no more data."""
 
     def __init__(
         self,

@@ -87,7 +87,8 @@ class _Tcp(libp2p_tcp.TCP):
 
 
 class Host:
-    """``nursery`` runs the tasks that close connections, since libp2p's own ``close`` can hang."""
+    """A libp2p host with our admission rules. Connections are closed in ``nursery``, since libp2p's
+    ``close`` can hang."""
 
     def __init__(
         self,

@@ -68,8 +68,8 @@ def cluster_id(secret: bytes) -> str:
 
 
 def mint(data_dir: Path) -> None:
-    """Found a cluster: make key and secret durably, where they are missing. What exists stays, so a
-    founding that crashed half way can be repeated. Raises OSError."""
+    """Create the node key and the secret of a new cluster, durably. Existing files are kept, so it
+    can be repeated after a crash. Raises OSError."""
     _write_missing(data_dir, secrets.token_bytes(32))
 
 
@@ -125,7 +125,7 @@ def load(data_dir: Path) -> Identity:
     key = _read(data_dir / DIRECTORY / KEY)
     if len(key) != len(_PRIVATE_HEAD) + 64 or not key.startswith(_PRIVATE_HEAD):
         raise IdentityUnusable(
-            f"{data_dir / DIRECTORY / KEY} is no libp2p ed25519 key; restore it from a copy"
+            f"{data_dir / DIRECTORY / KEY} is not a libp2p ed25519 key; restore it from a copy"
         )
     seed, public = key[4:36], key[36:]
     return Identity(peer_id(public), seed, _secret(data_dir / DIRECTORY / SECRET))
@@ -140,7 +140,7 @@ def _secret(path: Path) -> bytes:
         secret = b""
     if len(secret) != 32:
         raise IdentityUnusable(
-            f"{path} is no cluster secret (libp2p swarm key v1); copy it from another node"
+            f"{path} is not a cluster secret (libp2p swarm key v1); copy it from another node"
         )
     return secret
 

@@ -60,8 +60,9 @@ class Bans:
 
 
 class Inbox:
-    """``offer`` passes an input to the engine, unless too many wait. ``known`` returns the engine's
-    known peers. ``disconnect`` is called with a peer that floods."""
+    """Delivers messages and counts events. ``offer`` queues an input for the engine unless it is
+    full, ``known`` returns its known peers, and ``disconnect`` is called with a peer that
+    floods."""
 
     def __init__(
         self,

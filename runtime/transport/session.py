@@ -46,7 +46,8 @@ class _Backoff:
 
 
 class Session:
-    """``outbox`` returns the queue of a peer."""
+    """One libp2p host and its tasks; see ``Network`` for the arguments. ``outbox`` returns the
+    queue of a peer."""
 
     def __init__(
         self,

@@ -81,7 +81,7 @@ async def test_R80_F233_F267_the_directory_and_the_backups_of_an_rqlite(tmp_path
     with pytest.raises(Failed, match="rqlite 9 or 10"):
         rows(rqlited.directory)
     (rqlited.directory / "raft.db").write_bytes(b"")
-    with pytest.raises(Failed, match="no data directory of rqlite"):
+    with pytest.raises(Failed, match="not an rqlite data directory"):
         rows(rqlited.directory)
 
 

@@ -122,7 +122,7 @@ ELSEWHERE = "192.0.2.7"
     [
         ("gateway.listen", f"{ELSEWHERE}:8080", f"does not have the address {ELSEWHERE}"),
         ("gateway.listen", "[2001:db8::7]:0", "does not have the address 2001:db8::7"),
-        ("gateway.listen", "nowhere.invalid:0", "the name nowhere.invalid leads to no address"),
+        ("gateway.listen", "nowhere.invalid:0", "the name nowhere.invalid does not resolve"),
         ("gateway.internal_listen", f"{ELSEWHERE}:0", f"does not have the address {ELSEWHERE}"),
         ("gateway.rqlite_listen", f"{ELSEWHERE}:0", f"does not have the address {ELSEWHERE}"),
         (
@@ -136,7 +136,7 @@ ELSEWHERE = "192.0.2.7"
             f"does not have the address {ELSEWHERE}",
         ),
         ("node.advertise_host", ELSEWHERE, f"does not have the address {ELSEWHERE}"),
-        ("node.advertise_host", "nowhere.invalid", "leads to no address"),
+        ("node.advertise_host", "nowhere.invalid", "does not resolve"),
     ],
 )
 def test_F141_an_address_that_this_machine_does_not_have_is_one_line_and_touches_nothing(

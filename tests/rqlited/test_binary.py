@@ -146,7 +146,7 @@ def test_the_pinned_package_below_the_prefix_is_found(
 
 
 def test_R61_unsupported_binaries_are_rejected_with_their_cause(tmp_path: Path) -> None:
-    assert "is no file" in refused(tmp_path / "missing")
+    assert "is not a file" in refused(tmp_path / "missing")
     plain = tmp_path / "plain"
     plain.write_text("")
     assert "chmod +x" in refused(plain)

@@ -156,7 +156,7 @@ WRONG = [
         "database.replication_factor",
         "10 is not between 1 and 9",
     ),
-    ("database:\n  engine: postgres", 2, "database.engine", '"postgres" is none of rqlite'),
+    ("database:\n  engine: postgres", 2, "database.engine", '"postgres" is not one of rqlite'),
     (
         "database:\n  max_database: 5",
         2,
@@ -178,8 +178,8 @@ WRONG = [
         "there are logging.level, logging.format, logging.file",
     ),
     ("node: data", 1, "node", "is a section"),
-    ("node:\n  data_dir: a\n  data_dir: b", 3, "node.data_dir", "stands twice, first on line 2"),
-    ("node:\n  data_dir: a\nlogging: {}\nnode: {}", 4, "node", "stands twice, first on line 1"),
+    ("node:\n  data_dir: a\n  data_dir: b", 3, "node.data_dir", "appears twice, first on line 2"),
+    ("node:\n  data_dir: a\nlogging: {}\nnode: {}", 4, "node", "appears twice, first on line 1"),
     ('node:\n  data_dir: ""', 2, "node.data_dir", "is not the name of a file or directory"),
     ('node:\n  data_dir: "a\\0b"', 2, "node.data_dir", "is not the name of a file or directory"),
     (
@@ -270,7 +270,7 @@ WRONG = [
         ),
         2,
         "security.api_keys",
-        "one key stands there twice",
+        "one key is listed twice",
     ),
 ]
 
@@ -512,14 +512,17 @@ def test_R36_keys_and_issuers_of_tokens(tmp_path: Path) -> None:
     for wrong, why in (
         (
             "api_keys: [{application: shop, sha256: X, scope: all}]",
-            '"all" is none of read, write, admin',
+            '"all" is not one of read, write, admin',
         ),
         (
             "api_keys: [{application: shop}]",
             "an API key has exactly the entries application, sha256; scope may be there",
         ),
-        ("jwt: [{algorithm: none, key_file: k, audience: a}]", '"none" is none of EdDSA, HS256'),
-        ("jwt: [{algorithm: RS256, key_file: k, audience: a}]", '"RS256" is none of EdDSA, HS256'),
+        ("jwt: [{algorithm: none, key_file: k, audience: a}]", '"none" is not one of EdDSA, HS256'),
+        (
+            "jwt: [{algorithm: RS256, key_file: k, audience: a}]",
+            '"RS256" is not one of EdDSA, HS256',
+        ),
         ("jwt: [{algorithm: HS256, key_file: k}]", "an issuer of tokens has exactly the entries"),
         (
             "jwt: [{algorithm: HS256, secret: k, audience: a}]",
@@ -591,7 +594,7 @@ def test_R13_the_page_s_program_validates_a_file(
 
 
 def _value(data: object) -> settings_file.Value:
-    return settings_file.Value(settings_file.Place("test"), data, str(data))  # type: ignore[arg-type]
+    return settings_file.Value(settings_file.Location("test"), data, str(data))  # type: ignore[arg-type]
 
 
 @given(st.integers(min_value=1, max_value=10**9))

@@ -36,8 +36,8 @@ def test_P60_minting_twice_keeps_what_is_there_and_only_the_owner_reads_it(tmp_p
     ("file", "content", "reason"),
     [
         (KEY, None, "cannot read"),
-        (KEY, b"short", "no libp2p ed25519 key"),
-        (SECRET, b"/key/other\n", "no cluster secret"),
+        (KEY, b"short", "not a libp2p ed25519 key"),
+        (SECRET, b"/key/other\n", "not a cluster secret"),
     ],
 )
 def test_R61_missing_and_damaged_keys_are_reported(
