@@ -21,7 +21,7 @@ from typing import Literal
 from attrs import frozen
 
 from protocol.wire.messages import Message
-from protocol.wire.records import ApiKey, Seal
+from protocol.wire.records import ApiKey, AppLimit, Seal
 
 Problem = Literal[
     "insufficient-nodes",
@@ -324,6 +324,13 @@ class Keys:
 
 
 @frozen
+class Limits:
+    """Pass these new or changed limits of applications to the gateway (R69)."""
+
+    changed: tuple[AppLimit, ...]
+
+
+@frozen
 class KeepCopy:
     """A clean stop has left the database file with the contents that ``seal`` names. The runtime
     notes which file that is. It then syncs the file and stores the note beside it, so that a later
@@ -388,6 +395,7 @@ Action = (
     | Route
     | Believe
     | Keys
+    | Limits
     | KeepCopy
     | SealedCopy
 )

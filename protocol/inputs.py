@@ -14,7 +14,7 @@ from attrs import frozen
 
 from protocol import limits
 from protocol.wire.messages import Message
-from protocol.wire.records import Scope
+from protocol.wire.records import LimitKind, Scope
 
 Cause = Literal[
     "stopped",
@@ -107,6 +107,30 @@ class Retire:
     """Negative, because the numbers of gateways are positive. Unique within this process. It is
     answered exactly once, by an :class:`protocol.effects.Answer`."""
     peer: str
+    force: Literal["", "running", "lose-writes"] = ""
+    """Retire it although it runs; or even if it has writes that no other node has."""
+    responds: bool = False
+    """It has just responded to the runtime. It stays live for three heartbeats after it dies."""
+    sole_writes: tuple[str, ...] = ()
+    """With ``running``: ``app/name`` of databases whose newest log it alone has (F324)."""
+
+
+@frozen
+class Recovering:
+    """The databases that operators recover now, as (``app/name``, the node that does it) (F297)."""
+
+    now: int
+    names: tuple[tuple[str, str], ...]
+
+
+@frozen
+class SetLimits:
+    """An operator changes limits of an application (R69). ``request`` is as in :class:`Retire`."""
+
+    now: int
+    request: int
+    app: str
+    values: tuple[tuple[LimitKind, int], ...]
 
 
 @frozen
@@ -173,6 +197,9 @@ class DropDatabase:
     request: int
     incarnation: str
     lacking: tuple[str, ...] = ()
+    sent: int = 0
+    """When the request was sent, on the clock of ``now``; 0: unknown (F264)."""
+    recovery: bool = False
 
 
 @frozen
@@ -473,6 +500,8 @@ Input = (
     | SetPreference
     | DropDatabase
     | DataFound
+    | Recovering
+    | SetLimits
     | CreateKey
     | RevokeKey
     | WorkerJoined
@@ -522,10 +551,12 @@ __all__ = [
     "PutToSleep",
     "ReadSealed",
     "Received",
+    "Recovering",
     "RestoreChecked",
     "Retire",
     "RevokeKey",
     "SealedAck",
+    "SetLimits",
     "SetPreference",
     "Snapshotted",
     "StartProgressed",

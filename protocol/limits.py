@@ -27,6 +27,8 @@ RETIRED: Final = 250
 KEYS: Final = 10_000
 """API keys that a cluster may ever have, including revoked and expired ones: none is forgotten, so
 that none comes back. Nodes that do not hear each other may together create a few more."""
+QUOTAS: Final = 30_000
+"""Limits of applications that a cluster may ever have. Like keys, none is forgotten."""
 KEY_NAME: Final = 63
 """Characters in the name that an operator gives to a key."""
 KEYS_PAGE: Final = 100
@@ -154,6 +156,10 @@ DROP_DEADLINE: Final = 10 * SECOND
 """How long an operator's drop is asked for, and how often."""
 DROP_FRESH: Final = 3 * SECOND
 """A member begins a drop only if the operator has waited for it at most so long ago."""
+DROP_STALE: Final = 4 * SECOND
+"""A node ignores a request to drop that has waited so long: its sender may have given up (F264)."""
+TRASH_GRACE: Final = 3600 * SECOND
+"""For so long after an application's size limit has changed, its trash is not bounded (F308)."""
 DROP_TRIES: Final = 6
 """How often one member is asked for it before the next one is."""
 LEASE: Final = 2 * SECOND

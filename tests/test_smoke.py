@@ -87,7 +87,7 @@ def test_the_status_shows_zones_and_replicas_that_share_one(three: SharedCluster
     status = three.run(node_rpc, first.node, "status")
     zones = {peer["peer"]: peer["zone"] for peer in status["peers"]}
     assert zones == {first.peer: "east", second.peer: "east", third.peer: "west"}
-    assert any("(east, east, west); add a node in another" in line for line in status["advice"])
+    assert any("(east, east, west). Add a node in" in one["text"] for one in status["problems"])
 
 
 def test_a_batch_is_atomic(three: SharedCluster) -> None:

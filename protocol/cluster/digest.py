@@ -16,7 +16,7 @@ import hashlib
 from protocol import limits
 from protocol.state.node import NodeState
 from protocol.wire import codec
-from protocol.wire.records import ApiKey
+from protocol.wire.records import ApiKey, AppLimit
 
 SIZE = 16
 """Bytes of a hash, of a leaf and of the root."""
@@ -46,9 +46,17 @@ def replace(state: NodeState, incarnation: str, row: bytes | None) -> None:
 
 def replace_key(state: NodeState, key: ApiKey) -> None:
     """Update the tree with a key's new value, in place of the known one."""
-    known = state.keys.get(key.digest)
+    _swap(state, key_leaf_of(key), state.keys.get(key.digest), key)
+
+
+def replace_limit(state: NodeState, limit: AppLimit) -> None:
+    """The same for an application's limit. Limits share the leaves of the keys."""
+    _swap(state, leaf_of(limit.app), state.quotas.get(limit.key), limit)
+
+
+def _swap(state: NodeState, leaf: int, known: object, new: object) -> None:
     before = 0 if known is None else _hash(codec.encode(known))
-    _change(state.key_leaves, key_leaf_of(key), _hash(codec.encode(key)) ^ before)
+    _change(state.key_leaves, leaf, _hash(codec.encode(new)) ^ before)
     state.root = b""
 
 

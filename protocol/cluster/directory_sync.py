@@ -43,7 +43,7 @@ from collections.abc import Iterator
 from itertools import count
 
 from protocol import limits
-from protocol.cluster import digest, directory, keys, known_nodes, rollback, twins
+from protocol.cluster import digest, directory, keys, known_nodes, quotas, rollback, twins
 from protocol.cluster.known_nodes import majority
 from protocol.cluster.liveness import heartbeat, is_live
 from protocol.cluster.liveness import on_heartbeat as hear
@@ -59,6 +59,7 @@ from protocol.wire.messages import (
     SyncCursor,
     SyncDone,
     SyncKeys,
+    SyncLimits,
     SyncNames,
     SyncPage,
     SyncRecords,
@@ -180,6 +181,8 @@ def on_sync_request(turn: Turn, sender: Peer, ask: SyncRequest) -> None:
             turn.send(sender, SyncPage(ask.number, next(pages), leaf, after, upto, entries))
     for some in keys.differing(state, ask.keys) if ask.cursor == SYNC_START else ():
         turn.send(sender, SyncKeys(ask.number, next(pages), some))
+    for some in quotas.differing(state, ask.keys) if ask.cursor == SYNC_START else ():
+        turn.send(sender, SyncLimits(ask.number, next(pages), some))
     later = () if ask.whole else (one for one in state.names if one > ask.cursor.name)
     names = heapq.nsmallest(limits.SYNC_ROUND, later)
     for at in range(0, len(names), limits.NAMES_PAGE):
@@ -299,10 +302,13 @@ def on_sync_names(turn: Turn, sender: Peer, message: SyncNames) -> None:
     _conclude(turn, sender, exchange)
 
 
-def on_sync_keys(turn: Turn, sender: Peer, message: SyncKeys) -> None:
+def on_sync_keys(turn: Turn, sender: Peer, message: SyncKeys | SyncLimits) -> None:
     """Take in the peer's keys. The peer learns the keys that it lacks when it asks itself, because
     its root differs too (P23)."""
-    keys.take_in(turn, sender, message.keys)
+    if isinstance(message, SyncKeys):
+        keys.take_in(turn, sender, message.keys)
+    else:
+        quotas.merge(turn, sender, message.limits)
     exchange = _under_way(turn, sender, message.number)
     if exchange is not None:
         exchange.pages.add(message.page)

@@ -17,6 +17,7 @@ keys are kept as well: to forget one safely, all nodes would have to agree on th
 from __future__ import annotations
 
 from collections.abc import Iterator
+from typing import TypeVar
 
 from attrs import evolve
 
@@ -30,6 +31,8 @@ from protocol.state.node import NodeState
 from protocol.turn import Turn
 from protocol.wire.messages import KeyUpdate
 from protocol.wire.records import ApiKey, join_keys
+
+T = TypeVar("T")
 
 # --- an operator's commands -----------------------------------------------------------------------
 
@@ -129,12 +132,12 @@ def differing(state: NodeState, theirs: bytes) -> Iterator[tuple[ApiKey, ...]]:
     """All keys in leaves that differ from ``theirs``, in pages."""
     leaves = set(digest.differing_keys(state, theirs))
     if leaves:
-        yield from _pages(
+        yield from pages(
             [key for _, key in sorted(state.keys.items()) if digest.key_leaf_of(key) in leaves]
         )
 
 
-def _pages(found: list[ApiKey]) -> Iterator[tuple[ApiKey, ...]]:
+def pages(found: list[T]) -> Iterator[tuple[T, ...]]:
     for at in range(0, len(found), limits.KEYS_PAGE):
         yield tuple(found[at : at + limits.KEYS_PAGE])
 
@@ -150,7 +153,7 @@ def tell_all(turn: Turn, changed: tuple[ApiKey, ...]) -> None:
 
 def notify_worker(turn: Turn, worker: int) -> None:
     """Send all keys to a worker that has joined. Only the last part says that they are complete."""
-    for some in _pages([key for _, key in sorted(turn.state.keys.items())]):
+    for some in pages([key for _, key in sorted(turn.state.keys.items())]):
         turn.act(Keys(worker, some, False))
     turn.act(Keys(worker, (), not turn.state.syncing))
 

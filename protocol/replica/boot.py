@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import Any
 
 from protocol import limits
-from protocol.cluster import digest, directory_sync, keys, known_nodes, liveness, rollback
+from protocol.cluster import digest, directory_sync, keys, known_nodes, liveness, quotas, rollback
 from protocol.create import offers
 from protocol.drop import dropping, quarantine
 from protocol.effects import HoldPort, Trash
@@ -29,7 +29,7 @@ from protocol.state.replica import (
 from protocol.turn import Turn
 from protocol.wire import codec
 from protocol.wire.messages import Dropped
-from protocol.wire.records import ApiKey, Record
+from protocol.wire.records import ApiKey, AppLimit, Record
 from protocol.wire.rows import (
     EpochPromise,
     Forgotten,
@@ -75,6 +75,7 @@ def on_boot(turn: Turn, boot: Boot) -> None:
         state.dots.setdefault(record.creation.dot, []).append(record.incarnation)
         digest.replace(state, record.incarnation, codec.encode(record))
     keys.load(state, loaded.get(ApiKey, []))
+    quotas.load(turn, loaded.get(AppLimit, []))
     promises = {promise.incarnation: promise for promise in loaded.get(EpochPromise, [])}
     instances = {instance.incarnation: instance for instance in loaded.get(ReplicaPorts, [])}
     joining = {row.incarnation: row.join for row in loaded.get(Joining, [])}

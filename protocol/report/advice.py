@@ -1,479 +1,461 @@
-"""What is wrong on a node, in sentences: each has the cause, and what to do about it (R61)."""
+"""What is wrong with the cluster, as findings: each has its cause, and what to do about it (R61).
+
+Findings are derived from the current state whenever they are requested, and never stored. So one
+disappears with its cause. The engine has no wall clock: a finding has an age, and the runtime turns
+that into a time of day.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections import Counter
+from collections.abc import Iterable, Iterator
+from typing import Literal, get_args
+
+from attrs import frozen
 
 from protocol import limits
-from protocol.cluster import epochs, known_nodes, maintenance, placement
+from protocol.cluster import epochs, maintenance, placement
+from protocol.cluster.known_nodes import beyond_agreement
 from protocol.cluster.liveness import is_live, majority
 from protocol.ids import DatabaseName, InvalidName, Peer
 from protocol.membership import join, observe, replacement
-from protocol.replica import orphans
-from protocol.state.catalog import size_of
+from protocol.replica import admission, orphans
+from protocol.state.catalog import Group, size_of
 from protocol.state.node import NodeState
 from protocol.state.replica import Replica
 from protocol.turn import Turn
 from protocol.wire.records import Record, enough
 
+Severity = Literal["critical", "warning", "info"]
+"""Something is unavailable or lost; redundancy or capacity is reduced; nothing is at risk."""
+
+
+@frozen
+class Finding:
+    """One problem. ``kind`` names it for programs. ``summary`` is a sentence without its full stop,
+    and ``detail`` the sentences that follow. ``age``: for how long it has held (µs), if known."""
+
+    severity: Severity
+    kind: str
+    summary: str
+    detail: str = ""
+    node: Peer = ""
+    databases: int = 0
+    age: int | None = None
+
+    def __str__(self) -> str:
+        return f"{self.summary}. {self.detail}".rstrip()
+
+
+def worst_first(findings: Iterable[Finding]) -> list[Finding]:
+    return sorted(findings, key=lambda one: get_args(Severity).index(one.severity))
+
 
 def roughly(span: int) -> str:
-    """A time in microseconds, as a person would say it."""
+    """A duration in microseconds, rounded for people."""
     seconds = max(1, round(span / limits.SECOND))
     if seconds < 120:
         return f"{seconds} s"
     return f"{round(seconds / 60)} min" if seconds < 7200 else f"{round(seconds / 3600)} h"
 
 
-def of_node(turn: Turn, members: Mapping[Peer, int]) -> list[str]:
-    """``members``: of how many databases each node is a member."""
-    state, known = turn.state, len(turn.state.known)
-    missing = [peer for peer in state.known if not is_live(turn, peer)]
-    needed, heard = majority(known), known - len(missing)
-    gone = (
-        "; where a machine is gone for good: torpor node retire PEER (silent: "
-        f"{', '.join(missing)})"
-    )
-    said: list[str] = []
-    if heard < needed:
-        said.append(
-            f"hears {heard} of {known} known nodes, {needed} are needed: nothing is "
-            "created or replaced; "
-            f"start the others, or see the network between them{gone}"
-        )
-    elif missing:
-        said.append(f"hears {heard} of {known} known nodes{gone}")
-    said += [
-        f"{peer} was stopped on purpose: it is awaited for {roughly(state.away[peer] - turn.now)}"
-        for peer in state.known
-        if maintenance.expected(turn, peer)
-    ]
-    said += [
-        f"{peer} has no databases any more, but counts when nodes need a majority to create or "
-        f"repair one: torpor node retire {peer}"
-        for peer in missing
-        if observe.is_dead(turn, peer)
-        and not members[peer]
-        and not maintenance.is_decommissioning(turn, peer)
-    ]
-    said += _short(turn, set(missing))
-    said += _lost(state)
-    said += _shared_zones(turn)
-    said += [
-        _drained(turn, peer, members[peer])
-        for peer in state.known
-        if maintenance.is_decommissioning(turn, peer)
-    ]
-    if heard >= needed:
-        said += _listeners(turn, missing)
-    if known < state.config.replication_factor:
-        said.append(
-            f"database.replication_factor is {state.config.replication_factor} and {known} "
-            f"{'node is' if known == 1 else 'nodes are'} known: creations fail until "
-            "more have joined"
-        )
-    if state.load() >= state.config.max_databases:
-        said.append(
-            f"max_databases ({state.config.max_databases}) reached: for each database that is "
-            "created or woken here, an idle one falls asleep early"
-        )
-    said += troubles(state, turn.now)
+def _name(record: Record) -> str:
+    return f"{record.creation.app}/{record.creation.name}"
+
+
+def _have(count: int) -> str:
+    return "1 database has" if count == 1 else f"{count} databases have"
+
+
+# --- the cluster, as any node sees it -------------------------------------------------------------
+
+
+def of_node(turn: Turn) -> list[Finding]:
+    """All that this node knows to be wrong, worst first."""
+    state = turn.state
+    down = [one for one in state.known if not is_live(turn, one) or maintenance.expected(turn, one)]
+    found = [*_lost(state), *_replication(turn, down), *_membership(turn, down), *_zones(turn)]
     for group in state.catalog.groups("quarantined"):
-        said += map(parted, group.records.values())
-    return said
+        found += map(quarantined, group.records.values())
+    return worst_first([*found, *local(state, turn.now)])
 
 
-def _shared_zones(turn: Turn) -> list[str]:
-    """Databases with several replicas in one zone. A member that is being drained or replaced does
-    not count, since its successor may well be in the same zone."""
-    state = turn.state
-    leaving = {peer for peer in state.known if observe.leaves(turn, peer)}
-    shared = {
-        nodes: zones
-        for nodes in {tuple(sorted(group.example.peers)) for group in state.catalog.groups()}
-        if (zones := [placement.zone(state, peer) for peer in nodes if peer not in leaving])
-        if any(zone and zones.count(zone) > 1 for zone in zones)
-    }
-    if not shared:
-        return []
-    groups = [one for one in state.catalog.groups() if tuple(sorted(one.example.peers)) in shared]
-    count, first = size_of(groups), min(shared)
-    creation = next(one.example.creation for one in groups if {*one.example.peers} == {*first})
-    zones = placement.zone_count(state, {*state.known} - leaving)
-    advice = (
-        "add a node in another zone"
-        if zones < len(shared[first])
-        else "to move one, raise its number of replicas by one and then lower it again"
-    )
-    subject = "1 database has" if count == 1 else f"{count} databases have"
-    listed = ", ".join(sorted(zone or "no zone" for zone in shared[first]))
-    example = f"{creation.app}/{creation.name} ({listed})"
-    return [f"{subject} several replicas in one zone, such as {example}; {advice}"]
-
-
-def _listeners(turn: Turn, missing: list[Peer]) -> list[str]:
-    """This node listens, or so many others that the rest is no majority (F321)."""
-    state = turn.state
-    heard = [peer for peer in state.known if peer not in missing and peer != turn.me]
-    others = [peer for peer in heard if state.peers[peer].syncing]
-    empty = [peer for peer in others if not state.peers[peer].whole]
-    empty += [] if state.whole else [turn.me]
-    if state.syncing:
-        line = (
-            "listens: it serves what it has, and promises nothing until a majority's "
-            "directories are merged"
+def _lost(state: NodeState) -> Iterator[Finding]:
+    """Databases that only an operator can bring back (F67)."""
+    beyond = [group for group in state.catalog.groups() if beyond_agreement(state, group.example)]
+    if lost := [group for group in beyond if group.example.phase != "creating"]:
+        first = max((one.example for one in lost), key=lambda it: bool({*it.peers} - state.retired))
+        left, count = " or ".join(sorted({*first.peers} - state.retired)), size_of(lost)
+        summary = f"{_have(count)} lost {'most' if left else 'all'} replicas for good"
+        then = f"torpor drop {_name(first)} frees its name, for the import of a backup"
+        then = (
+            f"To go on with what is left: torpor recover {_name(first)}, on {left}"
+            if left
+            else then
         )
-    elif others and len(replacement.able(turn)) < majority(len(state.known)):
-        line = f"{', '.join(others)} still listen after a start, so nothing is created or repaired"
+        yield Finding("critical", "replicas-lost", summary, then, databases=count)
+    for group in beyond:
+        for name in map(_name, group.records.values() if group.example.phase == "creating" else ()):
+            summary = f"The creation of {name} has lost most of its nodes"
+            yield Finding("critical", "creation-lost", summary, f"Run: torpor drop {name}")
+
+
+def _replication(turn: Turn, down: list[Peer]) -> Iterator[Finding]:
+    """Each node that is down, with the databases that miss it; then the others that are short."""
+    state = turn.state
+    groups = state.catalog.groups("active", "hibernating")
+    groups = [one for one in groups if not beyond_agreement(state, one.example)]
+    for peer in down:
+        view, stopped = state.peers.get(peer), maintenance.expected(turn, peer)
+        its = [one for one in groups if peer in one.example.peers]
+        severity, detail = _shortfall(turn, down, its, peer)
+        if not its and not state.catalog.per_node[peer]:
+            detail = "It has no replicas, but counts for the majority of the nodes."
+        if not stopped:
+            detail += f" If it will not come back: torpor node retire {peer}"
+        summary = f"{peer} is {'stopped for maintenance' if stopped else 'down'}"
+        age = view and turn.now - view.last_seen
+        yield Finding(severity, "node-down", summary, detail.strip(), peer, size_of(its), age)
+    rest = [one for one in groups if {*down}.isdisjoint(one.example.peers)]
+    if short := [one for one in rest if len(_up(state, down, one.example)) < one.example.wanted]:
+        severity, text = _shortfall(turn, down, short, "")
+        summary, _, detail = text.partition(". ")
+        yield Finding(severity, "under-replicated", summary, detail, databases=size_of(short))
+
+
+def _up(state: NodeState, down: list[Peer], record: Record) -> list[Peer]:
+    return [one.peer for one in record.joined if one.peer in state.known and one.peer not in down]
+
+
+def _shortfall(
+    turn: Turn, down: list[Peer], groups: list[Group], peer: Peer
+) -> tuple[Severity, str]:
+    """How many replicas these databases have, and what happens next (R44)."""
+    counts = Counter[tuple[bool, int, int]]()
+    for group in groups:
+        up = _up(turn.state, down, group.example)
+        counts[enough(up, group.example), len(up), group.example.wanted] += len(group.records)
+    sentences = [
+        f"{_have(count)} {up} of {wanted} replicas{'' if quorum else ' and no quorum'}."
+        for (quorum, up, wanted), count in sorted(counts.items())
+    ]
+    if groups:
+        sentences.append(_outlook(turn, down, [group.example for group in groups], peer))
+    return "warning" if all(quorum for quorum, _, _ in counts) else "critical", " ".join(sentences)
+
+
+def _outlook(turn: Turn, down: list[Peer], records: list[Record], peer: Peer) -> str:
+    state = turn.state
+    able = [one for one in records if enough(_up(state, down, one), one)]
+    if not able:
+        pair = next((_name(one) for one in records if len(one.joined) == 2), "")
+        then = f" After a retirement, run on the node that is left: torpor recover {pair}."
+        return f"Nothing can be replaced without a quorum.{then if pair else ''}"
+    # A candidate that is joining is a member already, so the number of members would mislead.
+    if _staying(turn, down) < min(one.wanted for one in able):
+        return "No node is free for a replacement: add a node."
+    if down and len(replacement.able(turn)) < majority(len(state.known)):
+        return "Nothing is replaced until a majority of the nodes is up."
+    if not peer or observe.is_dead(turn, peer):
+        return "Replacement is in progress, awake databases first."
+    if not state.config.replace_after:
+        return "Automatic replacement is off (database.replace_after)."
+    due = state.silent.get(peer, turn.now) + state.config.replace_after
+    return f"Replacement starts in {roughly(max(due, state.away.get(peer, 0)) - turn.now)}."
+
+
+def _staying(turn: Turn, down: list[Peer]) -> int:
+    live = [one for one in turn.state.known if one not in down]
+    return sum(not maintenance.is_decommissioning(turn, one) for one in live)
+
+
+def _membership(turn: Turn, down: list[Peer]) -> Iterator[Finding]:
+    state, known = turn.state, len(turn.state.known)
+    if known - len(down) < majority(known):
+        summary = f"Only {known - len(down)} of {known} nodes are up, {majority(known)} are needed"
+        then = "Nothing is created or replaced. Start the others, or check the network."
+        yield Finding("critical", "no-majority", summary, then)
     else:
-        return []
+        yield from _syncing(turn, down)
+    if known < (factor := state.config.replication_factor):
+        nodes = "1 node is" if known == 1 else f"{known} nodes are"
+        summary = f"database.replication_factor is {factor} and {nodes} known"
+        yield Finding("warning", "too-few-nodes", summary, "Creations fail until more have joined.")
+    for peer in state.known:
+        if maintenance.is_decommissioning(turn, peer):
+            wanted = [
+                one.example.wanted for one in state.catalog.groups() if peer in one.example.peers
+            ]
+            count = state.catalog.per_node[peer]
+            then = f"{_have(count)} a replica there. They move a few at a time."
+            if not wanted:
+                stop = "" if peer in down else "stop it, then "
+                then = f"It has no replicas left: {stop}torpor node retire {peer}"
+            elif _staying(turn, down) < max(wanted):
+                then = f"{_have(count)} a replica there. No node is free to take over: add a node."
+            summary = f"{peer} is being decommissioned"
+            yield Finding("info", "decommissioning", summary, then, peer, count)
+
+
+def _syncing(turn: Turn, down: list[Peer]) -> Iterator[Finding]:
+    """This node is syncing, or so many others that the rest is no majority (F321)."""
+    state = turn.state
+    live = [peer for peer in state.known if peer not in down and peer != turn.me]
+    others = [peer for peer in live if state.peers[peer].syncing]
+    if state.syncing:
+        summary = "This node is syncing, and only serves the databases that it has"
+    elif others and len(replacement.able(turn)) < majority(len(state.known)):
+        summary = f"Nothing is created or replaced while these nodes sync: {', '.join(others)}"
+    else:
+        return
+    empty = [peer for peer in others if not state.peers[peer].whole] + [turn.me] * (not state.whole)
+    then = ""
     if len(state.known) == 1:
-        return [f"{line}; it has reached no other node: see discovery.bootstrap_peers"]
-    if missing:
-        return [f"{line}; if this lasts, start or retire the nodes that are silent"]
-    if not empty:
-        return [line]
-    way_out = (
-        f"too many nodes have lost their stores: {', '.join(sorted(empty))}. On another node, "
-        "retire one of them with --force, and a further one only if this line stays. Keep their "
-        "data directories: their copies may be the newest"
+        then = "It has reached no other node: see discovery.bootstrap_peers."
+    elif down:
+        then = "If this lasts, start or retire the nodes that are down."
+    elif empty:
+        then = (
+            f"If this lasts, too many nodes have lost their stores: {', '.join(sorted(empty))}. On "
+            "another node, retire one of them with --force, and a further one only if this warning "
+            "stays. Keep their data directories: their replicas may be the newest."
+        )
+    yield Finding("warning", "syncing", summary, then)
+
+
+def _zones(turn: Turn) -> Iterator[Finding]:
+    """A member that is leaving does not count, since its successor may be in the same zone."""
+    state = turn.state
+    staying = {peer for peer in state.known if not observe.leaves(turn, peer)}
+    shared: list[tuple[Group, list[str]]] = []
+    for group in state.catalog.groups():
+        zones = [placement.zone(state, peer) for peer in group.example.peers if peer in staying]
+        if any(zone and zones.count(zone) > 1 for zone in zones):
+            shared.append((group, sorted(zone or "no zone" for zone in zones)))
+    if shared:
+        count, (group, zones) = size_of(group for group, _ in shared), shared[0]
+        then = "To move one, raise its number of replicas and then lower it again."
+        if placement.zone_count(state, staying) < len(zones):
+            then = "Add a node in another zone."
+        example = f"{_name(group.example)} ({', '.join(zones)})"
+        summary = f"{_have(count)} several replicas in one zone, such as {example}"
+        yield Finding("warning", "shared-zone", summary, then, databases=count)
+
+
+def quarantined(record: Record) -> Finding:
+    """The database that lost its name to another one (P15)."""
+    name, incarnation = _name(record), record.incarnation
+    detail = (
+        f"Nobody serves, changes or deletes it. Its data is in <data_dir>/"
+        f"{record.creation.internal}/{incarnation} on {' or '.join(record.peers)}. torpor drop "
+        f"{name} --incarnation {incarnation} moves it to their trash. There, torpor undrop {name} "
+        "gives you its rows with --file, or puts them in place of the other one's with --replace."
     )
-    return [f"{line}; if this lasts, {way_out}"]
+    summary = f"CONFLICT: the name {name} had two databases, and {incarnation} is quarantined"
+    return Finding("critical", "quarantined", summary, detail, databases=1)
+
+
+# --- what only this node knows --------------------------------------------------------------------
+
+
+def local(state: NodeState, now: int) -> list[Finding]:
+    """What is wrong with this node's own replicas and capacity."""
+    turn = Turn(state, now)
+    keys = state.awake | state.troubled | state.vanished  # all others hibernate, and are healthy
+    replicas = sorted((state.replicas[key] for key in keys), key=lambda one: one.ticket)
+    found = [*_incomplete(turn), *_lost_promises(turn), *_capacity(turn, replicas)]
+    for check in (_outnumbered, _damaged):  # one example shows the way out
+        found += [one for replica in replicas if (one := check(turn, replica))][:1]
+    found += [_diverged(replica) for replica in replicas if replica.sleep.conflict]
+    return [*found, *_displaced(turn), *_errors(replicas), *_orphaned(state)]
 
 
 def lacking(state: NodeState) -> set[str]:
-    """The databases of which this node is a member without a complete copy."""
+    """The databases of which this node is a member without a complete replica."""
     return state.lacking | state.vanished | state.uncopied.keys()
 
 
-def troubles(state: NodeState, now: int) -> list[str]:
-    """What is wrong with the copies on this node. No other node knows it."""
-    turn = Turn(state, now)
-    said = [*_incomplete(turn), *_alone(state), *_outnumbered(state, now), *_roomless(turn)]
-    said += [*_too_large(turn), *_damaged(state), *_displaced(turn)]
-    said += [
-        f"{one.internal}: {one.error}"
-        for one in _troubled(state)
-        if one.error and one.state != "quarantined"
-    ]
-    said += [*_leftover(state), *_voiceless(turn)]
-    return said + [
-        _differing(one.record) if one.sleep.conflict == "found" else _uncompared(one.record)
-        for one in _troubled(state)
-        if one.sleep.conflict
-    ]
-
-
-def _troubled(state: NodeState) -> list[Replica]:
-    """The replicas here of which something may be wrong, oldest first. The others hibernate."""
-    keys = state.awake | state.troubled | state.vanished
-    return sorted((state.replicas[key] for key in keys), key=lambda one: one.ticket)
-
-
-def _incomplete(turn: Turn) -> list[str]:
-    state, now = turn.state, turn.now
-    lacked = lacking(state)
-    groups = [
-        (group, keys)
-        for group in state.catalog.groups()
-        if len(group.example.members) > 1 and (keys := group.records.keys() & lacked)
-    ]
-    if not groups:
-        return []
-    total = sum(len(keys) for _, keys in groups)
-    line = f"this node has no complete copy yet of {total} of its databases"
-    for record in map(state.records.__getitem__, sorted(min(keys) for _, keys in groups)):
-        silent = sorted({*record.peers} - {*epochs.live(turn, record.peers)} - state.retired)
-        if known_nodes.beyond_agreement(state, record, (turn.me, *silent)):
-            name = f"{record.creation.app}/{record.creation.name}"
-            first = f"start {', '.join(silent)}, or retire what is gone, and " if silent else ""
-            then = f"if it stands still: {first}torpor recover {name}"
-            return [f"{line}; {name} has no majority without it; {then}"]
-    wait = min((one.until for one in state.uncopied.values()), default=now) - now
-    if wait > 0:
-        line += f"; those that sleep get theirs at their next wake, or in {roughly(wait)}"
-    return [f"{line}; let no further machine go until this is over"]
-
-
-def _alone(state: NodeState) -> list[str]:
-    """Databases whose only member this node was before it lost its store. No other member could
-    take it in again (F326)."""
-    lost = [
-        state.records[incarnation].creation
+def _incomplete(turn: Turn) -> Iterator[Finding]:
+    state, lacked = turn.state, lacking(turn.state)
+    groups = [one for one in state.catalog.groups() if len(one.example.members) > 1]
+    if sets := [keys for group in groups if (keys := group.records.keys() & lacked)]:
+        count, wait = (
+            sum(map(len, sets)),
+            min((it.until for it in state.uncopied.values()), default=0),
+        )
+        severity, then = "warning", "Stop no further node until they are rebuilt."
+        if wait > turn.now:
+            then += (
+                f" Hibernating ones follow at their next wake, or in {roughly(wait - turn.now)}."
+            )
+        for record in (state.records[min(keys)] for keys in sets):
+            down = sorted({*record.peers} - {*epochs.live(turn, record.peers)} - state.retired)
+            if beyond_agreement(state, record, (turn.me, *down)):
+                first = f"start {', '.join(down)}, or retire what is dead, and " if down else ""
+                then = f"If it stalls: {first}torpor recover {_name(record)}"
+                severity, then = "critical", f"{_name(record)} has no quorum without it. {then}"
+        summary = f"{_have(count)} no complete replica on this node yet"
+        yield Finding(severity, "rebuilding", summary, then, databases=count)
+    alone = [
+        state.records[key]
         for group in state.catalog.groups("active", "hibernating")
-        if group.example.only(state.config.peer)
-        for incarnation in sorted(group.records.keys() - state.replicas.keys())
+        if group.example.only(turn.me) and not state.syncing
+        for key in sorted(group.records.keys() - state.replicas.keys())
     ]
-    if not lost or state.syncing:
-        return []
-    line = f"this node has lost its store, and is the only member of {len(lost)} of the databases"
-    return [f"{line}: they stand still until, here, torpor recover {lost[0].app}/{lost[0].name}"]
+    if alone:  # no other member could rebuild it (F326)
+        summary = f"This node has lost its store, and is the only member of {len(alone)} databases"
+        then = f"They are unavailable. Run on this node: torpor recover {_name(alone[0])}"
+        yield Finding("critical", "store-lost", summary, then, databases=len(alone))
 
 
-def _outnumbered(state: NodeState, now: int) -> list[str]:
-    """A database with a copy here, of which most members have said that they have none (F298)."""
-    since = now - 2 * limits.REBUILD_REPEAT_MAX
-    for one in _troubled(state):
-        asking = {peer for peer, at in one.membership.requested_at.items() if at > since}
-        without = tuple((one.membership.absent | asking) - {state.config.peer})
-        born = one.record.phase != "creating" and not one.needs_copy
-        if without and born and known_nodes.beyond_agreement(state, one.record, without):
-            name = f"{one.record.creation.app}/{one.record.creation.name}"
-            then = f"if it stands still: torpor recover {name}"
-            return [f"most members of {name} have no copy; {then}"]
-    return []
-
-
-def _voiceless(turn: Turn) -> list[str]:
-    """Databases for which this node will never learn what it had promised (P62), so that those who
-    can promise are no majority (F320). A member that is heard, and could tell, does so at once."""
-    state = turn.state
-    stuck: list[Record] = []
-    fellows: set[Peer] = set()
-    for incarnation, told in sorted(state.forgotten.items()):
+def _lost_promises(turn: Turn) -> Iterator[Finding]:
+    """Databases for which this node will never learn what it had promised (P62, F320). A live
+    member that could report it does so at once."""
+    state, stuck, fellows = turn.state, list[Record](), set[Peer]()
+    for incarnation, reported in sorted(state.forgotten.items()):
         replica = state.replicas.get(incarnation)
         if replica is not None and not replica.needs_copy and not state.syncing:
-            mute = [peer for peer in replacement.able(turn) if peer not in told]
-            if known_nodes.beyond_agreement(state, replica.record, tuple(mute)):
-                stuck.append(replica.record)
+            mute = tuple(peer for peer in replacement.able(turn) if peer not in reported)
+            stuck += [replica.record] * beyond_agreement(state, replica.record, mute)
             fellows.update(peer for peer in mute if peer != turn.me and replica.record.counts(peer))
-    if not stuck:
-        return [
-            f"this node and {peer} have lost their stores, and wait for each other: databases on "
-            "both serve, but cannot be dropped, and bear fewer failures; if this lasts: "
-            f"torpor node retire {peer} --force, or this node instead"
-            for peer in sorted(fellows)[:1]
-        ]
-    line = (
-        f"most members of {len(stuck)} of the databases here are retired, or have lost their "
-        "stores: those may serve, but never sleep, and are not repaired"
-    )
-    return [
-        f"{line}; if this lasts: torpor recover {stuck[0].creation.app}/{stuck[0].creation.name}"
-    ]
+    if stuck:
+        summary = f"{_have(len(stuck))} a majority of members that are retired or lost their stores"
+        then = (
+            "They may serve, but never sleep, and are not repaired. If this lasts: torpor recover"
+        )
+        yield Finding("critical", "promises-lost", summary, f"{then} {_name(stuck[0])}")
+    elif fellows:
+        summary = f"This node and {min(fellows)} have lost their stores, and wait for each other"
+        then = (
+            "Databases on both serve, but cannot be dropped, and tolerate fewer failures. If this "
+            f"lasts: torpor node retire {min(fellows)} --force, or this node instead."
+        )
+        yield Finding("warning", "promises-lost", summary, then)
 
 
-def _roomless(turn: Turn) -> list[str]:
-    """Other nodes were asked for a new copy a moment ago, and none had room."""
-    waiting = [
+def _capacity(turn: Turn, replicas: list[Replica]) -> Iterator[Finding]:
+    state = turn.state
+    if admission.overloaded(state):
+        summary = f"The CPU is overloaded with {admission.running(state)} awake databases"
+        yield Finding("warning", "overloaded", summary, "Wakes and creations are rejected.")
+    if state.load() >= state.config.max_databases:
+        summary = f"max_databases ({state.config.max_databases}) reached"
+        yield Finding("info", "max-databases", summary, "Idle databases hibernate early.")
+    live = epochs.live(turn, state.known)
+    nodes = {peer for peer in live if not maintenance.is_decommissioning(turn, peer)}
+    rejected = [  # by all nodes, so not once another one has joined
         one
-        for one in _troubled(turn.state)
-        if turn.now < one.membership.offers.until
-        and one.membership.offers.heard
-        and not observe.settled(turn, one.record)
+        for one in replicas
+        if turn.now < (offers := one.membership.offers).until
+        if offers.heard and nodes <= {*offers.heard, *one.record.peers}
     ]
-    if not waiting:
-        return []
-    line = f"no other node has offered room for a new copy of {len(waiting)} of the databases here"
-    why = f"{_needs(waiting)}, and torpor status on those nodes shows other causes"
-    return [f"{line}: {why}; make room there, or let another machine join"]
+    for waiting, where in (
+        ([one for one in rejected if not observe.settled(turn, one.record)], "any other node"),
+        (
+            [one for one in replicas if one.membership.lost and join.too_large(turn, one)],
+            "this node's disk",
+        ),
+    ):  # F68, F329
+        if waiting:
+            largest = max(waiting, key=lambda one: (one.membership.copy_size, one.internal))
+            size = f"{max(1, largest.membership.copy_size >> 20)} MiB beyond node.disk_reserve"
+            summary = f"{_have(len(waiting))} found no room for a replica on {where}"
+            then = f"A replica of {_name(largest.record)} needs {size}. Check the free space."
+            yield Finding("warning", "no-room", summary, then, databases=len(waiting))
 
 
-def _too_large(turn: Turn) -> list[str]:
-    """Copies that this node does not begin (F329)."""
-    lacked = [turn.state.replicas[one] for one in turn.state.lacking]
-    waiting = [one for one in lacked if join.too_large(turn, one)]
-    if not waiting:
-        return []
-    line = f"{len(waiting)} of the copies that this node lacks wait for room on its disk"
-    return [f"{line}: {_needs(waiting)}; make room, or let another machine join"]
+def _outnumbered(turn: Turn, replica: Replica) -> Finding | None:
+    """Most members have reported that they have no replica (F298)."""
+    since, record = turn.now - 2 * limits.REBUILD_REPEAT_MAX, replica.record
+    requesting = {peer for peer, at in replica.membership.requested_at.items() if at > since}
+    without = tuple((replica.membership.absent | requesting) - {turn.me})
+    created = record.phase != "creating" and not replica.needs_copy
+    if not (without and created and beyond_agreement(turn.state, record, without)):
+        return None
+    summary, then = (
+        f"Most members of {_name(record)} have no replica",
+        "If it stalls: torpor recover",
+    )
+    return Finding("critical", "outnumbered", summary, f"{then} {_name(record)}", databases=1)
 
 
-def _needs(waiting: list[Replica]) -> str:
-    largest = max(waiting, key=lambda one: (one.membership.copy_size, one.internal))
-    creation, size = largest.record.creation, max(1, largest.membership.copy_size >> 20)
-    return f"a copy of {creation.app}/{creation.name} needs {size} MiB beyond node.disk_reserve"
+def _damaged(turn: Turn, replica: Replica) -> Finding | None:
+    """With one or two members no replica is given up automatically: no quorum is left (F330)."""
+    record, name = replica.record, _name(replica.record)
+    crashes = (
+        "crashed: " in replica.error and replica.process.failures > 1 and len(record.joined) <= 2
+    )
+    missing = replica.membership.lost == "missing" or replica.incarnation in turn.state.vanished
+    if not (crashes or (missing and len(record.members) == 1)):
+        return None
+    files = f"the data directory's {replica.internal}/{replica.incarnation}/rqlite/db.sqlite*"
+    then = f"keep {files} elsewhere, torpor drop {name}, and import that db.sqlite or a backup"
+    for other in {member.peer for member in record.joined} - {turn.me}:
+        then = f"move {replica.internal} out of this node's data directory, and run on {other}: "
+        then += f"torpor recover {name}"
+    then = f"If its files are damaged or missing: {then}"
+    return Finding("critical", "damaged", f"{name} cannot start on this node", then, databases=1)
 
 
-def _displaced(turn: Turn) -> list[str]:
+def _diverged(replica: Replica) -> Finding:
+    name, peers = _name(replica.record), ", ".join(replica.record.peers)
+    if replica.sleep.conflict == "found":
+        summary = f"CONFLICT: the replicas of {name} on {peers} differ, and no majority is alike"
+        then = "Strong reads show the leader's. Export it now, and import what is right elsewhere."
+        return Finding("critical", "diverged", summary, then, databases=1)
+    then = (
+        "Their bytes do, which can be harmless, and their rows could not be compared. That needs "
+        "free disk of twice its size on each member, and is retried at its next sleep. If it is "
+        "too large for that, export it and import it under a new name."
+    )
+    return Finding("warning", "uncompared", f"The replicas of {name} may differ", then)
+
+
+def _displaced(turn: Turn) -> Iterator[Finding]:
     """Databases whose members know this node by an earlier address (F333)."""
-    replica = turn.state.replicas
-    groups = [
-        keys
-        for group in turn.state.catalog.groups()
-        if observe.displaced(turn, group.example)
-        and (keys := group.records.keys() & replica.keys())
-    ]
-    if not groups:
-        return []
-    first = max((replica[min(keys)].record for keys in groups), key=lambda one: len(one.joined) > 2)
-    total = sum(map(len, groups))
-    old = next(one.host for one in first.members if one.peer == turn.me)
-    name = f"{first.creation.app}/{first.creation.name}"
-    line = f"{total} of the databases look for this node at {old}, its earlier address"
-    then = f"or have the copy here made anew, unless it happens to lead: torpor wake {name}"
-    if len(first.joined) == 2:
-        then = f"since the two members of {name} cannot make a copy anew"
-    return [f"{line}; if that does not lead here any more, give it back, {then}"]
+    state = turn.state
+    groups = [one for one in state.catalog.groups() if observe.displaced(turn, one.example)]
+    if keys := sorted(key for one in groups for key in one.records.keys() & state.replicas.keys()):
+        first = max((state.records[key] for key in keys), key=lambda one: len(one.joined) > 2)
+        old = next(one.host for one in first.members if one.peer == turn.me)
+        then = f"or have the replica rebuilt, unless it leads: torpor wake {_name(first)}"
+        if len(first.joined) == 2:
+            then = f"since the two members of {_name(first)} cannot rebuild a replica."
+        summary = f"{_have(len(keys))} this node on record at {old}, its earlier address"
+        then = f"If that no longer leads here, restore it, {then}"
+        yield Finding("warning", "address-changed", summary, then, databases=len(keys))
 
 
-def _damaged(state: NodeState) -> list[str]:
-    """With one or two members, no copy is given up by itself, since no majority is left (F330)."""
-    for one in _troubled(state):
-        dies = "crashed: " in one.error and one.process.failures > 1 and len(one.record.joined) <= 2
-        lost = one.membership.lost == "missing" or one.incarnation in state.vanished
-        if dies or (lost and len(one.record.members) == 1):
-            name = f"{one.record.creation.app}/{one.record.creation.name}"
+def error_of(replica: Replica) -> str:
+    """The replica's last error, if it still describes the present. A hibernating replica does not
+    try again by itself, so only a failure of its own rqlited stays until its next wake. Other
+    causes, such as load or a node that is down, have findings of their own while they last."""
+    transient = replica.problem != "instance-failed" and not replica.membership.lost
+    return "" if replica.state == "hibernating" and transient else replica.error
+
+
+def _errors(replicas: list[Replica]) -> Iterator[Finding]:
+    by_error: dict[str, list[Record]] = {}
+    for one in replicas:
+        if (error := error_of(one)) and one.state != "quarantined":
+            by_error.setdefault(error, []).append(one.record)
+    for error, (first, *more) in by_error.items():
+        names = _name(first) + (f" and {len(more)} more" if more else "")
+        yield Finding("warning", "replica-error", f"{names}: {error}", databases=1 + len(more))
+
+
+def _orphaned(state: NodeState) -> Iterator[Finding]:
+    """Data of a database that no node knows. Only a person can say if it is needed (F80)."""
+    if unknown := [] if state.syncing else orphans.unknown(state):
+        incarnation = min(unknown)
+        internal = state.leftovers[incarnation].internal
+        try:
+            one = DatabaseName.of_internal(internal)
             then = (
-                f"keep the data directory's {one.internal}/{one.incarnation}/rqlite/db.sqlite* "
-                f"elsewhere, torpor drop {name}, and import that db.sqlite or a backup"
+                f"It may be the last replica. torpor drop {one.app}/{one.name} --incarnation "
+                f"{incarnation} moves it to the trash, from where torpor undrop brings it back."
             )
-            for other in {member.peer for member in one.record.joined} - {state.config.peer}:
-                then = (
-                    f"move {one.internal} out of this node's data directory, and run on {other}: "
-                    f"torpor recover {name}"
-                )
-            return [f"{name} cannot start here; if its files are damaged or gone: {then}"]
-    return []
-
-
-def _uncompared(record: Record) -> str:
-    return (
-        f"the copies of {record.creation.app}/{record.creation.name} may differ: "
-        "their bytes do, which "
-        "can be harmless, and their rows could not be compared. That needs free disk of twice its "
-        "size on each member, and is tried again at its next sleep. If it is too large for that, "
-        "export it and import it under a new name"
-    )
-
-
-def _short(turn: Turn, missing: set[Peer]) -> list[str]:
-    """How many databases have fewer copies than they should have, and what becomes of
-    them (R44)."""
-    state = turn.state
-
-    def lacks(one: Record) -> bool:
-        return (
-            any(not member.raft or member.peer not in state.known for member in one.members)
-            or len(one.joined) < one.wanted
-            or not missing.isdisjoint(one.peers)
-        ) and not known_nodes.beyond_agreement(state, one)
-
-    groups = [one for one in state.catalog.groups("active", "hibernating") if lacks(one.example)]
-    short = [group.example for group in groups]
-    if not short:
-        return []
-    few = [
-        one
-        for one in short
-        if len(one.joined) < 3 and any(member.peer in missing for member in one.joined)
-    ]
-    largest = max(max(len(one.members), one.wanted) for one in short)
-    awaited = sorted(
-        peer
-        for peer in missing
-        if not observe.is_dead(turn, peer) and any(one.member(peer) for one in short)
-    )
-    if len(few) == len(short):
-        then = "with one or two members they cannot replace one: start its node again"
-        if left := next((one.creation for one in few if len(one.joined) == 2), None):
-            then += (
-                "; if it never comes back: torpor node retire PEER, and then, on the machine that "
-                f"is left, torpor recover {left.app}/{left.name}"
-            )
-    elif len(state.known) - len(missing) < largest:
-        start = "start the silent one, or " if missing else ""
-        then = f"they wait for a machine: {start}let another one join"
-    elif not any(enough(epochs.live(turn, one.peers), one) for one in short):
-        then = "most members are silent, so no copy can be made: start them, or retire them"
-    elif missing and len(replacement.able(turn)) < majority(len(state.known)):
-        then = "nothing is repaired while so many nodes are silent: start them, or retire them"
-    elif not awaited:
-        then = "new copies are made, of the awake databases first"
-    elif not state.config.replace_after:
-        then = "start the silent node again, or let others take its place: torpor node retire PEER"
-    else:
-        then = "; ".join(_countdown(turn, peer) for peer in awaited)
-    total = "1 database lacks" if size_of(groups) == 1 else f"{size_of(groups)} databases lack"
-    return [f"{total} a copy; {then}"]
-
-
-def _countdown(turn: Turn, peer: Peer) -> str:
-    state = turn.state
-    silent_enough = state.silent.get(peer, turn.now) + state.config.replace_after
-    left = max(silent_enough, state.away.get(peer, 0)) - turn.now
-    return f"unless {peer} is back in {roughly(left)}, other nodes take its place"
-
-
-def _drained(turn: Turn, peer: Peer, databases: int) -> str:
-    """What is left to do until a node is out of service (R68)."""
-    state = turn.state
-    if not databases:
-        then = f"{'stop it, then ' if is_live(turn, peer) else ''}torpor node retire {peer}"
-        return f"{peer} has no databases any more: {then}"
-    left = f"{peer} is taken out of service, and is a member of {databases} databases"
-    having = [group.example for group in state.catalog.groups() if peer in group.example.peers]
-    staying = sum(
-        is_live(turn, one) and not maintenance.is_decommissioning(turn, one) for one in state.known
-    )
-    if staying < max(record.wanted for record in having):
-        return f"{left}; they wait for another machine that could take its place"
-    return f"{left}; they move to others, a few at a time"
-
-
-def _lost(state: NodeState) -> list[str]:
-    """Databases that nobody can bring back but an operator (F67)."""
-    groups = state.catalog.groups()
-    beyond = [group for group in groups if known_nodes.beyond_agreement(state, group.example)]
-    lost = [group for group in beyond if group.example.phase != "creating"]
-    if not lost:
-        return [
-            f"the creation of {name} has lost most machines for good: torpor drop {name}"
-            for group in beyond
-            for name in (
-                f"{one.creation.app}/{one.creation.name}" for one in group.records.values()
-            )
-        ]
-    examples = [group.example for group in lost]
-    first = max(examples, key=lambda one: not state.retired.issuperset(one.peers))
-    name, left = (
-        f"{first.creation.app}/{first.creation.name}",
-        sorted({*first.peers} - state.retired),
-    )
-    total = "1 database has" if size_of(lost) == 1 else f"{size_of(lost)} databases have"
-    if not left:
-        then = f"torpor drop {name} frees its name, for the import of a backup"
-        return [f"{total} lost all machines for good; {then}"]
-    command = f"torpor recover {name}, on {' or '.join(left)}"
-    return [f"{total} lost most machines for good; to go on with what is left: {command}"]
-
-
-def _leftover(state: NodeState) -> list[str]:
-    """Data on this node of which no node knows the database. Only a person can say whether somebody
-    needs it (F80)."""
-    unknown = [] if state.syncing else orphans.unknown(state)
-    if not unknown:
-        return []
-    incarnation = min(unknown)
-    internal = state.leftovers[incarnation].internal
-    try:
-        one = DatabaseName.of_internal(internal)
-    except InvalidName:
-        return [f"{internal}/{incarnation} in the data directory is data of no database"]
-    count = "1 database lies" if len(unknown) == 1 else f"{len(unknown)} databases lies"
-    name = f"{one.app}/{one.name}"
-    then = f"torpor drop {name} --incarnation {incarnation} moves it to the trash of this node"
-    back = f"from there torpor undrop {name} brings it back"
-    return [f"data of {count} here that no node knows, perhaps the last copy; {then}, and {back}"]
-
-
-def parted(record: Record) -> str:
-    creation, incarnation = record.creation, record.incarnation
-    name = f"{creation.app}/{creation.name}"
-    return (
-        f"CONFLICT: the name {name} had two databases; {incarnation} is quarantined: nobody "
-        f"serves, changes or deletes it; its data is in "
-        f"<data_dir>/{creation.internal}/{incarnation} "
-        f"on {' or '.join(record.peers)}; torpor drop {name} --incarnation {incarnation} moves it "
-        f"to their trash; there, torpor undrop {name} gives you its rows with --file, or puts them "
-        "in place of the other one's with --replace"
-    )
-
-
-def _differing(record: Record) -> str:
-    return (
-        f"CONFLICT: the copies of {record.creation.internal} on {', '.join(record.peers)} "
-        "differ, and no majority of them is alike; strong reads show that of "
-        "whoever leads. Export it now, look what is missing, and import what is right "
-        "into a new database"
-    )
+        except InvalidName:
+            then = f"See {internal}/{incarnation} in the data directory."
+        summary = f"{_have(len(unknown))} data on this node, but no record on any node"
+        yield Finding("warning", "orphaned", summary, then, databases=len(unknown))

@@ -15,6 +15,7 @@ from protocol.cluster import digest, epochs, maintenance, placement
 from protocol.cluster.liveness import eligible, is_live
 from protocol.ids import DatabaseName, Peer
 from protocol.report import advice
+from protocol.report.advice import Finding
 from protocol.state.node import NodeState
 from protocol.state.replica import Decided, Replica
 from protocol.turn import Turn
@@ -58,7 +59,7 @@ class NodeView:
     max_databases: int
     workers: int
     peers: tuple[PeerStatus, ...]
-    advice: tuple[str, ...]
+    advice: tuple[Finding, ...]
 
 
 @frozen
@@ -136,7 +137,7 @@ def node(state: NodeState, now: int) -> NodeView:
         max_databases=state.config.max_databases,
         workers=len(state.workers),
         peers=peers,
-        advice=tuple(advice.of_node(turn, members)),
+        advice=tuple(advice.of_node(turn)),
     )
 
 
@@ -225,7 +226,7 @@ def _database(record: Record, here: Replica | None) -> DatabaseView:
         sleep_after=record.preference.sleep_after,
         error=here.error
         if here
-        else advice.parted(record)
+        else str(advice.quarantined(record))
         if record.phase == "quarantined"
         else "",
         decisions=tuple(here.decisions) if here else (),

@@ -6,7 +6,7 @@ awake (R41)."""
 from __future__ import annotations
 
 from protocol import limits
-from protocol.cluster import directory
+from protocol.cluster import directory, quotas
 from protocol.create import orphaned, requester
 from protocol.hibernate import stopping, voting, wake
 from protocol.ids import DatabaseName, InvalidName
@@ -27,7 +27,7 @@ def on_ask(turn: Turn, ask: DatabaseRequest) -> None:
         return
     if ask.forwarded:
         turn.state.forwarded.add(ask.request)
-    if not ask.creates:
+    if not (ask.creates and quotas.may_create(turn.state, ask.app, ask.name)):
         turn.state.lookups.add(ask.request)
     living = orphaned.living(turn.state, internal)
     if not living and ask.forwarded:

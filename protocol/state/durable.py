@@ -38,6 +38,7 @@ def _rows(state: NodeState) -> Iterator[tuple[str, Any]]:
     yield from ((f"name/{internal}", held) for internal, held in state.names.items())
     yield from ((f"record/{incarnation}", record) for incarnation, record in state.records.items())
     yield from ((f"key/{digest}", key) for digest, key in state.keys.items())
+    yield from ((f"limit/{key}", limit) for key, limit in state.quotas.items())
     yield from ((f"known/{peer}", node) for peer, node in state.nodes.items())
     yield from ((f"retired/{peer}", Retired(peer)) for peer in state.retired)
     yield from (

@@ -24,7 +24,7 @@ from protocol.state.rounds import (
 )
 from protocol.timers import Timers
 from protocol.wire.node_messages import SYNC_START, SyncCursor
-from protocol.wire.records import ApiKey, Attempt, Membership, Record
+from protocol.wire.records import ApiKey, AppLimit, Attempt, Membership, Record
 from protocol.wire.rows import Identity, Known, NamePromise, Stay
 
 
@@ -225,6 +225,12 @@ class NodeState:
     keys: dict[str, ApiKey] = Factory(dict[str, ApiKey])
     """By SHA-256 in hex: every API key that was ever known, including revoked and expired ones.
     Durable (P23)."""
+    quotas: dict[str, AppLimit] = Factory(dict[str, AppLimit])
+    """The limits of applications, by ``app/kind``. Durable (R69)."""
+    trash_grace: dict[str, int] = Factory(dict[str, int])
+    """Application → until when its new size limit does not apply to its trash (F308)."""
+    recovering: dict[str, Peer] = Factory(dict[str, Peer])
+    """``app/name`` → the node on which an operator recovers it (F297)."""
     key_leaves: dict[int, int] = Factory(dict[int, int])
     """The leaves of the digest tree of the API keys."""
     root: bytes = b""

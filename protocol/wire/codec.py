@@ -77,6 +77,7 @@ TAGS: Final[dict[int, type]] = {
     134: messages.DropRequest,
     135: messages.DropCheck,
     136: messages.PrepareDropCheck,
+    140: messages.SyncLimits,
     150: messages.SyncRequest,
     151: messages.SyncDone,
     160: messages.WakeProgress,
@@ -98,6 +99,7 @@ TAGS: Final[dict[int, type]] = {
     80: rows.PreparedDrop,
     81: records.Record,
     83: records.ApiKey,
+    90: records.AppLimit,
 }
 """Wire tags. A tag never gets another meaning. A class whose shape changes gets a new tag."""
 

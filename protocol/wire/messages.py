@@ -50,6 +50,7 @@ from protocol.wire.node_messages import (
     SyncCursor,
     SyncDone,
     SyncKeys,
+    SyncLimits,
     SyncNames,
     SyncPage,
     SyncRecords,
@@ -426,6 +427,7 @@ Message = (
     | SyncWant
     | SyncRecords
     | SyncKeys
+    | SyncLimits
     | KeyUpdate
 )
 
@@ -492,6 +494,7 @@ __all__ = [
     "SyncCursor",
     "SyncDone",
     "SyncKeys",
+    "SyncLimits",
     "SyncNames",
     "SyncPage",
     "SyncRecords",

@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 
 from attrs import frozen
 
-from protocol.wire.records import ApiKey, Record
+from protocol.wire.records import ApiKey, AppLimit, Record
 from protocol.wire.rows import NamePromise, Stay
 
 
@@ -250,3 +250,13 @@ class KeyUpdate:
     """Broadcast: an API key was created or revoked (P23)."""
 
     key: ApiKey
+
+
+@frozen
+class SyncLimits:
+    """Direct: the applications' limits in the leaves that differ. With number 0, a broadcast of
+    those that an operator has just changed (R69)."""
+
+    number: int
+    page: int
+    limits: tuple[AppLimit, ...]

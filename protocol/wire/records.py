@@ -306,3 +306,28 @@ def join_keys(left: ApiKey, right: ApiKey) -> ApiKey:
         ),
     )
     return evolve(chosen, revoked=left.revoked or right.revoked)
+
+
+LimitKind = Literal["size", "databases", "rate"]
+UNSET: Final = -1
+
+
+@frozen
+class AppLimit:
+    """One limit of an application (R69): bytes, databases, or requests a second. A ``value`` of 0
+    means unlimited, and ``UNSET`` that the settings apply. Versioned like a :class:`Preference`."""
+
+    app: str
+    kind: LimitKind
+    change: int
+    store: str
+    value: int
+
+    @property
+    def key(self) -> str:
+        return f"{self.app}/{self.kind}"
+
+
+def join_limits(left: AppLimit, right: AppLimit) -> AppLimit:
+    """The later version. The value breaks a tie, which only a rolled-back store can cause."""
+    return max(left, right, key=lambda one: (one.change, one.store, one.value))

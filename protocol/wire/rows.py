@@ -3,9 +3,9 @@
 The rows are durable (F24): a row is written before any message is sent that relies on it. The keys
 are ``identity``, ``name/<internal>``, ``promise/<incarnation>``, ``instance/<incarnation>``,
 ``record/<incarnation>`` (a :class:`protocol.wire.records.Record`), ``key/<sha256>`` (a
-:class:`protocol.wire.records.ApiKey`), ``seen/<store id>``, ``known/<peer>``, ``retired/<peer>``,
-``forgotten/<incarnation>``, ``moved/<incarnation>``, ``joining/<incarnation>``,
-``outcome/<incarnation>`` and ``withdrawn/<incarnation>``.
+:class:`protocol.wire.records.ApiKey`), ``limit/<app>/<kind>``, ``seen/<store id>``,
+``known/<peer>``, ``retired/<peer>``, ``forgotten/<incarnation>``, ``moved/<incarnation>``,
+``joining/<incarnation>``, ``outcome/<incarnation>`` and ``withdrawn/<incarnation>``.
 """
 
 from __future__ import annotations

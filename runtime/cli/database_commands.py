@@ -17,6 +17,7 @@ from typing import Any, Final
 import click
 from rich.console import Console
 
+from protocol.drop.newest import newest
 from protocol.ids import DatabaseName, InvalidName
 from runtime.cli.admin import Admin, Unreachable, json_too
 from runtime.cli.results import MODES
@@ -244,10 +245,10 @@ def _doubt(admin: Admin, copy: ReplicaFiles) -> str:
         ends = admin.request("log ends", internal=copy.name, incarnation=copy.incarnation)
     except Unreachable:
         return "; it may lack writes: this node does not run, so it cannot ask the others"
-    own = [*end_of(copy)]
-    best = max(nodes, key=lambda one: ends.get(one["peer"], own))
-    if ends.get(best["peer"], own) > own:
-        return f"; it may lack writes: {best['name']} has a newer copy"
+    others = {one["name"]: ends[one["peer"]] for one in nodes if one["peer"] in ends}
+    best = newest({"": end_of(copy)} | others)
+    if best and best[0]:
+        return f"; it may lack writes: {best[0]} has a newer replica"
     members = _members(copy)
     if not members:
         return "; it may lack writes: this node was no member when it came there"

@@ -36,7 +36,7 @@ def databases(admin: Admin, sort: str | None, limit: int | None, **which: str | 
     known, names = admin.request("databases", **which), admin.request("names")
     counts = {row["incarnation"]: row for row in admin.request("uses", **which)}
     answer = [
-        one | {key: row[key] for key in _COUNTED}
+        one | {key: row[key] for key in _COUNTED} | {"cluster_state": row["state"]}
         for one in known
         if (row := counts.get(one["incarnation"]))  # else it was dropped just now
     ]
@@ -49,12 +49,12 @@ def databases(admin: Admin, sort: str | None, limit: int | None, **which: str | 
         shown += [one for one in answer[limit:] if one["internal"] == last["internal"]]
         more.append(f"next page: --cursor {last['app']}/{last['name']}")
     table = new_table(
-        "database", "phase", "size", "queries", "wakes", "last used", "replicas", "members"
+        "database", "state", "size", "queries", "wakes", "last used", "replicas", "members"
     )
     for one in shown:
         table.add_row(
             f"{one['app']}/{one['name']}",
-            one["phase"],
+            one["cluster_state"],
             _size(one["size"]),
             f"{one['queries']:,}",
             f"{one['wakes']:,}",
@@ -119,7 +119,7 @@ def inspect(admin: Admin, database: str, html: Path | None, recordings: tuple[Pa
             ("ports", f"HTTP {one['http'] or '-'}, Raft {one['raft'] or '-'}"),
             ("waiting", f"{one['waiting']} clients"),
             ("sleeps after", _rests(one["sleep_after"])),
-            ("error", one["error"] or "none"),
+            ("last error", one["error"] or "none"),
         ):
             lines.add_row(heading, with_names(text, names))
         members = new_table("member", "Raft address", "node id")

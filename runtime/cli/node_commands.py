@@ -2,17 +2,9 @@
 
 from __future__ import annotations
 
-from itertools import islice
-from typing import Final
-
 import click
 
-from runtime.cli import last_copies
-from runtime.cli.admin import Admin, NodeRejected, json_too, new_table, pass_admin
-from runtime.node_names import with_names
-
-_NAMED: Final = 5
-"""The most databases that a refusal names."""
+from runtime.cli.admin import Admin, json_too, new_table, pass_admin
 
 
 @click.command()
@@ -21,7 +13,7 @@ _NAMED: Final = 5
 def status(admin: Admin) -> None:
     """Show the state of this node: what it hosts, which nodes it hears, and what is wrong
     here or on those nodes."""
-    answer = admin.request("status") | {"problems_elsewhere": admin.request("problems elsewhere")}
+    answer = admin.request("status") | {"problems": admin.request("problems")}
     heard = sum(peer["live"] for peer in answer["peers"])
     lines = new_table("", "")
     for name, text in (
@@ -45,9 +37,10 @@ def status(admin: Admin) -> None:
         ("sent directly", _counted(answer["sent"]["direct"])),
     ):
         lines.add_row(name, text)
-    names = {peer["peer"]: peer["name"] for peer in answer["peers"]}
-    problems = (*answer["problems"], *answer["problems_elsewhere"])
-    admin.show(answer, lines, *(f"! {with_names(text, names)}" for text in problems))
+    problems = [
+        f"{'-' if one['severity'] == 'info' else '!'} {one['text']}" for one in answer["problems"]
+    ]
+    admin.show(answer, *problems, *([""] if problems else []), lines)
 
 
 @click.command()
@@ -107,23 +100,9 @@ def retire(admin: Admin, peer: str, *, yes: bool, force: bool, lose_writes: bool
     if not yes:
         question = f"{peer} will never be heard again under its id, and its copies are given up."
         click.confirm(f"{question} Retire it?", abort=True)
-    if force and not lose_writes:
-        _keep_last_writes(admin, peer)
-    answer = admin.request(
-        "retire", peer=peer, force="all" if lose_writes else "yes" if force else None
-    )
+    override = "lose-writes" if lose_writes else "running" if force else None
+    answer = admin.request("retire", peer=peer, force=override)
     admin.show(answer, answer["detail"])
-
-
-def _keep_last_writes(admin: Admin, name: str) -> None:
-    if first := list(islice(last_copies.only_on(admin, name), _NAMED)):
-        raise NodeRejected(
-            f"{name} is not retired: it may have writes that no other member has, of "
-            f"{', '.join(first)}{' and perhaps more' if len(first) == _NAMED else ''}. Retire "
-            f"another node, or first run there: torpor recover {first[0]}; if that is not needed: "
-            f"torpor node decommission {name}. Failing that, --lose-writes retires it; "
-            "keep its data directory then, since torpor import can read the copies there"
-        )
 
 
 @node.command()

@@ -15,6 +15,7 @@ from typing import Any, Final
 
 import click
 
+from protocol.drop.newest import newest
 from runtime.cli.admin import Admin, pass_admin
 from runtime.cli.database_commands import restore
 from runtime.cli.importing import sending
@@ -132,18 +133,18 @@ def _not_lost(admin: Admin, where: Target, view: Mapping[str, Any]) -> str:
             f"torpor node retire {forgotten[-1]} --force"
         )
     # An incomplete copy has a vote, so its log may be the only one with the last writes (F311).
-    having = [nodes[peer] for peer in members if peer in nodes and any(ends.get(peer, ()))]
-    if not having:
+    best = newest({peer: ends[peer] for peer in members if peer in nodes and peer in ends})
+    if not best:
         return (
             "no node has a copy with Raft's log; `torpor drop` frees its name, for the import of a "
             f"backup, or of a member's {where.internal}/{view['incarnation']}/rqlite/db.sqlite: if "
             "one is left, first keep it elsewhere, with its -wal"
         )
-    best = max(having, key=lambda one: (ends[one["peer"]], one["me"]))
-    me = next((one["peer"] for one in having if one["me"]), "")
-    if not best["me"] and not (me and _catches_up(admin, where, view, me, ends[best["peer"]])):
-        own = "an older" if me else "no"
-        return f"this node has {own} copy; run the command on {best['name']}"
+    me = next((peer for peer in members if peer in nodes and nodes[peer]["me"]), "")
+    has_log = any(ends.get(me, ()))
+    if me not in best and not (has_log and _catches_up(admin, where, view, me, ends[best[0]])):
+        own = "an older" if has_log else "no"
+        return f"this node has {own} replica; run the command on {nodes[best[0]]['name']}"
     return ""
 
 
@@ -154,7 +155,7 @@ def _catches_up(
     compares again."""
     time.sleep(_CATCHES_UP_S)
     ends = admin.request("log ends", internal=where.internal, incarnation=view["incarnation"])
-    return ends.get(peer, []) >= end
+    return peer in newest({peer: ends.get(peer, ()), "ahead": end})
 
 
 def _answers(where: Target) -> bool:
@@ -177,4 +178,4 @@ def _in_trash(admin: Admin, where: Target, incarnation: str) -> ReplicaFiles:
     copies = [one for one in directories.in_trash(where.internal) if one.incarnation == incarnation]
     if not copies:
         raise Failed("the trash of this node has no copy of it")
-    return max(copies, key=end_of)
+    return copies[(newest(dict(enumerate(map(end_of, copies)))) or [0])[0]]

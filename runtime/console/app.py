@@ -34,7 +34,6 @@ from starlette.routing import Route
 from runtime.console import metrics
 from runtime.console.cache import Shared, request_node
 from runtime.node.rpc import Rejected, Unreachable
-from runtime.node_names import with_names
 from runtime.settings.kinds import Address
 
 PAGE: Final = Path(__file__).with_name("page")
@@ -112,18 +111,15 @@ class Console:
         return Response(packed, headers={"Content-Encoding": "gzip"}, media_type="application/json")
 
     async def _make_cluster(self) -> tuple[dict[str, Any], bytes]:
-        cluster, rows = await asyncio.gather(
-            request_node(self._data_dir, "overview"), request_node(self._data_dir, "uses")
+        cluster, rows, problems = await asyncio.gather(
+            *(request_node(self._data_dir, do) for do in ("overview", "uses", "problems"))
         )
         status = await request_node(self._data_dir, "status")
-        names = {peer["peer"]: peer["name"] for peer in status["peers"]}
-        cluster |= {"databases": rows, "totals": _totals(rows)}
+        cluster |= {"databases": rows, "totals": _totals(rows), "problems": problems}
         cluster["machines"] = [
             peer | cluster["machines"].get(peer["peer"], {})
             for peer in sorted(status["peers"], key=itemgetter("name"))
         ]
-        problems = (*status["problems"], *cluster.pop("problems_elsewhere"))
-        cluster["problems"] = [with_names(text, names) for text in problems]
         cluster["version"] = status["version"]
         return cluster, gzip.compress(orjson.dumps(cluster), 1)
 

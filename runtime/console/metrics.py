@@ -30,6 +30,7 @@ GAUGES: Final = {
     "databases_in_conflict": "Databases whose name exists twice, or whose copies differ.",
     "database_hourly_wakes_max": "The most wakes of one copy here, in this hour or in the last.",
     "repairs_in_progress": "Databases for whose missing copy this node works now.",
+    "replicas_replacing": "Replicas on this node whose database is replacing a member.",
     "starts_waiting": "Copies that wait for their turn to start here.",
     "replicas": "Databases of which this node has a copy.",
     "replicas_awake": "Copies that are awake here.",

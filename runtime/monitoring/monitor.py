@@ -9,13 +9,17 @@ from __future__ import annotations
 import time
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from typing import Any, Final
 
+import attrs
 import msgspec
 import trio
 
+from protocol.drop.newest import newest
 from protocol.node import Node
 from protocol.report import advice
+from protocol.report.advice import Finding
 from protocol.state.catalog import size_of
 from protocol.wire.records import Member, Record
 from runtime.machine.directories import Directories
@@ -25,6 +29,7 @@ from runtime.monitoring.pace import Pace
 from runtime.monitoring.peer_query import PeerQuery
 from runtime.monitoring.raft_ports import RaftPorts
 from runtime.monitoring.usage import HOURS, STEP, STEPS, Usage, Use
+from runtime.node import legacy_limits
 from runtime.node_names import NAME, Names, with_names
 from runtime.rqlited import raft_log
 from runtime.transport.network import Network
@@ -35,11 +40,14 @@ LOOK_S: Final = 1.0
 """Between two looks for nodes whose name is not known."""
 SAVE_S: Final = 60.0
 """A node that is killed loses the counts of so many seconds."""
+CATCH_UP_S: Final = 2.0
+"""Seconds within which a follower of an awake database has the leader's last entries."""
 PROBLEMS: Final = 10
 """A node tells the others so many of its problems."""
 
-Counts = dict[str, tuple[int, int, int, int, bool]]
-"""Incarnation → queries, last use, wakes, bytes, and whether the node's copy is incomplete."""
+Counts = dict[str, tuple[int, int, int, int, bool, bool]]
+"""Incarnation → queries, last use, wakes, bytes, whether the node's replica is incomplete, and
+whether it is ``replacing``."""
 
 
 class Report(msgspec.Struct):
@@ -49,8 +57,6 @@ class Report(msgspec.Struct):
     awake: int
     most_awake: int
     machine: dict[str, float]
-    problems: list[str]
-    """Those that only this node can know of."""
 
 
 class Copy(msgspec.Struct):
@@ -98,7 +104,7 @@ class Monitor:
         self._host = PeerQuery(network, me, "host", str, lambda _: state.config.host)
         self._report = PeerQuery(network, me, "report", Report, self._own_report)
         self._count = PeerQuery(network, me, "counts", Counts, self._own_counts)
-        self._problems = PeerQuery(network, me, "problems", list[str], self._own_problems)
+        self._problems = PeerQuery(network, me, "problems", list[Finding], self._own_problems)
         self._copy = PeerQuery(network, me, "copy", Copy, self._own_copy)
         self._log_end = PeerQuery(network, me, "log end", tuple[int, int], self._own_log_end)
         self._reports: dict[str, Report] = {}
@@ -144,7 +150,7 @@ class Monitor:
             now = self._clock()
             self._pace.note(now, health.unfinished(self._state, now), self._state.records)
 
-    def forecast(self) -> list[str]:
+    def forecast(self) -> list[Finding]:
         """When the repairs that are under way will be done."""
         if not self._pace.under_way:
             return []
@@ -205,9 +211,6 @@ class Monitor:
                 peer: {"awake": one.awake, "most_awake": one.most_awake, **one.machine}
                 for peer, one in fresh.items()
             },
-            "problems_elsewhere": self._elsewhere(
-                heard, {peer: one.problems for peer, one in fresh.items()}
-            ),
             "step_s": STEP,
             "requests": [sum(one.recent.get(at, 0) for one in reports.values()) for at in steps],
             "awake": list(self._awake),
@@ -227,35 +230,40 @@ class Monitor:
             kept.update(counts)
         return [self._row(record, heard) for record in records]
 
-    async def problems_elsewhere(self) -> list[str]:
-        """What only other nodes know to be wrong, each with the peer that says so."""
-        others = self.heard() - {self._state.config.peer}
-        return self._elsewhere(others, await self._problems.send(others))
+    def problems(self) -> list[Finding]:
+        """What the runtime of this node finds, beside the engine's findings."""
+        found = [*status.of_monitors(self._about()), *self.raft_ports.problems()]
+        return found + legacy_limits.problems(self._directory)
 
-    def _elsewhere(self, heard: set[str], said: Mapping[str, list[str]]) -> list[str]:
-        """A node counts as heard for some time after its last heartbeat. That it is well is known
-        only if it says so now (F252)."""
+    async def problems_elsewhere(self) -> list[Finding]:
+        """What only other nodes know to be wrong. A node stays live for some time after its last
+        heartbeat, so it counts as healthy only if it responds now (F252)."""
+        others = self.heard() - {self._state.config.peer}
+        reported = await self._problems.send(others)
+        unresponsive = [Finding("warning", "unresponsive", "does not respond just now")]
         return [
-            f"{peer}: {text}"
-            for peer in sorted(heard - {self._state.config.peer})
-            for text in said.get(peer, ["does not answer just now"])
+            attrs.evolve(one, summary=f"{peer}: {one.summary}", node=peer)
+            for peer in sorted(others)
+            for one in reported.get(peer, unresponsive)
         ]
 
     def _row(self, record: Record, heard: set[str]) -> dict[str, Any]:
         """A query is counted by one node, and a wake by each member."""
-        creation, nothing = record.creation, (0, 0, 0, 0, False)
+        creation, nothing = record.creation, (0, 0, 0, 0, False, False)
         counts = {
             peer: self._counts[peer].get(creation.incarnation, nothing)
             for peer in self._state.known
             if peer in self._counts
         }
-        queries, last_used, wakes, sizes, _ = zip(nothing, *counts.values(), strict=True)
-        lacking = {peer for peer, (*_, incomplete) in counts.items() if incomplete}
+        queries, last_used, wakes, sizes, _, _ = zip(nothing, *counts.values(), strict=True)
+        lacking = {peer for peer, (*_, incomplete, _) in counts.items() if incomplete}
+        replacing = any(one[-1] for peer, one in counts.items() if peer in heard)
         copies, verdict = health.copies(record, heard - lacking)
         return {
             "database": f"{creation.app}/{creation.name}",
             "incarnation": creation.incarnation,
             "phase": record.phase,
+            "state": "replacing" if replacing else record.phase,
             "health": verdict,
             "replicas": copies,
             "wanted": record.wanted,
@@ -283,17 +291,40 @@ class Monitor:
         """How far the copy of each node has come, also in its trash, if it answers (F263, F301)."""
         return await self._log_end.send(self.heard(), f"{internal}/{incarnation}")
 
+    async def lacking(self, record: Record) -> tuple[str, ...]:
+        """The members that report that they have no complete replica, or have lost their store."""
+        members = (await self.copies(record))["members"]
+        return tuple(one["peer"] for one in members if one["lacking"] or one["forgotten"])
+
+    async def sole_writes(self, peer: str) -> tuple[str, ...] | None:
+        """The first database, as APP/NAME, whose newest log only this node has (F324); None if the
+        node does not respond. A member that was down may stay behind for long, because a
+        hibernating database is not woken to update it."""
+        for record in list(self._state.records.values()):
+            if peer not in record.peers or record.phase == "creating":
+                continue
+            query = partial(self.log_ends, record.creation.internal, record.incarnation)
+            if (last := (ends := await query()).get(peer)) is None:
+                return None
+            replicates = len(record.peers) > 1 and record.phase == "active"
+            deadline = trio.current_time() + CATCH_UP_S * replicates
+            while newest({one: ends.get(one, ()) for one in record.peers} | {peer: last}) == [peer]:
+                if trio.current_time() >= deadline:
+                    return (f"{record.creation.app}/{record.creation.name}",)
+                await trio.sleep(CATCH_UP_S / 20)
+                ends = await query()
+        return ()
+
     async def _own_log_end(self, subject: str) -> tuple[int, int]:
         internal, _, incarnation = subject.partition("/")
         directories = Directories(self._directory)
 
         def look() -> tuple[int, int]:
             # The trash is listed last, since the copy may be moved there meanwhile.
-            end = raft_log.end_of(directories.replica(internal, incarnation))
-            trashed = [
-                one for one in directories.in_trash(internal) if one.incarnation == incarnation
-            ]
-            return max([end, *map(raft_log.end_of, trashed)])
+            ends = [raft_log.end_of(directories.replica(internal, incarnation))]
+            trashed = directories.in_trash(internal)
+            ends += [raft_log.end_of(one) for one in trashed if one.incarnation == incarnation]
+            return next((ends[at] for at in newest(dict(enumerate(ends)))), (0, 0))
 
         return await trio.to_thread.run_sync(look, abandon_on_cancel=True)
 
@@ -302,7 +333,8 @@ class Monitor:
         counts: Counts = {}
         for key in incarnations.split():
             use, size = self.usage.databases.get(key, Use()), self.sizes.get(key, 0)
-            if any(one := (use.queries, use.last_used, use.wakes, size, key in lacking)):
+            replacing = key in self._state.awake and self._state.replicas[key].state == "replacing"
+            if any(one := (use.queries, use.last_used, use.wakes, size, key in lacking, replacing)):
                 counts[key] = one
         return counts
 
@@ -312,13 +344,11 @@ class Monitor:
             self._state.load(),
             self._state.config.max_databases,
             self._consumption.look(),
-            self._own_problems(),
         )
 
-    def _own_problems(self, _subject: str = "") -> list[str]:
-        troubles = advice.troubles(self._state, self._clock())
-        found = status.found_by_watches(self._about())
-        return [*found, *self.raft_ports.problems(), *troubles][:PROBLEMS]
+    def _own_problems(self, _subject: str) -> list[Finding]:
+        found = (*self.problems(), *advice.local(self._state, self._clock()))
+        return advice.worst_first(found)[:PROBLEMS]
 
     def _own_copy(self, incarnation: str) -> Copy:
         hosted, now = self._state.replicas.get(incarnation), self._clock()
@@ -333,7 +363,7 @@ class Monitor:
             or incarnation in self._state.vanished,
             incarnation in self._state.forgotten and not hosted.needs_copy,
             hosted.process.leader and hosted.process.state == "ready",
-            with_names(hosted.error, names),
+            with_names(advice.error_of(hosted), names),
             self.sizes.get(incarnation, 0),
             tuple(hourly.get(hour - ago, 0) for ago in reversed(range(HOURS))),
             tuple(

@@ -8,7 +8,7 @@ from typing import Final
 
 from attrs import Factory, define
 
-from protocol.report.advice import roughly
+from protocol.report.advice import Finding, roughly
 
 LOOKS: Final = 30
 """So many looks are remembered."""
@@ -39,13 +39,13 @@ class Pace:
         before = self._looks[-1][1] if self._looks else 0
         return before + sum(one in living for one in self._left - left)
 
-    def forecast(self, now: int, left: set[str], living: Container[str]) -> list[str]:
+    def forecast(self, now: int, left: set[str], living: Container[str]) -> list[Finding]:
         """One sentence, or none while nothing gets done. The wait before the first repair does not
         count for the pace."""
         since, before = min(self._looks, key=lambda one: (one[1], -one[0]), default=(now, 0))
         done, took = self._done(left, living) - before, now - since
         if not (done and left):
             return []
-        past = f"databases are repaired or moved: {done} in the last {roughly(took)}"
-        then = f"at this pace that takes about {roughly(len(left) * took // done)}"
-        return [f"{past}, {len(left)} to go; {then}"]
+        past = f"Databases repaired or moved: {done} in the last {roughly(took)}, {len(left)} to go"
+        then = f"At this pace that takes about {roughly(len(left) * took // done)}."
+        return [Finding("info", "repair-progress", past, then, databases=len(left))]

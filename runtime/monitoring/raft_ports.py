@@ -11,6 +11,7 @@ from typing import Final
 
 import trio
 
+from protocol.report.advice import Finding
 from protocol.wire.records import Member
 
 LOOK_S: Final = 1.0
@@ -70,9 +71,17 @@ class RaftPorts:
                 return
         self._blocked[member.peer] = member
 
-    def problems(self) -> list[str]:
+    def problems(self) -> list[Finding]:
+        then = (
+            "Its replicas may lack writes, and creations fail. Open the Raft ports between nodes."
+        )
         return [
-            f"{peer} is heard, but its Raft port {member.address} cannot be reached: copies there "
-            "may lack writes, and creations fail; open the Raft ports between all machines"
+            Finding(
+                "warning",
+                "raft-port-blocked",
+                f"{peer} is up, but its Raft port {member.address} is unreachable",
+                then,
+                peer,
+            )
             for peer, member in sorted(self._blocked.items())
         ]

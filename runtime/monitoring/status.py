@@ -1,18 +1,24 @@
-"""The engine's views as JSON, and what is wrong on a node as sentences (R61)."""
+"""Turns the engine's views and findings into the JSON of ``torpor status`` and the console (R61).
+
+The engine only knows a monotonic clock, so times of day are added here. Both programs show the
+same ``text``, and neither words a problem itself.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+import time
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
 import attrs
 
 from protocol.report import views
+from protocol.report.advice import Finding, worst_first
+from runtime.node_names import with_names
 
 
 def database(view: views.DatabaseView, now: int) -> dict[str, Any]:
-    """Give the time of each decision as seconds ago, since a node's monotonic clock means nothing
-    to a person."""
+    """A database with its decisions, each with its age. ``now`` is the engine's clock (µs)."""
     decisions = [
         {
             "ago_s": round((now - one.at) / 1e6, 3),
@@ -27,7 +33,7 @@ def database(view: views.DatabaseView, now: int) -> dict[str, Any]:
 
 
 def of(view: Any) -> dict[str, Any]:
-    """Use JSON's types: bytes as hex, times in seconds."""
+    """A view in JSON's types: bytes as hex, durations in seconds."""
     plain = attrs.asdict(
         view,
         value_serializer=lambda _of, _field, value: (
@@ -43,23 +49,56 @@ def of(view: Any) -> dict[str, Any]:
     return plain
 
 
-def found_by_watches(status: Mapping[str, Any]) -> list[str]:
-    """What the watches of a node have found."""
-    stuck = [
-        f"{one['database']} answers no strong read for {one['seconds']:.0f} s, and its "
-        f"rqlited (pid {one['pid']}) uses {one['cores']:.1f} cores: "
-        "a write that takes very long, or never ends"
-        for one in status["stuck"]
-    ]
-    still = [
-        f"the rqlited of {one['database']} (pid {one['pid']}) was stopped, or its disk has not "
-        f"answered, for {one['seconds']:.0f} s"
-        + (", and it does not end either: look at the disk" if one["killed"] else "")
-        for one in status["stalled"]
-    ]
-    return [
-        *stuck,
-        *still,
-        *status["full"],
-        *filter(None, [status["shortage"], status["tls"] and status["tls"]["problem"]]),
-    ]
+def problems(
+    findings: Iterable[Finding], names: Mapping[str, str], now: float
+) -> list[dict[str, Any]]:
+    """Findings for people and programs, worst first.
+
+    Args:
+        findings: In any order.
+        names: The name of each node, by peer id.
+        now: Unix seconds.
+
+    Returns:
+        For each: ``severity``, ``kind``, ``node`` (a name, or empty), ``databases`` (how many it
+        affects), ``since`` (Unix seconds, or None) and ``text``, with times in the local zone.
+    """
+    rows: list[dict[str, Any]] = []
+    for one in worst_first(findings):
+        since = None if one.age is None else round(now - one.age / 1e6)
+        summary = one.summary
+        if since is not None:
+            today = time.localtime(since)[:3] == time.localtime(now)[:3]
+            form = "%H:%M" if today else "%Y-%m-%d %H:%M"
+            summary += f" since {time.strftime(form, time.localtime(since))}"
+        rows.append(
+            {
+                "severity": one.severity,
+                "kind": one.kind,
+                "node": names.get(one.node, one.node),
+                "databases": one.databases,
+                "since": since,
+                "text": with_names(str(attrs.evolve(one, summary=summary)), names),
+            }
+        )
+    return rows
+
+
+def of_monitors(about: Mapping[str, Any]) -> Iterator[Finding]:
+    """What the monitors of the rqlited processes, the disk and the certificate report now."""
+    for one in about["stuck"]:
+        summary = f"{one['database']} answers no strong read for {one['seconds']:.0f} s"
+        usage = f"Its rqlited (pid {one['pid']}) uses {one['cores']:.1f} cores"
+        yield Finding("critical", "stuck", summary, f"{usage}: a very long or endless write.")
+    for one in about["stalled"]:
+        process = f"The rqlited of {one['database']} (pid {one['pid']})"
+        then = "It survives SIGKILL: check the disk." if one["killed"] else "Check the disk."
+        yield Finding(
+            "warning", "stalled", f"{process} is stalled for {one['seconds']:.0f} s", then
+        )
+    if about["shortage"]:
+        yield Finding("critical", "disk-full", about["shortage"])
+    if about["tls"] and about["tls"]["problem"]:
+        yield Finding("warning", "certificate", about["tls"]["problem"])
+    for text in about["full"]:
+        yield Finding("warning", "quota-reached", text)

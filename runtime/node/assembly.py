@@ -21,7 +21,8 @@ import structlog
 import trio
 from attrs import asdict, evolve, frozen
 
-from protocol.inputs import Boot, DiskChanged, Input, LeaderChanged
+from protocol.cluster import quotas
+from protocol.inputs import Boot, DiskChanged, Input, LeaderChanged, Recovering
 from protocol.node import Config, Node
 from protocol.replica import admission
 from protocol.report import views
@@ -39,7 +40,7 @@ from runtime.machine.quota import AT_ITS_LIMIT, Quota
 from runtime.machine.reserve import DiskReserve
 from runtime.monitoring.health import Consumption
 from runtime.monitoring.monitor import Monitor
-from runtime.node.applications import Applications
+from runtime.node import legacy_limits
 from runtime.node.console import ConsoleHost
 from runtime.node.control import Control
 from runtime.node.driver import Driver, monotonic
@@ -137,7 +138,8 @@ class Parts:
     control: Control
     monitor: Monitor
     recoveries: Recoveries
-    applications: Applications
+    trash_size: Callable[[str], int]
+    """Bytes that the dropped databases of an application may hold; 0: unlimited."""
     console: ConsoleHost | None
     recorder: Recorder | None
     """None if it is switched off."""
@@ -251,10 +253,16 @@ async def assemble(means: Prerequisites, instances: trio.Nursery) -> Parts:
     hosted = engine.state.replicas
 
     def size_of(app: str) -> int:
-        return applications.size(app)
+        return quotas.value(engine.state, app, "size", settings.database.max_size_per_app)
 
-    def may_create(app: str, name: str) -> bool:
-        return f"{app}/{name}" in recoveries.names or applications.may_create(app, name)
+    def trash_size(app: str) -> int:
+        default = settings.database.max_size_per_app
+        limit = quotas.trash_limit(engine.state, monotonic(), app, default)
+        return 0 if legacy_limits.problems(data_dir) else limit
+
+    def recovering(names: Mapping[str, str]) -> None:
+        gateway.close(tuple(names))
+        feed(Recovering(0, tuple(names.items())))
 
     def stored() -> int:
         return watches.sizes.total
@@ -305,9 +313,7 @@ async def assemble(means: Prerequisites, instances: trio.Nursery) -> Parts:
     if settings.console.listen is not None:
         listener = await bound(str(settings.console.listen), "console.listen")
         console = ConsoleHost(listener, data_dir, config.host)
-    recoveries = Recoveries(engine.state, monitor.heard, network, data_dir, gateway.close)
-    size = settings.database.max_size_per_app
-    applications = Applications(engine.state, monitor.heard, network, data_dir, size, gateway.allow)
+    recoveries = Recoveries(engine.state, monitor.heard, network, data_dir, recovering)
     control = Control(
         engine,
         feed,
@@ -316,7 +322,6 @@ async def assemble(means: Prerequisites, instances: trio.Nursery) -> Parts:
         restart=gateway.restart,
         monitor=monitor,
         recoveries=recoveries,
-        applications=applications,
         console=console,
     )
     executor = Executor(
@@ -327,7 +332,6 @@ async def assemble(means: Prerequisites, instances: trio.Nursery) -> Parts:
         gateway=gateway,
         names=partial(views.names, engine.state),
         incarnation=engine.incarnation,
-        may_create=may_create,
         directories=means.directories,
         operator=control.answered,
         decided=monitor.usage.decided,
@@ -344,9 +348,12 @@ async def assemble(means: Prerequisites, instances: trio.Nursery) -> Parts:
         )
     record = recorder.record if recorder is not None else None
     driver = Driver(engine, means.store, executor.run_effects, record=record)
+    legacy_limits.migrate(data_dir, means.store)
     rows = means.store.rows()
+    new = all(key.startswith("limit/") for key, _ in rows)
     # The first input, before any other can come.
-    driver.feed(Boot(0, os.urandom(32), rows, found=not rows and not means.joined))
+    driver.feed(Boot(0, os.urandom(32), rows, found=new and not means.joined))
+    recoveries.publish()
     known = len(
         {
             means.identity.peer,
@@ -365,7 +372,7 @@ async def assemble(means: Prerequisites, instances: trio.Nursery) -> Parts:
         control,
         monitor,
         recoveries,
-        applications,
+        trash_size,
         console,
         recorder,
         known,

@@ -17,17 +17,20 @@ import json
 import os
 import re
 import socket
-from collections.abc import Awaitable, Callable, Mapping
+import time
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from datetime import datetime
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, get_args
 
 import attrs
 import msgspec
 import structlog
 import trio
 
+from protocol.cluster import quotas
 from protocol.cluster.known_nodes import beyond_agreement
+from protocol.drop.newest import newest
 from protocol.effects import Answer
 from protocol.ids import DatabaseName, InvalidName
 from protocol.inputs import (
@@ -39,18 +42,19 @@ from protocol.inputs import (
     PutToSleep,
     Retire,
     RevokeKey,
+    SetLimits,
     SetPreference,
 )
 from protocol.node import Node
 from protocol.report import views
-from protocol.wire.records import SCOPES, Record, Scope
+from protocol.report.advice import Finding
+from protocol.wire.records import SCOPES, UNSET, LimitKind, Record, Scope
 from runtime.gateway.node_side.workers import NotRestarted
 from runtime.monitoring import status
 from runtime.monitoring.monitor import Monitor
-from runtime.node.applications import Applications
 from runtime.node.console import ConsoleHost
 from runtime.node.recoveries import Recoveries, Recovery
-from runtime.node.rpc import SOCKET, TIMEOUT_S, Rejected, outdated, short
+from runtime.node.rpc import SOCKET, TIMEOUT_S, Rejected, short, timeout_of
 from runtime.node_names import with_names
 
 LINE: Final = 64 * 1024
@@ -60,6 +64,7 @@ PAGE: Final = 250
 """The most names in one answer of a listing."""
 
 log = structlog.stdlib.get_logger("control")
+_LIMITS: Final[tuple[LimitKind, ...]] = get_args(LimitKind)
 _LOOKS: Final = 20
 _LOOK_S: Final = 0.1
 """How often, and how far apart, a recovery compares the copies."""
@@ -87,7 +92,6 @@ class Control:
         restart: Callable[[], Awaitable[int]],
         monitor: Monitor,
         recoveries: Recoveries,
-        applications: Applications,
         console: ConsoleHost | None,
     ) -> None:
         self._engine = engine
@@ -97,19 +101,17 @@ class Control:
         self._restart = restart
         self._monitor = monitor
         self._recoveries = recoveries
-        self._applications = applications
         self._names = monitor.names.shown
         self._console = console
         self._asked = 0
         self._waiting: dict[int, tuple[trio.Event, list[Answer]]] = {}
         self._do: dict[str, Callable[[Mapping[str, Any]], Any]] = {
             "status": self._status,
-            "nodes": lambda _: self._node()["peers"],
+            "nodes": lambda _: self._node(views.node(engine.state, clock()))["peers"],
             "names": lambda _: self._names(),
-            "peer": lambda request: self._peer(str(request.get("peer"))),
             "figures": self._figures,
             "overview": lambda _: monitor.overview(),
-            "problems elsewhere": lambda _: monitor.problems_elsewhere(),
+            "problems": self._problems,
             "replicas": lambda request: monitor.copies(self._record(request)),
             "console": self._console_link,
             "wake": self._wake,
@@ -131,7 +133,7 @@ class Control:
             "recovery imports": lambda request: recoveries.importing(str(request.get("database"))),
             "recovery end": lambda request: recoveries.end(str(request.get("database"))),
             "restart-gateway": self._restart_gateway,
-            "apps": lambda _: applications.listed(),
+            "apps": self._apps,
             "app set": self._app_set,
             "keys": self._keys,
             "key create": self._key_create,
@@ -161,10 +163,10 @@ class Control:
             async def one(stream: trio.SocketStream) -> None:
                 async with slots, stream:
                     with (
-                        trio.move_on_after(TIMEOUT_S),
+                        trio.move_on_after(TIMEOUT_S) as scope,
                         contextlib.suppress(trio.BrokenResourceError),
                     ):
-                        await stream.send_all(await self._reply(stream) + b"\n")
+                        await stream.send_all(await self._reply(stream, scope) + b"\n")
 
             listener = trio.SocketListener(trio.socket.from_stdlib_socket(listening))
             task_status.started()
@@ -173,7 +175,7 @@ class Control:
             listening.close()
             path.unlink(missing_ok=True)
 
-    async def _reply(self, stream: trio.SocketStream) -> bytes:
+    async def _reply(self, stream: trio.SocketStream, scope: trio.CancelScope) -> bytes:
         try:
             request = await _line(stream)
             do = self._do.get(str(request.get("do")))
@@ -181,6 +183,7 @@ class Control:
                 raise Rejected(
                     f"{request.get('do')!r} is not known; there are {', '.join(sorted(self._do))}"
                 )
+            scope.deadline += timeout_of(request["do"]) - TIMEOUT_S
             answer = do(request)
             if inspect.isawaitable(answer):
                 answer = await answer
@@ -217,20 +220,29 @@ class Control:
     # What is asked.
 
     def _status(self, _request: Mapping[str, Any]) -> Any:
-        report = self._node() | dict(self._about())
-        console = "" if self._console is None else self._console.url
-        problems = [
-            *report["advice"],
-            *self._monitor.forecast(),
-            *self._monitor.raft_ports.problems(),
-            *self._recoveries.problems(),
-            *self._applications.problems(),
-            *status.found_by_watches(report),
-        ]
-        return report | {"problems": problems, "console": console}
+        """Its ``problems`` are those that this node knows without querying another one."""
+        view = views.node(self._engine.state, self._clock())
+        return {
+            **self._node(view),
+            **self._about(),
+            "problems": self._shown_problems(view.advice),
+            "console": "" if self._console is None else self._console.url,
+        }
 
-    def _node(self) -> dict[str, Any]:
-        node, names = status.of(views.node(self._engine.state, self._clock())), self._names()
+    async def _problems(self, _request: Mapping[str, Any]) -> Any:
+        """The problems of the whole cluster."""
+        elsewhere = await self._monitor.problems_elsewhere()
+        return self._shown_problems(
+            (*views.node(self._engine.state, self._clock()).advice, *elsewhere)
+        )
+
+    def _shown_problems(self, findings: Iterable[Finding]) -> list[dict[str, Any]]:
+        own = (*self._recoveries.problems(), *self._monitor.problems(), *self._monitor.forecast())
+        return status.problems((*findings, *own), self._names(), time.time())
+
+    def _node(self, view: views.NodeView) -> dict[str, Any]:
+        node, names = status.of(view), self._names()
+        del node["advice"]
         for one in (node, *node["peers"]):
             one["name"] = names[one["peer"]]
         return node
@@ -322,17 +334,14 @@ class Control:
 
     async def _drop(self, request: Mapping[str, Any]) -> Any:
         """Data that belongs to no database can be dropped too, by its incarnation (F80)."""
-        if (name := f"{request.get('app')}/{request.get('name')}") in self._recoveries.names:
-            raise Rejected(f"{name} is being recovered; torpor status says where")
-        named = str(request.get("incarnation"))
-        chosen = named if named in self._engine.state.leftovers else self._chosen(request)
-        sent_at = request.get("sent_at")
-        if isinstance(sent_at, float) and (because := outdated(sent_at)):
-            raise Rejected(because)
-        record = self._engine.state.records.get(chosen)
+        named, state = str(request.get("incarnation")), self._engine.state
+        chosen = named if named in state.leftovers else self._chosen(request)
+        sent_at, record = request.get("sent_at"), state.records.get(chosen)
+        sent = round(sent_at * 1e6) if isinstance(sent_at, float) else 0
+        lacking: tuple[str, ...] = ()
         if record is not None and record.phase == "quarantined":
-            return await self._give_up(record)  # nobody would ever repair it (F11)
-        return await self._done(lambda number: DropDatabase(0, number, chosen))
+            lacking = await self._monitor.lacking(record)
+        return await self._done(lambda number: DropDatabase(0, number, chosen, lacking, sent))
 
     async def _begin_recovery(self, request: Mapping[str, Any]) -> Any:
         """Close the name, and drop the database. This may be repeated."""
@@ -357,7 +366,9 @@ class Control:
             in state.leftovers.keys() - state.records.keys() - state.replicas.keys()
         ):
             # The node has ended between the drop of an earlier try and the move to the trash.
-            await self._done(lambda number: DropDatabase(0, number, recovery.incarnation))
+            await self._done(
+                lambda number: DropDatabase(0, number, recovery.incarnation, recovery=True)
+            )
         return msgspec.to_builtins(recovery)
 
     async def _check_newest(self, database: str, record: Record) -> None:
@@ -366,9 +377,9 @@ class Control:
         newer: list[str] = []
         for _ in range(_LOOKS):
             ends = await self._monitor.log_ends(record.creation.internal, record.incarnation)
-            own = ends.get(self._engine.state.config.peer, (0, 0))
-            newer = [peer for peer in record.peers if ends.get(peer, own) > own]
-            if not newer:
+            me = self._engine.state.config.peer
+            newer = newest({peer: ends[peer] for peer in (me, *record.peers) if peer in ends})
+            if not newer or me in newer:
                 return
             await trio.sleep(_LOOK_S)
         await self._recoveries.end(database)
@@ -378,9 +389,10 @@ class Control:
 
     async def _give_up(self, record: Record) -> Any:
         """Drop a database, also if too few of its members have a copy to agree on that."""
-        members = (await self._monitor.copies(record))["members"]
-        lacking = tuple(one["peer"] for one in members if one["lacking"] or one["forgotten"])
-        return await self._done(lambda number: DropDatabase(0, number, record.incarnation, lacking))
+        lacking = await self._monitor.lacking(record)
+        return await self._done(
+            lambda number: DropDatabase(0, number, record.incarnation, lacking, recovery=True)
+        )
 
     def _record(self, request: Mapping[str, Any]) -> Record:
         return self._engine.state.records[self._chosen(request)]
@@ -408,23 +420,13 @@ class Control:
         return meant[0]
 
     async def _retire(self, request: Mapping[str, Any]) -> Any:
-        """A node that runs, and has copies, is most likely named by mistake (F299). One that
-        recovers a database is no member of it any more, and has its rows in the trash (F324)."""
-        peer, state = self._peer(str(request.get("peer"))), self._engine.state
-        count = state.catalog.per_node[peer]
-        force, recovering = request.get("force"), min(self._recoveries.on(peer), default="")
-        if recovering and force != "all" and (force or await self._monitor.answers(peer)):
-            raise Rejected(
-                f"{peer} is not retired: it has the rows of {recovering}. First finish there: "
-                f"torpor recover {recovering}; --lose-writes gives them up"
-            )
-        if count and peer != state.config.peer and not force and await self._monitor.answers(peer):
-            name = self._names()[peer]
-            raise Rejected(
-                f"{name} is not retired: it runs, and is a member of {count} of the databases; "
-                f"torpor node decommission {name} moves them first; --force gives them up"
-            )
-        return await self._done(lambda number: Retire(0, number, peer))
+        """Collect what only other nodes know. The engine decides (:mod:`protocol.drop.guards`)."""
+        peer, force = self._peer(str(request.get("peer"))), request.get("force") or ""
+        if force not in ("", "running", "lose-writes"):
+            raise Rejected("force is running or lose-writes")
+        sole = await self._monitor.sole_writes(peer) if force == "running" else ()
+        responds = sole is not None and await self._monitor.answers(peer)
+        return await self._done(lambda number: Retire(0, number, peer, force, responds, sole or ()))
 
     async def _decommission(self, request: Mapping[str, Any]) -> Any:
         peer = self._peer(str(request.get("peer") or self._engine.state.config.peer))
@@ -432,8 +434,27 @@ class Control:
             lambda number: Decommission(0, number, peer, not request.get("keep"))
         )
 
+    def _apps(self, _request: Mapping[str, Any]) -> Any:
+        """Each application that has databases or limits. A limit that is not set is None."""
+        state = self._engine.state
+        limited = {one.app for one in state.quotas.values() if one.value != UNSET}
+        return [
+            {"app": app, "databases": state.catalog.per_app[app]}
+            | {
+                f"max_{kind}": None if (value := quotas.value(state, app, kind)) == UNSET else value
+                for kind in _LIMITS
+            }
+            for app in sorted(limited.union(state.catalog.per_app))
+        ]
+
     async def _app_set(self, request: Mapping[str, Any]) -> Any:
-        return {"detail": with_names(await self._applications.change(request), self._names())}
+        given: dict[LimitKind, str] = {one: str(request[one]) for one in _LIMITS if one in request}
+        if not given or not all(re.fullmatch(r"-1|[0-9]{1,18}", one) for one in given.values()):
+            raise Rejected("a limit is a whole number, 0 for none, or -1 for that of the settings")
+        values: tuple[tuple[LimitKind, int], ...] = tuple((k, int(v)) for k, v in given.items())
+        return await self._done(
+            lambda number: SetLimits(0, number, str(request.get("app")), values)
+        )
 
     def _keys(self, request: Mapping[str, Any]) -> Any:
         app = request.get("app")

@@ -26,9 +26,9 @@ from runtime.gateway import frames
 from runtime.gateway.node_side.workers import GatewayHost
 from runtime.machine.directories import Directories, ReplicaFiles
 from runtime.machine.ports import Ports, PortsExhausted
+from runtime.machine.quota import AppLimits
 from runtime.node import sealed_files
 from runtime.node.driver import monotonic
-from runtime.node.rpc import outdated
 from runtime.rqlited import contents
 from runtime.rqlited.supervisor import Ready, StartSpec, Supervisor
 
@@ -65,7 +65,7 @@ class Transport(Protocol):
 class Executor:
     """``feed`` is :meth:`runtime.node.driver.Driver.feed`. ``instances`` is the nursery for rqlited
     tasks, which outlives the driver's. ``names`` returns a page of an application's databases
-    (R35), and ``may_create`` whether it may have one more (R69). ``operator`` gets the answers to
+    (R35). ``operator`` gets the answers to
     requests with negative numbers, and ``decided`` each decision. ``transport`` is None while this
     node knows no other."""
 
@@ -79,7 +79,6 @@ class Executor:
         gateway: GatewayHost,
         names: Callable[[str, str, str, int], tuple[tuple[str, ...], str]],
         incarnation: Callable[[str, str], str | None],
-        may_create: Callable[[str, str], bool],
         directories: Directories,
         operator: Callable[[effects.Answer], None],
         decided: Callable[[effects.Decision], None],
@@ -93,7 +92,7 @@ class Executor:
         self._gateway = gateway
         self._names = names
         self._incarnation = incarnation
-        self._may_create = may_create
+        self._limits: dict[str, dict[str, int]] = {"databases": {}, "rate": {}, "size": {}}
         self._directories = directories
         self._operator = operator
         self._decided = decided
@@ -130,6 +129,7 @@ class Executor:
             effects.Route: self._route,
             effects.Believe: self._believe,
             effects.Keys: self._keys,
+            effects.Limits: self._set_limits,
             effects.KeepCopy: self._keep_copy,
             effects.SealedCopy: self._sealed_copy,
         }
@@ -179,7 +179,6 @@ class Executor:
             case frames.WorkerLeft(worker):
                 self._tell(inputs.WorkerLeft(0, worker))
             case frames.DatabaseRequest(_, request, app, name, forwarded, elsewhere, creates):
-                creates = creates and self._may_create(app, name)
                 self._tell(
                     inputs.DatabaseRequest(0, request, app, name, forwarded, elsewhere, creates)
                 )
@@ -187,13 +186,13 @@ class Executor:
                 names = frames.Names(request, *self._names(app, prefix, cursor, NAMES_PAGE))
                 self._gateway.send(frames.worker_of(request), names)
             case frames.DropDatabase(worker, request, app, name, sent_at):
-                if because := outdated(sent_at):
-                    self._gateway.send(worker, frames.Answer(request, "busy", because))
-                elif (incarnation := self._incarnation(app, name)) is None:
+                if (incarnation := self._incarnation(app, name)) is None:
                     nothing = f"there is no database {name}"
                     self._gateway.send(worker, frames.Answer(request, "no-such-database", nothing))
                 else:
-                    self._tell(inputs.DropDatabase(0, request, incarnation))
+                    self._tell(
+                        inputs.DropDatabase(0, request, incarnation, sent=round(sent_at * 1e6))
+                    )
             case frames.ReadSealed(worker, app, name, current):
                 self._tell(inputs.ReadSealed(0, worker, app, name, current))
             case frames.Visited(_, incarnation):
@@ -483,6 +482,11 @@ class Executor:
 
     def _believe(self, action: effects.Believe) -> None:
         self._gateway.send(action.worker, frames.Trusted(action.fingerprints))
+
+    def _set_limits(self, action: effects.Limits) -> None:
+        for one in action.changed:
+            self._limits[one.kind][one.app] = max(0, one.value)  # unset: no limit
+        self._gateway.allow(AppLimits(dict(self._limits["databases"]), dict(self._limits["rate"])))
 
     def _keys(self, action: effects.Keys) -> None:
         keys = tuple(

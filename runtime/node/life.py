@@ -127,12 +127,11 @@ async def _serve(means: Prerequisites, parts: Parts, stop: Stop) -> None:
         control.start_soon(
             housekeeping.run, means.directories, parts.engine, needed, parts.driver.feed
         )
-        trash = TrashLimit(means.directories, parts.applications.trash)
+        trash = TrashLimit(means.directories, parts.trash_size)
         control.start_soon(housekeeping.bound, trash, parts.engine, needed)
         control.start_soon(parts.watches.run)
         control.start_soon(parts.monitor.run)
         control.start_soon(parts.recoveries.run)
-        control.start_soon(parts.applications.run)
         if parts.console is not None:
             control.start_soon(parts.console.run)
         _publish(means, parts)

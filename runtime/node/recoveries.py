@@ -19,6 +19,7 @@ from typing import Final
 import msgspec
 import trio
 
+from protocol.report.advice import Finding
 from protocol.state.node import NodeState
 from runtime.monitoring import state_files
 from runtime.monitoring.peer_query import PeerQuery
@@ -64,7 +65,7 @@ class Recoveries:
         heard: Callable[[], set[str]],
         network: Network,
         data_dir: Path,
-        close: Callable[[tuple[str, ...]], None],
+        close: Callable[[dict[str, str]], None],
     ) -> None:
         self._state = state
         self._me = state.config.peer
@@ -73,26 +74,20 @@ class Recoveries:
         self._close = close
         self._words = state_files.read(self._file.path, Words)
         self._stored = self._closed()
-        self._told: tuple[str, ...] = ()
+        self._published: dict[str, str] = {}
         self._exchange = PeerQuery(network, self._me, "closed names", Words, self._answer)
-        self._tell_gateway()
 
     @property
     def own(self) -> dict[str, Recovery]:
         """The recoveries that were begun on this node, and have not ended."""
-        return self.on(self._me)
+        return self._closed().get(self._me, {})
 
-    def on(self, peer: str) -> dict[str, Recovery]:
-        """The same of any node."""
-        return self._closed().get(peer, {})
-
-    @property
-    def names(self) -> tuple[str, ...]:
-        """All that are closed, by whichever node."""
-        return tuple(sorted(name for closed in self._closed().values() for name in closed))
-
-    def problems(self) -> list[str]:
-        return [self._why(name, peer) for peer, closed in self._closed().items() for name in closed]
+    def problems(self) -> list[Finding]:
+        return [
+            Finding("critical", "recovering", self._why(name, peer), node=peer, databases=1)
+            for peer, closed in self._closed().items()
+            for name in closed
+        ]
 
     def _why(self, name: str, peer: str) -> str:
         if peer in self._state.retired:
@@ -157,7 +152,7 @@ class Recoveries:
     async def _say(self, closed: dict[str, Recovery]) -> set[str]:
         """Returns the nodes that are heard, and have not answered."""
         self._words[self._me] = Word(0, closed)
-        self._tell_gateway()
+        self.publish()
         if because := await self._store():
             raise Rejected(f"{self._file.path} cannot be written: {because}")
         return await self._talk(self._heard())
@@ -180,14 +175,16 @@ class Recoveries:
         for peer, word in words.items():
             if peer != self._me and word.at > self._words.get(peer, Word(0, {})).at:
                 self._words[peer] = word
-        self._tell_gateway()
+        self.publish()
 
     def _closed(self) -> dict[str, dict[str, Recovery]]:
         return {peer: word.closed for peer, word in self._words.items() if word.closed}
 
-    def _tell_gateway(self) -> None:
-        if (names := self.names) != self._told:
-            self._told = names
+    def publish(self) -> None:
+        """Pass the closed names on, if they have changed. Call it once after the engine's boot."""
+        names = {name: peer for peer, closed in sorted(self._closed().items()) for name in closed}
+        if names != self._published:
+            self._published = names
             self._close(names)
 
     async def _store(self) -> str:

@@ -17,8 +17,6 @@ from typing import Any, Final
 SOCKET: Final = "control.sock"
 TIMEOUT_S: Final = 30.0
 """Seconds for a request to arrive and to be answered."""
-FRESH_S: Final = 4.0
-"""An order to drop a database is carried out only if the node reads it within this time."""
 
 
 class Rejected(Exception):
@@ -46,7 +44,7 @@ def _exchange(data_dir: Path, do: str, arguments: dict[str, str | None]) -> Any:
     said = b""
     try:
         with socket.socket(socket.AF_UNIX) as connection, short(data_dir) as directory:
-            connection.settimeout(TIMEOUT_S)
+            connection.settimeout(timeout_of(do))
             connection.connect(f"{directory}/{SOCKET}")
             connection.sendall(
                 json.dumps({"do": do, "sent_at": time.monotonic(), **arguments}).encode() + b"\n"
@@ -81,8 +79,6 @@ def short(directory: Path) -> Generator[str]:
         os.close(fd)
 
 
-def outdated(sent_at: float) -> str:
-    """Why a drop is not begun that was ordered at this time of the machine's monotonic clock; empty
-    if it is. The node may have stood still, and whoever asked has given up by now (F264)."""
-    late = time.monotonic() - sent_at > FRESH_S
-    return "it is not dropped: the order has reached this node too late" if late else ""
+def timeout_of(do: str) -> float:
+    """Seconds for one command. A forced retirement compares the logs of all the node's replicas."""
+    return 20 * TIMEOUT_S if do == "retire" else TIMEOUT_S

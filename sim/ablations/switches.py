@@ -48,7 +48,7 @@ from protocol.wire.messages import (
     StoreCreation,
     WakeIntent,
 )
-from protocol.wire.records import ApiKey, Attempt, Record, Version, join
+from protocol.wire.records import Attempt, Record, Version, join
 from protocol.wire.rows import EpochPromise, NamePromise
 
 Switch = AbstractContextManager[Any]
@@ -427,8 +427,8 @@ def wait_for_nobody() -> Switch:
 ALWAYS: Final = property(always)
 
 
-def last_wins(_known: ApiKey, heard: ApiKey) -> ApiKey:
-    return heard
+def last_wins(_known: object, received: object) -> object:
+    return received
 
 
 def no_bytes(*_: object) -> bytes:

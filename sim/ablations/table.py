@@ -24,6 +24,7 @@ from protocol.cluster import (
     keys,
     known_nodes,
     liveness,
+    quotas,
     replica_status,
 )
 from protocol.create import coordinator, decision
@@ -193,6 +194,18 @@ ABLATIONS: Final[tuple[Ablation, ...]] = (
         "what was told last of a key counts",
         off.replaced(keys, "join_keys", off.last_wins),
         ("key_revoked_partitioned",),
+    ),
+    Ablation(
+        "R69",
+        "the limit that arrives last wins",
+        off.replaced(quotas, "join_limits", off.last_wins),
+        ("limit_set_apart",),
+    ),
+    Ablation(
+        "R69",
+        "limits are not in the digest tree",
+        off.replaced(digest, "replace_limit", off.nothing),
+        ("limit_set_apart",),
     ),
     Ablation("P23", "a key is not durable", off.write_nothing("key/"), ("key_known_everywhere",)),
     Ablation(

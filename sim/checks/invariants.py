@@ -28,7 +28,7 @@ from protocol.effects import (
 )
 from protocol.state import durable
 from protocol.state.node import NodeState
-from protocol.wire.records import ApiKey, Attempt, Record, Version, quarantined
+from protocol.wire.records import ApiKey, AppLimit, Attempt, Record, Version, quarantined
 from protocol.wire.rows import EpochPromise, NamePromise, Outcome, PreparedDrop
 from sim.checks import quiet
 from sim.checks.client_history import History
@@ -71,6 +71,8 @@ class Checks:
         """(incarnation, version) → the record, and the machines that have ever stored it.
         ``members`` is not compared: it is a register of its own."""
         self._founded: set[str] = set()
+        self._limits: dict[tuple[str, str], tuple[int, str]] = {}
+        """(machine, ``app/kind``) → the version of the limit that it has stored last."""
         self._keys: dict[str, ApiKey] = {}
         """SHA-256 → the key as it was created."""
         self._revoked: set[tuple[str, str]] = set()
@@ -80,6 +82,7 @@ class Checks:
             "name": (NamePromise, self._name),
             "record": (Record, self._record),
             "key": (ApiKey, self._key),
+            "limit": (AppLimit, self._limit),
             "outcome": (Outcome, lambda machine, row: self.quorums.outcome(machine.peer, row)),
             "withdrawn": (
                 PreparedDrop,
@@ -178,6 +181,12 @@ class Checks:
                 "P5", f"two records of {row.incarnation} have version {version}: {first}, {row}"
             )
 
+    def _limit(self, machine: Site, row: AppLimit) -> None:
+        version = row.change, row.store
+        if version < self._limits.get((machine.name, row.key), version):
+            raise Violation("R69", f"{machine.name} went back to an older limit: {row}")
+        self._limits[machine.name, row.key] = version
+
     def _key(self, machine: Site, row: ApiKey) -> None:
         """A key never changes, on any node, and a revocation is never undone."""
         unrevoked = evolve(row, revoked=False)
@@ -204,6 +213,7 @@ class Checks:
         self._named = {
             key: attempt for key, attempt in self._named.items() if key[0] != machine.name
         }
+        self._limits = {key: one for key, one in self._limits.items() if key[0] != machine.name}
         self._revoked = {key for key in self._revoked if key[0] != machine.name}
         self.quorums.wiped(machine.peer)
         alone = {machine.name}
@@ -351,6 +361,8 @@ class Checks:
             > 1
         ):
             raise Violation("F87", f"{', '.join(nodes)} know other API keys at rest")
+        if len({frozenset(state.quotas.values()) for state in nodes.values()}) > 1:
+            raise Violation("R69", f"{', '.join(nodes)} have different limits at rest")
         if len(roots) > 1:
             raise Violation(
                 "F20",

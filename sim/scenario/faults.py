@@ -17,6 +17,7 @@ from protocol.inputs import (
     DropDatabase,
     Retire,
     RevokeKey,
+    SetLimits,
     SetPreference,
     Stopping,
 )
@@ -403,6 +404,10 @@ class Faults:
         )
         self._world.twins[machine.name].start_node()
 
+    def limit(self, machine: Machine, fault: Fault) -> None:
+        wants = f"limits myapp to {fault.times} requests a second"
+        self._order(machine, fault, wants, SetLimits, "myapp", (("rate", fault.times),))
+
     def key(self, machine: Machine, fault: Fault) -> None:
         name, digest = key_of(fault.key)
         wants = f"wants to {fault.verb} the key {fault.key}"
@@ -442,4 +447,5 @@ INJECTORS: Final[dict[str, Callable[[Faults, Machine, Fault], None]]] = {
     "resize": Faults.resize,
     "create": Faults.key,
     "revoke": Faults.key,
+    "limit": Faults.limit,
 }

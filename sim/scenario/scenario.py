@@ -51,6 +51,7 @@ VERBS: Final[dict[str, tuple[str, ...]]] = {
     "duplicate": ("node",),
     "create": ("key",),
     "revoke": ("key",),
+    "limit": ("rate",),
     "repeat": (
         "ProcessExited",
         "ProcessReady",

@@ -439,6 +439,7 @@ HANDLERS: Final[dict[type, Callable[[Executor, Any], None]]] = {
     effects.Route: Executor.route,
     effects.Believe: Executor.trust,
     effects.Keys: Executor.keys,
+    effects.Limits: lambda _executor, _action: None,  # the modelled gateway enforces no limits
     effects.KeepCopy: Executor.keep_copy,
     effects.SealedCopy: Executor.sealed_copy,
 }

@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 import trio
 
+from protocol import limits
 from runtime.node import rpc
 from tests.cli.command import torpor
 from tests.node import features
@@ -115,7 +116,7 @@ async def test_F264_a_node_that_has_stood_still_begins_no_old_drop(tmp_path: Pat
             try:
                 nursery.start_soon(trio.to_thread.run_sync, by_command)
                 answer = await client.post("/v1/database/drop", json={"database": "orders"})
-                await trio.sleep(rpc.FRESH_S)
+                await trio.sleep(limits.DROP_STALE / limits.SECOND)
             finally:
                 os.kill(w.node.pid, signal.SIGCONT)
         assert answer.json()["may_have_committed"]

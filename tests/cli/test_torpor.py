@@ -31,7 +31,7 @@ async def test_R60_R61_status_nodes_databases_and_inspect_tell_what_is_and_why(
         assert (status["databases"], status["replicas"], status["syncing"]) == (1, 1, False)
         assert status["pid"] == w.node.pid
         assert status["gateway"] == w.node.gateway
-        assert status["advice"] == []
+        assert status["problems"] == []
         assert status["sent"]["direct"] == {}
         assert status["sent"]["broadcast"].keys() == {"Heartbeat"}, "it is alone"
         assert 0 < status["heartbeat"]["bytes"] < 1_000
@@ -109,8 +109,8 @@ async def test_R61_a_lone_node_is_told_that_it_can_create_nothing_of_three_repli
     tmp_path: Path,
 ) -> None:
     async with world(tmp_path, database={"replication_factor": 3}) as w:
-        (advice,) = (await answer(w, "status"))["advice"]
-        assert advice.startswith("database.replication_factor is 3 and 1 node is known")
+        (problem,) = (await answer(w, "status"))["problems"]
+        assert problem["text"].startswith("database.replication_factor is 3 and 1 node is known")
 
 
 @pytest.mark.real
@@ -168,11 +168,11 @@ async def test_P64_F33_a_node_that_is_gone_for_good_is_retired_and_ends_should_i
         code, text = await torpor(first, "node", "retire", "--yes", "12D3KooWNobody")
         assert (code, "is no known node" in text) == (1, True), text
         await second.killed()
-        await until_advised(first, "torpor node retire PEER")
+        await until_advised(first, "! node1 is down since ")
         code, text = await torpor(first, "node", "retire", "--yes", "node1")
         assert (code, "node1 is retired for good; 1 nodes are known" in text) == (0, True), text
         assert [node["me"] for node in await answer(first, "nodes")] == [True]
-        assert (await answer(first, "status"))["advice"] == []
+        assert (await answer(first, "status"))["problems"] == []
 
         await second.start()
         assert await second.node.process.wait() == 1
@@ -187,5 +187,5 @@ async def test_P64_F33_a_node_that_is_gone_for_good_is_retired_and_ends_should_i
 
 async def until_advised(w: World, text: str) -> None:
     with trio.fail_after(20):
-        while not any(text in advice for advice in (await answer(w, "status"))["advice"]):
+        while text not in (await torpor(w, "status"))[1]:
             await trio.lowlevel.checkpoint()

@@ -125,11 +125,12 @@ async def test_F16_F34_the_first_node_loses_its_disk_right_after_a_creation_and_
             {"n": 9},
         ]
         assert (await inspected(first))["state"] == ""  # served by the others
-        expected = f"torpor node retire PEER (silent: {before})"
+        expected = f"node@{before[-8:]} is down"
         with trio.fail_after(
             20
         ):  # its old self is known, and missed, as soon as the others have reported it
             while not any(
-                expected in advice for advice in (await node_rpc(first.node, "status"))["advice"]
+                expected in one["text"]
+                for one in (await node_rpc(first.node, "status"))["problems"]
             ):
                 await trio.lowlevel.checkpoint()

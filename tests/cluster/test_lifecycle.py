@@ -67,7 +67,7 @@ async def test_R1_R2_R3_R40_R41_R42_R43_two_databases_live_their_lives_on_three_
         assert [port for port in ports if listening(port)] == []
         for node in nodes:
             status = await node_rpc(node.node, "status")
-            assert (status["awake"], status["replicas"], status["advice"]) == (0, 2, [])
+            assert (status["awake"], status["replicas"], status["problems"]) == (0, 2, [])
 
         since = [len(node.lines) for node in nodes]
         assert await third.rows("users", "SELECT name FROM t") == [{"name": "ada"}]

@@ -45,13 +45,13 @@ async def test_R68_the_leader_s_machine_is_decommissioned_and_no_query_fails(
         assert [row["n"] for row in rows] == list(range(len(written)))
         rest = await until_asleep(nodes, sealed=True)
         assert leader.peer not in {member["peer"] for member in rest["members"]}
-        (advice,) = (await node_rpc(leader.node, "status"))["advice"]
-        assert f"stop it, then torpor node retire {leader.peer}" in advice
+        (problem,) = (await node_rpc(leader.node, "status"))["problems"]
+        assert f"stop it, then torpor node retire {leader.directory.name}" in problem["text"]
         leader.node.process.terminate()
         await leader.node.process.wait()
         await other.until(event("node says goodbye", peer=leader.peer))
         await node_rpc(other.node, "retire", peer=leader.peer)
-        assert (await node_rpc(other.node, "status"))["advice"] == []
+        assert (await node_rpc(other.node, "status"))["problems"] == []
 
 
 async def test_R68_all_nodes_are_restarted_in_turn_and_no_query_fails(tmp_path: Path) -> None:

@@ -166,7 +166,7 @@ async def test_F320_a_database_that_serves_and_cannot_be_repaired_comes_back_wit
         (one, forgetful, third), _ = members(nodes, view)
         await answer(one, "set", NAME, "--sleep-after", "never")
         await lose_stores(forgetful, third)
-        await until_advised(one, f"are not repaired; if this lasts: torpor recover {NAME}")
+        await until_advised(one, f"are not repaired. If this lasts: torpor recover {NAME}")
         with trio.fail_after(60):  # until this node has learnt from both how they stand
             while "could go on writing meanwhile" not in (text := (await recover(one))[1]):
                 assert "it can serve" in text or "may come back" in text, text
@@ -234,7 +234,7 @@ async def test_F324_F326_F328_an_only_member_loses_its_store(tmp_path: Path) -> 
         (alone,), (other, _) = members(nodes, view)
         alone.configure(discovery=joining(other)["discovery"])
         await lose_stores(alone)
-        await until_advised(other, f"until, here, torpor recover {NAME}")
+        await until_advised(other, f"Run on this node: torpor recover {NAME}")
         code, text = await torpor(other, "node", "retire", alone.peer, "--yes", "--force")
         assert (code, "no other member has" in text) == (1, True), text
         frozen = psutil.Process(alone.node.pid)
@@ -348,7 +348,7 @@ async def test_F301_of_two_replicas_that_are_left_only_the_newer_one_is_taken(
         await behind.start()
         await behind.until(merged, since=at)
         code, text = await recover(behind)
-        assert (code, "has an older copy" in text) == (1, True), text
+        assert (code, "has an older replica" in text) == (1, True), text
 
 
 @pytest.mark.long
@@ -367,7 +367,7 @@ async def test_F311_an_incomplete_replica_that_has_the_last_writes_is_taken(tmp_
             store.write([Write(f"joining/{row.incarnation}", codec.encode(row))])
         await new.start()
         for node in (one, other):
-            await node_rpc(new.node, "retire", peer=node.peer, force="yes")
+            await node_rpc(new.node, "retire", peer=node.peer)
         code, text = await recover(new)
         assert (code, "let other machines join first" in text) == (1, True), text
 
@@ -394,7 +394,7 @@ async def test_F263_a_leader_that_stalled_does_not_take_its_replica_for_the_newe
             node.peer: await undropped(node, tmp_path / f"{n}.sqlite")
             for n, node in enumerate(nodes)
         }
-        assert "has a newer copy" in said.pop(old.peer)
+        assert "has a newer replica" in said.pop(old.peer)
         assert any(text.endswith("bytes\n") for text in said.values()), said
         await lose(old, *others)
         code, text = await torpor(old, "undrop", NAME, "--file", str(tmp_path / "old.sqlite"))

@@ -45,7 +45,7 @@ async def test_R44_P51_P53_a_dead_machine_is_replaced_and_its_old_replica_is_set
         await dead.until(event("replaced here"))
         rows = await dead.rows("users", "SELECT DISTINCT n FROM t ORDER BY n")
         assert [row["n"] for row in rows] == [7, 8]
-        assert (await node_rpc(dead.node, "status"))["advice"] == []
+        assert (await node_rpc(dead.node, "status"))["problems"] == []
 
 
 @pytest.mark.parametrize("step", ["new member", "copy complete"])

@@ -148,8 +148,9 @@ async def test_F33_R61_two_nodes_lose_one_and_the_other_says_what_to_do(tmp_path
         await until_named(left, "node0", "node1")
         await until_down(left, lost)
         said = await torpor(left, "status")
-        assert "hears 1 of 2 known nodes, 2 are needed: nothing is created or replaced" in said
-        assert f"torpor node retire PEER (silent: {lost.directory.name})" in said
+        assert "Only 1 of 2 nodes are up, 2 are needed. Nothing is created or replaced" in said
+        assert f"! {lost.directory.name} is down since " in said
+        assert "1 database has 1 of 2 replicas and no quorum." in said
         for what, sql in (("query", "SELECT n FROM t"), ("exec", "INSERT INTO t VALUES (8)")):
             refused = await left.post(what, "users", sql)
             assert refused.status_code in (503, 504), refused.text

@@ -100,7 +100,7 @@ async def test_R62_metrics_agree_with_clients_over_workers_hops_and_restarts(
         await member.start()
         lost = await until_metrics(member, lambda m: m("peers_live") == 2)
         assert lost("databases_without_quorum") == lost("databases_underreplicated") == 1
-        assert f"(silent: {other.directory.name})" in (await torpor(member, "status"))[1]
+        assert f"! {other.directory.name} is down" in (await torpor(member, "status"))[1]
         (row,) = (await request(member, "/api/top")).json()
         assert (row["queries"] >= 3 * EACH, row["wakes"]) == (True, 1), "they outlive the process"
 
@@ -206,4 +206,4 @@ async def test_F252_the_console_shows_what_is_wrong_on_another_machine(
         await second.start()
         await until_shown(f"node1: {APP}/users holds as much")
         await die(second)
-        await until_shown("node1: does not answer just now")
+        await until_shown("node1: does not respond just now")

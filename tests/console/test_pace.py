@@ -19,7 +19,7 @@ def looked(*left: int) -> Pace:
 
 def test_R44_the_wait_before_the_first_repair_does_not_count() -> None:
     (line,) = looked(5, 0, 900, 900, 870).forecast(50 * SECOND, *short(840))
-    assert line.endswith("60 in the last 20 s, 840 to go; at this pace that takes about 5 min")
+    assert "60 in the last 20 s, 840 to go. At this pace that takes about 5 min" in str(line)
 
 
 def test_R44_nothing_is_promised_while_nothing_gets_done() -> None:

@@ -37,6 +37,6 @@ async def test_F331_a_port_without_an_answer_is_named_while_its_node_is_there(
         await watch.look()
         awake.clear()
         await watch.look()
-        assert [member.address in line for line in watch.problems()] == [True] * heard
+        assert [member.address in str(line) for line in watch.problems()] == [True] * heard
     await watch.look()  # now it refuses
     assert not watch.problems()

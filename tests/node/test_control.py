@@ -9,7 +9,6 @@ import trio
 
 from runtime.monitoring.health import Consumption
 from runtime.monitoring.monitor import Monitor
-from runtime.node.applications import Applications
 from runtime.node.control import Control
 from runtime.node.recoveries import Recoveries
 from runtime.node.rpc import Rejected, request
@@ -23,9 +22,8 @@ async def test_R61_a_view_that_cannot_be_written_down_is_one_error(tmp_path: Pat
 
     node = Solo().node
     about = {"stuck": [], "stalled": [], "full": [], "shortage": "", "tls": None, "odd": {1, 2}}
-    monitor = Monitor("one", node, lambda: 0, Rpc(), {}, Consumption(tmp_path, dict), dict)
+    monitor = Monitor("one", node, lambda: 0, Rpc(), {}, Consumption(tmp_path, dict), lambda: about)
     recoveries = Recoveries(node.state, monitor.heard, Rpc(), tmp_path, lambda _: None)
-    applications = Applications(node.state, monitor.heard, Rpc(), tmp_path, 0, lambda _: None)
     control = Control(
         node,
         lambda _: None,
@@ -34,7 +32,6 @@ async def test_R61_a_view_that_cannot_be_written_down_is_one_error(tmp_path: Pat
         restart,
         monitor,
         recoveries,
-        applications,
         None,
     )
     async with trio.open_nursery() as nursery:

@@ -11,7 +11,7 @@ import pytest
 import trio
 
 from runtime.machine.directories import Directories
-from tests.cli.command import answer, torpor
+from tests.cli.command import torpor
 from tests.node.node_world import APP, World, world
 
 pytestmark = pytest.mark.real
@@ -39,7 +39,7 @@ async def test_F80_R51_what_no_node_knows_stays_until_an_operator_drops_it(tmp_p
         command, shown = f"torpor drop {APP}/orders --incarnation {OTHER}", ""
         with trio.fail_after(20):
             while command not in shown:
-                shown = " ".join((await answer(w, "status"))["advice"])
+                shown = (await torpor(w, "status"))[1]
         assert other.exists()
         assert (await torpor(w, *command.split()[1:], "--yes"))[0] == 0
         with trio.fail_after(20):

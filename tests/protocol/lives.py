@@ -62,7 +62,7 @@ def until(world: Several, event: str, times: int = 1) -> None:
 
 def said(world: Several, peer: str = "p1") -> str:
     """What a node tells an operator."""
-    return "\n".join(views.node(world.state(peer), world.now).advice)
+    return "\n".join(map(str, views.node(world.state(peer), world.now).advice))
 
 
 def all_asleep(world: Several) -> None:

@@ -4,23 +4,79 @@ from __future__ import annotations
 
 from attrs import evolve
 
-from protocol.inputs import Decommission
+from protocol.inputs import Decommission, PutToSleep
 from protocol.limits import SECOND
-from protocol.report import advice
+from protocol.report import advice, views
 from tests.protocol.lives import record, said, until
 from tests.protocol.replaced import born, created, want
 from tests.protocol.several import Several
+from tests.protocol.test_overload import lag, with_databases
+
+
+def findings(world: Several) -> tuple[advice.Finding, ...]:
+    return views.node(world.state("p1"), world.now).advice
+
+
+def test_R61_the_worst_finding_comes_first_and_all_go_with_their_causes() -> None:
+    world = created(5, replace_after=600 * SECOND)
+    world.command("p1", Decommission, peer="p4")
+    for peer in ("p2", "p3"):
+        world.crash(peer)
+    world.run(10 * SECOND)
+    assert [one.severity for one in findings(world)] == ["critical", "critical", "info"]
+    assert "p2 is down. 1 database has 1 of 3 replicas and no quorum." in said(world)
+    world.command("p1", Decommission, peer="p4", begin=False)
+    for peer in ("p2", "p3"):
+        world.boot(peer)
+    world.run(60 * SECOND)
+    assert not said(world)
+
+
+def test_R61_the_cpu_warning_is_one_line_and_ends_with_the_overload() -> None:
+    solo = with_databases(40, starts=1)
+    lag(solo, 14)
+    assert [solo.answers[solo.ask(name)].problem for name in ("d0", "d1")] == ["busy", "busy"]
+    assert [one.kind for one in views.node(solo.node.state, solo.now).advice] == ["overloaded"]
+    solo.step(PutToSleep, request=-1)
+    solo.wait(10 * SECOND)
+    assert views.node(solo.node.state, solo.now).advice == ()
+
+
+def test_R61_the_status_asks_for_a_node_only_until_one_has_joined() -> None:
+    world = Several(4, up=("p1", "p2", "p3"), hibernation_timeout=0)
+    world.run(2 * SECOND)
+    world.ask("p1")
+    world.run(2 * SECOND)
+    world.crash("p3")
+    world.retire("p1", "p3")
+    assert "add a node" in said(world)
+    world.boot("p4")
+    seen: set[str] = set()
+    for _ in range(2000):
+        world.run(SECOND // 200)
+        if "p4" in world.state("p1").peers:
+            seen.add(said(world))
+    assert len(seen) > 1
+    assert not [text for text in seen if "add a node" in text]
+    assert not said(world)
 
 
 def test_R44_the_status_counts_down_to_the_replacement() -> None:
     world = created(replace_after=600 * SECOND)
     world.crash("p3")
     world.run(10 * SECOND)
-    assert "1 database lacks a copy; unless p3 is back in 10 min, other nodes take" in said(world)
+    (down,) = findings(world)
+    assert str(down) == (
+        "p3 is down. 1 database has 2 of 3 replicas. Replacement starts in 10 min. "
+        "If it will not come back: torpor node retire p3"
+    )
+    assert (down.severity, down.node, down.databases) == ("warning", "p3", 1)
+    assert down.age is not None
+    assert 10 * SECOND <= down.age <= 11 * SECOND
     world.run(290 * SECOND)
-    assert "unless p3 is back in 5 min" in said(world)
+    assert "Replacement starts in 5 min" in said(world)
     world.retire("p1", "p3")
-    assert "1 database lacks a copy; new copies are made" in said(world)
+    assert "1 database has 2 of 3 replicas. Replacement is in progress" in said(world)
     until(world, "copy complete")
     world.run(5 * SECOND)
     assert not said(world)
@@ -32,7 +88,7 @@ def test_R44_the_status_says_that_no_other_node_has_room() -> None:
     state.config = evolve(state.config, max_databases=0)
     world.crash("p3")
     until(world, "no replacement")
-    assert "no other node has offered room for a new copy of 1" in said(world)
+    assert "1 database has found no room for a replica on any other node" in said(world)
     state.config = evolve(state.config, max_databases=10)
     world.run(120 * SECOND)
     assert "room" not in said(world)
@@ -47,9 +103,9 @@ def test_P64_the_status_asks_to_retire_a_machine_that_was_replaced() -> None:
     world = created()
     world.crash("p3")
     until(world, "replacement needed")
-    assert "no databases any more" not in said(world)
+    assert "has no replicas" not in said(world)
     until(world, "copy complete")
-    assert "p3 has no databases any more, but counts" in said(world)
+    assert "p3 is down. It has no replicas, but counts" in said(world)
 
 
 def test_F33_the_status_promises_no_repair_while_half_of_the_nodes_are_silent() -> None:
@@ -57,7 +113,7 @@ def test_F33_the_status_promises_no_repair_while_half_of_the_nodes_are_silent() 
     for peer in ("p3", "p5", "p6"):
         world.crash(peer)
     world.run(20 * SECOND)
-    assert "1 database lacks a copy; nothing is repaired while so many" in said(world)
+    assert "2 of 3 replicas. Nothing is replaced until a majority" in said(world)
 
 
 def test_F67_the_status_promises_no_repair_without_a_quorum() -> None:
@@ -65,10 +121,10 @@ def test_F67_the_status_promises_no_repair_without_a_quorum() -> None:
     for peer in ("p2", "p3"):
         world.crash(peer)
     world.run(20 * SECOND)
-    assert "most members are silent, so no copy can be made" in said(world)
+    assert "Nothing can be replaced without a quorum" in said(world)
     for peer in ("p2", "p3"):
         world.retire("p1", peer)
-    assert "lacks a copy" not in said(world)
+    assert "of 3 replicas" not in said(world)
     assert "torpor recover myapp/users, on p1" in said(world)
 
 
@@ -79,8 +135,8 @@ def test_F298_the_status_of_the_last_copy_names_the_way_out() -> None:
     world.run(30 * SECOND)  # it falls asleep
     world.ask("p1")
     world.run(3 * SECOND)
-    assert "have no copy; if it stands still: torpor recover myapp/users" in said(world)
-    assert "most members" not in said(world, "p2")
+    assert "have no replica. If it stalls: torpor recover myapp/users" in said(world)
+    assert "Most members" not in said(world, "p2")
 
 
 def lose_stores(world: Several, *peers: str) -> None:
@@ -95,12 +151,12 @@ def lose_stores(world: Several, *peers: str) -> None:
 def test_F321_every_status_says_that_most_nodes_have_lost_their_stores() -> None:
     world = created(3)
     lose_stores(world, "p2", "p3")
-    assert "p2, p3 still listen" in said(world)
+    assert "while these nodes sync: p2, p3" in said(world)
     for peer in ("p1", "p2"):
         assert "stores: p2, p3. On another node, retire one of them" in said(world, peer)
     world.retire("p1", "p3")
     world.run(10 * SECOND)
-    assert "listen" not in said(world) + said(world, "p2")
+    assert "sync" not in said(world) + said(world, "p2")
 
 
 def test_F320_the_status_names_a_database_whose_members_cannot_promise() -> None:
@@ -108,17 +164,17 @@ def test_F320_the_status_names_a_database_whose_members_cannot_promise() -> None
     lose_stores(world, "p2")
     assert "never sleep" not in said(world, "p2")
     lose_stores(world, "p2", "p3")
-    assert "are not repaired; if this lasts: torpor recover myapp/users" in said(world, "p2")
+    assert "are not repaired. If this lasts: torpor recover myapp/users" in said(world, "p2")
 
 
 def test_F327_the_status_says_that_a_sleeper_needs_a_member_that_is_silent() -> None:
     world = created(5, hibernation_timeout=5 * SECOND, replace_after=600 * SECOND)
     world.run(30 * SECOND)
     lose_stores(world, "p2")
-    assert "no majority" not in said(world, "p2")
+    assert "no quorum" not in said(world, "p2")
     world.crash("p3")
     world.run(20 * SECOND)
-    advised = "start p3, or retire what is gone, and torpor recover myapp/users"
+    advised = "start p3, or retire what is dead, and torpor recover myapp/users"
     assert advised in said(world, "p2")
 
 
@@ -150,7 +206,7 @@ def test_F67_the_status_names_first_what_can_be_recovered() -> None:
     other = min(world.machines.keys() - {alone})
     world.crash(alone)
     world.retire(other, alone)
-    assert "lost all machines for good; torpor drop myapp/users frees" in said(world, other)
+    assert "lost all replicas for good. torpor drop myapp/users frees" in said(world, other)
     state, lost = world.state(other), record(world)
     members = (*lost.members, evolve(lost.members[0], peer=other))
     creation = evolve(lost.creation, incarnation="later", name="two")

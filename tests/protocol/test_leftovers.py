@@ -12,7 +12,7 @@ from protocol.limits import SECOND
 from protocol.report import views
 from protocol.wire import codec
 from protocol.wire.rows import Known
-from tests.protocol.lives import asleep, created, drop, record
+from tests.protocol.lives import asleep, created, drop, record, said
 from tests.protocol.several import Several
 
 INTERNAL = "myapp_users"
@@ -64,7 +64,7 @@ def test_F80_what_no_node_knows_stays_until_an_operator_drops_it() -> None:
     for _ in range(3):
         look(world, "p1", "ffff-7-00", "no incarnation")
         assert not world.trash
-    advice = views.node(world.state("p1"), world.now).advice
+    advice = said(world, "p1").splitlines()
     assert any("torpor drop myapp/users --incarnation ffff-7-00" in one for one in advice), advice
     assert world.command("p1", ip.DropDatabase, incarnation="ffff-7-00").problem is None
     assert world.trash == {("p1", "ffff-7-00")}

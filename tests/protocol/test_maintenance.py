@@ -5,9 +5,8 @@ from __future__ import annotations
 from protocol import effects as fx
 from protocol import inputs as ip
 from protocol.limits import SECOND
-from protocol.report import views
 from protocol.wire.messages import Heartbeat, StoreMembers
-from tests.protocol.lives import agreed, all_asleep, nothing, record, until
+from tests.protocol.lives import agreed, all_asleep, nothing, record, said, until
 from tests.protocol.replaced import PATIENCE, created, voters
 from tests.protocol.several import Several, only
 
@@ -33,8 +32,8 @@ def test_R68_the_status_does_not_wait_for_a_machine_that_is_there() -> None:
     world = created()
     drain(world, "p1", "p3")
     until(world, "newcomer named")
-    (line,) = [one for one in views.node(world.state("p1"), world.now).advice if "p3" in one]
-    assert "they move to others" in line
+    (line,) = [one for one in said(world, "p1").splitlines() if "p3" in one]
+    assert "They move a few at a time" in line
 
 
 def test_R68_a_leader_first_leaves_the_lead_to_another_member() -> None:

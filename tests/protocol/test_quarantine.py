@@ -103,7 +103,8 @@ def test_F11_P15_of_two_databases_one_is_chosen_and_the_other_is_stopped_and_kep
     for peer in world.machines:
         state = world.state(peer)
         assert any(
-            "CONFLICT" in line and mine in line for line in views.node(state, world.now).advice
+            "CONFLICT" in line and mine in line
+            for line in map(str, views.node(state, world.now).advice)
         )
         (shown,) = [
             one for one in views.directory(state, state.records.values()) if one.incarnation == mine

@@ -12,7 +12,6 @@ from protocol import limits
 from protocol.limits import SECOND
 from protocol.membership import observe
 from protocol.replica import process
-from protocol.report import views
 from protocol.turn import Turn
 from protocol.wire.messages import (
     DropRequest,
@@ -22,7 +21,7 @@ from protocol.wire.messages import (
     StoreMembers,
 )
 from protocol.wire.records import Version
-from tests.protocol.lives import agreed, all_asleep, lose, nothing, record, until
+from tests.protocol.lives import agreed, all_asleep, lose, nothing, record, said, until
 from tests.protocol.replaced import PATIENCE, created, voters
 from tests.protocol.several import COPY_BYTES, Group, Several, only
 
@@ -51,8 +50,8 @@ def test_F329_a_node_offers_no_room_for_a_copy_that_would_fill_its_disk() -> Non
     world.crash("p3")
     world.run(2 * PATIENCE)
     assert not world.events("newcomer named")
-    advice = "".join(views.node(world.state("p1"), world.now).advice)
-    assert "a copy of myapp/users needs 100 MiB" in advice
+    advice = said(world, "p1")
+    assert "A replica of myapp/users needs 100 MiB" in advice
     world.step("p4", ip.DiskChanged, short=False, spare=COPY_BYTES)
     world.run(limits.ROOMLESS)
     until(world, "copy complete")
@@ -65,8 +64,8 @@ def test_F329_a_member_whose_new_disk_is_too_small_waits_for_room() -> None:
     world.run(60 * SECOND)
     assert not world.events("copy begun")
     assert len(world.events("member taken in anew")) == 1, "it asks no more"
-    advice = "".join(views.node(world.state("p3"), world.now).advice)
-    assert "wait for room on its disk: a copy of myapp/users needs 100 MiB" in advice
+    advice = said(world, "p3")
+    assert "on this node's disk. A replica of myapp/users needs 100 MiB" in advice
     world.step("p3", ip.DiskChanged, short=False, spare=COPY_BYTES)
     until(world, "copy complete")
 
@@ -88,7 +87,7 @@ def readdressed(*, reached: bool) -> Several:
     if not reached:
         group.addresses[record(world).members[2].node_id(record(world).incarnation)] = 0
     world.boot("p3")
-    assert "at hp3, its earlier address" in "".join(views.node(world.state("p3"), world.now).advice)
+    assert "at hp3, its earlier address" in said(world, "p3")
     world.run(90 * SECOND)
     assert set(world.states().values()) == {"active"}
     return world
@@ -97,7 +96,7 @@ def readdressed(*, reached: bool) -> Several:
 def test_F333_a_member_that_is_not_reached_at_its_address_gets_a_new_copy() -> None:
     world = readdressed(reached=False)
     assert record(world).members[2].host == "elsewhere"
-    assert not views.node(world.state("p3"), world.now).advice
+    assert not said(world, "p3").splitlines()
 
 
 def test_F333_a_member_that_is_reached_under_another_name_keeps_its_copy() -> None:

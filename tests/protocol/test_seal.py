@@ -4,8 +4,7 @@ leads nor is read (P38)."""
 from __future__ import annotations
 
 from protocol.limits import SECOND
-from protocol.report import views
-from tests.protocol.lives import created, until
+from tests.protocol.lives import created, said, until
 
 
 def test_P34_bytes_that_mean_nothing_are_no_difference() -> None:
@@ -57,16 +56,12 @@ def test_F103_P38_where_no_majority_is_alike_nothing_is_set_aside_and_the_status
     assert not world.trash
     assert not world.events("sleep sealed")
     for peer in world.machines:
-        (advice,) = [
-            line for line in views.node(world.state(peer), world.now).advice if "CONFLICT" in line
-        ]
+        (advice,) = [line for line in said(world, peer).splitlines() if "CONFLICT" in line]
         assert "Export it now" in advice
     world.copies = lambda _peer, _thorough: b"alike"
     world.ask("p1")
     until(world, "sleep sealed")
-    assert not [
-        line for line in views.node(world.state("p1"), world.now).advice if "CONFLICT" in line
-    ]
+    assert not [line for line in said(world, "p1").splitlines() if "CONFLICT" in line]
 
 
 def test_F103_P38_where_no_majority_is_alike_nothing_is_set_aside_by_a_coordinator_that_has_restarted() -> (

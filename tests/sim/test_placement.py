@@ -64,7 +64,7 @@ class Cluster:
 
     def warnings(self) -> list[str]:
         advice = views.node(self.state, self.world.schedule.now).advice
-        return [line for line in advice if "zone" in line]
+        return [str(one) for one in advice if one.kind == "shared-zone"]
 
     def resize(self, replicas: int) -> None:
         for request, incarnation in enumerate(self.state.records, self.commands):
@@ -156,13 +156,13 @@ def test_the_status_names_databases_that_share_a_zone_and_its_advice_helps() -> 
     assert cluster.zones() == {"aab"}
     assert cluster.warnings() == [
         (
-            "2 databases have several replicas in one zone, such as app/d0 (a, a, b); "
-            "add a node in another zone"
+            "2 databases have several replicas in one zone, such as app/d0 (a, a, b). "
+            "Add a node in another zone."
         )
     ]
     cluster.world.machines["n4"].start_node()
     cluster.run(25)
-    assert "raise its number of replicas by one and then lower it" in cluster.warnings()[0]
+    assert "raise its number of replicas and then lower it" in cluster.warnings()[0]
     cluster.resize(4)
     cluster.resize(3)
     assert (cluster.zones(), cluster.warnings()) == ({"abc"}, [])

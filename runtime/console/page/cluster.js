@@ -15,12 +15,14 @@ export function showVerdict(kind, text) {
 export function showCluster(cluster) {
   const { machines, problems } = cluster;
   const { unavailable } = cluster.totals;
+  const worst = problems[0]?.severity;
   if (unavailable) showVerdict("unavailable", `${counted(unavailable, "database")} cannot answer`);
-  else if (problems.length) showVerdict("degraded", "Needs a look");
+  else if (worst === "critical") showVerdict("unavailable", "Needs attention now");
+  else if (worst === "warning") showVerdict("degraded", "Needs attention");
   else showVerdict("awake", "All is well");
   const me = machines.find((one) => one.me).name;
   say("viewer", `Seen from ${me} · version ${cluster.version}${mayOrder() ? "" : " · read-only"}`);
-  show($("problems"), problems.map((text) => h("li", {}, text)));
+  show($("problems"), problems.map(({ severity, text }) => h("li", { class: severity }, text)));
   show($("machines"), machines.map(machine));
   showFigures(cluster);
   showNextPage(cluster.next_cursor);

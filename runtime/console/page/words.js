@@ -4,6 +4,7 @@ export const KINDS = {
   awake: "awake",
   asleep: "asleep",
   new: "being created",
+  replacing: "replacing",
   degraded: "lacks a copy",
   unavailable: "cannot answer",
   quarantined: "quarantined",
@@ -12,7 +13,9 @@ const PHASES = { active: "awake", idle: "awake", hibernating: "asleep", creating
 
 export const phaseOf = (phase) => PHASES[phase] ?? phase;
 /** What is wrong with a database matters more than whether it sleeps. */
-export const kindOf = (row) => (row.health === "healthy" ? phaseOf(row.phase) : row.health);
+export function kindOf({ health, state }) {
+  return health === "healthy" || (health === "degraded" && state === "replacing") ? phaseOf(state) : health;
+}
 
 export const count = new Intl.NumberFormat("en", { maximumFractionDigits: 1 }).format;
 export const counted = (number, noun) => `${count(number)} ${noun}${number === 1 ? "" : "s"}`;

@@ -27,7 +27,7 @@ def test_F268_copies_may_differ_until_they_are_found_alike(
 ) -> None:
     stops = Moment(stories.falls_asleep, "p2", "falling asleep")
     trial = stops.when(database(conflict=before, thorough=thorough), said(index=index))
-    assert ("may differ" in str(advice.troubles(trial.state, 0))) == warns
+    assert ("may differ" in str(advice.local(trial.state, 0))) == warns
     assert not trial.replica.sleep.thorough
 
 

@@ -1,0 +1,110 @@
+"""The limits that an operator sets for an application: size, databases and request rate (R69).
+
+They are part of the directory, and share the API keys' leaves of the digest tree and their
+anti-entropy (:mod:`protocol.cluster.keys`). Each limit is a last-writer-wins register with a
+logical version, so a change needs no coordinator, and no wall clock picks the winner (F20, F21).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from protocol import limits
+from protocol.cluster import digest, keys
+from protocol.cluster.liveness import is_live
+from protocol.effects import Limits
+from protocol.ids import DatabaseName, InvalidName, Peer
+from protocol.inputs import SetLimits
+from protocol.state.node import NodeState
+from protocol.turn import Turn
+from protocol.wire.messages import SyncLimits
+from protocol.wire.records import UNSET, AppLimit, LimitKind, join_limits
+
+
+def value(state: NodeState, app: str, kind: LimitKind, default: int = UNSET) -> int:
+    """One limit of an application, or ``default`` if it has none of its own. 0: unlimited."""
+    known = state.quotas.get(f"{app}/{kind}")
+    return default if known is None or known.value == UNSET else known.value
+
+
+def trash_limit(state: NodeState, now: int, app: str, default: int) -> int:
+    """Bytes that its dropped databases may hold; 0: unlimited. Nothing is deleted while the limit
+    may be unknown here, or so new that a mistyped one may still be corrected (F308)."""
+    unsure = state.syncing or now < state.trash_grace.get(app, 0)
+    return 0 if unsure else value(state, app, "size", default)
+
+
+def may_create(state: NodeState, app: str, name: str) -> bool:
+    """Whether the application may have this database. Creations in progress here count. A recovery
+    only puts back a database that was there, so it is exempt."""
+    most, names = value(state, app, "databases"), state.catalog.names
+    if most <= 0 or f"{app}/{name}" in names or f"{app}/{name}" in state.recovering:
+        return True
+    pending = {one.name for one in state.pending.values() if one.app == app}
+    new = sum(f"{app}/{one}" not in names for one in pending)
+    return name in pending or state.catalog.per_app[app] + new < most
+
+
+def on_set(turn: Turn, order: SetLimits) -> None:
+    """Give each limit a version above the known one. A node that is still syncing may not know the
+    latest version, and its change would silently lose."""
+    state, app = turn.state, order.app
+    try:
+        DatabaseName.internal_of(app, "any")
+    except InvalidName as error:
+        turn.answer(order.request, "invalid-name", str(error))
+        return
+    if state.syncing:
+        turn.answer(order.request, "busy", "this node is still syncing: try again, or on another")
+    elif len(state.quotas.keys() | {f"{app}/{kind}" for kind, _ in order.values}) > limits.QUOTAS:
+        turn.answer(order.request, "busy", f"a cluster can store at most {limits.QUOTAS} limits")
+    else:
+        changed: list[AppLimit] = []
+        for kind, number in order.values:
+            known = state.quotas.get(f"{app}/{kind}")
+            changed.append(
+                AppLimit(app, kind, known.change + 1 if known else 1, state.store, number)
+            )
+        turn.broadcast(SyncLimits(0, 0, tuple(changed)))
+        down = ", ".join(peer for peer in state.known if not is_live(turn, peer))
+        later = f"; down now, and to apply them once they are back: {down}" if down else ""
+        unused = "" if state.catalog.per_app[app] else "; it has no database yet"
+        turn.answer(order.request, None, f"the limits of {app} are set{later}{unused}")
+
+
+def merge(turn: Turn, sender: Peer, received: Iterable[AppLimit]) -> None:
+    """Merge limits durably, and pass those that changed to the gateway."""
+    changed: list[AppLimit] = []
+    for one in received:
+        known = turn.state.quotas.get(one.key)
+        if known is None or (one := join_limits(known, one)) != known:
+            _put(turn, one)
+            turn.write(f"limit/{one.key}", one)
+            changed.append(one)
+    if changed:
+        because = "an operator requested it" if sender == turn.me else f"{sender} sent them"
+        turn.decide("limits changed", None, because, "R69", limits=len(changed))
+        turn.act(Limits(tuple(changed)))
+
+
+def load(turn: Turn, rows: list[AppLimit]) -> None:
+    """Load the stored limits. Their age is not stored, so each size counts as new."""
+    for one in rows:
+        _put(turn, one)
+    if rows:
+        turn.act(Limits(tuple(rows)))
+
+
+def _put(turn: Turn, one: AppLimit) -> None:
+    state = turn.state
+    if one.kind == "size" and one.value != value(state, one.app, "size"):
+        state.trash_grace[one.app] = turn.now + limits.TRASH_GRACE
+    digest.replace_limit(state, one)
+    state.quotas[one.key] = one
+
+
+def differing(state: NodeState, theirs: bytes) -> Iterator[tuple[AppLimit, ...]]:
+    """All limits in leaves that differ from ``theirs``, in pages."""
+    leaves = set(digest.differing_keys(state, theirs))
+    rows = sorted(state.quotas.items()) if leaves else []
+    return keys.pages([one for _, one in rows if digest.leaf_of(one.app) in leaves])
