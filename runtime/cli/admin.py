@@ -1,4 +1,4 @@
-"""Asks the node of this machine for a command of ``torpor``, and shows its answer.
+"""Sends the requests of ``torpor`` to the local node, and prints its responses.
 
 Every command loads this file. So it loads other code only where that is used.
 """
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from rich.table import Table
 
 HOME: Final = Path(os.environ.get("XDG_DATA_HOME") or Path.home() / ".local" / "share") / "torpor"
-"""Where ``torpor up`` keeps its data, unless it is told another place."""
+"""Where ``torpor up`` keeps its data, by default."""
 FIRST_NODE: Final = HOME / "node1" / "data"
 
 Answered = Any
@@ -35,7 +35,7 @@ class NodeRejected(click.ClickException):
 
 
 class Admin:
-    """Asks the node, and shows its answers."""
+    """The local node, and the output format. A failed request ends the command."""
 
     def __init__(self, data_dir: Path, *, as_json: bool) -> None:
         self.data_dir = data_dir

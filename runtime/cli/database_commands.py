@@ -1,7 +1,7 @@
 """The commands for one database: ``torpor sql``, ``settings``, ``export``, ``undrop``.
 
 When one of them cannot do its work, it prints one line and ends with an exit code (R61): 0 done; 1
-refused; 2 no gateway could be asked, or not with this key.
+refused; 2 no gateway is reachable, or it rejects this key.
 """
 
 from __future__ import annotations
@@ -40,15 +40,13 @@ def _data_dir(context: click.Context) -> Path:
 
 @click.command("sql")
 @click.argument("database", metavar="APP/NAME")
-@click.option(
-    "-c", "--command", multiple=True, help="Carry this out and leave; any number of them."
-)
+@click.option("-c", "--command", multiple=True, help="Run this and exit; may be repeated.")
 @click.option(
     "--mode",
     type=click.Choice(MODES),
     help="How rows are shown: table at a terminal, csv elsewhere.",
 )
-@click.option("--timing", is_flag=True, help="Tell how long each statement takes.")
+@click.option("--timing", is_flag=True, help="Show how long each statement takes.")
 @options
 @click.pass_context
 def sql(
@@ -62,7 +60,7 @@ def sql(
     key: str | None,
     key_file: Path | None,
 ) -> None:
-    """Open a shell for one database. Without a terminal, carry out the statements from the input,
+    """Open a shell for one database. Without a terminal, run the statements from the input,
     and stop at the first one that fails."""
     where = target(database, _data_dir(context), url, key, key_file)
     typed = not command and sys.stdin.isatty()
@@ -196,7 +194,7 @@ def undrop(
     key_file: Path | None,
 ) -> None:
     """Bring a dropped database back, from the copy in the trash of the local node. Run it on a
-    machine that had a copy. The key needs the scope admin."""
+    machine that had a replica. The key needs the scope admin."""
     data_dir = _data_dir(context)
     internal = _internal(database)
     directories, until = Directories(data_dir), time.monotonic() + _TRASHED_WITHIN_S
@@ -222,7 +220,7 @@ def _members(copy: ReplicaFiles) -> list[str]:
 
 
 def _chosen(admin: Admin, copies: list[ReplicaFiles], number: int | None) -> ReplicaFiles:
-    """An old copy, or that of another database of this name, never comes back unasked (F263)."""
+    """An old copy, or that of another database of this name, never comes back by default (F263)."""
     if number is not None and number <= len(copies):
         return copies[number - 1]
     doubts = [_doubt(admin, copy) for copy in copies]
@@ -236,15 +234,15 @@ def _chosen(admin: Admin, copies: list[ReplicaFiles], number: int | None) -> Rep
 
 
 def _doubt(admin: Admin, copy: ReplicaFiles) -> str:
-    """Why this copy may not be the newest one of its database. Only Raft's logs can tell: a member
-    that stood still believes that it leads, or that the database sleeps."""
+    """Why this copy may not be the newest one of its database. Only Raft's logs can show it: a
+    member that stood still believes that it leads, or that the database sleeps."""
     from runtime.rqlited.raft_log import end_of
 
     try:
         nodes = admin.request("nodes")
         ends = admin.request("log ends", internal=copy.name, incarnation=copy.incarnation)
     except Unreachable:
-        return "; it may lack writes: this node does not run, so it cannot ask the others"
+        return "; it may lack writes: this node does not run, so it cannot query the others"
     others = {one["name"]: ends[one["peer"]] for one in nodes if one["peer"] in ends}
     best = newest({"": end_of(copy)} | others)
     if best and best[0]:
@@ -253,7 +251,7 @@ def _doubt(admin: Admin, copy: ReplicaFiles) -> str:
     if not members:
         return "; it may lack writes: this node was no member when it came there"
     if 2 * sum(any(ends.get(peer, ())) for peer in members) <= len(members):
-        return "; it may lack writes: most other copies are gone, or cannot be asked"
+        return "; it may lack writes: most other replicas are missing or unreachable"
     return ""
 
 

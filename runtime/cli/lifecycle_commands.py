@@ -1,4 +1,4 @@
-"""The commands that ask a node about the life of databases: ``torpor databases``, ``inspect``,
+"""The commands for the lifecycle of databases: ``torpor databases``, ``inspect``,
 ``sleep``, ``set`` and ``drop``."""
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ _COUNTED: Final = ("size", "queries", "wakes", "last_used", "replicas")
 @json_too
 @pass_admin
 def databases(admin: Admin, sort: str | None, limit: int | None, **which: str | None) -> None:
-    """List all databases, with their use and with their copies on nodes that are heard."""
+    """List all databases, with their use and with their replicas on nodes that are up."""
     if limit is not None and sort is None:
         which["limit"] = str(limit + 1)  # one more shows whether there is a next page
     known, names = admin.request("databases", **which), admin.request("names")
@@ -96,7 +96,7 @@ def inspect(admin: Admin, database: str, html: Path | None, recordings: tuple[Pa
         here = (
             f"{one['state']}, rqlited {one['process']}"
             if one["state"]
-            else "not hosted: its members know why"
+            else "no replica on this node"
         )
         seal = (
             "none"
@@ -111,7 +111,7 @@ def inspect(admin: Admin, database: str, html: Path | None, recordings: tuple[Pa
             ("phase", one["phase"]),
             (
                 "here",
-                f"{here}{', leads' if one['leader'] else ''}{', door open' if one['open'] else ''}",
+                f"{here}{', leads' if one['leader'] else ''}{', gate open' if one['open'] else ''}",
             ),
             ("size", _size(one["size"])),
             ("epoch", f"{one['epoch']}, promised here up to {one['promised']}"),
@@ -192,7 +192,7 @@ def _rest(_context: click.Context, _parameter: click.Parameter, text: str | None
     "--replicas",
     metavar="3",
     type=click.IntRange(1, 9),
-    help="On how many nodes it is kept. Its clients go on while copies are made or removed.",
+    help="On how many nodes it is kept. Its clients go on while replicas are added or removed.",
 )
 @json_too
 @pass_admin
@@ -213,7 +213,7 @@ def set_(admin: Admin, database: str, sleep_after: int | None, replicas: int | N
     "--yes",
     prompt="Its clients lose it at once. Its data stays in the trash of its nodes for 7 days. "
     "Drop it?",
-    help="Do not ask.",
+    help="Do not prompt.",
 )
 @json_too
 @pass_admin
@@ -230,7 +230,7 @@ def _rests(after: int) -> str:
 
 
 def _size(count: int | None) -> str:
-    """``-``: the database has no copy here."""
+    """``-``: the database has no replica here."""
     if count is None:
         return "-"
     return f"{count >> 10} KiB" if count < 1 << 20 else f"{count / (1 << 20):,.1f} MiB"

@@ -11,10 +11,9 @@ from runtime.cli.admin import Admin, json_too, new_table, pass_admin
 @json_too
 @pass_admin
 def status(admin: Admin) -> None:
-    """Show the state of this node: what it hosts, which nodes it hears, and what is wrong
-    here or on those nodes."""
+    """Show what is wrong in the cluster, worst first, and then the state of this node."""
     answer = admin.request("status") | {"problems": admin.request("problems")}
-    heard = sum(peer["live"] for peer in answer["peers"])
+    live = sum(peer["live"] for peer in answer["peers"])
     lines = new_table("", "")
     for name, text in (
         ("node", f"{answer['name']} ({answer['peer']})"),
@@ -30,7 +29,7 @@ def status(admin: Admin) -> None:
         ("console", answer["console"] or "(console.listen is not set)"),
         ("reached at", ", ".join(answer["addresses"]) or "(by nobody: no other node is known)"),
         ("state", "syncing" if answer["syncing"] else "serving"),
-        ("nodes", f"{heard} of {len(answer['peers'])} known are heard"),
+        ("nodes", f"{live} of {len(answer['peers'])} are up"),
         ("databases", f"{answer['databases']} known, {answer['replicas']} here"),
         ("awake here", f"{answer['awake']} of at most {answer['max_databases']}"),
         ("broadcast", _counted(answer["sent"]["broadcast"])),
@@ -47,25 +46,25 @@ def status(admin: Admin) -> None:
 @json_too
 @pass_admin
 def nodes(admin: Admin) -> None:
-    """Show the known nodes, and which of them are heard."""
+    """Show the known nodes, and which of them are up."""
     answer = admin.request("nodes")
     table = new_table(
-        "node", "heard", "silent", "may coordinate", "databases", "gateway for other nodes"
+        "node", "up", "last heartbeat", "may coordinate", "databases", "gateway for other nodes"
     )
     for peer in answer:
-        silent = (
+        last_seen = (
             "this node"
             if peer["me"]
-            else "never heard"
+            else "none"
             if peer["last_seen_s"] is None
             else f"{peer['last_seen_s']:.1f} s"
         )
         table.add_row(
             peer["name"] + (f" (zone {peer['zone']})" if peer["zone"] else ""),
             _yes(peer["live"]),
-            silent,
+            last_seen,
             _yes(peer["eligible"]),
-            f"{peer['databases']}{', drains' if peer['decommissioning'] else ''}",
+            f"{peer['databases']}{', decommissioning' if peer['decommissioning'] else ''}",
             peer["gateway"],
         )
     admin.show(answer, table)
@@ -88,8 +87,8 @@ def node() -> None:
 
 @node.command()
 @click.argument("peer")
-@click.option("--yes", is_flag=True, help="Do not ask.")
-@click.option("--force", is_flag=True, help="Even if it runs, and has copies of databases.")
+@click.option("--yes", is_flag=True, help="Do not prompt.")
+@click.option("--force", is_flag=True, help="Even if it runs, and has replicas.")
 @click.option("--lose-writes", is_flag=True, help="Even if no other node has its last writes.")
 @json_too
 @pass_admin
@@ -98,7 +97,7 @@ def retire(admin: Admin, peer: str, *, yes: bool, force: bool, lose_writes: bool
 
     PEER is its name, as `torpor nodes` shows it, or its peer id."""
     if not yes:
-        question = f"{peer} will never be heard again under its id, and its copies are given up."
+        question = f"{peer} can never rejoin under its id, and its replicas are given up."
         click.confirm(f"{question} Retire it?", abort=True)
     override = "lose-writes" if lose_writes else "running" if force else None
     answer = admin.request("retire", peer=peer, force=override)

@@ -1,6 +1,6 @@
-"""The command ``torpor recover``: a database has lost most of its copies for good (F67).
+"""The command ``torpor recover``: a database has lost most of its replicas for good (F67).
 
-    look at all that may fail → close the name → drop the database → import this node's copy from
+    check all that may fail → close the name → drop the database → import this node's replica from
     the trash, under its old settings → open the name
 
 Whatever ends the command after its second step, the name stays closed, and the same command goes on
@@ -28,12 +28,12 @@ from torpor import TorporError, calls
 _STOPPED_WITHIN_S: Final = 60.0
 _SERVES_WITHIN_S: Final = 10.0
 _CATCHES_UP_S: Final = 1.0
-_SERVES: Final = "most of its copies are there, so it can serve; if not, see torpor status"
+_SERVES: Final = "most of its replicas are there, so it can serve; if not, see torpor status"
 
 
 @click.command("recover")
 @click.argument("database", metavar="APP/NAME")
-@click.option("--yes", is_flag=True, help="Do not ask.")
+@click.option("--yes", is_flag=True, help="Do not prompt.")
 @click.option("--abandon", is_flag=True, help="Give up a recovery, and let clients use the name.")
 @options
 @pass_admin
@@ -47,7 +47,7 @@ def recover(
     key: str | None,
     key_file: Path | None,
 ) -> None:
-    """Bring a database back after most of its machines were lost for good, from the copy of the
+    """Bring a database back after most of its machines were lost for good, from the replica of the
     local node. Retire those machines first. The key needs the scope admin."""
     if abandon:
         admin.request("recovery end", database=database)
@@ -65,7 +65,7 @@ def recover(
 
     check()
     if not yes:
-        question = "Writes that only the lost machines had are gone. Go on with what this one has?"
+        question = "Writes that only the lost machines had are lost. Go on with what this one has?"
         click.confirm(question, abort=True)
         check()  # it may have healed meanwhile, or another command has recovered it
     recovery = admin.request("recovery begin", incarnation=view["incarnation"], **named)
@@ -112,17 +112,17 @@ def _not_lost(admin: Admin, where: Target, view: Mapping[str, Any]) -> str:
     ends = admin.request("log ends", internal=where.internal, incarnation=view["incarnation"])
     lacking |= {peer for peer in members if peer in ends and not any(ends[peer])}  # F330
     left = [nodes[peer] for peer in members if peer in nodes and peer not in lacking]
-    silent = [one["name"] for one in left if one["peer"] not in ends]
-    if 2 * (len(left) - len(silent)) > len(members) or (
+    down = [one["name"] for one in left if one["peer"] not in ends]
+    if 2 * (len(left) - len(down)) > len(members) or (
         lacking and not forgotten and _answers(where)
     ):
         return _SERVES
-    if silent:
+    if down:
         return (
-            f"{', '.join(silent)} may come back with more of it; if they are gone for good: "
+            f"{', '.join(down)} may come back with more of it; if they are dead: "
             "torpor node retire PEER"
         )
-    # It may still serve. Then no write must be possible without the copy here (F320).
+    # It may still serve. Then no write must be possible without the replica here (F320).
     others = [peer for peer in members if peer in nodes and not nodes[peer]["me"]]
     writing = [peer for peer in others if peer not in ends or any(ends[peer])]
     member = any(nodes[peer]["me"] for peer in members if peer in nodes)
@@ -132,11 +132,11 @@ def _not_lost(admin: Admin, where: Target, view: Mapping[str, Any]) -> str:
             f"store ({' or '.join(forgotten)}), on another node: "
             f"torpor node retire {forgotten[-1]} --force"
         )
-    # An incomplete copy has a vote, so its log may be the only one with the last writes (F311).
+    # An incomplete replica has a vote, so its log may be the only one with the last writes (F311).
     best = newest({peer: ends[peer] for peer in members if peer in nodes and peer in ends})
     if not best:
         return (
-            "no node has a copy with Raft's log; `torpor drop` frees its name, for the import of a "
+            "no node has a replica with a Raft log; `torpor drop` frees its name, to import a "
             f"backup, or of a member's {where.internal}/{view['incarnation']}/rqlite/db.sqlite: if "
             "one is left, first keep it elsewhere, with its -wal"
         )
@@ -151,7 +151,7 @@ def _not_lost(admin: Admin, where: Target, view: Mapping[str, Any]) -> str:
 def _catches_up(
     admin: Admin, where: Target, view: Mapping[str, Any], peer: str, end: list[int]
 ) -> bool:
-    """While clients write, another node is ahead at every look. Once the name is closed, the node
+    """While clients write, another node is ahead at every check. Once the name is closed, the node
     compares again."""
     time.sleep(_CATCHES_UP_S)
     ends = admin.request("log ends", internal=where.internal, incarnation=view["incarnation"])
@@ -159,7 +159,7 @@ def _catches_up(
 
 
 def _answers(where: Target) -> bool:
-    """A member whose copy is incomplete may have its vote already, and complete it."""
+    """A member whose replica is incomplete may have its vote already, and complete it."""
     try:
         with where.client(_SERVES_WITHIN_S) as client:
             client.database(where.database).query("SELECT 1", consistency="strong", wake=True)

@@ -1,4 +1,4 @@
-"""One session of the shell, which carries out statements and commands one by one.
+"""One session of the shell, which runs statements and commands one by one.
 
 A statement that fails is reported in one line, and does not affect the next one. When statements
 come from a script, the caller decides whether to continue.
@@ -27,7 +27,7 @@ HELP: Final = """\
 .timing on|off    how long a statement takes, seen from here
 .help             this
 .quit             leave (also Ctrl-D)
-A statement ends with a semicolon. Each one is committed when it has been carried out, unless BEGIN
+A statement ends with a semicolon. Each one is committed when it has run, unless BEGIN
 came before: then COMMIT or ROLLBACK ends the transaction."""
 
 _TABLES: Final = r"""
@@ -54,7 +54,7 @@ class Session:
     """Whether to show how long each statement takes."""
 
     def run(self, text: str) -> None:
-        """Carry out a statement, or one of the shell's own commands. Raises
+        """Run a statement, or one of the shell's own commands. Raises
         :class:`~runtime.cli.target.Failed` and :class:`Quit`."""
         try:
             if text.startswith("."):
@@ -99,7 +99,7 @@ class Session:
                 raise Failed(f".{' '.join((name, *words))} is not understood: .help lists what is")
 
     def names(self) -> tuple[str, ...]:
-        """The names of tables and columns. Empty when the database cannot be asked now."""
+        """The names of tables and columns. Empty when the database is unavailable."""
         try:
             tables = self.client.database(self.target.database).schema().tables
         except TorporError:

@@ -29,7 +29,7 @@ class Failed(click.ClickException):
 
 
 class GatewayUnreachable(Failed):
-    """No gateway could be asked, or not with this key. The command prints one line, and its exit
+    """No gateway is reachable, or it rejects this key. The command prints one line, and its exit
     code is 2."""
 
     exit_code = 2

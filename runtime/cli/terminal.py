@@ -138,7 +138,7 @@ def prompt_session(history: Path, words: Words, **options: Any) -> PromptSession
 
 
 def talk(session: Session, prompt: PromptSession[str], words: Words) -> None:
-    """Carry out what the user types, until the end of the input or ``.quit``."""
+    """Run what the user types, until the end of the input or ``.quit``."""
     while True:
         try:
             words.names = words.names or session.names()

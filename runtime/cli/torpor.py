@@ -4,7 +4,7 @@ Only the command that was named is loaded, so it answers at once. When it gets n
 prints one line with the cause and what to do, and has a non-zero exit code (R61). With ``--json``
 the output is one JSON document, for tools.
 
-Exit codes: 0 answered; 1 the node refused; 2 no node could be asked.
+Exit codes: 0 answered; 1 the node refused; 2 no node is reachable.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ SECTIONS: Final = {
         "databases": ("lifecycle_commands:databases", "List all databases."),
         "inspect": ("lifecycle_commands:inspect", "Show a database, and why it is as it is."),
         "create": ("create_command:create", "Create an empty database."),
-        "set": ("lifecycle_commands:set_", "Change when a database sleeps, or its copies."),
+        "set": ("lifecycle_commands:set_", "Change when a database sleeps, or its replicas."),
         "sleep": ("lifecycle_commands:sleep", "Let a database fall asleep now."),
         "wake": ("lifecycle_commands:wake", "Wake a database before its clients come."),
         "drop": ("lifecycle_commands:drop", "Drop a database."),
@@ -47,7 +47,7 @@ SECTIONS: Final = {
         "status": ("node_commands:status", "Show the state of this node, and what is wrong."),
         "console": ("node_commands:console", "Print the link to the console."),
         "nodes": ("node_commands:nodes", "List all nodes."),
-        "node": ("node_commands:node", "Drain or retire a node."),
+        "node": ("node_commands:node", "Decommission or retire a node."),
         "gateway": ("node_commands:gateway", "Restart the processes that answer queries."),
         "plan": ("simulator_commands:plan", "Find out what machines a load needs."),
     },
@@ -97,8 +97,8 @@ class _Commands(click.Group):
 def main(
     context: click.Context, data_dir: Path | None, config: Path | None, *, as_json: bool
 ) -> None:
-    """Ask the node of this machine. Without --data-dir or --config, this is the node in ./data, or
-    else the first one of `torpor up`."""
+    """Manage the node of this machine. Without --data-dir or --config, this is the node in ./data,
+    or else the first one of `torpor up`."""
     context.obj = Admin((data_dir or _data_dir(config)).absolute(), as_json=as_json)
 
 

@@ -161,7 +161,7 @@ def _write(
 
 
 def _awake(nodes: int) -> int:
-    """How many databases may be awake. All their copies share this machine's processor, and each
+    """How many databases may be awake. All their replicas share this machine's CPU, and each
     takes some of it even when nobody uses it."""
     return min(100, max(8, _COPIES_PER_CORE * (os.cpu_count() or 1) // nodes))
 

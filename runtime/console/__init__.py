@@ -1,5 +1,5 @@
 """The console and the metrics of a node, served by a process of their own.
 
-It asks the node over the same socket as the ``torpor`` command. Read ``app`` first. ``page/`` is
+It queries the node over the same socket as the ``torpor`` command. Read ``app`` first. ``page/`` is
 what a browser gets, without any build.
 """

@@ -1,7 +1,7 @@
 """Runs the console's process. Only the node starts it.
 
 The command is ``python -m runtime.console LISTENER DATA_DIR HOST``. Its connections have the same
-bounds as those of the gateway. It ends when its standard input does: then the node is gone.
+bounds as those of the gateway. It ends when its standard input does: then the node has ended.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from runtime.gateway.edge.server import Server, configured
 from runtime.gateway.log import Log
 
 CONNECTIONS: Final = 500
-PATIENCE_S: Final = 10.0
+HEAD_TIMEOUT_S: Final = 10.0
 """For the head of a request."""
 
 
@@ -36,7 +36,7 @@ async def serve(listener: socket.socket, data_dir: Path, host: str) -> None:
 
     def listen(state: ServerState) -> list[Listener]:
         def make(owner: Owner) -> Connection:
-            return Connection(http, state, app, PATIENCE_S, owner)
+            return Connection(http, state, app, HEAD_TIMEOUT_S, owner)
 
         return [Listener(listener, make, lambda: None, CONNECTIONS, Log("warning", 0))]
 

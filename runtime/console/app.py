@@ -1,6 +1,6 @@
 """What the console's address answers, and to whom (R62, R64, R67).
 
-Whoever reaches it may look: at names, sizes and decisions, never at rows. These rules hold (F201):
+Whoever reaches it sees names, sizes and decisions, never rows. These rules hold (F201):
 
 - A button needs the console's key. The key of an application is not enough, since a button may
   concern other applications.
@@ -42,7 +42,7 @@ BETWEEN_S: Final = 0.05
 """The node rests for so long after each question about a single database."""
 WAITING: Final = 16
 """So many of these questions may wait. More would use up the connections, which Prometheus needs
-too, and would keep the node busy long after their askers have gone (F251)."""
+too, and would keep the node busy long after their clients have left (F251)."""
 _TYPES: Final = {
     ".html": "text/html",
     ".css": "text/css",
@@ -135,7 +135,9 @@ class Console:
         self._check_host(request)
         which = request.path_params | {"incarnation": request.query_params.get("incarnation", "")}
         if self._places.locked():
-            raise HTTPException(429, "too many ask about single databases: try again in a moment")
+            raise HTTPException(
+                429, "too many requests for single databases: try again in a moment"
+            )
         async with self._places, self._one_database:
             try:
                 return _json(await request_node(self._data_dir, "replicas", **which))

@@ -1,7 +1,7 @@
-"""Asks the node for all viewers together.
+"""Shares the node's responses among all viewers of the console.
 
-However many look, the node spends only a small share of its time on them (F200). An answer serves
-everybody who asks for the same while it is fresh, and it stays fresh for longer if it took longer.
+However many there are, the node spends only a small part of its time on them (F200). A response is
+reused while it is fresh, and one that took longer stays fresh for longer.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ async def request_node(data_dir: Path, do: str, **arguments: str) -> Any:
 
 
 class Shared(Generic[T]):
-    """One answer for all. A failure is shared too, so that nobody queues behind a silent node."""
+    """One answer for all. A failure is shared too, so that nobody queues behind a stalled node."""
 
     def __init__(self, make: Callable[[], Awaitable[T]]) -> None:
         self._make = make

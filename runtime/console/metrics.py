@@ -25,19 +25,19 @@ from runtime.histogram import BOUNDS
 
 CONTENT_TYPE: Final = "text/plain; version=0.0.4; charset=utf-8"
 GAUGES: Final = {
-    "databases_underreplicated": "Databases with fewer copies on heard nodes than they want.",
-    "databases_without_quorum": "Databases of which no majority of the copies is on heard nodes.",
-    "databases_in_conflict": "Databases whose name exists twice, or whose copies differ.",
-    "database_hourly_wakes_max": "The most wakes of one copy here, in this hour or in the last.",
-    "repairs_in_progress": "Databases for whose missing copy this node works now.",
+    "databases_underreplicated": "Databases with fewer replicas on live nodes than they want.",
+    "databases_without_quorum": "Databases of which no majority of the replicas is on live nodes.",
+    "databases_in_conflict": "Databases whose name exists twice, or whose replicas differ.",
+    "database_hourly_wakes_max": "The most wakes of one replica here, in this hour or in the last.",
+    "repairs_in_progress": "Databases for whose missing replica this node works now.",
     "replicas_replacing": "Replicas on this node whose database is replacing a member.",
-    "starts_waiting": "Copies that wait for their turn to start here.",
-    "replicas": "Databases of which this node has a copy.",
-    "replicas_awake": "Copies that are awake here.",
+    "starts_waiting": "Replicas that wait to start here.",
+    "replicas": "Databases of which this node has a replica.",
+    "replicas_awake": "Replicas that are awake here.",
     "replicas_awake_limit": "The setting database.max_databases.",
     "peers_known": "Nodes of the cluster, this one included.",
     "peers_live": "Nodes whose heartbeats arrive here, this one included.",
-    "stored_bytes": "What the copies on this node hold.",
+    "stored_bytes": "What the replicas on this node hold.",
     "disk_free_bytes": "Free space on the disk of the data directory.",
     "disk_size_bytes": "The size of the disk of the data directory.",
     "writes_refused": "1 while this node takes no writes, because its disk is nearly full.",
@@ -47,13 +47,13 @@ GAUGES: Final = {
 COUNTERS: Final = {
     "request_bytes": "Bodies of the requests of clients.",
     "response_bytes": "Bodies of the answers to clients.",
-    "rqlited_cpu_seconds": "Processor time of rqlited processes, each until it was last seen.",
-    "node_cpu_seconds": "Processor time of the node's own process.",
+    "rqlited_cpu_seconds": "CPU time of rqlited processes, each until it was last seen.",
+    "node_cpu_seconds": "CPU time of the node's own process.",
 }
 HISTOGRAMS: Final = {
     "request": "From the head of a client's request to the end of its answer.",
     "create": "From the first request for a new database until it serves.",
-    "wake": "From the wish to wake a copy here until it serves.",
+    "wake": "From the request to wake a replica here until it serves.",
     "sleep": "From the decision that a database sleeps until it does, at the node that decided.",
 }
 

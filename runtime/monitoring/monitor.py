@@ -1,7 +1,7 @@
-"""Puts together what people see of the whole cluster (R64, R67).
+"""Collects the cluster-wide view for ``torpor`` and the console (R64, R67).
 
-Each node counts for itself. Only while somebody looks does it ask the others for their counts, so
-an unwatched cluster sends nothing for it, except each node's name once.
+Each node counts for itself, and queries the others only while somebody requests a view. So a
+cluster that nobody observes sends nothing for monitoring, except each node's name once.
 """
 
 from __future__ import annotations
@@ -36,14 +36,14 @@ from runtime.transport.network import Network
 
 NAMES: Final = "names.json"
 USAGE: Final = "usage.json"
-LOOK_S: Final = 1.0
-"""Between two looks for nodes whose name is not known."""
+POLL_S: Final = 1.0
+"""Seconds between two checks for nodes whose name is not known."""
 SAVE_S: Final = 60.0
 """A node that is killed loses the counts of so many seconds."""
 CATCH_UP_S: Final = 2.0
 """Seconds within which a follower of an awake database has the leader's last entries."""
 PROBLEMS: Final = 10
-"""A node tells the others so many of its problems."""
+"""A node reports at most so many of its problems."""
 
 Counts = dict[str, tuple[int, int, int, int, bool, bool]]
 """Incarnation → queries, last use, wakes, bytes, whether the node's replica is incomplete, and
@@ -59,12 +59,12 @@ class Report(msgspec.Struct):
     machine: dict[str, float]
 
 
-class Copy(msgspec.Struct):
-    """What one member says of its copy of a database. ``state`` is empty if it has none."""
+class ReplicaReport(msgspec.Struct):
+    """What one member reports of its replica of a database. ``state`` is empty if it has none."""
 
     state: str = ""
     lacking: bool = False
-    """It has no copy, or an incomplete one."""
+    """It has no replica, or an incomplete one."""
     forgotten: bool = False
     """It does not know what it had promised, so it has no say (P62)."""
     leader: bool = False
@@ -77,8 +77,8 @@ class Copy(msgspec.Struct):
 
 
 class Monitor:
-    """``engine`` is only read; ``clock`` is its clock. ``sizes`` has the bytes of each copy here,
-    by incarnation. ``about`` returns what the process adds to the status."""
+    """``engine`` is only read; ``clock`` is its clock. ``sizes`` has the bytes of each replica
+    here, by incarnation. ``about`` returns what the process adds to the status."""
 
     def __init__(
         self,
@@ -105,17 +105,17 @@ class Monitor:
         self._report = PeerQuery(network, me, "report", Report, self._own_report)
         self._count = PeerQuery(network, me, "counts", Counts, self._own_counts)
         self._problems = PeerQuery(network, me, "problems", list[Finding], self._own_problems)
-        self._copy = PeerQuery(network, me, "copy", Copy, self._own_copy)
+        self._replica = PeerQuery(network, me, "replica", ReplicaReport, self._own_replica)
         self._log_end = PeerQuery(network, me, "log end", tuple[int, int], self._own_log_end)
         self._reports: dict[str, Report] = {}
         """The last one of each node, so that counts do not shrink while a node is away."""
         self._counts: dict[str, Counts] = {}
         """By peer, kept for the same reason."""
-        self._mute: set[str] = set()
+        self._unresponsive: set[str] = set()
         """Nodes that did not answer for an earlier page of the current listing."""
         self._awake = deque([0] * STEPS, STEPS)
         self._pace = Pace()
-        self.raft_ports = RaftPorts(self._fellows, self._is_at)
+        self.raft_ports = RaftPorts(self._other_members, self._is_at)
 
     async def run(self) -> None:
         """Until cancelled. Then the counts are saved once more."""
@@ -158,51 +158,51 @@ class Monitor:
         return self._pace.forecast(now, health.unfinished(self._state, now), self._state.records)
 
     async def _learn_names(self) -> None:
-        """Ask each process once. Names are stored, since that of a dead machine matters most."""
-        asked: dict[str, str] = {}
+        """Query each process once. Names are stored, since that of a dead machine matters most."""
+        queried: dict[str, str] = {}
         while True:
-            await trio.sleep(LOOK_S)
-            heard = self.heard()
+            await trio.sleep(POLL_S)
+            live = self.live()
             new = {
                 peer: view.process
                 for peer, view in self._state.peers.items()
-                if peer in heard and asked.get(peer) != view.process
+                if peer in live and queried.get(peer) != view.process
             }
             for peer, name in (await self._name.send(new)).items():
-                asked[peer] = new[peer]
+                queried[peer] = new[peer]
                 if NAME.fullmatch(name) and self.names.given.get(peer) != name:
                     self.names.given[peer] = name
                     await state_files.write(self._directory / NAMES, self.names.given)
 
-    def _fellows(self) -> list[Member]:
+    def _other_members(self) -> list[Member]:
         state = self._state
         members = (one for key in state.awake for one in state.replicas[key].record.joined)
         return [one for one in members if one.peer != state.config.peer]
 
     async def _is_at(self, member: Member) -> bool:
         """A node at a new address says so in its own status (F333)."""
-        return member.host in (await self._host.send(self.heard() & {member.peer})).values()
+        return member.host in (await self._host.send(self.live() & {member.peer})).values()
 
-    def heard(self) -> set[str]:
-        return health.heard(self._state, self._clock())
+    def live(self) -> set[str]:
+        return health.live(self._state, self._clock())
 
     async def answers(self, peer: str) -> bool:
-        """Whether this node answers just now. It counts as heard for some time after its end."""
-        return peer in await self._name.send(self.heard() & {peer})
+        """Whether this node answers just now. It counts as live for some time after its end."""
+        return peer in await self._name.send(self.live() & {peer})
 
     def figures(self) -> dict[str, Any]:
-        """The values of the metrics. Only this node is asked."""
+        """The values of the metrics. No other node is queried."""
         return {
             **health.of_cluster(self._state, self._clock()),
             **self.usage.totals(),
-            **self._consumption.look(),
+            **self._consumption.sample(),
             "stored_bytes": sum(self.sizes.values()),
         }
 
     async def overview(self) -> dict[str, Any]:
         """The machines, and the recent past."""
-        heard = self.heard()
-        fresh = await self._report.send(heard)
+        live = self.live()
+        fresh = await self._report.send(live)
         reports = self._reports | fresh
         self._reports = {peer: reports[peer] for peer in self._state.known if peer in reports}
         steps = range(self.usage.step - STEPS, self.usage.step)
@@ -218,17 +218,17 @@ class Monitor:
 
     async def uses(self, records: Sequence[Record], *, first: bool) -> list[dict[str, Any]]:
         """One page of databases, with the counts of all nodes. A node that does not answer delays
-        a listing only once: it is not asked again before the ``first`` page of the next one."""
-        heard = self.heard()
-        asked = heard if first else heard - self._mute
-        answers = await self._count.send(asked, " ".join(one.incarnation for one in records))
-        self._mute = heard - answers.keys()
+        a listing only once: it is not queried again before the ``first`` page of the next one."""
+        live = self.live()
+        queried = live if first else live - self._unresponsive
+        answers = await self._count.send(queried, " ".join(one.incarnation for one in records))
+        self._unresponsive = live - answers.keys()
         for peer, counts in answers.items():
             kept = self._counts.setdefault(peer, {})
             for record in records:
                 kept.pop(record.incarnation, None)
             kept.update(counts)
-        return [self._row(record, heard) for record in records]
+        return [self._row(record, live) for record in records]
 
     def problems(self) -> list[Finding]:
         """What the runtime of this node finds, beside the engine's findings."""
@@ -238,7 +238,7 @@ class Monitor:
     async def problems_elsewhere(self) -> list[Finding]:
         """What only other nodes know to be wrong. A node stays live for some time after its last
         heartbeat, so it counts as healthy only if it responds now (F252)."""
-        others = self.heard() - {self._state.config.peer}
+        others = self.live() - {self._state.config.peer}
         reported = await self._problems.send(others)
         unresponsive = [Finding("warning", "unresponsive", "does not respond just now")]
         return [
@@ -247,7 +247,7 @@ class Monitor:
             for one in reported.get(peer, unresponsive)
         ]
 
-    def _row(self, record: Record, heard: set[str]) -> dict[str, Any]:
+    def _row(self, record: Record, live: set[str]) -> dict[str, Any]:
         """A query is counted by one node, and a wake by each member."""
         creation, nothing = record.creation, (0, 0, 0, 0, False, False)
         counts = {
@@ -257,15 +257,15 @@ class Monitor:
         }
         queries, last_used, wakes, sizes, _, _ = zip(nothing, *counts.values(), strict=True)
         lacking = {peer for peer, (*_, incomplete, _) in counts.items() if incomplete}
-        replacing = any(one[-1] for peer, one in counts.items() if peer in heard)
-        copies, verdict = health.copies(record, heard - lacking)
+        replacing = any(one[-1] for peer, one in counts.items() if peer in live)
+        replicas, verdict = health.replicas(record, live - lacking)
         return {
             "database": f"{creation.app}/{creation.name}",
             "incarnation": creation.incarnation,
             "phase": record.phase,
             "state": "replacing" if replacing else record.phase,
             "health": verdict,
-            "replicas": copies,
+            "replicas": replicas,
             "wanted": record.wanted,
             "size": max(sizes) or None,
             "queries": sum(queries),
@@ -273,27 +273,34 @@ class Monitor:
             "last_used": max(last_used) or None,
         }
 
-    async def copies(self, record: Record) -> dict[str, Any]:
-        """The seal of a database, and what each member says of its copy, if it answers."""
-        said = await self._copy.send(self.heard().intersection(record.peers), record.incarnation)
+    async def replicas(self, record: Record) -> dict[str, Any]:
+        """The seal of a database, and what each member reports of its replica, if it responds."""
+        responses = await self._replica.send(
+            self.live().intersection(record.peers), record.incarnation
+        )
         names = self.names.shown()
         return {
             "phase": record.phase,
             "sealed_at": None if record.seal is None else record.seal.applied,
             "members": [
-                {"peer": peer, "name": names.get(peer, "a retired node"), "answers": peer in said}
-                | msgspec.structs.asdict(said.get(peer, Copy()))
+                {
+                    "peer": peer,
+                    "name": names.get(peer, "a retired node"),
+                    "answers": peer in responses,
+                }
+                | msgspec.structs.asdict(responses.get(peer, ReplicaReport()))
                 for peer in record.peers
             ],
         }
 
     async def log_ends(self, internal: str, incarnation: str) -> dict[str, tuple[int, int]]:
-        """How far the copy of each node has come, also in its trash, if it answers (F263, F301)."""
-        return await self._log_end.send(self.heard(), f"{internal}/{incarnation}")
+        """The (term, index) at which each responding node's log ends, also in its trash (F263,
+        F301)."""
+        return await self._log_end.send(self.live(), f"{internal}/{incarnation}")
 
     async def lacking(self, record: Record) -> tuple[str, ...]:
         """The members that report that they have no complete replica, or have lost their store."""
-        members = (await self.copies(record))["members"]
+        members = (await self.replicas(record))["members"]
         return tuple(one["peer"] for one in members if one["lacking"] or one["forgotten"])
 
     async def sole_writes(self, peer: str) -> tuple[str, ...] | None:
@@ -319,14 +326,14 @@ class Monitor:
         internal, _, incarnation = subject.partition("/")
         directories = Directories(self._directory)
 
-        def look() -> tuple[int, int]:
-            # The trash is listed last, since the copy may be moved there meanwhile.
+        def read() -> tuple[int, int]:
+            # The trash is listed last, since the replica may be moved there meanwhile.
             ends = [raft_log.end_of(directories.replica(internal, incarnation))]
             trashed = directories.in_trash(internal)
             ends += [raft_log.end_of(one) for one in trashed if one.incarnation == incarnation]
             return next((ends[at] for at in newest(dict(enumerate(ends)))), (0, 0))
 
-        return await trio.to_thread.run_sync(look, abandon_on_cancel=True)
+        return await trio.to_thread.run_sync(read, abandon_on_cancel=True)
 
     def _own_counts(self, incarnations: str) -> Counts:
         lacking = advice.lacking(self._state) | health.forgotten(self._state)
@@ -343,31 +350,31 @@ class Monitor:
             dict(self.usage.recent),
             self._state.load(),
             self._state.config.max_databases,
-            self._consumption.look(),
+            self._consumption.sample(),
         )
 
     def _own_problems(self, _subject: str) -> list[Finding]:
         found = (*self.problems(), *advice.local(self._state, self._clock()))
         return advice.worst_first(found)[:PROBLEMS]
 
-    def _own_copy(self, incarnation: str) -> Copy:
-        hosted, now = self._state.replicas.get(incarnation), self._clock()
-        if hosted is None:
-            return Copy(lacking=not self._state.syncing)
+    def _own_replica(self, incarnation: str) -> ReplicaReport:
+        replica, now = self._state.replicas.get(incarnation), self._clock()
+        if replica is None:
+            return ReplicaReport(lacking=not self._state.syncing)
         hourly, hour = self.usage.databases.get(incarnation, Use()).hourly, self.usage.hour
         names = self.names.shown()
-        return Copy(
-            hosted.state,
-            hosted.needs_copy
-            or bool(hosted.membership.joining)
+        return ReplicaReport(
+            replica.state,
+            replica.needs_copy
+            or bool(replica.membership.joining)
             or incarnation in self._state.vanished,
-            incarnation in self._state.forgotten and not hosted.needs_copy,
-            hosted.process.leader and hosted.process.state == "ready",
-            with_names(advice.error_of(hosted), names),
+            incarnation in self._state.forgotten and not replica.needs_copy,
+            replica.process.leader and replica.process.state == "ready",
+            with_names(advice.error_of(replica), names),
             self.sizes.get(incarnation, 0),
             tuple(hourly.get(hour - ago, 0) for ago in reversed(range(HOURS))),
             tuple(
                 ((now - one.at) / 1e6, one.decision.event, with_names(one.decision.because, names))
-                for one in hosted.decisions
+                for one in replica.decisions
             ),
         )

@@ -10,8 +10,8 @@ from attrs import Factory, define
 
 from protocol.report.advice import Finding, roughly
 
-LOOKS: Final = 30
-"""So many looks are remembered."""
+SAMPLES: Final = 30
+"""So many samples are kept."""
 
 
 @define
@@ -19,30 +19,30 @@ class Pace:
     """Times are microseconds. ``left``: the databases that are still to be repaired or moved.
     ``living``: all databases."""
 
-    _looks: deque[tuple[int, int]] = Factory(lambda: deque[tuple[int, int]](maxlen=LOOKS))
+    _samples: deque[tuple[int, int]] = Factory(lambda: deque[tuple[int, int]](maxlen=SAMPLES))
     """When, and how many were done by then."""
     _left: set[str] = Factory(set[str])
 
     @property
     def under_way(self) -> bool:
-        """Whether something was left at the last look. Otherwise there is no forecast."""
+        """Whether something was left at the last sample. Otherwise there is no forecast."""
         return bool(self._left)
 
     def note(self, now: int, left: set[str], living: Container[str]) -> None:
-        self._looks.append((now, self._done(left, living)))
+        self._samples.append((now, self._done(left, living)))
         self._left = left
         if not left:
-            self._looks.clear()
+            self._samples.clear()
 
     def _done(self, left: set[str], living: Container[str]) -> int:
         """One that was dropped is not left, but was not repaired either."""
-        before = self._looks[-1][1] if self._looks else 0
+        before = self._samples[-1][1] if self._samples else 0
         return before + sum(one in living for one in self._left - left)
 
     def forecast(self, now: int, left: set[str], living: Container[str]) -> list[Finding]:
         """One sentence, or none while nothing gets done. The wait before the first repair does not
         count for the pace."""
-        since, before = min(self._looks, key=lambda one: (one[1], -one[0]), default=(now, 0))
+        since, before = min(self._samples, key=lambda one: (one[1], -one[0]), default=(now, 0))
         done, took = self._done(left, living) - before, now - since
         if not (done and left):
             return []

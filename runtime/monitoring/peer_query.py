@@ -1,6 +1,7 @@
-"""Asks other nodes for what only they have seen.
+"""Queries other nodes for what only they know, outside the engine.
 
-Nobody waits for long: a node that does not answer in time, or answers nonsense, is left out.
+The results are for display and for an operator's commands, so a node that does not respond in time,
+or responds with garbage, is left out.
 """
 
 from __future__ import annotations
@@ -51,8 +52,8 @@ class PeerQuery(Generic[T]):
 
         async def one(peer: str) -> None:
             with suppress(PeerUnreachable, PeerRejected, msgspec.MsgspecError, UnicodeDecodeError):
-                said = await self._network.request(peer, self._name, subject.encode(), WITHIN)
-                answers[peer] = msgspec.msgpack.decode(said, type=self._kind)
+                response = await self._network.request(peer, self._name, subject.encode(), WITHIN)
+                answers[peer] = msgspec.msgpack.decode(response, type=self._kind)
 
         async with trio.open_nursery() as nursery:
             for peer in peers:

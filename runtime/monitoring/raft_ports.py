@@ -1,8 +1,9 @@
-"""Finds nodes that are heard, while their Raft ports cannot be reached (F331).
+"""Finds live nodes whose Raft ports are unreachable (F331).
 
-A firewall may let the nodes talk, and not their rqlited. Then copies there fall behind unseen, and
-no birth with that node ends. So this node tries one Raft port of each node with which it shares a
-database that is awake. A refusal is an answer too: that rqlited may just have ended."""
+A firewall may pass the nodes' traffic and block that of their rqlited. Then replicas fall behind
+unnoticed, and creations with that node never finish. So this node connects to one Raft port of each
+node with which it shares an awake database. A reset counts as reachable: that rqlited may just have
+exited."""
 
 from __future__ import annotations
 
@@ -14,7 +15,7 @@ import trio
 from protocol.report.advice import Finding
 from protocol.wire.records import Member
 
-LOOK_S: Final = 1.0
+POLL_S: Final = 1.0
 AGAIN_S: Final = 30.0
 """Between two tries of a node that was reached."""
 WITHIN_S: Final = 3.0
@@ -37,7 +38,7 @@ async def answers(host: str, port: int) -> bool:
 
 
 class RaftPorts:
-    """``members`` returns the other members of the databases that are awake here. ``there`` tells
+    """``members`` returns the other members of the databases that are awake here. ``there`` returns
     whether the node of one answers just now, and still has that address."""
 
     def __init__(
@@ -47,15 +48,15 @@ class RaftPorts:
         self._there = there
         self._due: dict[str, float] = {}
         self._blocked: dict[str, Member] = {}
-        """These are tried again also when nothing is awake: a birth that has failed is gone."""
+        """These are tried again also when nothing is awake: a failed creation leaves no record."""
 
     async def run(self) -> None:
         """Until cancelled."""
         while True:
-            await trio.sleep(LOOK_S)
-            await self.look()
+            await trio.sleep(POLL_S)
+            await self.check()
 
-    async def look(self) -> None:
+    async def check(self) -> None:
         now = trio.current_time()
         members = {one.peer: one for one in self._members()} | self._blocked
         async with trio.open_nursery() as nursery:

@@ -26,7 +26,7 @@ HOURS: Final = 24
 STEP: Final = 10
 STEPS: Final = 90
 """The recent past has so many steps of so many seconds."""
-_BIRTH: Final = 1
+_FIRST_EPOCH: Final = 1
 """The epoch of a database until its first sleep."""
 _FAILED_WAKES: Final = {"wake refused": "no-room", "wake failed": "not-started"}
 
@@ -39,7 +39,7 @@ class Use(msgspec.Struct, array_like=True):
     last_used: int = 0
     """Unix seconds; 0: never."""
     wakes: int = 0
-    """Of the copy on this node."""
+    """Of the replica on this node."""
     hourly: dict[int, int] = msgspec.field(default_factory=dict[int, int])
     """Hours since 1970 → the wakes in that hour."""
 
@@ -102,9 +102,10 @@ class Usage:
             self._durations["sleep"].observe((now - self._falling.pop(internal)) / 1e6)
 
     def _woken(self, decision: Decision) -> None:
-        """The last member to start in a birth is *woken* too, but that database has never slept."""
+        """The last member to start in a creation is *woken* too, but that database has never
+        slept."""
         record = directory.chosen(self._engine.state, decision.database)
-        if record is None or record.version.epoch == _BIRTH:
+        if record is None or record.version.epoch == _FIRST_EPOCH:
             return
         self._durations["wake"].observe(_seconds(decision, "wakeup_ms"))
         use, hour = self.databases.setdefault(record.incarnation, Use()), self.hour

@@ -4,7 +4,7 @@ This is the only place where parts get to know each other, and each one knows on
 here. Nothing runs yet.
 
     engine ── driver ── executor ──┬── network (other nodes)
-                 │                 ├── supervisor (rqlited) ── keys, asked of other nodes
+                 │                 ├── supervisor (rqlited) ── keys, from other nodes
               recorder             ├── gateway (workers)
                                    └── control (the operator) ── monitor, console
 """
@@ -71,8 +71,8 @@ from runtime.transport.identity import DIRECTORY, Identity
 from runtime.transport.network import Network, PeerRejected, PeerUnreachable
 
 WAKE_BEHIND: Final = 1.0
-"""Seconds from a read that was answered from a sealed copy to the wake of its database. Whoever
-only looks at one page has all answers by then."""
+"""Seconds from a read that was answered from a sealed replica to the wake of its database. A client
+that only loads one page has all its responses by then."""
 STARTS_PER_CORE: Final = 2
 """How many rqlited may start at one time for each core: one waits for its disk and for the others
 of its group while another one computes."""
@@ -97,30 +97,30 @@ class Prerequisites:
 
 
 @frozen
-class Watches:
-    """The watches that look after the running rqlited processes."""
+class Monitors:
+    """The monitors of the running rqlited processes."""
 
     stuck: StuckMonitor
-    standstill: StallMonitor
+    stalls: StallMonitor
     logs: LogMonitor
     bounds: BoundsMonitor
     deleted: DeletedFilesMonitor
     sizes: SizeMonitor
-    greed: CpuShareMonitor
+    cpu_share: CpuShareMonitor
 
     async def run(self) -> None:
         """Until cancelled."""
         async with trio.open_nursery() as nursery:
-            for watch in (
+            for each in (
                 self.stuck,
-                self.standstill,
+                self.stalls,
                 self.logs,
                 self.bounds,
                 self.deleted,
                 self.sizes,
-                self.greed,
+                self.cpu_share,
             ):
-                nursery.start_soon(watch.run)
+                nursery.start_soon(each.run)
 
 
 @frozen
@@ -133,7 +133,7 @@ class Parts:
     executor: Executor
     network: Network
     supervisor: Supervisor
-    watches: Watches
+    monitors: Monitors
     gateway: GatewayHost
     control: Control
     monitor: Monitor
@@ -174,8 +174,8 @@ def engine_config(means: Prerequisites) -> Config:
     )
 
 
-async def assemble(means: Prerequisites, instances: trio.Nursery) -> Parts:
-    """Make all parts. ``instances`` is the nursery for rqlited tasks. The engine's first input
+async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
+    """Make all parts. ``processes`` is the nursery for rqlited tasks. The engine's first input
     waits in the driver. Raises OSError, and :class:`runtime.gateway.node_side.bind.GatewayFailed`
     when the port between gateways is taken or an issuer's key cannot be used."""
     settings, data_dir = means.settings, means.directories.data_dir
@@ -197,13 +197,13 @@ async def assemble(means: Prerequisites, instances: trio.Nursery) -> Parts:
     def feed(outcome: Input) -> None:
         driver.feed(outcome)
 
-    def offer(heard: Input) -> bool:
-        return driver.offer(heard)
+    def offer(message: Input) -> bool:
+        return driver.offer(message)
 
     def deliver(frame: FromWorker) -> None:
         executor.deliver(frame)
 
-    def said(incarnation: str, line: str) -> None:
+    def log_line(incarnation: str, line: str) -> None:
         log.debug("rqlited", incarnation=incarnation, line=line)
 
     def leader_changed(spec: StartSpec, leader: str) -> None:
@@ -222,7 +222,7 @@ async def assemble(means: Prerequisites, instances: trio.Nursery) -> Parts:
     )
     network.serve(database_keys.PROTOCOL, KeyService(means.directories, _member(engine)).answer)
     reserve = DiskReserve(data_dir, settings.node.disk_reserve)
-    relay = Relay(instances)
+    relay = Relay(processes)
     supervisor = Supervisor(
         means.binary,
         means.directories,
@@ -230,7 +230,7 @@ async def assemble(means: Prerequisites, instances: trio.Nursery) -> Parts:
         reserve=reserve,
         confine=means.walls.confine,
         fetch=database_keys.fetcher(network.request, (PeerUnreachable, PeerRejected)),
-        on_line=said,
+        on_line=log_line,
         on_leader=leader_changed,
         relay=relay,
     )
@@ -250,7 +250,7 @@ async def assemble(means: Prerequisites, instances: trio.Nursery) -> Parts:
         longest_s=_longest(settings.gateway),
         stderr=logs.descriptor(),
     )
-    hosted = engine.state.replicas
+    replicas = engine.state.replicas
 
     def size_of(app: str) -> int:
         return quotas.value(engine.state, app, "size", settings.database.max_size_per_app)
@@ -265,9 +265,9 @@ async def assemble(means: Prerequisites, instances: trio.Nursery) -> Parts:
         feed(Recovering(0, tuple(names.items())))
 
     def stored() -> int:
-        return watches.sizes.total
+        return monitors.sizes.total
 
-    watches = Watches(
+    monitors = Monitors(
         StuckMonitor(supervisor),
         StallMonitor(supervisor),
         LogMonitor(supervisor, gateway.snapshots.unpinned),
@@ -283,27 +283,27 @@ async def assemble(means: Prerequisites, instances: trio.Nursery) -> Parts:
         SizeMonitor(
             supervisor,
             means.directories,
-            hosted,
+            replicas,
             Quota(lambda _: settings.database.max_size),
             Quota(size_of),
             gateway.limit,
         ),
         CpuShareMonitor(
             supervisor,
-            lambda key: hosted[key].record.creation.app if key in hosted else "",
+            lambda key: replicas[key].record.creation.app if key in replicas else "",
             lambda: admission.overloaded(engine.state),
         ),
     )
 
     def about() -> Mapping[str, Any]:
-        return _about(means, config, engine, gateway, network, executor, watches)
+        return _about(means, config, engine, gateway, network, executor, monitors)
 
     monitor = Monitor(
         settings.node.name or name_of(socket.gethostname()),
         engine,
         monotonic,
         network,
-        watches.sizes.sizes,
+        monitors.sizes.sizes,
         Consumption(data_dir, supervisor.resources),
         about,
     )
@@ -313,7 +313,7 @@ async def assemble(means: Prerequisites, instances: trio.Nursery) -> Parts:
     if settings.console.listen is not None:
         listener = await bound(str(settings.console.listen), "console.listen")
         console = ConsoleHost(listener, data_dir, config.host)
-    recoveries = Recoveries(engine.state, monitor.heard, network, data_dir, recovering)
+    recoveries = Recoveries(engine.state, monitor.live, network, data_dir, recovering)
     control = Control(
         engine,
         feed,
@@ -326,7 +326,7 @@ async def assemble(means: Prerequisites, instances: trio.Nursery) -> Parts:
     )
     executor = Executor(
         feed=feed,
-        instances=instances,
+        processes=processes,
         supervisor=supervisor,
         ports=_ports(settings, config.host, relay),
         gateway=gateway,
@@ -367,7 +367,7 @@ async def assemble(means: Prerequisites, instances: trio.Nursery) -> Parts:
         executor,
         network,
         supervisor,
-        watches,
+        monitors,
         gateway,
         control,
         monitor,
@@ -380,7 +380,7 @@ async def assemble(means: Prerequisites, instances: trio.Nursery) -> Parts:
 
 
 def _longest(gateway: GatewaySettings) -> float:
-    """The longest time in seconds that a request may take once it has passed every door."""
+    """The longest time in seconds that a request may take once it has passed every gate."""
     return max(gateway.query_timeout, gateway.transaction_timeout, gateway.transfer_timeout)
 
 
@@ -421,7 +421,7 @@ def _about(
     gateway: GatewayHost,
     network: Network,
     executor: Executor,
-    watches: Watches,
+    monitors: Monitors,
 ) -> Mapping[str, Any]:
     """What ``torpor status`` shows beside the engine's own view."""
     beat, records = executor.heartbeat, engine.state.records
@@ -432,7 +432,7 @@ def _about(
         )
 
     def named(found: Mapping[str, Any]) -> list[dict[str, Any]]:
-        """What a watch has found, with the names of the databases."""
+        """What a monitor has found, with the names of the databases."""
         return [{"database": name(key), **asdict(one)} for key, one in found.items()]
 
     return {
@@ -446,16 +446,16 @@ def _about(
         if gateway.tls is None
         else {"ends": gateway.tls.ends.isoformat(), "problem": gateway.tls.problem},
         "addresses": list(config.addresses),
-        "stuck": named(watches.stuck.found()),
-        "stalled": named(watches.standstill.found()),
-        "shortage": watches.bounds.shortage,
+        "stuck": named(monitors.stuck.found()),
+        "stalled": named(monitors.stalls.found()),
+        "shortage": monitors.bounds.shortage,
         "full": [
             *(
                 f"{name(key)} holds as much as database.max_size allows"
-                for key in watches.sizes.full.databases
+                for key in monitors.sizes.full.databases
                 if key in records
             ),
-            *(f"the databases of {app} {AT_ITS_LIMIT}" for app in watches.sizes.full.applications),
+            *(f"the databases of {app} {AT_ITS_LIMIT}" for app in monitors.sizes.full.applications),
         ],
         "data_dir": str(means.directories.data_dir),
         "connected": sorted(network.connected()),

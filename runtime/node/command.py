@@ -4,7 +4,7 @@ If a node cannot start, it writes one line to standard error, with the cause and
 exits with a non-zero code. It checks this before it creates anything that it would have to leave
 behind (R13, R61). Only an explicit act founds a cluster (P60).
 
-Exit codes: 0 stopped as asked; 1 the node had to end (its log says why); 2 it did not start."""
+Exit codes: 0 stopped on request; 1 the node had to end (its log says why); 2 it did not start."""
 
 from __future__ import annotations
 
@@ -76,8 +76,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
             sys.stdout.write("torpor: the configuration is valid\n")
             return 0
         return _run(settings, found=given.found or given.init, serve=not given.init)
-    except _WILL_NOT_START as refusal:
-        return _refuse(refusal)
+    except _WILL_NOT_START as error:
+        return _refuse(error)
 
 
 def _rqlited(settings: Settings) -> Binary:
@@ -131,7 +131,7 @@ def _run(settings: Settings, *, found: bool, serve: bool) -> int:
     lock = DirectoryLock(directories.data_dir)
     if DiskReserve(directories.data_dir, settings.node.disk_reserve).critical():
         # This node may not even start on a full disk. The rqlited of an earlier process would go on
-        # without a watch, and lack each statement that the disk has no room for (F134).
+        # unmonitored, and lack each statement that the disk has no room for (F134).
         trio.run(orphans.sweep, directories, str(binary.path))
     # Only after the lock: if the node runs already, its message is clearer than that of a taken
     # port.
@@ -227,7 +227,7 @@ def _cluster(store: Store, stored: str, secret: bytes) -> str:
 
 
 def _ended(group: BaseExceptionGroup[BaseException]) -> int:
-    """A fault ended the node. If the operator can mend it, report it in one line; log any other
+    """A fault ended the node. If the operator can fix it, report it in one line; log any other
     fault with its traceback."""
     leaves = list(_leaves(group))
     for leaf in leaves:

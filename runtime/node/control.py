@@ -65,9 +65,9 @@ PAGE: Final = 250
 
 log = structlog.stdlib.get_logger("control")
 _LIMITS: Final[tuple[LimitKind, ...]] = get_args(LimitKind)
-_LOOKS: Final = 20
-_LOOK_S: Final = 0.1
-"""How often, and how far apart, a recovery compares the copies."""
+_POLLS: Final = 20
+_POLL_S: Final = 0.1
+"""How often, and how far apart, a recovery compares the replicas."""
 
 
 @attrs.frozen
@@ -103,7 +103,7 @@ class Control:
         self._recoveries = recoveries
         self._names = monitor.names.shown
         self._console = console
-        self._asked = 0
+        self._requests = 0
         self._waiting: dict[int, tuple[trio.Event, list[Answer]]] = {}
         self._do: dict[str, Callable[[Mapping[str, Any]], Any]] = {
             "status": self._status,
@@ -112,7 +112,7 @@ class Control:
             "figures": self._figures,
             "overview": lambda _: monitor.overview(),
             "problems": self._problems,
-            "replicas": lambda request: monitor.copies(self._record(request)),
+            "replicas": lambda request: monitor.replicas(self._record(request)),
             "console": self._console_link,
             "wake": self._wake,
             "databases": self._databases,
@@ -145,19 +145,19 @@ class Control:
     ) -> None:
         """Serve until cancelled. Raises OSError when the socket cannot be made."""
         path = data_dir / SOCKET
-        # This node holds the directory's lock, so the process that made the socket is gone.
+        # This node holds the directory's lock, so the process that made the socket has ended.
         path.unlink(missing_ok=True)
-        listening = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
+        server = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
         try:
             with short(data_dir) as directory:
                 # Bind under a mask: between a bind and a chmod anyone could connect.
                 mask = os.umask(0o177)
                 try:
-                    listening.bind(f"{directory}/{SOCKET}")
+                    server.bind(f"{directory}/{SOCKET}")
                 finally:
                     os.umask(mask)
-            listening.listen(CONNECTIONS)
-            listening.setblocking(False)
+            server.listen(CONNECTIONS)
+            server.setblocking(False)
             slots = trio.CapacityLimiter(CONNECTIONS)
 
             async def one(stream: trio.SocketStream) -> None:
@@ -168,11 +168,11 @@ class Control:
                     ):
                         await stream.send_all(await self._reply(stream, scope) + b"\n")
 
-            listener = trio.SocketListener(trio.socket.from_stdlib_socket(listening))
+            listener = trio.SocketListener(trio.socket.from_stdlib_socket(server))
             task_status.started()
             await trio.serve_listeners(one, [listener])
         finally:
-            listening.close()
+            server.close()
             path.unlink(missing_ok=True)
 
     async def _reply(self, stream: trio.SocketStream, scope: trio.CancelScope) -> bytes:
@@ -199,9 +199,9 @@ class Control:
     async def _operate(self, make: Callable[[int], Input]) -> Answer:
         """Feed an operator's input to the engine and return its answer. ``make`` gets the request's
         number. These numbers are negative, since gateway workers use the others."""
-        self._asked -= 1
-        arrived = self._waiting[self._asked] = (trio.Event(), list[Answer]())
-        request = self._asked
+        self._requests -= 1
+        arrived = self._waiting[self._requests] = (trio.Event(), list[Answer]())
+        request = self._requests
         try:
             self._feed(make(request))
             await arrived[0].wait()
@@ -217,7 +217,7 @@ class Control:
             waiting[1].append(answer)
             waiting[0].set()
 
-    # What is asked.
+    # The requests.
 
     def _status(self, _request: Mapping[str, Any]) -> Any:
         """Its ``problems`` are those that this node knows without querying another one."""
@@ -286,7 +286,7 @@ class Control:
         return [self._shown(view) for view in self._named(request)]
 
     def _shown(self, view: views.DatabaseView) -> dict[str, Any]:
-        """A database, and the size of its copy here, or None."""
+        """A database, and the size of its replica here, or None."""
         size = self._monitor.sizes.get(view.incarnation)
         return status.database(view, self._clock()) | {"size": size}
 
@@ -311,7 +311,7 @@ class Control:
         return await self._done(lambda number: PutToSleep(0, number, chosen))
 
     async def _wake(self, request: Mapping[str, Any]) -> Any:
-        """Ask for a database as a gateway does for its client."""
+        """Request a database as a gateway does for its client."""
         creation = self._record(request).creation
         await self._done(
             lambda number: DatabaseRequest(0, number, creation.app, creation.name, creates=False)
@@ -327,7 +327,7 @@ class Control:
         if not re.fullmatch(r"-1|\d{1,18}", after):
             raise Rejected("a time is a whole number of microseconds, 0 for never, or -1")
         if not re.fullmatch(r"\d", replicas):
-            raise Rejected("a database has 1 to 9 replicas; 0: as many as at its birth")
+            raise Rejected("a database has 1 to 9 replicas; 0: as many as at its creation")
         return await self._done(
             lambda number: SetPreference(0, number, chosen, int(after), int(replicas))
         )
@@ -352,7 +352,7 @@ class Control:
             record = self._record(request)
             recovery = Recovery(record.incarnation, record.preference.sleep_after, record.wanted)
             needed = max(record.wanted, state.config.replication_factor)
-            if len(self._monitor.heard()) < needed:
+            if len(self._monitor.live()) < needed:
                 raise Rejected(f"{database} needs {needed} nodes: let other machines join first")
         await self._recoveries.begin(database, recovery)
         for record in state.living(DatabaseName(app, name).internal):
@@ -373,22 +373,22 @@ class Control:
 
     async def _check_newest(self, database: str, record: Record) -> None:
         """The database may have served until its name was closed. Then the last writes reach this
-        copy a moment later (F320). If they do not, the name is opened again."""
+        replica a moment later (F320). If they do not, the name is opened again."""
         newer: list[str] = []
-        for _ in range(_LOOKS):
+        for _ in range(_POLLS):
             ends = await self._monitor.log_ends(record.creation.internal, record.incarnation)
             me = self._engine.state.config.peer
             newer = newest({peer: ends[peer] for peer in (me, *record.peers) if peer in ends})
             if not newer or me in newer:
                 return
-            await trio.sleep(_LOOK_S)
+            await trio.sleep(_POLL_S)
         await self._recoveries.end(database)
         raise Rejected(
             f"{database} is not recovered: run the command on {newer[0]}, which has more"
         )
 
     async def _give_up(self, record: Record) -> Any:
-        """Drop a database, also if too few of its members have a copy to agree on that."""
+        """Drop a database, also if too few of its members have a replica to agree on that."""
         lacking = await self._monitor.lacking(record)
         return await self._done(
             lambda number: DropDatabase(0, number, record.incarnation, lacking, recovery=True)

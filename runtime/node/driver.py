@@ -6,7 +6,7 @@ happens (P1, P3). Time is this machine's monotonic clock, read once for each inp
 clock (F43).
 
 Inputs from the whole process wait in one queue. The driver takes all that wait (group commit): it
-steps each one, commits all their writes in one transaction, and only then carries out the other
+steps each one, commits all their writes in one transaction, and only then runs the other
 effects, in the order that :mod:`protocol.effects` gives. While a slow disk holds a commit, inputs
 gather and share the next one. Every input passes :meth:`Driver._step`, which adds the time and
 shows it to the flight recorder."""

@@ -1,4 +1,4 @@
-"""How the engine's effects are carried out.
+"""Runs the engine's effects on the real machine.
 
 The effects of one step begin in the order that :mod:`protocol.effects` gives, and none waits for
 the outcome of the one before. Every outcome returns to the engine as an input, exactly once,
@@ -33,7 +33,7 @@ from runtime.rqlited import contents
 from runtime.rqlited.supervisor import Ready, StartSpec, Supervisor
 
 PROBE_TIMEOUT: Final = 5.0
-"""Seconds for a probe. If it takes longer, rqlited cannot be asked now, and the engine treats that
+"""Seconds for a probe. If it takes longer, rqlited is unresponsive, and the engine treats that
 as activity."""
 SNAPSHOT_TIMEOUT: Final = 8.0
 """Seconds for a snapshot, below the engine's ``SNAPSHOT_WINDOW`` (asserted in the tests)."""
@@ -41,7 +41,7 @@ SNAPSHOT_TIMEOUT: Final = 8.0
 REMOVAL_TIMEOUT: Final = 5.0
 """Seconds for a change of the Raft configuration, below the engine's ``REBUILD_WINDOW``."""
 READERS: Final = 4
-"""The most copies that are read at one time to be compared, and the most that are synced."""
+"""The most replicas that are read at one time to be compared, and the most that are synced."""
 
 NAMES_PAGE: Final = 1_000
 """Names in one answer to a gateway worker."""
@@ -63,7 +63,7 @@ class Transport(Protocol):
 
 
 class Executor:
-    """``feed`` is :meth:`runtime.node.driver.Driver.feed`. ``instances`` is the nursery for rqlited
+    """``feed`` is :meth:`runtime.node.driver.Driver.feed`. ``processes`` is the nursery for rqlited
     tasks, which outlives the driver's. ``names`` returns a page of an application's databases
     (R35). ``operator`` gets the answers to
     requests with negative numbers, and ``decided`` each decision. ``transport`` is None while this
@@ -73,7 +73,7 @@ class Executor:
         self,
         *,
         feed: Callable[[inputs.Input], None],
-        instances: trio.Nursery,
+        processes: trio.Nursery,
         supervisor: Supervisor,
         ports: Ports,
         gateway: GatewayHost,
@@ -86,7 +86,7 @@ class Executor:
         transport: Transport | None = None,
     ) -> None:
         self._feed = feed
-        self._instances = instances
+        self._processes = processes
         self._supervisor = supervisor
         self._ports = ports
         self._gateway = gateway
@@ -103,7 +103,7 @@ class Executor:
         """Incarnation → where its rqlited answered when it was last ready, with its password;
         its file; whether it has other members; and its run. The engine knows no passwords, so no
         recording has one."""
-        self._resting = sealed_files.SealedFiles()
+        self._sealed_files = sealed_files.SealedFiles()
         self._readers = trio.CapacityLimiter(READERS)
         self._syncs = trio.CapacityLimiter(READERS)
         self._all_ended = trio.Event()
@@ -141,7 +141,7 @@ class Executor:
         """The last heartbeat that was broadcast."""
 
     def run_effects(self, wanted: effects.Effects) -> None:
-        """Carry out all effects of one step except its writes, which are durable by now. Raises
+        """Run all effects of one step except its writes, which are durable by now. Raises
         :class:`Halted` when the engine ends this process."""
         for action in wanted.actions:
             log.debug("action", **_fields(action))
@@ -175,11 +175,11 @@ class Executor:
         be answered from what is known."""
         match frame:
             case frames.WorkerJoined(worker):
-                self._tell(inputs.WorkerJoined(0, worker))
+                self._report(inputs.WorkerJoined(0, worker))
             case frames.WorkerLeft(worker):
-                self._tell(inputs.WorkerLeft(0, worker))
+                self._report(inputs.WorkerLeft(0, worker))
             case frames.DatabaseRequest(_, request, app, name, forwarded, elsewhere, creates):
-                self._tell(
+                self._report(
                     inputs.DatabaseRequest(0, request, app, name, forwarded, elsewhere, creates)
                 )
             case frames.ListNames(_, request, app, prefix, cursor):
@@ -190,28 +190,28 @@ class Executor:
                     nothing = f"there is no database {name}"
                     self._gateway.send(worker, frames.Answer(request, "no-such-database", nothing))
                 else:
-                    self._tell(
+                    self._report(
                         inputs.DropDatabase(0, request, incarnation, sent=round(sent_at * 1e6))
                     )
             case frames.ReadSealed(worker, app, name, current):
-                self._tell(inputs.ReadSealed(0, worker, app, name, current))
+                self._report(inputs.ReadSealed(0, worker, app, name, current))
             case frames.Visited(_, incarnation):
-                self._tell(inputs.Visited(0, incarnation))
+                self._report(inputs.Visited(0, incarnation))
             case frames.SealedAck(worker, incarnation, generation, in_flight):
-                self._tell(inputs.SealedAck(0, worker, incarnation, generation, in_flight))
+                self._report(inputs.SealedAck(0, worker, incarnation, generation, in_flight))
             case frames.GateAck(worker, incarnation, generation, in_flight):
-                self._tell(inputs.GateAck(0, worker, incarnation, generation, in_flight))
+                self._report(inputs.GateAck(0, worker, incarnation, generation, in_flight))
             case frames.Used(worker, incarnation, count, in_flight):
-                self._tell(inputs.Used(0, worker, incarnation, count, in_flight))
+                self._report(inputs.Used(0, worker, incarnation, count, in_flight))
             case frames.LeaderSuspected(_, incarnation):
-                self._tell(inputs.LeaderSuspected(0, incarnation))
+                self._report(inputs.LeaderSuspected(0, incarnation))
             case frames.Diverged(_, incarnation):
                 for run in self._supervisor.running():
                     if run.spec.incarnation == incarnation:
                         log.error("replica has missed a write", database=run.files.name)
                         run.abort("crashed", "its replica has missed a write that others have")
 
-    def _tell(self, outcome: inputs.Input) -> None:
+    def _report(self, outcome: inputs.Input) -> None:
         log.debug("outcome", **_fields(outcome))
         self._feed(outcome)
 
@@ -229,9 +229,9 @@ class Executor:
         try:
             http, raft = self._ports.reserve(action.ticket, action.http, action.raft)
         except PortsExhausted as error:
-            self._tell(inputs.PortsRefused(0, action.ticket, str(error), action.asked))
+            self._report(inputs.PortsRefused(0, action.ticket, str(error), action.asked))
         else:
-            self._tell(inputs.PortsReserved(0, action.ticket, http, raft, action.asked))
+            self._report(inputs.PortsReserved(0, action.ticket, http, raft, action.asked))
 
     def _hold(self, action: effects.HoldPort) -> None:
         self._ports.hold(action.ticket, action.raft)
@@ -243,8 +243,8 @@ class Executor:
 
     def _start(self, action: effects.Start) -> None:
         place = self._directories.replica(action.internal, action.incarnation)
-        self._resting.begins(place, self._supervisor.spare)  # before the next action reads it
-        self._instances.start_soon(
+        self._sealed_files.begins(place, self._supervisor.spare)  # before the next action reads it
+        self._processes.start_soon(
             self._run, action, name=f"rqlited {action.internal} run {action.run}"
         )
 
@@ -268,11 +268,11 @@ class Executor:
         )
 
         def on_ready(ready: Ready) -> None:
-            self._resting.ready(place)
+            self._sealed_files.ready(place)
             self._release_copy(place)
             file = str(place.database)
             self._urls[action.incarnation] = ready.http_url, file, spec.replicated, action.run
-            self._tell(
+            self._report(
                 inputs.ProcessReady(
                     0,
                     action.incarnation,
@@ -283,7 +283,9 @@ class Executor:
                 )
             )
 
-        progressed = partial(self._tell, inputs.StartProgressed(0, action.incarnation, action.run))
+        progressed = partial(
+            self._report, inputs.StartProgressed(0, action.incarnation, action.run)
+        )
         self._runs[action.incarnation] = action.run
         place = self._directories.replica(action.internal, action.incarnation)
         try:
@@ -294,9 +296,9 @@ class Executor:
             if not self._runs:
                 self._all_ended.set()
                 self._all_ended = trio.Event()
-        if self._resting.release(place):
+        if self._sealed_files.release(place):
             await _delete(place.retained)
-        self._tell(
+        self._report(
             inputs.ProcessExited(
                 0,
                 action.incarnation,
@@ -309,25 +311,27 @@ class Executor:
         )
 
     def _release_copy(self, place: ReplicaFiles) -> None:
-        if self._resting.release(place):
-            self._instances.start_soon(_delete, place.retained)
+        if self._sealed_files.release(place):
+            self._processes.start_soon(_delete, place.retained)
 
     def _check_restore(self, action: effects.CheckRestore) -> None:
         place = self._directories.replica(action.internal, action.incarnation)
-        found = self._resting.restoring(place, action.seal)
-        self._tell(inputs.RestoreChecked(0, action.incarnation, action.asker, action.number, found))
+        found = self._sealed_files.restoring(place, action.seal)
+        self._report(
+            inputs.RestoreChecked(0, action.incarnation, action.asker, action.number, found)
+        )
 
     def _waking(self, action: effects.Waking) -> None:
         self._gateway.send(None, frames.Waking(action.app, action.name))
 
     def _probe(self, action: effects.Probe) -> None:
-        self._instances.start_soon(self._ask_rqlited, action)
+        self._processes.start_soon(self._probe_rqlited, action)
 
-    async def _ask_rqlited(self, action: effects.Probe) -> None:
+    async def _probe_rqlited(self, action: effects.Probe) -> None:
         seen = await self._supervisor.probe(
             action.incarnation, strong=action.strong, timeout=PROBE_TIMEOUT, reads=action.reads
         )
-        self._tell(
+        self._report(
             inputs.Probed(
                 0,
                 action.incarnation,
@@ -346,40 +350,40 @@ class Executor:
 
     def _campaign(self, action: effects.Campaign) -> None:
         within = (action.deadline - monotonic()) / 1e6
-        self._instances.start_soon(
+        self._processes.start_soon(
             self._supervisor.campaign, action.incarnation, action.run, within
         )
 
     def _check_leader(self, action: effects.CheckLeader) -> None:
         async def check() -> None:
             reachable = await self._supervisor.reaches(action.incarnation, action.address)
-            self._tell(inputs.LeaderChecked(0, action.incarnation, action.token, reachable))
+            self._report(inputs.LeaderChecked(0, action.incarnation, action.token, reachable))
 
-        self._instances.start_soon(check)
+        self._processes.start_soon(check)
 
     def _remove_voters(self, action: effects.RemoveVoters) -> None:
-        self._instances.start_soon(self._remove, action)
+        self._processes.start_soon(self._remove, action)
 
     async def _remove(self, action: effects.RemoveVoters) -> None:
         done = await self._supervisor.remove_voters(
             action.incarnation, action.node_ids, REMOVAL_TIMEOUT
         )
         who = (action.incarnation, action.run, action.epoch)
-        self._tell(inputs.VotersRemoved(0, *who, done.ok, done.applied_index, done.error))
+        self._report(inputs.VotersRemoved(0, *who, done.ok, done.applied_index, done.error))
 
     def _snapshot(self, action: effects.Snapshot) -> None:
-        self._instances.start_soon(self._fold, action)
+        self._processes.start_soon(self._fold, action)
 
     async def _fold(self, action: effects.Snapshot) -> None:
         taken = await self._supervisor.snapshot(action.incarnation, SNAPSHOT_TIMEOUT)
-        self._tell(
+        self._report(
             inputs.Snapshotted(
                 0, action.incarnation, action.run, taken.ok, taken.applied_index, taken.error
             )
         )
 
     def _contents(self, action: effects.Contents) -> None:
-        self._instances.start_soon(self._read_contents, action)
+        self._processes.start_soon(self._read_contents, action)
 
     async def _read_contents(self, action: effects.Contents) -> None:
         async with self._supervisor.no_snapshot(action.incarnation):
@@ -394,28 +398,30 @@ class Executor:
         digest, detail = b"", before.error
         if before.ok:
             try:
-                known = self._resting.digest(place, thorough=action.thorough)
+                known = self._sealed_files.digest(place, thorough=action.thorough)
                 digest = known or await trio.to_thread.run_sync(
                     read, limiter=self._readers, abandon_on_cancel=True
                 )
-                log.debug("copy compared", database=action.internal, hashed=not known)
+                log.debug("replica compared", database=action.internal, hashed=not known)
             except (contents.Unreadable, OSError) as error:
                 detail = str(error)
-                log.warning("copy not compared", database=action.internal, because=detail)
+                log.warning("replica not compared", database=action.internal, because=detail)
             after = await self._supervisor.probe(
                 action.incarnation, timeout=PROBE_TIMEOUT, reads="status"
             )
             if digest and (not after.ok or after.applied_index != before.applied_index):
                 digest, detail = b"", "something was written meanwhile"
         if digest and self._runs.get(action.incarnation) == action.run:
-            self._resting.compared(place, before.applied_index, digest, thorough=action.thorough)
+            self._sealed_files.compared(
+                place, before.applied_index, digest, thorough=action.thorough
+            )
         who = (action.incarnation, action.run, action.thorough)
-        self._tell(inputs.ContentsRead(0, *who, before.applied_index, digest, detail))
+        self._report(inputs.ContentsRead(0, *who, before.applied_index, digest, detail))
 
     def _keep_copy(self, action: effects.KeepCopy) -> None:
         place = self._directories.replica(action.internal, action.incarnation)
-        if (kept := self._resting.keep(place, action.seal)) is not None:
-            self._instances.start_soon(self._store_seal, place, kept)
+        if (kept := self._sealed_files.keep(place, action.seal)) is not None:
+            self._processes.start_soon(self._store_seal, place, kept)
 
     async def _store_seal(self, place: ReplicaFiles, kept: sealed_files.Kept) -> None:
         try:
@@ -427,7 +433,7 @@ class Executor:
         self._supervisor.terminate(action.incarnation, action.run, action.kill_after / 1e6)
 
     def _trash(self, action: effects.Trash) -> None:
-        self._resting.forget(action.incarnation)
+        self._sealed_files.forget(action.incarnation)
         try:
             place = self._directories.replica(action.internal, action.incarnation)
             if action.members:
@@ -443,11 +449,11 @@ class Executor:
 
     def _gate(self, action: effects.Gate) -> None:
         self._supervisor.keep_quiet(action.incarnation, quiet=not action.open)
-        # A door opens only after readiness.
+        # A gate opens only after readiness.
         where = self._urls.get(action.incarnation, ("", "", False, 0))
         whose = (action.incarnation, action.app, action.name)
-        door = frames.Gate(*whose, action.generation, action.open, *where)
-        self._gateway.send(action.worker, door)
+        gate = frames.Gate(*whose, action.generation, action.open, *where)
+        self._gateway.send(action.worker, gate)
 
     def _forget(self, action: effects.Forget) -> None:
         self._urls.pop(action.incarnation, None)
@@ -471,14 +477,14 @@ class Executor:
 
     def _sealed_copy(self, action: effects.SealedCopy) -> None:
         known = (action.app, action.name, action.incarnation, action.generation)
-        copy = frames.SealedReplica(
+        frame = frames.SealedReplica(
             *known, hops=_hops(action.hops), proven=action.proven, retry=action.retry
         )
         if action.open:
             assert action.seal is not None
             place = self._directories.replica(action.internal, action.incarnation)
-            copy = self._resting.describe(copy, place, action.seal, action.current_at)
-        self._gateway.send(action.worker, copy)
+            frame = self._sealed_files.describe(frame, place, action.seal, action.current_at)
+        self._gateway.send(action.worker, frame)
 
     def _believe(self, action: effects.Believe) -> None:
         self._gateway.send(action.worker, frames.Trusted(action.fingerprints))
@@ -497,13 +503,15 @@ class Executor:
 
 
 def render(decision: effects.Decision) -> None:
-    """Log a decision in one line: the event of R60, its fields, the reason and the law."""
-    said = (
+    """Log a decision in one line: the event of R60, its fields, the reason and the invariant."""
+    fields = (
         ("database", decision.database),
         ("because", decision.because),
         ("invariant", decision.invariant),
     )
-    log.info(decision.event, **dict(decision.fields), **{name: text for name, text in said if text})
+    log.info(
+        decision.event, **dict(decision.fields), **{name: text for name, text in fields if text}
+    )
 
 
 async def _delete(file: Path) -> None:

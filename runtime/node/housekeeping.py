@@ -1,8 +1,8 @@
-"""Looks after old data in the data directory.
+"""Cleans up old data in the data directory.
 
-Every hour the engine hears which databases have data there, and says what goes to the trash (R51).
-What has been in the trash for long is deleted, unless it may be the last copy of a database (F80).
-If an application has more there than it may, its oldest data goes early (F186)."""
+Every hour it reports to the engine which databases have data there, and the engine decides what
+goes to the trash (R51). Trash is deleted after a week, unless it may be the last replica of a
+database (F80). If an application's trash exceeds its limit, the oldest data goes early (F186)."""
 
 from __future__ import annotations
 
@@ -24,8 +24,8 @@ from runtime.rqlited.trash import TrashLimit
 RETENTION: Final = 7 * 86400.0
 """Seconds that trash is kept."""
 _HOUR: Final = 3600.0
-_LOOK_S: Final = 2.0
-"""The time between two looks whether the trash has changed."""
+_POLL_S: Final = 2.0
+"""The time between two checks whether the trash has changed."""
 _LIMITS_S: Final = 60.0
 """Within this time a limit that has changed holds for the trash."""
 
@@ -36,7 +36,7 @@ Needed = Callable[[], frozenset[str]]
 
 
 def needed(engine: Node, recoveries: Recoveries) -> frozenset[str]:
-    """The incarnations of which the trash may have the last copy."""
+    """The incarnations of which the trash may have the last replica."""
     recovered = {one.incarnation for one in recoveries.own.values()}
     return views.scarce(engine.state, monotonic()) | recovered
 
@@ -46,20 +46,20 @@ async def run(
 ) -> None:
     """Until cancelled. The engine is only read; ``feed`` gives it an input."""
     while True:
-        await look(directories, engine, needed, feed)
+        await scan(directories, engine, needed, feed)
         await trio.sleep(_HOUR)
 
 
-async def look(
+async def scan(
     directories: Directories, engine: Node, needed: Needed, feed: Callable[[Input], None]
 ) -> None:
-    """Look once."""
+    """Report the data directory to the engine, and delete expired trash."""
     try:
-        # Without Raft's log, what a member has is no copy any more (F300).
+        # Without Raft's log, what a member has is no replica any more (F300).
         found = await trio.to_thread.run_sync(directories.marked, frozenset(engine.state.replicas))
         feed(DataFound(0, tuple(found)))
-    except OSError as error:  # the next look may succeed, and nothing depends on it
-        log.warning("data directory not looked at", because=str(error))
+    except OSError as error:  # the next scan may succeed, and nothing depends on it
+        log.warning("data directory not scanned", because=str(error))
     deleted, failed = await trio.to_thread.run_sync(directories.sweep_trash, RETENTION, needed())
     if deleted:
         log.info("trash emptied", entries=deleted)
@@ -81,6 +81,6 @@ async def bound(limit: TrashLimit, engine: Node, needed: Needed) -> None:
                     log.info("trash emptied early", entries=len(deleted))
             except OSError as error:  # it only takes room: no reason to end the node
                 log.warning("trash not bounded", because=str(error))
-            # A copy may be on its way into the trash: then the next look is needed too.
-            done = min(changed, time.time() - _LOOK_S)
-        await trio.sleep(_LOOK_S)
+            # A replica may be on its way into the trash: then the next check is needed too.
+            done = min(changed, time.time() - _POLL_S)
+        await trio.sleep(_POLL_S)

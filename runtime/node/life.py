@@ -4,7 +4,7 @@ No rqlited of this node may run when the engine boots, so those that an earlier 
 ended first (F61). The end is in order and bounded: the node takes no new request, those in flight
 end, then every rqlited is stopped, and nothing is left behind.
 
-    instances (nursery: rqlited tasks, which outlive everything else)
+    processes (nursery: rqlited tasks, which outlive everything else)
       control (nursery: driver, gateway, network, the operator's socket)
 
 When control ends, by a signal or by a fault, no input is stepped any more. So the engine does not
@@ -51,47 +51,49 @@ class OrphanUnstoppable(Exception):
 
 
 class Stop:
-    """What ends the node, as events. SIGTERM or SIGINT sets ``asked`` the first time and
+    """What ends the node, as events. SIGTERM or SIGINT sets ``requested`` the first time and
     ``hurried`` the second time. SIGHUP calls ``hung_up``. ``halted`` has the reason if the engine
     ended the node."""
 
     def __init__(self) -> None:
-        self.asked = trio.Event()
+        self.requested = trio.Event()
         self.hung_up: Callable[[], None] = lambda: None
         self.hurried = trio.Event()
         self.halted: Halted | None = None
 
     @contextlib.asynccontextmanager
-    async def listening(self) -> AsyncGenerator[Stop]:
+    async def receiving(self) -> AsyncGenerator[Stop]:
         """Take the signals while this context lasts."""
         with trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT, signal.SIGHUP) as signals:
             async with trio.open_nursery() as nursery:
-                nursery.start_soon(self._hear, signals)
+                nursery.start_soon(self._receive, signals)
                 yield self
                 nursery.cancel_scope.cancel()
 
-    async def _hear(self, signals: AsyncIterator[int]) -> None:
+    async def _receive(self, signals: AsyncIterator[int]) -> None:
         async for number in signals:
             if number == signal.SIGHUP:
                 self.hung_up()
                 continue
-            log.info("stopping", because=signal.Signals(number).name, hurried=self.asked.is_set())
-            (self.hurried if self.asked.is_set() else self.asked).set()
+            log.info(
+                "stopping", because=signal.Signals(number).name, hurried=self.requested.is_set()
+            )
+            (self.hurried if self.requested.is_set() else self.requested).set()
 
 
 async def live(means: Prerequisites) -> None:
     """Run until SIGTERM or SIGINT. Raises :class:`OrphanUnstoppable`;
     :class:`runtime.node.execute.Halted` when the engine ended the node, after an ordered end; and
     any error after which a node must not go on (:meth:`runtime.node.driver.Driver.run`)."""
-    async with Stop().listening() as stop, trio.open_nursery() as instances:
-        parts = await assemble(means, instances)
+    async with Stop().receiving() as stop, trio.open_nursery() as processes:
+        parts = await assemble(means, processes)
         await _sweep(parts.supervisor)
         with short_pauses(lambda: len(parts.engine.state.records)):
             await _serve(means, parts, stop)
-        with trio.CancelScope() as patience:
-            instances.start_soon(_hurry, stop, patience)
+        with trio.CancelScope() as scope:
+            processes.start_soon(_hurry, stop, scope)
             await parts.executor.stop_all(STOP)
-        instances.cancel_scope.cancel()
+        processes.cancel_scope.cancel()
     log.info("stopped")
     if stop.halted is not None:
         raise stop.halted
@@ -120,7 +122,7 @@ async def _serve(means: Prerequisites, parts: Parts, stop: Stop) -> None:
         control.start_soon(_open_network, control, parts, serving)
         # First, so that a taken port ends the node before any rqlited is started.
         await control.start(parts.gateway.run)
-        _say_how_it_starts(means, parts)
+        _log_start(means, parts)
         control.start_soon(_drive, parts, stop)
         await control.start(parts.control.run, means.directories.data_dir)
         needed = partial(housekeeping.needed, parts.engine, parts.recoveries)
@@ -129,7 +131,7 @@ async def _serve(means: Prerequisites, parts: Parts, stop: Stop) -> None:
         )
         trash = TrashLimit(means.directories, parts.trash_size)
         control.start_soon(housekeeping.bound, trash, parts.engine, needed)
-        control.start_soon(parts.watches.run)
+        control.start_soon(parts.monitors.run)
         control.start_soon(parts.monitor.run)
         control.start_soon(parts.recoveries.run)
         if parts.console is not None:
@@ -142,10 +144,10 @@ async def _serve(means: Prerequisites, parts: Parts, stop: Stop) -> None:
         )
         serving.set()
         stop.hung_up = lambda: control.start_soon(_restart, parts)
-        await stop.asked.wait()
+        await stop.requested.wait()
         stop.hung_up = lambda: None
-        with trio.CancelScope() as patience:
-            control.start_soon(_hurry, stop, patience)
+        with trio.CancelScope() as scope:
+            control.start_soon(_hurry, stop, scope)
             # The driver still runs, since requests in flight wait for its answers. Its goodbye
             # reaches the other nodes before the workers have ended.
             parts.driver.feed(Stopping(0))
@@ -160,7 +162,7 @@ async def _drive(parts: Parts, stop: Stop) -> None:
     except Halted as halted:
         log.critical("node halts", because=str(halted))
         stop.halted = halted
-        stop.asked.set()
+        stop.requested.set()
 
 
 async def _restart(parts: Parts) -> None:
@@ -170,7 +172,7 @@ async def _restart(parts: Parts) -> None:
         log.warning("gateway workers not restarted", because=str(failed))
 
 
-def _say_how_it_starts(means: Prerequisites, parts: Parts) -> None:
+def _log_start(means: Prerequisites, parts: Parts) -> None:
     log.info(
         "node starts",
         cluster=means.cluster,
@@ -205,16 +207,16 @@ def _print(text: str) -> None:
 
 
 def _publish(means: Prerequisites, parts: Parts) -> None:
-    said = {
+    facts = {
         "pid": os.getpid(),
         "node_id": means.identity.peer,
         "cluster": means.cluster,
         "gateway": parts.gateway.url,
         "addresses": parts.config.addresses,
     }
-    write_atomic(means.directories.data_dir / STATUS, json.dumps(said).encode())
+    write_atomic(means.directories.data_dir / STATUS, json.dumps(facts).encode())
 
 
-async def _hurry(stop: Stop, patience: trio.CancelScope) -> None:
+async def _hurry(stop: Stop, scope: trio.CancelScope) -> None:
     await stop.hurried.wait()
-    patience.cancel()
+    scope.cancel()

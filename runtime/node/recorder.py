@@ -76,7 +76,7 @@ class Ring:
         """The error of a thread that could not write. Nothing is written until :meth:`forgive`."""
 
     def prepare(self) -> int:
-        """Look at the files of earlier processes, without changing any. Returns the newest number,
+        """Inspect the files of earlier processes, without changing any. Returns the newest number,
         or 0."""
         found = [
             (int(path.stem), path.stat().st_size)
@@ -199,9 +199,9 @@ class Recorder:
             self._cancel_checkpoint()
             self._release(WAITING)
             self._give()
-            with trio.move_on_after(LAST_FLUSH, shield=True) as patience:
+            with trio.move_on_after(LAST_FLUSH, shield=True) as scope:
                 await trio.to_thread.run_sync(self._ring.drain, abandon_on_cancel=True)
-            if patience.cancelled_caught:
+            if scope.cancelled_caught:
                 log.warning(
                     "flight recorder lost its end",
                     because=f"the disk took nothing within {LAST_FLUSH:g} s",

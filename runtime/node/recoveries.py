@@ -1,13 +1,13 @@
 """Keeps clients out of a database while an operator recovers it (F297).
 
-``torpor recover`` drops a database, and imports what was left of it under the same name. In between
-a client would find an empty database, and might write to it. So the name is closed before, in the
-gateways of all nodes, and opened when the rows are back.
+``torpor recover`` drops a database and imports its surviving replica under the same name. In
+between, a client could write to an empty database. So the name is closed first, in the gateways of
+all nodes, and opened when the rows are back.
 
-Each node says which names it has closed, and only it can open them again. The others keep its word,
-also on their disks. While any name is closed, all nodes pass on all words, again and again. So a
-node that was away hears of it, even if that one is gone by then. Once it is retired, an operator
-can open its names on any node."""
+Each node announces the names that it has closed, and only it can open them, unless it is retired.
+While any name is closed, all nodes store and gossip all announcements, so a node that was down
+learns of them even if their origin has died. They are ordered by the origin's wall clock, outside
+the engine, which only receives the result."""
 
 from __future__ import annotations
 
@@ -27,12 +27,12 @@ from runtime.node.rpc import Rejected
 from runtime.transport.network import Network
 
 FILE: Final = "recoveries.json"
-LOOK_S: Final = 1.0
-GLANCE_S: Final = 0.05
+POLL_S: Final = 1.0
+FAST_POLL_S: Final = 0.05
 
 
 class Recovery(msgspec.Struct, frozen=True):
-    """Which copy is brought back, and the settings that its database had."""
+    """Which replica is restored, and the settings that its database had."""
 
     incarnation: str
     sleep_after: int
@@ -41,15 +41,16 @@ class Recovery(msgspec.Struct, frozen=True):
     """The new database was found empty. So whatever it has now has come from the recovery."""
 
 
-class Word(msgspec.Struct, frozen=True):
-    """What one node has closed, by APP/NAME. Of two words, that with the later ``at`` counts."""
+class Announcement(msgspec.Struct, frozen=True):
+    """What one node has closed, by APP/NAME. Of two announcements, that with the later ``at``
+    counts."""
 
     at: int
     closed: dict[str, Recovery]
 
 
-Words = dict[str, Word]
-"""By the peer whose word it is."""
+Announcements = dict[str, Announcement]
+"""By the peer that announces it."""
 
 
 def _without(closed: dict[str, Recovery], name: str) -> dict[str, Recovery]:
@@ -62,20 +63,20 @@ class Recoveries:
     def __init__(
         self,
         state: NodeState,
-        heard: Callable[[], set[str]],
+        live: Callable[[], set[str]],
         network: Network,
         data_dir: Path,
         close: Callable[[dict[str, str]], None],
     ) -> None:
         self._state = state
         self._me = state.config.peer
-        self._heard = heard
+        self._live = live
         self._file = state_files.Durable(data_dir / FILE)
         self._close = close
-        self._words = state_files.read(self._file.path, Words)
+        self._announcements = state_files.read(self._file.path, Announcements)
         self._stored = self._closed()
         self._published: dict[str, str] = {}
-        self._exchange = PeerQuery(network, self._me, "closed names", Words, self._answer)
+        self._exchange = PeerQuery(network, self._me, "closed names", Announcements, self._answer)
 
     @property
     def own(self) -> dict[str, Recovery]:
@@ -108,77 +109,89 @@ class Recoveries:
         return self.own.get(name)
 
     async def begin(self, name: str, recovery: Recovery) -> None:
-        """Returns when every node that is heard keeps clients out. Raises :class:`Rejected`."""
+        """Returns when every live node keeps clients out. Raises :class:`Rejected`."""
         new = name not in self.own
         try:
-            if silent := await self._say(self.own | {name: recovery}):
+            if unresponsive := await self._announce(self.own | {name: recovery}):
                 then = "try again; if it stays so, stop that node until the recovery is over"
-                raise Rejected(f"{', '.join(sorted(silent))} does not answer: {then}")
+                raise Rejected(f"{', '.join(sorted(unresponsive))} does not answer: {then}")
             self.of(name)  # another node may have begun at the same moment
         except Rejected:
             if new:
-                await self._say(_without(self.own, name))
+                await self._announce(_without(self.own, name))
             raise
 
     async def importing(self, name: str) -> None:
         """Raises :class:`Rejected`."""
         if name not in self.own:
             raise Rejected(f"the recovery of {name} has ended meanwhile")
-        await self._say(self.own | {name: msgspec.structs.replace(self.own[name], importing=True)})
+        await self._announce(
+            self.own | {name: msgspec.structs.replace(self.own[name], importing=True)}
+        )
 
     async def end(self, name: str) -> None:
         """Raises :class:`Rejected`."""
         owners = {peer for peer, closed in self._closed().items() if name in closed}
         for peer in owners & self._state.retired:
-            word = self._words[peer]
-            self._words[peer] = Word(max(word.at + 1, time.time_ns()), _without(word.closed, name))
+            announcement = self._announcements[peer]
+            self._announcements[peer] = Announcement(
+                max(announcement.at + 1, time.time_ns()), _without(announcement.closed, name)
+            )
         if name not in self.own and self.of(name) is None and not owners:
             raise Rejected(f"no recovery of {name} is under way")
-        await self._say(_without(self.own, name))
+        await self._announce(_without(self.own, name))
 
     async def run(self) -> None:
-        """Until cancelled. A node that is back is told at once, before it can create the name."""
-        told: set[str] = set()
+        """Until cancelled. A node that is back is notified at once, before it can create the
+        name."""
+        notified: set[str] = set()
         due = 0.0
         while True:
-            await trio.sleep(GLANCE_S if self._closed() else LOOK_S)
-            heard = self._heard() if self._closed() else set[str]()
+            await trio.sleep(FAST_POLL_S if self._closed() else POLL_S)
+            live = self._live() if self._closed() else set[str]()
             if trio.current_time() >= due:
-                told, due = set[str](), trio.current_time() + LOOK_S
-            await self._talk(heard - told)
-            told = heard
+                notified, due = set[str](), trio.current_time() + POLL_S
+            await self._exchange_with(live - notified)
+            notified = live
             await self._store()
 
-    async def _say(self, closed: dict[str, Recovery]) -> set[str]:
-        """Returns the nodes that are heard, and have not answered."""
-        self._words[self._me] = Word(0, closed)
+    async def _announce(self, closed: dict[str, Recovery]) -> set[str]:
+        """Returns the live nodes that have not responded."""
+        self._announcements[self._me] = Announcement(0, closed)
         self.publish()
         if because := await self._store():
             raise Rejected(f"{self._file.path} cannot be written: {because}")
-        return await self._talk(self._heard())
+        return await self._exchange_with(self._live())
 
-    async def _talk(self, peers: Iterable[str]) -> set[str]:
+    async def _exchange_with(self, peers: Iterable[str]) -> set[str]:
         others = set(peers) - {self._me}
         answers = await self._exchange.send(others, msgspec.json.encode(self._all()).decode())
-        for words in answers.values():
-            self._take(words)
+        for announcements in answers.values():
+            self._take(announcements)
         return others - answers.keys()
 
-    def _answer(self, theirs: str) -> Words:
-        self._take(msgspec.json.decode(theirs, type=Words))
+    def _answer(self, theirs: str) -> Announcements:
+        self._take(msgspec.json.decode(theirs, type=Announcements))
         return self._all()
 
-    def _all(self) -> Words:
-        return self._words | {self._me: Word(time.time_ns(), self.own)}
+    def _all(self) -> Announcements:
+        return self._announcements | {self._me: Announcement(time.time_ns(), self.own)}
 
-    def _take(self, words: Words) -> None:
-        for peer, word in words.items():
-            if peer != self._me and word.at > self._words.get(peer, Word(0, {})).at:
-                self._words[peer] = word
+    def _take(self, announcements: Announcements) -> None:
+        for peer, announcement in announcements.items():
+            if (
+                peer != self._me
+                and announcement.at > self._announcements.get(peer, Announcement(0, {})).at
+            ):
+                self._announcements[peer] = announcement
         self.publish()
 
     def _closed(self) -> dict[str, dict[str, Recovery]]:
-        return {peer: word.closed for peer, word in self._words.items() if word.closed}
+        return {
+            peer: announcement.closed
+            for peer, announcement in self._announcements.items()
+            if announcement.closed
+        }
 
     def publish(self) -> None:
         """Pass the closed names on, if they have changed. Call it once after the engine's boot."""
@@ -191,4 +204,4 @@ class Recoveries:
         """Write what has changed. Returns why that has failed, or nothing."""
         if (closed := self._closed()) != self._stored:
             self._stored, self._file.changed = closed, True
-        return await self._file.store(self._words)
+        return await self._file.store(self._announcements)

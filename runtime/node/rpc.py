@@ -1,7 +1,6 @@
-"""How a program asks the running node of this machine.
+"""The client of the control socket (:mod:`runtime.node.control`), for programs on this machine.
 
-It goes over the Unix socket that ``control`` serves. This file loads nothing of the node, so that
-the ``torpor`` command answers at once."""
+It imports nothing of the node, so that the ``torpor`` command starts quickly."""
 
 from __future__ import annotations
 
@@ -28,9 +27,20 @@ class Unreachable(Exception):
 
 
 def request(data_dir: Path, do: str, **arguments: str | None) -> Any:
-    """Send a request to the node of ``data_dir`` and wait for its answer. A listing is fetched
-    page by page: all of it, or until it has ``limit`` rows. Raises :class:`Rejected`,
-    :class:`Unreachable`."""
+    """Send a request to the node of ``data_dir``, and wait for the response.
+
+    Args:
+        data_dir: The node's ``node.data_dir``.
+        do: The command, such as ``status``; :class:`runtime.node.control.Control` lists them.
+        arguments: Its arguments. A listing is fetched page by page, up to ``limit`` rows.
+
+    Returns:
+        The result, decoded from JSON.
+
+    Raises:
+        Rejected: The node has rejected the request.
+        Unreachable: No node has responded. A command may have been run all the same.
+    """
     answer = _exchange(data_dir, do, arguments)
     result, limit = answer["ok"], arguments.get("limit")
     while answer.get("cursor") and (limit is None or len(result) < int(limit)):
@@ -41,7 +51,7 @@ def request(data_dir: Path, do: str, **arguments: str | None) -> Any:
 
 
 def _exchange(data_dir: Path, do: str, arguments: dict[str, str | None]) -> Any:
-    said = b""
+    received = b""
     try:
         with socket.socket(socket.AF_UNIX) as connection, short(data_dir) as directory:
             connection.settimeout(timeout_of(do))
@@ -50,7 +60,7 @@ def _exchange(data_dir: Path, do: str, arguments: dict[str, str | None]) -> Any:
                 json.dumps({"do": do, "sent_at": time.monotonic(), **arguments}).encode() + b"\n"
             )
             while more := connection.recv(1 << 20):
-                said += more
+                received += more
     except PermissionError:
         raise Unreachable(
             f"{data_dir / SOCKET} belongs to another user; be that user, or root"
@@ -62,7 +72,7 @@ def _exchange(data_dir: Path, do: str, arguments: dict[str, str | None]) -> Any:
         ) from None
     except OSError as error:
         raise Unreachable(f"the node of {data_dir} does not answer: {error}") from None
-    answer = json.loads(said) if said else {"error": "the node ended before it answered"}
+    answer = json.loads(received) if received else {"error": "the node ended before it answered"}
     if "error" in answer:
         raise Rejected(answer["error"])
     return answer

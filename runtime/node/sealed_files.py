@@ -1,20 +1,20 @@
 """Which file each hibernating database left at its clean stop.
 
-A copy is read only if it is that very file: whoever has written, replaced or restored it since has
-changed its stamp (P34). The stamp is stored with the seal in ``seal.json``, and a later process of
-the node loads it at the first read (F390). rqlited never syncs the file, and after a power loss it
-could have its old stamp and lack pages. So the file is synced before ``seal.json`` is written. That
-one needs no sync: if it is lost or torn, a read wakes the database.
+A sealed replica is read only from that very file: whoever has written, replaced or restored it
+since has changed its stamp (P34). The stamp is stored with the seal in ``seal.json``, and a later
+process of the node loads it at the first read (F390). rqlited never syncs the file, and after a
+power loss it could have its old stamp and lack pages. So the file is synced before ``seal.json`` is
+written. That one needs no sync: if it is lost or torn, a read wakes the database.
 
 A large database needs seconds to wake, and to be compared. For it the note has two more uses:
 
 - rqlited deletes the database file at its start, and never writes to it. So a hard link keeps the
-  sealed copy readable until the run is ready (F392).
+  sealed replica readable until the run is ready (F392).
 - A run that has restored the snapshot of the last stop, and has written nothing, has the contents
   that were compared then. So it reports the same digests, and reads nothing (F393).
 
-Time in which the machine was suspended counts towards the age of a copy. Where this time is not
-known exactly, the copy is taken to be older (F53)."""
+Time in which the machine was suspended counts towards the age of a replica. Where this time is not
+known exactly, the replica is taken to be older (F53)."""
 
 from __future__ import annotations
 
@@ -147,18 +147,18 @@ class SealedFiles:
         self._rests.pop(incarnation, None)
 
     def describe(
-        self, copy: SealedReplica, place: ReplicaFiles, seal: Seal, current_at: int
+        self, frame: SealedReplica, place: ReplicaFiles, seal: Seal, current_at: int
     ) -> SealedReplica:
-        """Describe the copy for a worker, or say that there is none of this seal. ``current_at`` is
-        on the engine's clock. All time in which the machine was suspended since the run began
-        counts as if it came after the run. So the copy may be younger than it seems, but never
+        """Describe the replica for a worker, or say that there is none of this seal. ``current_at``
+        is on the engine's clock. All time in which the machine was suspended since the run began
+        counts as if it came after the run. So the replica may be younger than it seems, but never
         older."""
         rest = self._rest(place)
         kept = rest.origin if rest.retained else rest.kept
         if kept is None or kept.seal != seal:
-            return SealedReplica(copy.app, copy.name)
+            return SealedReplica(frame.app, frame.name)
         return evolve(
-            copy,
+            frame,
             open=True,
             path=str(place.retained if rest.retained else place.database),
             stat=kept.stamp[:3] if rest.retained else kept.stamp,

@@ -406,7 +406,7 @@ class Faults:
 
     def limit(self, machine: Machine, fault: Fault) -> None:
         wants = f"limits myapp to {fault.times} requests a second"
-        self._order(machine, fault, wants, SetLimits, "myapp", (("rate", fault.times),))
+        self._command(machine, fault, wants, SetLimits, "myapp", (("rate", fault.times),))
 
     def key(self, machine: Machine, fault: Fault) -> None:
         name, digest = key_of(fault.key)

@@ -22,7 +22,7 @@ from tests.node.node_world import APP, World, event, world
 
 
 @pytest.mark.real
-async def test_R60_R61_status_nodes_databases_and_inspect_tell_what_is_and_why(
+async def test_R60_R61_status_nodes_databases_and_inspect_show_what_is_and_why(
     tmp_path: Path,
 ) -> None:
     async with world(tmp_path, hibernation_timeout="300ms") as w:
@@ -105,7 +105,7 @@ async def test_F129_an_operator_lets_a_database_fall_asleep(tmp_path: Path) -> N
 
 
 @pytest.mark.real
-async def test_R61_a_lone_node_is_told_that_it_can_create_nothing_of_three_replicas(
+async def test_R61_a_lone_node_reports_that_it_can_create_nothing_of_three_replicas(
     tmp_path: Path,
 ) -> None:
     async with world(tmp_path, database={"replication_factor": 3}) as w:

@@ -117,7 +117,7 @@ def test_F230_without_its_key_no_node_accepts_an_empty_one(
     assert not load(place / "node2" / "node.yaml").security.api_keys
 
 
-def refusal(*arguments: str | Path, **options: Any) -> str:
+def error_of_command(*arguments: str | Path, **options: Any) -> str:
     """The one line with which the command fails."""
     done = subprocess.run(
         [*TORPOR, *arguments], capture_output=True, text=True, check=False, **options
@@ -150,15 +150,15 @@ def test_F254_the_folder_data_of_a_project_is_not_taken_for_a_node(tmp_path: Pat
     first.mkdir(parents=True)
     own.mkdir()
     there = {"cwd": tmp_path, "env": {"XDG_DATA_HOME": str(tmp_path)}}
-    assert f"no node serves {first};" in refusal("status", **there)
+    assert f"no node serves {first};" in error_of_command("status", **there)
     (own / FILE).touch()
-    assert f"no node serves {own};" in refusal("status", **there)
+    assert f"no node serves {own};" in error_of_command("status", **there)
 
 
 def test_F255_a_directory_that_cannot_be_used_is_refused_in_one_line(tmp_path: Path) -> None:
     settings = tmp_path / "copy" / "node1" / "node.yaml"
     settings.parent.mkdir(parents=True)
     settings.write_text(f"node:\n  data_dir: {tmp_path}/original/node1/data\n")
-    assert "moved or copied" in refusal("up", "--dir", tmp_path / "copy")
+    assert "moved or copied" in error_of_command("up", "--dir", tmp_path / "copy")
     assert not (tmp_path / "original").exists()
-    assert "Not a directory" in refusal("up", "--dir", settings / "below")
+    assert "Not a directory" in error_of_command("up", "--dir", settings / "below")

@@ -35,7 +35,7 @@ async def hashed_after(nodes: list[World], sql: str) -> set[bool]:
         await nodes[0].execute("users", sql)
     await until_asleep(nodes, sealed=True)
     lines = [line for node, at in zip(nodes, since, strict=True) for line in node.lines[at:]]
-    return {line["hashed"] for line in lines if event("copy compared")(line)}
+    return {line["hashed"] for line in lines if event("replica compared")(line)}
 
 
 async def test_F391_F392_F393_a_large_database_wakes_slowly_and_no_query_fails(

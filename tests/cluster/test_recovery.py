@@ -321,7 +321,7 @@ async def test_F297_an_earlier_database_of_the_name_is_not_taken_for_the_lost_on
         await lose(one, *lost)
         shutil.rmtree(one.data / f"{APP}_users")
         code, text = await recover(one)
-        assert (code, "no node has a copy" in text) == (1, True), text
+        assert (code, "no node has a replica" in text) == (1, True), text
         code, text = await recover(one, "--abandon")
         assert (code, "no recovery" in text) == (1, True), text
 
@@ -398,7 +398,7 @@ async def test_F263_a_leader_that_stalled_does_not_take_its_replica_for_the_newe
         assert any(text.endswith("bytes\n") for text in said.values()), said
         await lose(old, *others)
         code, text = await torpor(old, "undrop", NAME, "--file", str(tmp_path / "old.sqlite"))
-        assert (code, "most other copies are gone" in text) == (1, True), text
+        assert (code, "most other replicas are missing" in text) == (1, True), text
 
 
 async def undropped(node: World, file: Path) -> str:
@@ -406,7 +406,7 @@ async def undropped(node: World, file: Path) -> str:
     with trio.fail_after(60):
         while True:
             _, text = await torpor(node, "undrop", NAME, "--file", str(file))
-            if "has no copy" not in text and "cannot be asked" not in text:
+            if "has no copy" not in text and "or unreachable" not in text:
                 return text
 
 

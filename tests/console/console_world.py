@@ -73,13 +73,13 @@ async def add_sleepers(w: World, count: int) -> None:
     """Start the node again with ``old/d0``, ``old/d1``, … in its store, which sleep. Their files
     are empty: to create so many would take an hour."""
     await w.node.stop()
-    born = "0" * 16
-    rows: dict[str, Any] = {f"seen/{born}": Seen(born, count, ())}
+    store = "0" * 16
+    rows: dict[str, Any] = {f"seen/{store}": Seen(store, count, ())}
     for number in range(count):
-        key, raft = incarnation_id(Dot(born, number + 1), "0" * 8), 2000 + number
+        key, raft = incarnation_id(Dot(store, number + 1), "0" * 8), 2000 + number
         members = (Member(w.peer, "127.0.0.1", raft),)
         creation = Creation(key, "old", f"d{number}", 1, w.peer, members, Attempt(1, w.peer))
-        version = Version(0, 2, 0, born)
+        version = Version(0, 2, 0, store)
         rows[f"record/{key}"] = Record(creation, version, "hibernating", members, Stamp(0, 0, 0))
         rows[f"promise/{key}"] = EpochPromise(key, 2, "")
         rows[f"instance/{key}"] = ReplicaPorts(key, creation.internal, 0, raft)

@@ -106,7 +106,9 @@ async def test_R62_metrics_agree_with_clients_over_workers_hops_and_restarts(
 
 
 @pytest.mark.real
-async def test_F200_F201_strangers_at_the_console_change_and_stop_nothing(tmp_path: Path) -> None:
+async def test_F200_F201_hostile_clients_of_the_console_change_and_stop_nothing(
+    tmp_path: Path,
+) -> None:
     async with world(tmp_path) as w:
         await w.execute("users", TABLE)
         assert children(w.node.pid, "runtime.console") == [], "nobody has looked yet"

@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from protocol.limits import SECOND
-from runtime.monitoring.pace import LOOKS, Pace
+from runtime.monitoring.pace import SAMPLES, Pace
 
 
 def short(left: int, of: int = 900) -> tuple[set[str], set[str]]:
     return set(map(str, range(left))), set(map(str, range(of)))
 
 
-def looked(*left: int) -> Pace:
+def sampled(*left: int) -> Pace:
     pace = Pace()
     for number, count in enumerate(left):
         pace.note(10 * number * SECOND, *short(count))
@@ -18,13 +18,13 @@ def looked(*left: int) -> Pace:
 
 
 def test_R44_the_wait_before_the_first_repair_does_not_count() -> None:
-    (line,) = looked(5, 0, 900, 900, 870).forecast(50 * SECOND, *short(840))
+    (line,) = sampled(5, 0, 900, 900, 870).forecast(50 * SECOND, *short(840))
     assert "60 in the last 20 s, 840 to go. At this pace that takes about 5 min" in str(line)
 
 
 def test_R44_nothing_is_promised_while_nothing_gets_done() -> None:
     assert not Pace().forecast(0, *short(5))
-    assert not looked(5, 5).forecast(20 * SECOND, *short(5))
-    assert not looked(5, 3).forecast(20 * SECOND, *short(0))
-    assert not looked(9, *[5] * LOOKS).forecast(400 * SECOND, *short(5))
-    assert not looked(5, 5).forecast(20 * SECOND, *short(3, of=3)), "two were dropped"
+    assert not sampled(5, 5).forecast(20 * SECOND, *short(5))
+    assert not sampled(5, 3).forecast(20 * SECOND, *short(0))
+    assert not sampled(9, *[5] * SAMPLES).forecast(400 * SECOND, *short(5))
+    assert not sampled(5, 5).forecast(20 * SECOND, *short(3, of=3)), "two were dropped"

@@ -14,7 +14,7 @@ from tests.node.node_world import APP, World, world
 
 SLEEPERS = 5000
 USERS = f"{APP}/users"
-PATIENCE_MS = 90_000
+TIMEOUT_MS = 90_000
 
 
 def on_a_phone_in_the_dark_without_the_key(page: Page, url: str) -> None:
@@ -71,14 +71,14 @@ def by_keyboard_with_the_key(page: Page, link: str) -> None:
 
 
 def look(w: World, console: dict[str, str]) -> None:
-    expect.set_options(timeout=PATIENCE_MS)
+    expect.set_options(timeout=TIMEOUT_MS)
     faults: list[object] = []
     with sync_playwright() as driver:
         browser = driver.chromium.launch(executable_path=program("chromium"))
 
         def new_page() -> Page:
             page = browser.new_page()
-            page.set_default_timeout(PATIENCE_MS)
+            page.set_default_timeout(TIMEOUT_MS)
             page.on("pageerror", lambda error: faults.append(error))  # noqa: PLW0108 (it takes no builtin)
             page.on("console", lambda line: "Policy" in line.text and faults.append(line.text))
             return page

@@ -23,20 +23,20 @@ def swallowing() -> Iterator[Member]:
         yield Member("p2", *port.getsockname())
 
 
-@pytest.mark.parametrize("heard", [True, False])
+@pytest.mark.parametrize("live", [True, False])
 async def test_F331_a_port_without_an_answer_is_named_while_its_node_is_there(
-    monkeypatch: pytest.MonkeyPatch, heard: bool
+    monkeypatch: pytest.MonkeyPatch, live: bool
 ) -> None:
     async def there(_member: Member) -> bool:
-        return heard
+        return live
 
     with swallowing() as member, monkeypatch.context() as hurried:
         hurried.setattr(raft_ports, "WITHIN_S", 0.2)
         awake = [member]
-        watch = RaftPorts(lambda: awake, there)
-        await watch.look()
+        ports = RaftPorts(lambda: awake, there)
+        await ports.check()
         awake.clear()
-        await watch.look()
-        assert [member.address in str(line) for line in watch.problems()] == [True] * heard
-    await watch.look()  # now it refuses
-    assert not watch.problems()
+        await ports.check()
+        assert [member.address in str(line) for line in ports.problems()] == [True] * live
+    await ports.check()  # now it refuses
+    assert not ports.problems()

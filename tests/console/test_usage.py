@@ -9,7 +9,7 @@ from runtime.monitoring.usage import HOUR, HOURS, Usage, Use
 from tests.protocol.solo import Solo
 
 
-def test_R62_a_birth_is_no_wake_and_old_hours_are_forgotten() -> None:
+def test_R62_a_creation_is_no_wake_and_old_hours_are_forgotten() -> None:
     solo, now = Solo().awake(), [0]
     usage = Usage(solo.node, {}, lambda: now[0])
     woken = Decision("woken", solo.db.internal, "", "", (("wakeup_ms", 400),))

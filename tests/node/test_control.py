@@ -23,7 +23,7 @@ async def test_R61_a_view_that_cannot_be_written_down_is_one_error(tmp_path: Pat
     node = Solo().node
     about = {"stuck": [], "stalled": [], "full": [], "shortage": "", "tls": None, "odd": {1, 2}}
     monitor = Monitor("one", node, lambda: 0, Rpc(), {}, Consumption(tmp_path, dict), lambda: about)
-    recoveries = Recoveries(node.state, monitor.heard, Rpc(), tmp_path, lambda _: None)
+    recoveries = Recoveries(node.state, monitor.live, Rpc(), tmp_path, lambda _: None)
     control = Control(
         node,
         lambda _: None,

@@ -1,4 +1,4 @@
-"""The command ``torpor import``, and what it tells its user."""
+"""The command ``torpor import``, and its output."""
 
 from __future__ import annotations
 

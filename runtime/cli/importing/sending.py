@@ -1,7 +1,7 @@
 """Gives a database to a gateway, a few rows at a time.
 
-However an import ends, its user hears which of two things is so: all of it has happened, or nothing
-(F232). If no gateway can tell, the user hears that.
+However an import ends, its user learns which of two things is so: all of it has happened, or
+nothing (F232). If no gateway knows, the error says so.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ def send(
     begun: Callable[[], None] = lambda: None,
     keys: str = "",
 ) -> None:
-    """``progress`` hears how many more rows have arrived, and ``begun`` that the first step was
+    """``progress`` is called with the number of new rows, and ``begun`` once the first step was
     accepted. ``keys``: how the idempotency keys begin. Raises :class:`Failed`."""
     import_id = secrets.token_hex(8)
 

@@ -152,12 +152,16 @@ def _of_directory(directory: Path, place: Path, trust: Trust | None) -> Path:
 def _difference(replayed: Path, file: Path) -> str:
     by_log, in_file = _counts(replayed), _counts(file)
     tables = [one for one in by_log | in_file if by_log.get(one) != in_file.get(one)]
-    said = [
+    sentences = [
         f"{one} has {by_log.get(one, 'no')} rows by the log, {in_file.get(one, 'no')} in the file"
         for one in tables[:_NAMED]
     ]
     more = [f"{len(tables) - _NAMED} more tables differ"] if len(tables) > _NAMED else []
-    return f"Table {'; '.join(said + more)}" if said else "Each table has as many rows in both"
+    return (
+        f"Table {'; '.join(sentences + more)}"
+        if sentences
+        else "Each table has as many rows in both"
+    )
 
 
 def _counts(file: Path) -> dict[str, int]:

@@ -64,13 +64,13 @@ function machine(one) {
     ],
     one.live
       ? h("div", {}, orderButton(one.decommissioning ? "Keep" : "Decommission", one.name, decommission))
-      : line(faint("Last heard"), one.last_seen_s === null ? "–" : ago(one.last_seen_s)),
+      : line(faint("Last heartbeat"), one.last_seen_s === null ? "–" : ago(one.last_seen_s)),
   );
 }
 
 function machineState(one) {
   if (one.maintenance_s) return badge("degraded", "stopped");
-  if (!one.live) return badge("unavailable", "silent");
+  if (!one.live) return badge("unavailable", "down");
   if (!one.most_awake) return badge("degraded", "does not answer");
   return one.decommissioning ? badge("degraded", "decommissioning") : badge("awake", "serves");
 }

@@ -1,10 +1,10 @@
-// Keeps the page live, and hears what its viewer does. The address names the database that is open.
+// Keeps the page live, and handles its events. The address names the database that is open.
 // When the node does not answer, the page says so: old figures never pass for new ones.
 
 import { showCluster, showDatabases, showVerdict } from "./cluster.js";
 import { showDatabase, showInstead } from "./database.js";
 import { $, say } from "./elements.js";
-import { ask, carryOut, takeKey } from "./node.js";
+import { request, sendOrder, takeKey } from "./node.js";
 
 const REFRESH_MS = 1500;
 const ROWS = 12;
@@ -17,7 +17,7 @@ const opened = () => location.hash.slice(1);
 
 async function refresh() {
   try {
-    const cluster = await ask(`cluster${location.search}`);
+    const cluster = await request(`cluster${location.search}`);
     databases = cluster.databases;
     showCluster(cluster);
     showDatabases(databases, choice, $("rows").matches(":hover, :focus-within"));
@@ -25,8 +25,8 @@ async function refresh() {
     await refreshOpened();
   } catch (error) {
     document.body.classList.add("stale");
-    const silent = "This node does not answer. What you see is old.";
-    showVerdict("unavailable", error.cause < 500 ? error.message : silent);
+    const stale = "This node does not answer. What you see is old.";
+    showVerdict("unavailable", error.cause < 500 ? error.message : stale);
     showInstead(NO_ANSWER); // on a phone, an open database covers the verdict
   }
 }
@@ -38,7 +38,7 @@ async function refreshOpened() {
   const row = rows.find((one) => one.phase !== "quarantined") ?? rows[0];
   if (!row) return showInstead("There is no such database.");
   try {
-    const detail = await ask(`databases/${name}?incarnation=${row.incarnation}`);
+    const detail = await request(`databases/${name}?incarnation=${row.incarnation}`);
     if (name === opened()) showDatabase(row, detail);
   } catch (error) {
     if (name === opened()) showInstead(error.cause ? error.message : NO_ANSWER);
@@ -49,7 +49,7 @@ function follow() {
   takeKey();
   if (!opened()) return $("database").close();
   say("name", opened());
-  showInstead("Asking its machines…");
+  showInstead("Loading…");
   $("database").showModal();
   refreshOpened();
 }
@@ -64,7 +64,7 @@ addEventListener("click", ({ target }) => {
   const { sort, kind, order } = target.closest("button")?.dataset ?? {};
   if (sort) choose({ sort });
   if (kind) choose({ kind: kind === choice.kind ? "" : kind });
-  if (order) carryOut(JSON.parse(order));
+  if (order) sendOrder(JSON.parse(order));
   if (target.matches("#map i")) location.hash = target.title;
 });
 addEventListener("keydown", (event) => {

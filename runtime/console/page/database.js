@@ -1,4 +1,4 @@
-// One database: its copies, its wakes, and what its members decided, with their reasons.
+// One database: its replicas, its wakes, and what its members decided, with their reasons.
 
 import { $, badge, bars, faint, h, line, show } from "./elements.js";
 import { LOCKED, mayOrder, orderButton } from "./node.js";
@@ -30,7 +30,7 @@ export function showDatabase(row, { members, sealed_at }) {
     badge(kindOf(row), KINDS[kindOf(row)]),
     h("div", { class: "buttons" }, ["Wake", "Sleep", "Drop"].map(button), !mayOrder() && faint(LOCKED)),
     h("dl", {}, facts.map(([term, text]) => h("div", {}, h("dt", {}, term), h("dd", {}, text)))),
-    part("Replicas", h("table", {}, members.map(copy))),
+    part("Replicas", h("table", {}, members.map(replica))),
     part("Wakes", ...wakes(members)),
     part(
       "What happened, and why",
@@ -39,8 +39,8 @@ export function showDatabase(row, { members, sealed_at }) {
   ]);
 }
 
-function copy({ name, answers, state, leader, error, size: bytes }) {
-  const text = state ? phaseOf(state) + (leader ? ", leads" : "") : "has no copy yet";
+function replica({ name, answers, state, leader, error, size: bytes }) {
+  const text = state ? phaseOf(state) + (leader ? ", leads" : "") : "has no replica yet";
   const shown = answers ? badge(phaseOf(state), text) : badge("unavailable", "does not answer");
   return h(
     "tr",

@@ -20,7 +20,7 @@ export function takeKey() {
   history.replaceState(null, "", location.pathname + location.search);
 }
 
-export async function ask(path, options) {
+export async function request(path, options) {
   const reply = await fetch(`api/${path}`, { signal: AbortSignal.timeout(QUESTION_MS), ...options });
   const answer = await reply.json();
   if (reply.status === 401) sessionStorage.removeItem("key");
@@ -40,20 +40,20 @@ export function orderButton(label, subject, order) {
   return h("button", attributes, label);
 }
 
-export async function carryOut({ label, subject, order }) {
+export async function sendOrder({ label, subject, order }) {
   if (label in CONSEQUENCES && !(await confirmed(label, subject))) return;
-  tell(`${label} ${subject}…`, ORDER_MS);
+  showOutcome(`${label} ${subject}…`, ORDER_MS);
   try {
-    const { detail } = await ask("orders", {
+    const { detail } = await request("orders", {
       method: "POST",
       headers: { Authorization: `Bearer ${sessionStorage.getItem("key")}` },
       body: JSON.stringify(order),
       signal: AbortSignal.timeout(ORDER_MS),
     });
-    tell(detail, OUTCOME_MS);
+    showOutcome(detail, OUTCOME_MS);
   } catch (error) {
     const unknown = "The node did not answer. It may have happened all the same.";
-    tell(error.cause < 500 ? `Refused: ${error.message}` : unknown, 3 * OUTCOME_MS);
+    showOutcome(error.cause < 500 ? `Rejected: ${error.message}` : unknown, 3 * OUTCOME_MS);
   }
 }
 
@@ -71,7 +71,7 @@ function confirmed(label, subject) {
 
 let hiding;
 
-function tell(text, forMs) {
+function showOutcome(text, forMs) {
   say("outcome", text);
   $("outcome").hidePopover(); // what is shown last lies on top
   $("outcome").showPopover();

@@ -1,11 +1,11 @@
-// How states, sizes and times are said.
+// How states, sizes and times are shown.
 
 export const KINDS = {
   awake: "awake",
   asleep: "asleep",
   new: "being created",
   replacing: "replacing",
-  degraded: "lacks a copy",
+  degraded: "under-replicated",
   unavailable: "cannot answer",
   quarantined: "quarantined",
 };
