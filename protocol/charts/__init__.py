@@ -14,6 +14,7 @@ from typing import Final
 
 from protocol.charts.hibernation import HIBERNATION
 from protocol.charts.lifecycle import LIFECYCLE
+from protocol.charts.membership import MEMBERSHIP
 from protocol.charts.process import PROCESS
 
-CHARTS: Final = (LIFECYCLE, PROCESS, HIBERNATION)
+CHARTS: Final = (LIFECYCLE, PROCESS, HIBERNATION, MEMBERSHIP)

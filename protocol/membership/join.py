@@ -21,7 +21,7 @@ vote, see :mod:`protocol.membership.indispensable`.
 If the database has only one member, the second one copies without a vote first, and is not in the
 list of those that have a say. Then it stops, and asks again, with the copy that it has (F185).
 
-This is the member's side. The leader's side is in :mod:`protocol.membership.intake`."""
+This is the member's side. The leader's side is in :mod:`protocol.membership.change`."""
 
 from __future__ import annotations
 
@@ -251,7 +251,7 @@ def _forget_copy(turn: Turn, replica: Replica) -> None:
 def on_exit(turn: Turn, replica: Replica, exited: ProcessExited, *, starting: bool) -> None:
     """Note what this node still has of the database after an exit. An incomplete copy is of no use
     yet, but is kept. ``starting``: the process was never ready."""
-    machine.end_rebuild(turn, replica)
+    machine.end(turn, replica)
     process.end_asking(turn, replica)
     several = len(replica.record.members) > 1 and replica.record.phase != "creating"
     if exited.cause == "data_missing":
@@ -329,9 +329,7 @@ def on_sample(turn: Turn, replica: Replica, sample: Probed) -> None:
 
 
 def on_timer(turn: Turn, replica: Replica) -> None:
-    """As the member: nobody has answered, so ask again. As the Raft leader's node: the round took
-    too long, or the lease of its order is over (P52)."""
-    machine.end_rebuild(turn, replica)
+    """Nobody has responded, so repeat the join request."""
     if replica.membership.joining and replica.process.state == "starting":
         turn.after("rebuild", replica.incarnation, limits.REBUILD_REPEAT_MAX)
         _send_ask(turn, replica)

@@ -1,21 +1,19 @@
-"""Ends rounds."""
+"""Drives :mod:`protocol.charts.membership`. It sends no message, so any file may import it."""
 
 from __future__ import annotations
 
+from protocol.charts.membership import MEMBERSHIP
 from protocol.state.replica import Replica
 from protocol.turn import Turn
 
 
-def end_rebuild(turn: Turn, replica: Replica) -> None:
-    """End this node's attempt to take a member in again. The member will repeat its request."""
-    if replica.membership.rebuilding is not None:
-        replica.membership.rebuilding = None
-        turn.cancel("rebuild", replica.incarnation)
+def fire(turn: Turn, replica: Replica, event: str) -> None:
+    replica.membership.stage = turn.advance(MEMBERSHIP, replica.membership.stage, event)
 
 
-def end_replacement(turn: Turn, replica: Replica) -> None:
-    """End this node's attempt to replace a member. The next look at the database begins another
-    one, if it is still needed."""
-    if replica.membership.replacement is not None:
-        replica.membership.replacement = None
-        turn.cancel("replace", replica.incarnation)
+def end(turn: Turn, replica: Replica) -> None:
+    """End this node's change, if it has one. The next is planned from what is there then."""
+    if replica.membership.change is not None:
+        fire(turn, replica, "end")
+        replica.membership.change = None
+        turn.cancel("change", replica.incarnation)

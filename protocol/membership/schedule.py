@@ -2,7 +2,7 @@
 
 Those that are in use come first, then those with the fewest members left. A database that sleeps is
 woken for its repair, but only if that can help (F68), and sleeps again soon afterwards (F190).
-Clients go before repairs (F286). The repair itself is in :mod:`protocol.membership.replacement`."""
+Clients go before repairs (F286). The repair itself is in :mod:`protocol.membership.change`."""
 
 from __future__ import annotations
 
@@ -10,8 +10,9 @@ from collections.abc import Iterable, Iterator
 from itertools import islice
 
 from protocol import limits
-from protocol.cluster import epochs, liveness, maintenance
-from protocol.membership import observe, replacement, surplus
+from protocol.cluster import epochs, liveness
+from protocol.membership import change, observe
+from protocol.membership.plan import plan
 from protocol.replica import admission, process
 from protocol.state.catalog import SortedSet
 from protocol.state.replica import Replica
@@ -30,7 +31,7 @@ def poll(turn: Turn) -> None:
     _let_sleep(turn)
     _find_leaders(turn)
     _ask_absent(turn)
-    awake = [replica for replica in _awake(turn) if replacement.needs(turn, replica)]
+    awake = [replica for replica in _awake(turn) if change.needed(turn, replica)]
     awake.sort(key=lambda one: len(epochs.live(turn, one.record.peers)))
     for replica in awake[: max(1, _free(turn))]:
         process.probe(turn, replica, "replace")
@@ -47,7 +48,7 @@ def wake_next(turn: Turn) -> bool:
     replica = next(_asleep(turn), None) if liveness.eligible(turn, turn.me) else None
     if replica is None:
         return False
-    if _free(turn) > sum(replacement.needs(turn, one) for one in _awake(turn)):
+    if _free(turn) > sum(change.needed(turn, one) for one in _awake(turn)):
         _wake(turn, replica)
     turn.after("sleeper", "", limits.REPAIR_PACE)
     return True
@@ -98,7 +99,7 @@ def _due(turn: Turn, replica: Replica) -> bool:
     sleeps = (
         replica.state == replica.record.phase == "hibernating" and replica.process.state == "none"
     )
-    return sleeps and not replacement.rests(turn, replica.membership.wake)
+    return sleeps and not observe.backs_off(turn, replica.membership.wake)
 
 
 def on_awake(turn: Turn, replica: Replica) -> None:
@@ -107,18 +108,21 @@ def on_awake(turn: Turn, replica: Replica) -> None:
     if replica.state == "hibernating" or replica.record.phase != "active" or turn.state.syncing:
         return
     has_place = replica.incarnation in turn.state.repairs or _free(turn)
-    if has_place and replacement.needs(turn, replica) and liveness.eligible(turn, turn.me):
+    if has_place and change.needed(turn, replica) and liveness.eligible(turn, turn.me):
         process.probe(turn, replica, "replace")
 
 
 def _free(turn: Turn) -> int:
     """How many more databases this node may repair now."""
     state = turn.state
-    under_way = {
-        one for one in state.awake if state.replicas[one].membership.replacement is not None
-    }
+    under_way = {one for one in state.awake if _changes(state.replicas[one], admits=False)}
     under_way.update([one for one in state.repairs if not _repaired(turn, one)])
     return max(0, state.config.starts - len(under_way))
+
+
+def _changes(replica: Replica, *, admits: bool) -> bool:
+    work = replica.membership.change
+    return work is not None and (work.request is not None) == admits
 
 
 def _repaired(turn: Turn, incarnation: str) -> bool:
@@ -133,7 +137,7 @@ def _find_leaders(turn: Turn) -> None:
     been the leader, and a new one may have got its vote since."""
     for replica in _awake(turn):
         known = replica.process.leader and _all_vote(replica)
-        if known or replica.membership.rebuilding is not None or not replica.steady:
+        if known or _changes(replica, admits=True) or not replica.steady:
             continue
         lacking = not replica.membership.absent.isdisjoint(replica.record.peers)
         if lacking or not observe.settled(turn, replica.record):
@@ -191,7 +195,7 @@ def _wake_unknown(turn: Turn) -> None:
         ):
             del uncopied[incarnation]
         elif turn.now >= uncopied[incarnation].until and _free(turn) and _others_can(turn, record):
-            uncopied[incarnation] = replacement.later(
+            uncopied[incarnation] = observe.next_backoff(
                 turn, uncopied[incarnation], observe.pause(turn)
             )
             turn.state.repairs.add(incarnation)
@@ -202,20 +206,13 @@ def _wake_unknown(turn: Turn) -> None:
 
 
 def _curable(turn: Turn, record: Record) -> bool:
-    """Whether a wake could bring a sleeping database nearer to the members that it should have: a
-    new one is there, another node could become one, or one could leave. And the members that are
-    left are a quorum. Otherwise it would be woken for nothing, again and again (F68)."""
+    """Whether the planner would have a step after a wake, and the live members are a quorum.
+    Otherwise the database would be woken for nothing, again and again (F68)."""
     if not enough(epochs.live(turn, record.peers), record):
         return False
-    ready = [
-        peer for peer in replacement.able(turn) if not maintenance.is_decommissioning(turn, peer)
-    ]
-    if any(not one.raft and one.peer in ready for one in record.members):
-        return True
-    gone = observe.dead_members(turn, record)
-    if observe.staying(turn, record, gone) < record.wanted:
-        return any(record.member(peer) is None for peer in ready)
-    return surplus.leaver(turn, record, gone) != ""
+    group = observe.asleep(turn, record)
+    step = plan(group)
+    return step is not None and (group.request is not None or step.kind != "nominate")
 
 
 def _wake(turn: Turn, replica: Replica) -> None:
@@ -227,7 +224,9 @@ def _wake(turn: Turn, replica: Replica) -> None:
     if not admission.leisure(turn) and _free(turn) < turn.state.config.starts:
         return
     turn.state.repairs.add(replica.incarnation)
-    replica.membership.wake = replacement.later(turn, replica.membership.wake, limits.REPAIR_REPEAT)
+    replica.membership.wake = observe.next_backoff(
+        turn, replica.membership.wake, limits.REPAIR_REPEAT
+    )
     turn.decide("woken for a repair", replica, "its copies are not as they should be", "R44")
     turn.broadcast(WakeIntent(replica.incarnation, replica.sleep_epoch))
 
@@ -247,7 +246,7 @@ def _let_sleep(turn: Turn) -> None:
                 turn.send(peer, SleepRequest(incarnation, limits.LEAST_AWAKE))
             if turn.now >= replica.process.woken_at + limits.COPY_HOLD:
                 turn.state.repairs.discard(incarnation)
-        elif observe.settled(turn, replica.record) and replacement.at_rest(replica):
+        elif observe.settled(turn, replica.record) and change.at_rest(replica):
             process.probe(turn, replica, "idle")  # the new member may have its vote by now
 
 

@@ -27,8 +27,7 @@ def end_move(turn: Turn, replica: Replica) -> None:
 def end_all(turn: Turn, replica: Replica) -> None:
     """End what this node coordinates for the database."""
     hibernation.end_round(turn, replica)
-    membership.end_rebuild(turn, replica)
-    membership.end_replacement(turn, replica)
+    membership.end(turn, replica)
     promises.end_round(turn, replica)
     end_move(turn, replica)
     decision.end_round(replica)

@@ -21,7 +21,7 @@ from protocol.inputs import (
     Snapshotted,
     VotersRemoved,
 )
-from protocol.membership import intake, join, observe, replacement, schedule, surplus
+from protocol.membership import change, join, observe, schedule
 from protocol.replica import process, startup
 from protocol.replica.transitions import fire, set_error
 from protocol.serve import gates, requests, sealed
@@ -141,10 +141,12 @@ def on_probed(turn: Turn, probed: Probed) -> None:
             seal.on_strong_read(turn, replica, probed)
         case "reach":
             seal.on_reach_sample(turn, replica, probed)
-        case "rebuild":
-            (join if replica.membership.joining else intake).on_sample(turn, replica, probed)
-        case "replace":
-            replacement.on_sample(turn, replica, probed)
+        case "rebuild" if replica.membership.joining:
+            join.on_sample(turn, replica, probed)
+        case "rebuild" | "replace":
+            change.on_probe(turn, replica, probed)
+            if replica.serving and not replica.closing:  # it has replaced an idle probe
+                voting.on_idle_sample(turn, replica, probed)
         case "voters" | "serve":
             if not probed.ok:
                 turn.after("reprobe", replica.incarnation, limits.REPROBE)
@@ -153,7 +155,7 @@ def on_probed(turn: Turn, probed: Probed) -> None:
             else:
                 hibernation.note_counter(replica, probed.counter)
                 wake.on_ready(turn, replica)
-    replacement.tidy(turn, replica)
+    change.purge(turn, replica)
     if elected:
         schedule.on_awake(turn, replica)
 
@@ -173,8 +175,7 @@ def on_contents(turn: Turn, read: ContentsRead) -> None:
 def on_removed(turn: Turn, removed: VotersRemoved) -> None:
     replica = _current(turn, removed)
     if replica is not None:
-        intake.on_removed(turn, replica, removed)
-        surplus.on_removed(turn, replica, removed)
+        change.on_removed(turn, replica, removed)
 
 
 def on_exited(turn: Turn, exited: ProcessExited) -> None:

@@ -43,7 +43,7 @@ TIMERS = (
         "reprobe",
         "unsettled",
     ),
-    *("takeover", "activate", "rebuild", "replace", "start", "current", "behind", "withdrawn"),
+    *("takeover", "activate", "rebuild", "change", "start", "current", "behind", "withdrawn"),
 )
 """All deadlines that a database can have on this node."""
 

@@ -15,7 +15,7 @@ from protocol.drop import dropping, quarantine
 from protocol.hibernate import machine as hibernation
 from protocol.hibernate import stopping, voting, wake
 from protocol.ids import Peer
-from protocol.membership import intake, join, observe, schedule
+from protocol.membership import change, join, observe, schedule
 from protocol.replica import endings, process
 from protocol.replica.transitions import Subject, fire, reject_waiters, set_error
 from protocol.serve import gates, requests
@@ -181,7 +181,7 @@ def on_status(turn: Turn, sender: Peer, message: ReplicaStatus) -> None:
         wake.call_sleeper(turn, replica, sender, message.slept)  # it may still have a vote (F348)
         return
     observe.note_present(replica, sender)
-    intake.on_joined(turn, replica, sender, message.promised)
+    change.on_joined(turn, replica, sender, message.promised)
     if replica.state == "hibernating" and message.state in replica_status.RUNNING:
         doubted = (
             replica.sleep.doubt != ""

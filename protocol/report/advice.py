@@ -154,7 +154,7 @@ def _outlook(turn: Turn, down: list[Peer], records: list[Record], peer: Peer) ->
     # A candidate that is joining is a member already, so the number of members would mislead.
     if _staying(turn, down) < min(one.wanted for one in able):
         return "No node is free for a replacement: add a node."
-    if down and len(replacement.able(turn)) < majority(len(state.known)):
+    if down and len(observe.available(turn)) < majority(len(state.known)):
         return "Nothing is replaced until a majority of the nodes is up."
     if not peer or observe.is_dead(turn, peer):
         return "Replacement is in progress, awake databases first."
@@ -204,7 +204,7 @@ def _syncing(turn: Turn, down: list[Peer]) -> Iterator[Finding]:
     others = [peer for peer in live if state.peers[peer].syncing]
     if state.syncing:
         summary = "This node is syncing, and only serves the databases that it has"
-    elif others and len(replacement.able(turn)) < majority(len(state.known)):
+    elif others and len(observe.available(turn)) < majority(len(state.known)):
         summary = f"Nothing is created or replaced while these nodes sync: {', '.join(others)}"
     else:
         return
@@ -315,7 +315,7 @@ def _lost_promises(turn: Turn) -> Iterator[Finding]:
     for incarnation, reported in sorted(state.forgotten.items()):
         replica = state.replicas.get(incarnation)
         if replica is not None and not replica.needs_copy and not state.syncing:
-            mute = tuple(peer for peer in replacement.able(turn) if peer not in reported)
+            mute = tuple(peer for peer in observe.available(turn) if peer not in reported)
             stuck += [replica.record] * beyond_agreement(state, replica.record, mute)
             fellows.update(peer for peer in mute if peer != turn.me and replica.record.counts(peer))
     if stuck:
@@ -347,7 +347,7 @@ def _capacity(turn: Turn, replicas: list[Replica]) -> Iterator[Finding]:
         one
         for one in replicas
         if turn.now < (offers := one.membership.offers).until
-        if offers.heard and nodes <= {*offers.heard, *one.record.peers}
+        if offers.live and nodes <= {*offers.heard, *one.record.peers}
     ]
     for waiting, where in (
         ([one for one in rejected if not observe.settled(turn, one.record)], "any other node"),

@@ -210,8 +210,10 @@ class MembershipState:
     """Bytes of disk that a new copy needs, by the last probe or join order."""
 
     # As the Raft leader, or as the coordinator of a hibernating database.
-    rebuilding: rounds.RebuildRound | None = None
-    replacement: rounds.ReplacementRound | None = None
+    stage: str = "stable"
+    """A state of :mod:`protocol.charts.membership`."""
+    change: rounds.Change | None = None
+    """None exactly while that is ``stable``."""
     absent: set[Peer] = Factory(set[Peer])
     """Members that have reported that they have no usable data."""
     requested_at: dict[Peer, int] = Factory(dict[Peer, int])
@@ -376,7 +378,7 @@ class Replica:
     def troubled(self) -> bool:
         """The status may report it, or it differs from other replicas with the same members."""
         own = self.membership
-        repaired = own.absent or own.requested_at or own.offers.heard
+        repaired = own.absent or own.requested_at or own.offers.live
         return bool(self.error or self.sleep.conflict or own.lost or repaired)
 
     def sleeps_after(self, config: Config) -> int:

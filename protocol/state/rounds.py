@@ -14,6 +14,7 @@ from attrs import Factory, define
 
 from protocol.effects import Mode, Problem
 from protocol.ids import Peer
+from protocol.membership.plan import Step
 from protocol.wire.messages import (
     CreateResponse,
     JoinOrder,
@@ -116,40 +117,22 @@ class MembersRound:
 
 
 @define
-class RebuildRound:
-    """The Raft leader's node takes in a member without a copy, one at a time (P51, P54)."""
+class Change:
+    """One step of the planner, while the Raft leader's node runs it."""
 
-    offer: Member
-    asking: str
+    request: Member | None = None
+    token: str = ""
+    """The replica that has sent a join request, if any, and the token of that request."""
+    offers: dict[Peer, ReplacementOffer] | None = None
+    """None: no offers were requested."""
+    step: Step | None = None
     epoch: int = 0
-    members: tuple[Member, ...] = ()
-    """The members once it has joined. First, all other voters are removed from the Raft
-    configuration (P51)."""
-    leaver: Peer = ""
-    """The member whose place it takes, if there is one (R44)."""
     applied: int = 0
-    """What the leader had applied after that."""
+    """The leader's applied index after the voters were removed."""
     record: Record | None = None
-    """It names these members. A majority is asked to store it (P6)."""
     stored: set[Peer] = Factory(set[Peer])
+    """The new list of members, and who has stored it (P6)."""
     order: JoinOrder | None = None
-    """The order to join, once it was sent. By the end of this round the member has joined or given
-    up (P52)."""
-
-
-@define
-class ReplacementRound:
-    """The Raft leader's node looks for a newcomer, in place of a member that is gone (P50), removes
-    voters that no record names (P52), or lets a member leave."""
-
-    offers: dict[Peer, ReplacementOffer] = Factory(dict[Peer, ReplacementOffer])
-    deciding: bool = False
-    """An epoch is asked for."""
-    leaver: Peer = ""
-    """The member that leaves, because there are more than there should be."""
-    record: Record | None = None
-    """It leaves that member out. A majority of the others is asked to store it (P6)."""
-    stored: set[Peer] = Factory(set[Peer])
 
 
 @define
@@ -174,7 +157,7 @@ class Backoff:
     others than those (F68)."""
 
     until: int = 0
-    heard: tuple[Peer, ...] = ()
+    live: tuple[Peer, ...] = ()
     pause: int = 0
 
 

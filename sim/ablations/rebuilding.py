@@ -13,10 +13,10 @@ from protocol.cluster import epochs, liveness, maintenance, rollback
 from protocol.hibernate import seal, voting, wake
 from protocol.ids import Peer
 from protocol.inputs import VotersRemoved
-from protocol.membership import intake, join, observe, replacement, schedule, surplus
-from protocol.replica import admission, orphans, startup
+from protocol.membership import change, join, observe, plan, schedule
+from protocol.replica import admission, orphans, reconcile, startup
 from protocol.state.replica import Replica
-from protocol.state.rounds import PromiseRound, RebuildRound
+from protocol.state.rounds import PromiseRound
 from protocol.turn import Turn
 from protocol.wire.messages import JoinRequest
 from protocol.wire.records import Record
@@ -32,9 +32,9 @@ from sim.ablations.switches import (
 )
 
 
-def remove_nobody(turn: Turn, replica: Replica, work: RebuildRound, _voters: set[str]) -> None:
-    removed = VotersRemoved(turn.now, replica.incarnation, replica.process.run, work.epoch, ok=True)
-    intake.on_removed(turn, replica, removed)
+def remove_nobody(turn: Turn, replica: Replica, epoch: int, _voters: tuple[str, ...]) -> None:
+    removed = VotersRemoved(turn.now, replica.incarnation, replica.process.run, epoch, ok=True)
+    change.on_removed(turn, replica, removed)
 
 
 def complete_at_once() -> Switch:
@@ -90,7 +90,7 @@ REBUILDING: Final[tuple[Ablation, ...]] = (
     Ablation(
         "P51",
         "who is rebuilt joins beside its former self",
-        replaced(intake, "_remove", remove_nobody),
+        replaced(change, "_remove_voters", remove_nobody),
         ("diverged_replica_rebuilt", "disk_lost_and_rebuilt"),
     ),
     Ablation(
@@ -111,7 +111,7 @@ REPLACEMENT: Final[tuple[Ablation, ...]] = (
     Ablation(
         "R68",
         "a member leaves before the others have their copies",
-        replaced(surplus, "_copying", never),
+        replaced(plan, "_copying", never),
         ("decommission_slow_join",),
     ),
     Ablation(
@@ -123,31 +123,31 @@ REPLACEMENT: Final[tuple[Ablation, ...]] = (
     Ablation(
         "P50",
         "a machine is replaced that most hear",
-        replaced(observe, "_deserted", silent_here),
+        replaced(observe, "_dead_for_most", silent_here),
         ("leader_misses_one",),
     ),
     Ablation(
         "P52",
         "a voter that no record names stays",
-        replaced(replacement, "tidy", nothing),
+        replaced(change, "purge", nothing),
         ("joins_too_late",),
     ),
     Ablation(
         "R44",
         "a member that is gone stays a member",
-        replaced(observe, "gone", never),
+        replaced(observe, "is_dead", never),
         ("replace", "replacement_dies", "no_room_then_room"),
     ),
     Ablation(
         "R68",
         "a node that is taken out of service keeps its databases",
-        replaced(maintenance, "drains", never),
+        replaced(maintenance, "is_decommissioning", never),
         ("decommission", "decommission_while_asleep"),
     ),
     Ablation(
         "R68",
         "a leader that is taken out of service goes on leading",
-        replaced(surplus, "_give_up_lead", nothing),
+        replaced(change, "_step_down", nothing),
         ("decommission",),
     ),
     Ablation(
@@ -165,7 +165,7 @@ REPLACEMENT: Final[tuple[Ablation, ...]] = (
     Ablation(
         "F154",
         "who is taken out of service leaves others that are no majority",
-        replaced(observe, "_grows", always),
+        replaced(plan, "_can_grow", always),
         ("decommission_while_a_node_is_down", "decommission_under_replicated"),
     ),
     Ablation(
@@ -177,7 +177,7 @@ REPLACEMENT: Final[tuple[Ablation, ...]] = (
     Ablation(
         "F68",
         "who is named again has no time to ask",
-        replaced(replacement, "_await_ask", nothing),
+        replaced(change, "_restart_timeout", nothing),
         ("decommission_without_a_port",),
     ),
     Ablation(
@@ -195,7 +195,7 @@ REPLACEMENT: Final[tuple[Ablation, ...]] = (
     Ablation(
         "P53",
         "who was replaced keeps its copy",
-        replaced(replacement, "leave", no_waiters),
+        replaced(reconcile, "leave", no_waiters),
         ("returns_after", "returns_during_replacement"),
     ),
     Ablation(
@@ -231,7 +231,7 @@ REPLACEMENT: Final[tuple[Ablation, ...]] = (
     Ablation(
         "F337",
         "a late request for a copy throws a complete one away",
-        replaced(intake, "_outdated", never),
+        replaced(change, "_outdated", never),
         ("join_request_comes_late",),
     ),
     Ablation(
@@ -285,7 +285,7 @@ REPLACEMENT: Final[tuple[Ablation, ...]] = (
     Ablation(
         "F307",
         "newcomers keep out the member without whose vote they cannot join",
-        replaced(observe, "too_early", never),
+        replaced(plan, "_too_early", never),
         ("candidates_before_their_turn",),
     ),
     Ablation(
@@ -303,13 +303,13 @@ REPLACEMENT: Final[tuple[Ablation, ...]] = (
     Ablation(
         "P53",
         "who comes back without a vote stays without one",
-        replaced(replacement, "_take_back", nothing),
+        replaced(change, "_readmit", nothing),
         ("returns_without_a_vote",),
     ),
     Ablation(
         "F354",
         "who comes back without a vote waits for the next search for room",
-        replaced(replacement, "_newly_back", never),
+        replaced(observe, "_newly_back", never),
         ("returns_after_the_search",),
     ),
     Ablation(
@@ -321,7 +321,7 @@ REPLACEMENT: Final[tuple[Ablation, ...]] = (
     Ablation(
         "F185",
         "the second member has a vote before it has a copy",
-        replaced(intake, "_copies_first", never),
+        replaced(plan, "_copies_first", never),
         ("second_replica_fails",),
     ),
     Ablation(
@@ -368,7 +368,7 @@ REBUILDING_BENEATH: Final[tuple[Ablation, ...]] = (
     Ablation(
         "P6",
         "a member joins before a majority has stored the new list",
-        replaced(intake, "enough", always),
+        replaced(change, "enough", always),
     ),
     Ablation("P54", "a copy serves before it has what the leader had", complete_at_once),
     Ablation(

@@ -1,0 +1,32 @@
+"""One change of members, on the Raft leader's node. :mod:`protocol.membership.change` sends the
+events, and explains why this order keeps acknowledged writes safe."""
+
+from typing import Final
+
+from statemachine import State, StateMachine
+
+from protocol.charts.compiler import Chart
+
+
+class Membership(StateMachine):
+    stable = State(initial=True)
+
+    class changing(State.Compound):  # noqa: N801
+        probing = State(initial=True)  # a replica has sent a join request; does this node lead?
+        recruiting = State()  # other nodes offer room
+        promising = State()  # a majority promises an epoch
+        removing = State()  # voters leave Raft's configuration (P51)
+        storing = State()  # a majority stores the new list (P6)
+        joining = State()  # the replica holds the lease of its join order (P52)
+
+        remove = promising.to(removing)
+        store = removing.to(storing)
+        order = joining.from_(removing, storing)
+
+    request = stable.to(changing.probing)
+    recruit = stable.to(changing.recruiting)
+    propose = changing.promising.from_(stable, changing.probing, changing.recruiting)
+    end = changing.to(stable)
+
+
+MEMBERSHIP: Final = Chart(Membership)
