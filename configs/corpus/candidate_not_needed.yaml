@@ -13,5 +13,5 @@ workload:
 faults:
   - {crash: machine, at: 7693ms, node: n2, back: never}
   - {start: node, at: 9566ms, node: n5}
-  - {crash: machine, at: {event: "newcomer named"}, node: n1, back: 3s}
+  - {crash: machine, at: {event: "candidate nominated"}, node: n1, back: 3s}
   - {partition: both, at: 13010ms, node: n4, source: n1}

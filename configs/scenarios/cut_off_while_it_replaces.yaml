@@ -11,7 +11,7 @@ workload:
   - {database: myapp/users, node: n2, at: 25s, until: 31s, every: 100ms, writes: 1}
 faults:
   - {crash: machine, node: n3, at: 8s, back: 16s}
-  - {partition: both, node: n1, at: {event: newcomer named, after: 500us}, for: 9s}
+  - {partition: both, node: n1, at: {event: candidate nominated, after: 500us}, for: 9s}
   - {wipe: disk, node: n2, at: 30.33s}
 expect:
   - {acknowledged: 250, database: myapp/users}

@@ -18,6 +18,6 @@ faults:
 expect:
   - {never: lead given up, at: 80s}
   - {never: woken for a repair, at: 80s}
-  - {never: newcomer named, at: 80s}
+  - {never: candidate nominated, at: 80s}
   - {seen: replaced here, node: n1, after: 80s, times: 2}
   - {answered: all}

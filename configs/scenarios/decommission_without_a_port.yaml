@@ -17,6 +17,6 @@ workload:
 faults:
   - {decommission: node, node: n1, source: n1, at: 10s}
 expect:
-  - {seen: newcomer named, at: 240s, times: 6}
+  - {seen: candidate nominated, at: 240s, times: 6}
   - {seen: replaced here, node: n1, at: 240s, times: 2}
   - {answered: all}

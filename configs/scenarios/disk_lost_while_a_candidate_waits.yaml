@@ -15,7 +15,7 @@ workload:
   - {database: myapp/users, node: n2, at: 35s, until: 80s, every: 1s, writes: 1}
 faults:
   - {crash: machine, node: n3, at: 8s, back: 15s}
-  - {wipe: disk, node: n1, at: {event: newcomer named}}
+  - {wipe: disk, node: n1, at: {event: candidate nominated}}
 expect:
   - {acknowledged: 250, database: myapp/users}
   - answered: all

@@ -16,7 +16,7 @@ workload:
   - {database: myapp/users, node: n2, at: 35s, until: 80s, every: 1s, writes: 1}
 faults:
   - {crash: machine, node: n3, at: 8s, back: 15s}
-  - {crash: machine, node: n1, at: {event: newcomer named}, back: 60s}
+  - {crash: machine, node: n1, at: {event: candidate nominated}, back: 60s}
 expect:
   - {seen: replaced here, node: n1, after: 80s, times: 1}
   - {seen: copy complete, node: n4, at: 60s}

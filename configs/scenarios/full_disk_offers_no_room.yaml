@@ -12,4 +12,4 @@ faults:
   - {crash: machine, node: n3, at: 8s, back: never}
 expect:
   - {seen: copy complete, node: n5, at: 30s}
-  - {seen: newcomer named, times: 1}
+  - {seen: candidate nominated, times: 1}

@@ -11,7 +11,7 @@ workload:
   - {database: shop/orders, at: 12013ms, node: n3}
 faults:
   - {retire: node, at: 9718ms, node: n1, source: n2}
-  - {partition: in, at: {event: "newcomer named", after: 1ms}, node: n1, for: 4s, side: [n4]}
+  - {partition: in, at: {event: "candidate nominated", after: 1ms}, node: n1, for: 4s, side: [n4]}
   - {crash: machine, at: {event: "woken for a repair", after: 2ms}, node: n4, back: 0}
 expect:
   - {seen: copy complete, node: n4}

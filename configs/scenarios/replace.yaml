@@ -19,6 +19,8 @@ faults:
   - {crash: machine, node: n3, at: 8s, back: never}
   - {crash: machine, node: n2, at: 50s, back: never}
 expect:
+  - {seen: replacing, node: n1, times: 1}
+  - {seen: replacing ended, node: n1, times: 1}
   - {seen: member replaced, times: 1, at: 30s}
   - {seen: copy complete, at: 30s, times: 1}
   - {seen: sleep sealed, at: 45s, times: 1}

@@ -1,6 +1,7 @@
 """The lifecycle of a database, as one of its members sees it.
 
-    creating → active ⇄ idle → hibernating → waking → active
+    creating → active ⇄ idle → hibernating → waking → active ⇄ replacing
+
 
 The state is this node's own view; other nodes learn what they need from messages and records.
 Guards and actions are attributes of :class:`protocol.replica.transitions.Subject`.
@@ -21,9 +22,13 @@ class Lifecycle(StateMachine):
     class serving(State.Compound):  # noqa: N801
         active = State(initial=True)
         idle = State()
+        replacing = State()  # its members are changing, so it stays awake
 
         quiet = active.to(idle, cond="nothing_in_flight")
         used = idle.to(active)
+        replace = active.to(replacing)
+        replaced = replacing.to(active)
+        postpone = replacing.to(active)  # the change takes too long, and no client uses it
 
     hibernating = State()
     waking = State()

@@ -66,7 +66,7 @@ def on_idle_sample(turn: Turn, replica: Replica, sample: Probed) -> None:
             replica,
             "rqlite counted requests that no door saw" if foreign else "a query is in flight",
         )
-    elif _long_unused(turn, replica) and fire(turn, replica, "quiet"):
+    elif _long_unused(turn, replica) and _become_idle(turn, replica):
         seconds = (turn.now - replica.sleep.last_used) / limits.SECOND
         turn.decide(
             "database idle",
@@ -76,7 +76,7 @@ def on_idle_sample(turn: Turn, replica: Replica, sample: Probed) -> None:
             idle_time=seconds,
         )
         _tell_idle(turn, replica, True)
-    if replica.state == "active":
+    if replica.state in ("active", "replacing"):
         gates.watch(turn, replica)
     elif replica.state == "idle":
         # The timeout is 0 where databases never sleep by themselves. Then an operator wants this
@@ -85,6 +85,13 @@ def on_idle_sample(turn: Turn, replica: Replica, sample: Probed) -> None:
         turn.after("idle", replica.incarnation, gates.glance(timeout) or limits.PROBE_RETRY)
         if replica.sleep.round is None:
             _tell_idle(turn, replica, True)
+
+
+def _become_idle(turn: Turn, replica: Replica) -> bool:
+    """A repair that may be impossible must not keep an unused database awake for ever (F68)."""
+    if fire(turn, replica, "postpone"):
+        turn.decide("replacing postponed", replica, "no client uses the database", "F68")
+    return fire(turn, replica, "quiet")
 
 
 def _long_unused(turn: Turn, replica: Replica) -> bool:

@@ -14,6 +14,7 @@ from protocol.cluster import epochs, liveness
 from protocol.membership import change, observe
 from protocol.membership.plan import plan
 from protocol.replica import admission, process
+from protocol.replica.transitions import fire
 from protocol.state.catalog import SortedSet
 from protocol.state.replica import Replica
 from protocol.turn import Turn
@@ -28,6 +29,8 @@ def poll(turn: Turn) -> None:
     observe.note_silence(turn)
     if not liveness.eligible(turn, turn.me):
         return
+    for replica in _awake(turn):
+        update_state(turn, replica)
     _let_sleep(turn)
     _find_leaders(turn)
     _ask_absent(turn)
@@ -39,6 +42,19 @@ def poll(turn: Turn) -> None:
     _wake_unknown(turn)
     if awake or asleep or turn.state.repairs:
         turn.after("repairs", "", limits.REPAIR_POLL)
+
+
+def update_state(turn: Turn, replica: Replica) -> None:
+    """Enter ``replacing`` while the members are changing or have to, and leave it afterwards."""
+    if replica.state not in ("active", "replacing"):
+        return
+    record = replica.record
+    changing = replica.membership.change is not None or len(record.joined) > record.wanted
+    if changing or observe.short(turn, replica):
+        if fire(turn, replica, "replace"):
+            turn.decide("replacing", replica, "its members are changing", "R44")
+    elif fire(turn, replica, "replaced"):
+        turn.decide("replacing ended", replica, "no change of members is pending", "R44")
 
 
 def wake_next(turn: Turn) -> bool:

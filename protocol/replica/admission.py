@@ -183,7 +183,7 @@ def _begin(turn: Turn, look: bool) -> None:
     ready = sorted(
         [one for one in waiting if sealed.revoked(one)],
         key=lambda one: (
-            not one.process.requested,
+            not _urgent(turn, one),
             of_app[one.record.creation.app],
             one.process.run,
         ),
@@ -193,14 +193,21 @@ def _begin(turn: Turn, look: bool) -> None:
             return
         if running(state) >= state.config.max_databases:
             if look:
-                _make_room(turn, sum(one.process.requested for one in ready[place:]))
+                _make_room(turn, sum(_urgent(turn, one) for one in ready[place:]))
             return
         app = replica.record.creation.app
         if has_its_share(state, app):
             if look:
-                _make_room(turn, sum(one.process.requested for one in _of(app, ready[place:])), app)
+                _make_room(turn, sum(_urgent(turn, one) for one in _of(app, ready[place:])), app)
             continue
         process.spawn(turn, replica)
+
+
+def _urgent(turn: Turn, replica: Replica) -> bool:
+    """Whether a start goes first, and may evict an idle database. One that no client has requested
+    does so after a delay: until it runs, its database cannot hibernate on the other members, so
+    starving it would fill them up (F363)."""
+    return replica.process.requested or turn.now >= replica.process.woken_at + limits.START_SHARE
 
 
 def running(state: NodeState) -> int:

@@ -130,6 +130,7 @@ def on_probed(turn: Turn, probed: Probed) -> None:
         replica.process.voters, replica.process.leader = probed.voters, probed.leader
         replica.process.size = probed.file_bytes
         observe.note_probe(replica, probed)
+    schedule.update_state(turn, replica)
     match replica.process.probe[1]:
         case "idle":
             if replica.serving and not replica.closing:
@@ -156,6 +157,8 @@ def on_probed(turn: Turn, probed: Probed) -> None:
                 hibernation.note_counter(replica, probed.counter)
                 wake.on_ready(turn, replica)
     change.purge(turn, replica)
+    if replica.membership.change is not None:
+        schedule.update_state(turn, replica)
     if elected:
         schedule.on_awake(turn, replica)
 

@@ -58,6 +58,7 @@ def on_record(turn: Turn, sender: Peer, message: RecordUpdate) -> None:
         dropping.follow(turn, replica)
         _follow(turn, replica, before or record)
         join.follow(turn, replica)
+        schedule.update_state(turn, replica)
         if replica.gate.open and before is not None and before.preference != record.preference:
             gates.watch(turn, replica)
         if before is None or (before.phase, before.wanted) != (record.phase, record.wanted):
@@ -182,6 +183,7 @@ def on_status(turn: Turn, sender: Peer, message: ReplicaStatus) -> None:
         return
     observe.note_present(replica, sender)
     change.on_joined(turn, replica, sender, message.promised)
+    schedule.update_state(turn, replica)
     if replica.state == "hibernating" and message.state in replica_status.RUNNING:
         doubted = (
             replica.sleep.doubt != ""

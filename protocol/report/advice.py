@@ -347,7 +347,7 @@ def _capacity(turn: Turn, replicas: list[Replica]) -> Iterator[Finding]:
         one
         for one in replicas
         if turn.now < (offers := one.membership.offers).until
-        if offers.live and nodes <= {*offers.heard, *one.record.peers}
+        if offers.live and nodes <= {*offers.live, *one.record.peers}
     ]
     for waiting, where in (
         ([one for one in rejected if not observe.settled(turn, one.record)], "any other node"),

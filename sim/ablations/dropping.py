@@ -9,7 +9,7 @@ from attrs import evolve
 
 from protocol import limits
 from protocol.cluster import epochs
-from protocol.drop import dropping
+from protocol.drop import dropping, quorum
 from protocol.replica import orphans
 from protocol.state.replica import Replica
 from protocol.state.rounds import PromiseRound
@@ -67,13 +67,13 @@ DROPPING: Final[tuple[Ablation, ...]] = (
     Ablation(
         "F165",
         "a drop that came to nothing takes effect later",
-        replaced(epochs, "spared", never),
+        replaced(quorum, "spared", never),
         ("drop_half_way",),
     ),
     Ablation(
         "F165",
         "nobody looks after a drop whose coordinator is gone",
-        replaced(epochs, "_withdrawn", nobody),
+        replaced(quorum, "prepared", nobody),
         ("drop_taken_over",),
     ),
     Ablation(
@@ -91,7 +91,7 @@ DROPPING: Final[tuple[Ablation, ...]] = (
     Ablation(
         "F336",
         "a member that once had no copy is not asked how a drop has ended",
-        replaced(epochs, "mute", ever_absent),
+        replaced(quorum, "mute", ever_absent),
         ("drop_with_a_full_disk",),
     ),
     Ablation(
@@ -103,7 +103,7 @@ DROPPING: Final[tuple[Ablation, ...]] = (
     Ablation(
         "F343",
         "a member that refuses an epoch counts as one that may have withdrawn the database",
-        lambda: patch.multiple(epochs, _bound=only_granted, mute=all_that_answered),
+        lambda: patch.multiple(quorum, _bound=only_granted, mute=all_that_answered),
         ("drop_resolved_despite_a_rejection",),
     ),
     Ablation(
@@ -115,7 +115,7 @@ DROPPING: Final[tuple[Ablation, ...]] = (
     Ablation(
         "F345",
         "a list that has never counted spares a dropped database",
-        replaced(epochs, "_just_changed", never),
+        replaced(quorum, "_just_changed", never),
         ("drop_while_it_grows",),
     ),
     Ablation(
@@ -136,7 +136,7 @@ DROPPING_BENEATH: Final[tuple[Ablation, ...]] = (
     Ablation(
         "F340",
         "members without a vote drop what the others still serve",
-        replaced(epochs, "none_could_serve", always),
+        replaced(quorum, "none_could_serve", always),
     ),
     Ablation(
         "F346",

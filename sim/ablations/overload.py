@@ -5,6 +5,9 @@ from __future__ import annotations
 from typing import Final
 
 from protocol.config import Config
+from protocol.replica import admission
+from protocol.state.replica import Replica
+from protocol.turn import Turn
 from sim.ablations.ablation import Ablation
 from sim.ablations.switches import nothing, replaced
 
@@ -15,11 +18,21 @@ def many(_config: Config) -> int:
     return MANY
 
 
+def requested(_turn: Turn, replica: Replica) -> bool:
+    return replica.process.requested
+
+
 OVERLOAD: Final[tuple[Ablation, ...]] = (
     Ablation(
         "F129",
         "everything that clients ask for starts at once",
         replaced(Config, "starts", property(many, nothing)),
         ("storm",),
+    ),
+    Ablation(
+        "F363",
+        "a start that no client has requested waits behind all others",
+        replaced(admission, "_urgent", requested),
+        ("restart_of_a_full_node",),
     ),
 )

@@ -104,7 +104,7 @@ ABLATIONS: Final[tuple[Ablation, ...]] = (
     Ablation(
         "P4",
         "what is stale is not answered",
-        off.replaced(replica_status, "tell", off.nothing),
+        off.replaced(replica_status, "send", off.nothing),
         ("commit_then_death", "wake_with_wiped_member"),
     ),
     Ablation("P2", "all try again at one moment", off.at_one_moment, ("both_record_the_wake",)),
@@ -454,7 +454,7 @@ ABLATIONS: Final[tuple[Ablation, ...]] = (
     Ablation(
         "F93",
         "members that are not heard are named",
-        off.replaced(routing, "hears", off.always),
+        off.replaced(routing, "is_live", off.always),
         ("only_member_dead",),
     ),
     Ablation(

@@ -311,7 +311,7 @@ class _Plain:
                 return value[1]
             case "ticket":
                 return self.tickets[value]
-            case "asked_at":
+            case "requested_at":
                 return tuple(sorted((peer, at - self.now) for peer, at in value.items()))
             case "leases" | "by_ticket":
                 return tuple(

@@ -20,7 +20,13 @@ from sim.scenario.scenario import Fault, Machines, Moment, Scenario, Traffic
 ENDS: Final = 24 * SECOND
 REPLICAS: Final = 3
 STEPS: Final = (
-    *("woken for a repair", "replacement needed", "newcomer named", "new member", "member again"),
+    *(
+        "woken for a repair",
+        "replacement needed",
+        "candidate nominated",
+        "new member",
+        "member again",
+    ),
     *("RemoveVoters", "VotersRemoved", "member replaced", "member taken in anew", "copy begun"),
     *("copy complete", "lead given up", "member left", "replaced here", "database dropped"),
 )

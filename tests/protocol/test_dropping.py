@@ -254,7 +254,7 @@ def test_F328_a_newcomer_beside_an_only_member_without_its_store_holds_no_drop_u
     world.lose = only(JoinRequest)
     wish = {"incarnation": record(world).incarnation, "sleep_after": -1, "replicas": 2}
     world.command(alone, ip.SetPreference, **wish)
-    until(world, "newcomer named")
+    until(world, "candidate nominated")
     while record(world).phase != "hibernating":
         world.run(SECOND // 100)
     wiped(world, alone)

@@ -23,7 +23,7 @@ def test_R68_another_node_takes_the_place_of_one_that_drains() -> None:
     named = {one.node_id(record(world).incarnation) for one in record(world).members}
     assert voters(world) == named
     world.run(60 * SECOND)
-    assert len(world.events("newcomer named")) == 1
+    assert len(world.events("candidate nominated")) == 1
     assert world.events("replaced here") == ["p3"]
     agreed(world)
 

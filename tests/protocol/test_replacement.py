@@ -135,7 +135,7 @@ def test_F73_P50_a_machine_that_the_others_hear_is_not_replaced() -> None:
     world.cut = {("p1", "p3"), ("p3", "p1")}
     world.run(PATIENCE + 10 * SECOND)
     assert world.now - world.state("p1").silent["p3"] > PATIENCE
-    assert not world.events("newcomer named")
+    assert not world.events("candidate nominated")
     assert record(world).peers == ("p1", "p2", "p3")
 
 
@@ -297,7 +297,7 @@ def test_P53_F63_who_is_gone_stays_a_member_until_another_one_can_join() -> None
     gets the place of p1."""
     world = created()
     world.crash("p3")
-    until(world, "newcomer named")
+    until(world, "candidate nominated")
     world.crash("p1")
     world.boot("p3")
     world.run(20 * SECOND)
@@ -330,7 +330,7 @@ def test_P53_no_list_leaves_a_member_out_whose_voter_is_still_in_the_group() -> 
 def test_R44_a_newcomer_goes_when_the_machine_is_back() -> None:
     world = created()
     world.crash("p3")
-    until(world, "newcomer named")
+    until(world, "candidate nominated")
     world.crash("p4")
     world.boot("p3")
     world.run(PATIENCE + 20 * SECOND)

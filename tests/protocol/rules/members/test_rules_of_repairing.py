@@ -127,7 +127,7 @@ def test_F190_all_members_are_asked_to_sleep_once_no_stray_voter_is_left() -> No
 
 
 def test_P54_a_newcomer_is_named_once_with_its_host_and_a_stamp_of_its_own() -> None:
-    names = at(stories.replaced, "p1", "newcomer named")
+    names = at(stories.replaced, "p1", "candidate nominated")
     record = names.when().replica.record
     assert record.member("p4") == Member("p4", "hp4", 0, record.version.epoch)
     names.unless(both(candidate("p4"), wanted(5)))

@@ -175,7 +175,7 @@ def test_R44_the_node_with_the_most_room_is_named() -> None:
 
 
 def test_R44_a_newcomer_has_its_time_to_ask() -> None:
-    names = Moment(stories.replaced, "p1", "newcomer named")
+    names = Moment(stories.replaced, "p1", "candidate nominated")
     long_ago = database(membership=but(requested_at=lambda trial, _: {"p4": trial.now - HOUR}))
     assert not names.when(long_ago).take(LOOKS).due("repairs")
     for failure in (long_ago, peer("p4", decommissioning=True)):

@@ -106,7 +106,7 @@ def test_P6_a_member_stores_a_list_unless_it_knows_better() -> None:
 
 
 def test_P1_F187_a_leader_that_has_lost_an_epoch_asks_once_more() -> None:
-    answered = Moment(stories.replaced, "p1", "newcomer named")
+    answered = Moment(stories.replaced, "p1", "candidate nominated")
     refused = said(granted=False, status=but(promised=20))
     assert not answered.when(refused, heard("p3")).deeds
     trial = answered.when(refused)

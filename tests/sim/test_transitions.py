@@ -1,0 +1,20 @@
+"""The declared state machines are the real ones: none has a dead transition."""
+
+from __future__ import annotations
+
+from collections import Counter
+
+from protocol.charts import CHARTS
+from sim.scenario import loader
+from sim.scenario.play import play
+from sim.world.paths import transition
+from sim.world.trace import NoTrace
+
+
+def test_every_declared_transition_is_taken_by_a_stored_scenario() -> None:
+    declared = {transition(one) for chart in CHARTS for one in chart.transitions}
+    taken = Counter[str]()
+    for path in sorted(loader.SCENARIOS.parent.glob("*/*.yaml")):
+        if path.parent.name in ("corpus", "scenarios") and not path.stem.startswith("storm"):
+            play(loader.load(path), trace=NoTrace(), paths=taken)
+    assert sorted(declared - taken.keys()) == []
