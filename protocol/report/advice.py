@@ -18,7 +18,7 @@ from protocol.cluster import epochs, maintenance, placement
 from protocol.cluster.known_nodes import beyond_agreement
 from protocol.cluster.liveness import is_live, majority
 from protocol.ids import DatabaseName, InvalidName, Peer
-from protocol.membership import join, observe, replacement
+from protocol.membership import join, observe
 from protocol.replica import admission, orphans
 from protocol.state.catalog import Group, size_of
 from protocol.state.node import NodeState

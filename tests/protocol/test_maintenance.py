@@ -31,7 +31,7 @@ def test_R68_another_node_takes_the_place_of_one_that_drains() -> None:
 def test_R68_the_status_does_not_wait_for_a_machine_that_is_there() -> None:
     world = created()
     drain(world, "p1", "p3")
-    until(world, "newcomer named")
+    until(world, "candidate nominated")
     (line,) = [one for one in said(world, "p1").splitlines() if "p3" in one]
     assert "They move a few at a time" in line
 

@@ -49,7 +49,7 @@ def test_F329_a_node_offers_no_room_for_a_copy_that_would_fill_its_disk() -> Non
     world.step("p4", ip.DiskChanged, short=False, spare=COPY_BYTES - 1)
     world.crash("p3")
     world.run(2 * PATIENCE)
-    assert not world.events("newcomer named")
+    assert not world.events("candidate nominated")
     advice = said(world, "p1")
     assert "A replica of myapp/users needs 100 MiB" in advice
     world.step("p4", ip.DiskChanged, short=False, spare=COPY_BYTES)
