@@ -17,7 +17,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: >-
-            A node has been silent for ten minutes. `torpor nodes` names it. Start it again, or
+            A node has been down for ten minutes. `torpor nodes` names it. Start it again, or
             retire it if it is gone for good.
       - alert: TorporNoMajority
         expr: 2 * torpor_peers_live <= torpor_peers_known
@@ -33,7 +33,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: >-
-            {{ $value }} databases cannot answer, since most of their machines are silent. `torpor
+            {{ $value }} databases cannot answer, since most of their machines are down. `torpor
             status` names these. Start them.
       - alert: TorporCopiesMissing
         expr: >-

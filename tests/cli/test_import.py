@@ -178,7 +178,7 @@ def an_interrupted_finish_is_told_as_it_was(where: Target, place: Path) -> None:
     assert values(where) == [2, 3, 4]
 
 
-def a_stranger_brings_in_nothing_else(where: Target, place: Path) -> None:
+def a_hostile_client_brings_in_nothing_else(where: Target, place: Path) -> None:
     def step(do: str, script: str = NEW, **members: Any) -> str:
         if do != "rows":
             members["outline"] = base64.b64encode(made(place, script).read_bytes()).decode()
@@ -231,7 +231,7 @@ async def test_R80_F232_F85_an_import_in_steps_happens_whole_or_not_at_all(tmp_p
             the_command_says_what_it_does,
             what_fails_changes_nothing,
             an_interrupted_finish_is_told_as_it_was,
-            a_stranger_brings_in_nothing_else,
+            a_hostile_client_brings_in_nothing_else,
         )
         for story, node in zip(stories, 3 * nodes, strict=True):
             where = Target(APP, "users", node.node.gateway, node.key)

@@ -167,7 +167,7 @@ def test_F392_without_its_snapshot_an_empty_database_proves_nothing(tmp_path: Pa
 
 
 @pytest.mark.parametrize(
-    "change", ["none", "snapshot while asleep", "snapshot failed", "log", "database"]
+    "change", ["none", "snapshot while asleep", "snapshot failed", "wal", "database"]
 )
 def test_F393_a_digest_is_reused_only_if_nothing_has_changed(tmp_path: Path, change: str) -> None:
     (place, snapshot), resting = large(tmp_path), SealedFiles()
@@ -177,7 +177,7 @@ def test_F393_a_digest_is_reused_only_if_nothing_has_changed(tmp_path: Path, cha
     if change == "snapshot failed":
         require_full_snapshot(place)
     resting.ready(place)
-    if change in ("log", "database"):
+    if change in ("wal", "database"):
         getattr(place, change).write_bytes(b"a write")
     assert resting.digest(place, thorough=False) == (b"digest" if change == "none" else b"")
     assert resting.digest(place, thorough=True) == b""

@@ -52,10 +52,12 @@ def test_R61_the_status_asks_for_a_node_only_until_one_has_joined() -> None:
     assert "add a node" in said(world)
     world.boot("p4")
     seen: set[str] = set()
-    for _ in range(2000):
+    while not world.events("copy complete"):
+        assert world.now < 60 * SECOND
         world.run(SECOND // 200)
         if "p4" in world.state("p1").peers:
             seen.add(said(world))
+    world.run(SECOND)
     assert len(seen) > 1
     assert not [text for text in seen if "add a node" in text]
     assert not said(world)
