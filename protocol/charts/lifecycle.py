@@ -63,7 +63,6 @@ class Lifecycle(StateMachine):
         serving.to(quarantined, on=["close_gate", "stop"])
         | hibernating.to(quarantined, on="stop")
         | waking.to(quarantined, on="stop")
-        | creating.to(quarantined, on=["close_gate", "stop"])
     )
 
     # A drop has two phases (R8). A member that is replaced deletes its replica in the same way.

@@ -49,8 +49,8 @@ def update_state(turn: Turn, replica: Replica) -> None:
     if replica.state not in ("active", "replacing"):
         return
     record = replica.record
-    changing = replica.membership.change is not None or len(record.joined) > record.wanted
-    if changing or observe.short(turn, replica):
+    changing = replica.membership.stage not in ("stable", "recruiting")
+    if changing or len(record.joined) > record.wanted or observe.short(turn, replica):
         if fire(turn, replica, "replace"):
             turn.decide("replacing", replica, "its members are changing", "R44")
     elif fire(turn, replica, "replaced"):

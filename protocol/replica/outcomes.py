@@ -157,8 +157,7 @@ def on_probed(turn: Turn, probed: Probed) -> None:
                 hibernation.note_counter(replica, probed.counter)
                 wake.on_ready(turn, replica)
     change.purge(turn, replica)
-    if replica.membership.change is not None:
-        schedule.update_state(turn, replica)
+
     if elected:
         schedule.on_awake(turn, replica)
 

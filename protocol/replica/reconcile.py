@@ -80,11 +80,11 @@ def _follow(turn: Turn, replica: Replica, before: Record) -> None:
     """Do what the database's record now says, unless this member has promised a newer epoch
     itself."""
     record = replica.record
+    if record.phase != "creating" and replica.state == "creating":
+        _born(turn, replica)
     if record.phase == "quarantined":
         requests.ask_again(turn, record, quarantine.obey(turn, replica))
         return
-    if record.phase != "creating" and replica.state == "creating":
-        _born(turn, replica)
     if record.phase == "active" and replica.state == "hibernating":
         slept = replica.stopping or before.version.epoch
         if record.version.epoch > slept:

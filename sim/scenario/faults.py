@@ -384,9 +384,12 @@ class Faults:
         self._command(machine, fault, wants, SetPreference, known, -1, fault.replicas)
 
     def drop(self, machine: Machine, fault: Fault) -> None:
-        """Drop the incarnation that this node knows under the name."""
+        """Drop this node's quarantined replica of the name, or else the database that has it."""
         node, world = _up(machine), self._world
         known = node.engine.incarnation(*fault.database.split("/", 1)) if node is not None else None
+        for view in node.engine.view() if node is not None else ():
+            if (view.state, f"{view.app}/{view.name}") == ("quarantined", fault.database):
+                known = view.incarnation
         if known is None:
             self._note(machine, fault, "an operator wants to drop it", NO_TARGET)
             return
