@@ -1,7 +1,7 @@
-title: A replica is quarantined while it serves (P15)
+title: A replica is quarantined while it serves, and then dropped (P15, R8)
 story: |
   As in two_of_one_name, but n3 is cut off instead of down, so the loser is running when the
-  partition ends. Its clients are sent to the winner.
+  partition ends. Its clients are sent to the winner. Later an operator drops the loser.
 seed: 76
 lasts: 60s
 nodes: {count: 3, replication_factor: 1, health_interval: 1s, hibernation_timeout: 0}
@@ -18,7 +18,9 @@ faults:
   - {partition: both, node: n3, side: [n3], at: 9s, for: 16s}
   - {rollback: disk, node: n1, at: 10s, back: 1s}
   - {rollback: disk, node: n2, at: 10s, back: 1s}
+  - {drop: database, database: myapp/users, node: n3, at: 45s}
 expect:
+  - {seen: database dropped, times: 1}
   - {seen: database created, database: myapp/users, times: 2}
   - {seen: conflict, node: n1}
   - {seen: conflict, node: n3}

@@ -1,7 +1,7 @@
-title: A replica is quarantined while it starts, and then dropped (P15, R8)
+title: A replica is quarantined while it starts (P15)
 story: |
   As in two_of_one_name, but databases never hibernate, so the loser is starting when its node
-  learns of the winner. Later an operator drops the loser.
+  learns of the winner.
 seed: 76
 lasts: 60s
 nodes: {count: 3, replication_factor: 1, health_interval: 1s, hibernation_timeout: 0}
@@ -18,9 +18,7 @@ faults:
   - {stop: node, node: n3, at: 9s, back: 16s}
   - {rollback: disk, node: n1, at: 10s, back: 1s}
   - {rollback: disk, node: n2, at: 10s, back: 1s}
-  - {drop: database, database: myapp/users, node: n3, at: 45s}
 expect:
   - {seen: database created, database: myapp/users, times: 2}
-  - {seen: database dropped, times: 1}
   - {seen: quarantined, times: 1}
   - {acknowledged: 50, database: myapp/users}
