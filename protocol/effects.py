@@ -56,7 +56,7 @@ class Write:
 @frozen
 class ReservePorts:
     """Reserve an HTTP port and a Raft port for ``ticket``. → PortsReserved | PortsRefused, with the
-    same ``asked``.
+    same ``reservation``.
 
     The runtime takes the preferred ports if they can be bound now (0: none is preferred), and
     otherwise random ones from the configured ranges (R47). If the ticket has ports already, it
@@ -65,7 +65,7 @@ class ReservePorts:
     ticket: int
     http: int = 0
     raft: int = 0
-    asked: int = 0
+    reservation: int = 0
 
 
 @frozen
@@ -122,17 +122,17 @@ class Start:
 class CheckRestore:
     """Find out whether the starting rqlited has yet to finish restoring the snapshot of ``seal``.
     It takes no part in Raft before that. In doubt the answer is no. → RestoreChecked with the same
-    ``asker`` and ``number``, always (F392)."""
+    ``requester`` and ``number``, always (F392)."""
 
     internal: str
     incarnation: str
     seal: Seal
-    asker: str
+    requester: str
     number: int
 
 
 @frozen
-class Waking:
+class ExtendWake:
     """Tell all workers that the start of this database makes progress, so that their queries go on
     waiting for it (F391)."""
 
@@ -302,7 +302,7 @@ class Route:
 
 
 @frozen
-class Believe:
+class TrustGateways:
     """Tell ``worker`` (None: all workers) from which other gateways it takes queries: only from
     those whose certificate has one of these fingerprints (F93). The list replaces the earlier
     one."""
@@ -379,7 +379,7 @@ Action = (
     | ReleasePorts
     | Start
     | CheckRestore
-    | Waking
+    | ExtendWake
     | Probe
     | Campaign
     | CheckLeader
@@ -393,7 +393,7 @@ Action = (
     | Answer
     | Halt
     | Route
-    | Believe
+    | TrustGateways
     | Keys
     | Limits
     | KeepCopy

@@ -190,13 +190,13 @@ class SetPreference:
 
 @frozen
 class DropDatabase:
-    """An operator drops a database (R8). ``request`` is as in :class:`Retire`. ``lacking``: for a
-    recovery, the members that have just said that they have no copy (F298)."""
+    """An operator drops a database (R8). ``request`` is as in :class:`Retire`. ``without_data``:
+    for a recovery, the members that have just said that they have no copy (F298)."""
 
     now: int
     request: int
     incarnation: str
-    lacking: tuple[str, ...] = ()
+    without_data: tuple[str, ...] = ()
     sent: int = 0
     """When the request was sent, on the clock of ``now``; 0: unknown (F264)."""
     recovery: bool = False
@@ -298,7 +298,7 @@ class ReadSealed:
 
 
 @frozen
-class Visited:
+class SealedReadServed:
     """A worker has answered a client with the newest rows of a database that sleeps on. It says so
     only once for each sleep (R39)."""
 
@@ -327,7 +327,7 @@ class PortsReserved:
     ticket: int
     http: int
     raft: int
-    asked: int = 0
+    reservation: int = 0
 
 
 @frozen
@@ -337,7 +337,7 @@ class PortsRefused:
     now: int
     ticket: int
     detail: str
-    asked: int = 0
+    reservation: int = 0
 
 
 @frozen
@@ -401,7 +401,7 @@ class RestoreChecked:
 
     now: int
     incarnation: str
-    asker: str
+    requester: str
     number: int
     restoring: bool
 
@@ -509,7 +509,7 @@ Input = (
     | GateAck
     | Used
     | ReadSealed
-    | Visited
+    | SealedReadServed
     | SealedAck
     | PortsReserved
     | PortsRefused
@@ -526,45 +526,3 @@ Input = (
     | VotersRemoved
     | DiskChanged
 )
-
-__all__ = [
-    "Boot",
-    "Cause",
-    "ContentsRead",
-    "CreateKey",
-    "DataFound",
-    "DatabaseRequest",
-    "Decommission",
-    "DiskChanged",
-    "DropDatabase",
-    "GateAck",
-    "Input",
-    "LeaderChanged",
-    "LeaderChecked",
-    "LeaderSuspected",
-    "PeerConnected",
-    "PortsRefused",
-    "PortsReserved",
-    "Probed",
-    "ProcessExited",
-    "ProcessReady",
-    "PutToSleep",
-    "ReadSealed",
-    "Received",
-    "Recovering",
-    "RestoreChecked",
-    "Retire",
-    "RevokeKey",
-    "SealedAck",
-    "SetLimits",
-    "SetPreference",
-    "Snapshotted",
-    "StartProgressed",
-    "Stopping",
-    "Tick",
-    "Used",
-    "Visited",
-    "VotersRemoved",
-    "WorkerJoined",
-    "WorkerLeft",
-]

@@ -114,7 +114,7 @@ def _of_replica(state: NodeState, replica: Replica) -> Iterator[str]:
             f"{len(replica.gate.readers.workers)} workers may read it although its process is "
             f"{replica.process.state} (P34)"
         )
-    if (replica.process.queued is not None) != (incarnation in state.held):
+    if (replica.process.queued is not None) != (incarnation in state.queued_starts):
         yield "its start is held back, and nobody will begin it, or the other way round (F129)"
     full = len(state.starting) >= state.config.starts
     full = full or admission.running(state) >= state.config.max_databases
@@ -126,7 +126,7 @@ def _of_replica(state: NodeState, replica: Replica) -> Iterator[str]:
             f"counted as {'asleep' if replica.awake else 'awake'} against max_databases, "
             "wrongly (F49)"
         )
-    if (replica.membership.lost != "") != (incarnation in state.lacking):
+    if (replica.membership.lost != "") != (incarnation in state.incomplete):
         yield "it is counted wrongly whether its copy can be used (F159)"
     if replica.troubled and not replica.awake and incarnation not in state.troubled:
         yield "something is wrong with it, and the status would not look at it (F159)"

@@ -98,7 +98,7 @@ HEALTH_MISSES: Final = 3
 TRAIL: Final = 16
 """Earlier processes that a store remembers. A peer that missed more of them than that compares only
 the counts."""
-RECALL_BATCH: Final = 500
+LOST_PROMISES_BATCH: Final = 500
 """Incarnations in one question for promises."""
 BUCKETS: Final = 256
 """Leaves of the digest tree. Two nodes whose directories are equal compare one root. Others compare
@@ -165,7 +165,7 @@ DROP_TRIES: Final = 6
 LEASE: Final = 2 * SECOND
 """The least time that a drop waits for a Raft leader without a majority to step down. It waits
 longer if ``Config.leader_lease`` requires that."""
-LEFTOVER_GRACE: Final = 1800 * SECOND
+ORPHAN_GRACE: Final = 1800 * SECOND
 """Data that belongs to no replica of its node is looked at a second time, so much later, before it
 is moved to the trash."""
 HURRY: Final = 500 * MILLISECOND

@@ -20,7 +20,7 @@ from protocol.effects import Effects
 from protocol.inputs import Input
 from protocol.node import Node
 from protocol.report import recording
-from protocol.report.recording import RecordingError, Segment, Step, Unbegun
+from protocol.report.recording import EmptySegment, RecordingError, Segment, Step
 from sim.scenario import report
 from sim.world.environment import StoryLine
 from sim.world.trace import INPUTS, Trace
@@ -81,7 +81,7 @@ class Replay:
                     self._step(step, f"{path.name}, step {number}")
                     if self.steps == self.until:
                         return
-            except Unbegun as unbegun:
+            except EmptySegment as unbegun:
                 if len(paths) == 1:
                     raise
                 self.echo(f"{path.name}: {unbegun}")

@@ -41,12 +41,12 @@ def merge(turn: Turn, record: Record) -> Record | None:
         merged = join(known, record)
         if merged == known:
             return known
-    _keep(turn, merged)
-    _part(turn, merged.creation.internal)
+    _store(turn, merged)
+    _quarantine_duplicates(turn, merged.creation.internal)
     return state.records[incarnation]
 
 
-def _keep(turn: Turn, record: Record) -> None:
+def _store(turn: Turn, record: Record) -> None:
     state, incarnation = turn.state, record.incarnation
     state.catalog.put(record)
     state.records[incarnation] = record
@@ -56,15 +56,15 @@ def _keep(turn: Turn, record: Record) -> None:
         state.renew(replica, record)
 
 
-def _part(turn: Turn, internal: str) -> None:
+def _quarantine_duplicates(turn: Turn, internal: str) -> None:
     """Quarantine all databases of a name but one, if several were acknowledged. Every node chooses
     the same one, whatever the order of messages (P15). A database that is not acknowledged holds
     nothing yet; its birth ends by other rules."""
-    born = [record for record in turn.state.living(internal) if record.phase != "creating"]
-    if len(born) < 2:
+    created = [record for record in turn.state.living(internal) if record.phase != "creating"]
+    if len(created) < 2:
         return
-    chosen = max(born, key=by_creation)
-    for record in born:
+    chosen = max(created, key=by_creation)
+    for record in created:
         if record is not chosen and record.phase != "quarantined":
             because = (
                 f"{record.incarnation} and {chosen.incarnation} are both {internal}; the "
@@ -73,7 +73,7 @@ def _part(turn: Turn, internal: str) -> None:
             turn.decide(
                 "conflict", None, because, "P15", database=internal, quarantined=record.incarnation
             )
-            _keep(turn, quarantined(record))
+            _store(turn, quarantined(record))
             turn.learn(turn.state.records[record.incarnation])
 
 
@@ -103,8 +103,12 @@ def drop(turn: Turn, incarnation: str) -> Record | None:
     if not state.by_name[internal]:
         del state.by_name[internal]
     state.catalog.remove(record, last_of_name=internal not in state.by_name)
-    held = state.names.get(internal)
-    if held is not None and held.creation is not None and held.creation.incarnation == incarnation:
-        state.names[internal] = NamePromise(internal, held.attempt)
+    promise = state.names.get(internal)
+    if (
+        promise is not None
+        and promise.creation is not None
+        and promise.creation.incarnation == incarnation
+    ):
+        state.names[internal] = NamePromise(internal, promise.attempt)
         turn.write(f"name/{internal}", state.names[internal])
     return record

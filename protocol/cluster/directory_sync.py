@@ -46,40 +46,26 @@ from protocol import limits
 from protocol.cluster import digest, directory, keys, known_nodes, quotas, rollback, twins
 from protocol.cluster.known_nodes import majority
 from protocol.cluster.liveness import heartbeat, is_live
-from protocol.cluster.liveness import on_heartbeat as hear
+from protocol.cluster.liveness import on_heartbeat as note_heartbeat
 from protocol.ids import Peer
 from protocol.inputs import Retire
 from protocol.state.node import Exchange, NodeState
 from protocol.turn import Turn
-from protocol.wire.messages import (
-    Dropped,
-    Echo,
-    Entry,
-    Heartbeat,
-    SyncCursor,
-    SyncDone,
-    SyncKeys,
-    SyncLimits,
-    SyncNames,
-    SyncPage,
-    SyncRecords,
-    SyncRequest,
-    SyncWant,
-)
-from protocol.wire.node_messages import SYNC_START
+from protocol.wire import messages
+from protocol.wire.messages import SYNC_START
 from protocol.wire.records import Attempt, join
 from protocol.wire.rows import NamePromise
 
 
-def on_heartbeat(turn: Turn, sender: Peer, beat: Heartbeat) -> None:
+def on_heartbeat(turn: Turn, sender: Peer, beat: messages.Heartbeat) -> None:
     """Begin an exchange if the sender's directory differs, or if this process has not merged it
     yet. There is one exchange at a time with each peer. A sender whose store is not whole asks by
     itself."""
     state = turn.state
     before = state.peers.get(sender)
-    if not hear(turn, sender, beat):
+    if not note_heartbeat(turn, sender, beat):
         return
-    twins.watch(turn, sender, beat, before)
+    twins.monitor(turn, sender, beat, before)
     if not beat.whole:
         return
     consider(turn)
@@ -90,18 +76,18 @@ def on_heartbeat(turn: Turn, sender: Peer, beat: Heartbeat) -> None:
 
 def begin(turn: Turn, peer: Peer) -> None:
     """Begin an exchange with one peer, unless one is under way that may still end."""
-    under_way = turn.state.exchanges.get(peer)
-    if under_way is None or turn.now - under_way.asked > limits.SYNC_TIMEOUT:
-        ask(turn, peer)
+    current = turn.state.exchanges.get(peer)
+    if current is None or turn.now - current.requested_at > limits.SYNC_TIMEOUT:
+        request_round(turn, peer)
 
 
-def ask(turn: Turn, peer: Peer) -> None:
+def request_round(turn: Turn, peer: Peer) -> None:
     """Request a round from one peer. A round that is under way with it is given up, and begins
     again."""
     state = turn.state
     before = state.exchanges.get(peer, Exchange(0, 0))
-    state.asks += 1
-    exchange = Exchange(state.asks, turn.now, cursor=before.cursor, advanced=before.advanced)
+    state.sync_rounds += 1
+    exchange = Exchange(state.sync_rounds, turn.now, cursor=before.cursor, advanced=before.advanced)
     state.exchanges[peer] = exchange
     if exchange.cursor != SYNC_START and any(
         other is not exchange and _advancing(turn, other) for other in state.exchanges.values()
@@ -114,7 +100,7 @@ def ask(turn: Turn, peer: Peer) -> None:
         )  # it answers only nodes that it knows, and may not have heard this one yet
     store = (state.store, state.life, state.process, state.promised, state.trail, state.whole)
     leaves = digest.leaves(state), digest.key_leaves(state)
-    turn.send(peer, SyncRequest(state.asks, *leaves, *store, exchange.cursor))
+    turn.send(peer, messages.SyncRequest(state.sync_rounds, *leaves, *store, exchange.cursor))
 
 
 def _advancing(turn: Turn, exchange: Exchange) -> bool:
@@ -122,16 +108,16 @@ def _advancing(turn: Turn, exchange: Exchange) -> bool:
     return exchange.advanced > 0 and turn.now - exchange.advanced <= limits.SYNC_TIMEOUT
 
 
-def on_echo(turn: Turn, sender: Peer, echo: Echo) -> None:
+def on_rollback_notice(turn: Turn, sender: Peer, notice: messages.RollbackNotice) -> None:
     """If this store was rolled back, ask all peers that are heard for what it lost, at once."""
-    if rollback.on_echo(turn, sender, echo):
+    if rollback.on_rollback_notice(turn, sender, notice):
         begin_syncing(turn)
 
 
 def begin_syncing(turn: Turn) -> None:
     """The store was rolled back. Tell the gateway workers that this node may lack API keys until it
     has listened again, and ask the other nodes."""
-    keys.tell_all(turn, ())
+    keys.notify_workers(turn, ())
     on_sync_timer(turn)
 
 
@@ -144,15 +130,15 @@ def on_sync_timer(turn: Turn, _key: str = "") -> None:
     for peer in missing:
         exchange = state.exchanges.get(peer)
         if is_live(turn, peer) and not (exchange and _advancing(turn, exchange)):
-            ask(turn, peer)
-    silent = ", ".join(peer for peer in missing if not is_live(turn, peer))
+            request_round(turn, peer)
+    down = ", ".join(peer for peer in missing if not is_live(turn, peer))
     because = "it has heard nobody of its cluster yet: see discovery.bootstrap_peers"
-    if silent:
+    if down:
         because = (
-            f"the directories of a majority are not merged, and {silent} cannot be heard; "
+            f"the directories of a majority are not merged, and {down} cannot be heard; "
             "retire those that are gone for good"
         )
-    if because != state.sync_reason and (silent or not missing):
+    if because != state.sync_reason and (down or not missing):
         state.sync_reason = because
         turn.decide("still listening", None, because[: limits.DETAIL], "P61")
 
@@ -166,91 +152,93 @@ def on_retire(turn: Turn, order: Retire) -> None:
 # --- as the one that is asked ---------------------------------------------------------------------
 
 
-def on_sync_request(turn: Turn, sender: Peer, ask: SyncRequest) -> None:
+def on_sync_request(turn: Turn, sender: Peer, request: messages.SyncRequest) -> None:
     """List what differs. If the asking node's store was rolled back, tell it that, and nothing else
     (P62)."""
-    if not rollback.note(turn, sender, ask):
+    if not rollback.note(turn, sender, request):
         return
     known_nodes.may_join(
         turn, sender
     )  # this may be the last answer that it needs, and its message that it has joined may be lost
     state, pages = turn.state, count()
-    leaves, next_leaf = _leaves_of_round(state, ask)
+    leaves, next_leaf = _leaves_of_round(state, request)
     for leaf in leaves:
         for after, upto, entries in _listed(state, leaf):
-            turn.send(sender, SyncPage(ask.number, next(pages), leaf, after, upto, entries))
-    for some in keys.differing(state, ask.keys) if ask.cursor == SYNC_START else ():
-        turn.send(sender, SyncKeys(ask.number, next(pages), some))
-    for some in quotas.differing(state, ask.keys) if ask.cursor == SYNC_START else ():
-        turn.send(sender, SyncLimits(ask.number, next(pages), some))
-    later = () if ask.whole else (one for one in state.names if one > ask.cursor.name)
+            turn.send(
+                sender, messages.SyncPage(request.number, next(pages), leaf, after, upto, entries)
+            )
+    for some in keys.differing(state, request.keys) if request.cursor == SYNC_START else ():
+        turn.send(sender, messages.SyncKeys(request.number, next(pages), some))
+    for some in quotas.differing(state, request.keys) if request.cursor == SYNC_START else ():
+        turn.send(sender, messages.SyncLimits(request.number, next(pages), some))
+    later = () if request.whole else (one for one in state.names if one > request.cursor.name)
     names = heapq.nsmallest(limits.SYNC_ROUND, later)
     for at in range(0, len(names), limits.NAMES_PAGE):
         promises = tuple(state.names[one] for one in names[at : at + limits.NAMES_PAGE])
-        turn.send(sender, SyncNames(ask.number, next(pages), promises))
+        turn.send(sender, messages.SyncNames(request.number, next(pages), promises))
     rest = None
     if next_leaf < limits.BUCKETS or len(names) == limits.SYNC_ROUND:
-        rest = SyncCursor(next_leaf, names[-1] if names else ask.cursor.name)
+        rest = messages.SyncCursor(next_leaf, names[-1] if names else request.cursor.name)
     known = known_nodes.counted(turn) if state.whole else ()
     store = state.whole, state.store, state.life
-    turn.send(sender, SyncDone(ask.number, next(pages), *store, known, rest))
+    turn.send(sender, messages.SyncDone(request.number, next(pages), *store, known, rest))
 
 
-def _leaves_of_round(state: NodeState, ask: SyncRequest) -> tuple[list[int], int]:
+def _leaves_of_round(state: NodeState, request: messages.SyncRequest) -> tuple[list[int], int]:
     """The differing leaves that this round lists, and the first leaf of the next round."""
     leaves: list[int] = []
     listed = 0
-    for leaf in digest.differing(state, ask.leaves):
+    for leaf in digest.differing(state, request.leaves):
         if listed >= limits.SYNC_ROUND:
             return leaves, leaf
-        if leaf >= ask.cursor.leaf:
+        if leaf >= request.cursor.leaf:
             leaves.append(leaf)
             listed += len(state.in_leaf.get(leaf, ()))
     return leaves, limits.BUCKETS
 
 
-def _listed(state: NodeState, leaf: int) -> Iterator[tuple[str, str, tuple[Entry, ...]]]:
+def _listed(state: NodeState, leaf: int) -> Iterator[tuple[str, str, tuple[messages.Entry, ...]]]:
     """The contents of one leaf, in pages that together cover the whole leaf."""
     incarnations = sorted(state.in_leaf.get(leaf, ()))
     after = ""
     for at in range(0, max(1, len(incarnations)), limits.SYNC_PAGE):
         page = incarnations[at : at + limits.SYNC_PAGE]
         upto = page[-1] if at + limits.SYNC_PAGE < len(incarnations) else ""
-        yield after, upto, tuple(Entry(one, digest.short(state, one)) for one in page)
+        yield after, upto, tuple(messages.Entry(one, digest.short(state, one)) for one in page)
         after = upto
 
 
-def on_sync_want(turn: Turn, sender: Peer, message: SyncWant) -> None:
+def on_sync_want(turn: Turn, sender: Peer, message: messages.SyncWant) -> None:
     """Send the records that the peer wants. Of those that this node lacks, say which were dropped,
     and ask for the others."""
     state = turn.state
-    _drop(turn, message.gone)
+    _drop(turn, message.dropped)
     records = tuple(state.records[one] for one in message.want if one in state.records)
     absent = [one for one in (*message.want, *message.have) if one not in state.records]
-    gone = tuple(one for one in absent if directory.dropped(state, one))
-    wanted = tuple(one for one in message.have if one in absent and one not in gone)
-    turn.send(sender, SyncRecords(message.number, message.batch, records, wanted, gone))
+    dropped = tuple(one for one in absent if directory.dropped(state, one))
+    wanted = tuple(one for one in message.have if one in absent and one not in dropped)
+    turn.send(sender, messages.SyncRecords(message.number, message.batch, records, wanted, dropped))
 
 
 def _drop(turn: Turn, incarnations: tuple[str, ...]) -> None:
     """Of other databases this node need not know that they were dropped."""
     for incarnation in incarnations:
-        if incarnation in turn.state.records or incarnation in turn.state.leftovers:
-            turn.inbox.append(Dropped(incarnation))
+        if incarnation in turn.state.records or incarnation in turn.state.orphans:
+            turn.inbox.append(messages.Dropped(incarnation))
 
 
 # --- as the one that asked ------------------------------------------------------------------------
 
 
-def _under_way(turn: Turn, sender: Peer, number: int) -> Exchange | None:
+def _current(turn: Turn, sender: Peer, number: int) -> Exchange | None:
     exchange = turn.state.exchanges.get(sender)
     return exchange if exchange is not None and exchange.number == number else None
 
 
-def on_sync_page(turn: Turn, sender: Peer, page: SyncPage) -> None:
+def on_sync_page(turn: Turn, sender: Peer, page: messages.SyncPage) -> None:
     """Compare one range completely. Find the records that this node wants, those that the peer
     lacks, and those that the peer holds although this node knows that they were dropped."""
-    exchange, state = _under_way(turn, sender, page.number), turn.state
+    exchange, state = _current(turn, sender, page.number), turn.state
     if exchange is None or page.page in exchange.pages:
         return
     exchange.pages.add(page.page)
@@ -259,7 +247,7 @@ def on_sync_page(turn: Turn, sender: Peer, page: SyncPage) -> None:
     for incarnation, short in page.entries:
         if incarnation not in state.records:
             differing.append(
-                (incarnation, "gone" if directory.dropped(state, incarnation) else "want")
+                (incarnation, "dropped" if directory.dropped(state, incarnation) else "want")
             )
         elif digest.short(state, incarnation) != short:
             differing.append((incarnation, "want"))
@@ -274,48 +262,50 @@ def on_sync_page(turn: Turn, sender: Peer, page: SyncPage) -> None:
         batch = differing[at : at + limits.SYNC_BATCH]
         parts = {
             kind: tuple(one for one, what in batch if what == kind)
-            for kind in ("want", "have", "gone")
+            for kind in ("want", "have", "dropped")
         }
         exchange.sent += 1
         exchange.batches.add(exchange.sent)
-        turn.send(sender, SyncWant(page.number, exchange.sent, **parts))
+        turn.send(sender, messages.SyncWant(page.number, exchange.sent, **parts))
     _conclude(turn, sender, exchange)
 
 
-def on_sync_names(turn: Turn, sender: Peer, message: SyncNames) -> None:
+def on_sync_names(turn: Turn, sender: Peer, message: messages.SyncNames) -> None:
     """Take over promises of names, because this node may once have given them itself: for each name
     the highest attempt (P10), and the birth that was stored last (P11)."""
-    exchange, state = _under_way(turn, sender, message.number), turn.state
+    exchange, state = _current(turn, sender, message.number), turn.state
     if exchange is None:
         return
     nobody = Attempt(0, "")
     for promise in message.promises:
-        held = state.names.get(promise.internal, NamePromise(promise.internal, nobody))
-        latest = promise if (promise.stored or nobody) > (held.stored or nobody) else held
+        stored = state.names.get(promise.internal, NamePromise(promise.internal, nobody))
+        latest = promise if (promise.stored or nobody) > (stored.stored or nobody) else stored
         joined = NamePromise(
-            promise.internal, max(held.attempt, promise.attempt), latest.creation, latest.stored
+            promise.internal, max(stored.attempt, promise.attempt), latest.creation, latest.stored
         )
-        if joined != held:
+        if joined != stored:
             state.names[promise.internal] = joined
             turn.write(f"name/{promise.internal}", joined)
     exchange.pages.add(message.page)
     _conclude(turn, sender, exchange)
 
 
-def on_sync_keys(turn: Turn, sender: Peer, message: SyncKeys | SyncLimits) -> None:
+def on_sync_keys(
+    turn: Turn, sender: Peer, message: messages.SyncKeys | messages.SyncLimits
+) -> None:
     """Take in the peer's keys. The peer learns the keys that it lacks when it asks itself, because
     its root differs too (P23)."""
-    if isinstance(message, SyncKeys):
-        keys.take_in(turn, sender, message.keys)
+    if isinstance(message, messages.SyncKeys):
+        keys.merge(turn, sender, message.keys)
     else:
         quotas.merge(turn, sender, message.limits)
-    exchange = _under_way(turn, sender, message.number)
+    exchange = _current(turn, sender, message.number)
     if exchange is not None:
         exchange.pages.add(message.page)
         _conclude(turn, sender, exchange)
 
 
-def on_sync_records(turn: Turn, sender: Peer, message: SyncRecords) -> None:
+def on_sync_records(turn: Turn, sender: Peer, message: messages.SyncRecords) -> None:
     """Merge the peer's records, drop what the peer knows to be dropped, and send the records that
     it wants or has in an older version."""
     state = turn.state
@@ -325,19 +315,19 @@ def on_sync_records(turn: Turn, sender: Peer, message: SyncRecords) -> None:
         if mine is not None and (joined := join(mine, record)) != record:
             back.append(joined)
         turn.learn(record)
-    _drop(turn, message.gone)
+    _drop(turn, message.dropped)
     if back:
-        turn.send(sender, SyncRecords(0, 0, tuple(back), (), ()))
-    exchange = _under_way(turn, sender, message.number)
+        turn.send(sender, messages.SyncRecords(0, 0, tuple(back), (), ()))
+    exchange = _current(turn, sender, message.number)
     if exchange is not None:
         exchange.batches.discard(message.batch)
         _conclude(turn, sender, exchange)
 
 
-def on_sync_done(turn: Turn, sender: Peer, done: SyncDone) -> None:
-    exchange = _under_way(turn, sender, done.number)
+def on_sync_done(turn: Turn, sender: Peer, done: messages.SyncDone) -> None:
+    exchange = _current(turn, sender, done.number)
     if exchange is not None:
-        known_nodes.count_too(turn, done.known)
+        known_nodes.add_known(turn, done.known)
         exchange.total, exchange.whole, exchange.rest = done.pages, done.whole, done.rest
         if not done.whole:
             turn.state.unjoined[sender] = done.store if done.life == 1 else ""
@@ -353,7 +343,7 @@ def _conclude(turn: Turn, sender: Peer, exchange: Exchange) -> None:
     state = turn.state
     if exchange.whole and exchange.rest is not None:
         exchange.cursor, exchange.advanced = exchange.rest, turn.now
-        ask(turn, sender)
+        request_round(turn, sender)
         return
     del state.exchanges[sender]
     if exchange.whole:
@@ -362,14 +352,14 @@ def _conclude(turn: Turn, sender: Peer, exchange: Exchange) -> None:
     consider(turn)
     for peer in sorted(peer for peer, other in state.exchanges.items() if other.queued):
         state.exchanges[peer].advanced = turn.now if is_live(turn, peer) else 0
-        ask(turn, peer)
+        request_round(turn, peer)
     if (
         state.syncing and not state.whole
     ):  # this exchange may have named further nodes that may have joined
         for peer in sorted(
             known_nodes.joined(turn) - state.synced - state.unjoined.keys() - state.exchanges.keys()
         ):
-            ask(turn, peer)
+            request_round(turn, peer)
 
 
 def consider(turn: Turn) -> None:
@@ -385,7 +375,7 @@ def consider(turn: Turn) -> None:
         turn.write_identity()
     for timer in ("heartbeat", "listened", *(("recall",) if state.forgotten else ())):
         turn.after(timer, "", 0)
-    keys.tell_all(turn, ())
+    keys.notify_workers(turn, ())
     because = f"the directories of {len(state.synced)} other nodes are merged"
     turn.decide("reconciliation results", None, because, "P61", databases=len(state.records))
 

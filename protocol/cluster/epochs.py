@@ -62,7 +62,7 @@ def rank(turn: Turn, replica: Replica) -> int:
     return ranked.index(turn.me) if turn.me in ranked else len(ranked)
 
 
-def patience(replica: Replica, usual: int = limits.PROMISE_WINDOW) -> int:
+def timeout(replica: Replica, usual: int = limits.PROMISE_WINDOW) -> int:
     """How long to wait for the members of this database, instead of the usual time: that in which
     they have to promise an epoch. Where messages take longer than that, each answer comes for an
     epoch that was given up. Then the questions would go on for ever, and make all messages later
@@ -70,7 +70,7 @@ def patience(replica: Replica, usual: int = limits.PROMISE_WINDOW) -> int:
     return usual << min(replica.epochs.late_answers, limits.PROMISE_DOUBLES)
 
 
-def seek_epoch(
+def request_epoch(
     turn: Turn,
     replica: Replica,
     purpose: Purpose,
@@ -84,12 +84,12 @@ def seek_epoch(
         return
     epoch = max(replica.epochs.promise.epoch, replica.epochs.reported) + 1
     replica.epochs.round = PromiseRound(epoch, purpose, left, again)
-    turn.after("promise", replica.incarnation, patience(replica))
-    ask = PromiseRequest(
+    turn.after("promise", replica.incarnation, timeout(replica))
+    request = PromiseRequest(
         replica.incarnation, replica.epochs.round.epoch, purpose, replica.record.stamp
     )
     for peer in replica.record.peers:
-        turn.send(peer, ask)
+        turn.send(peer, request)
 
 
 def on_promise_request(turn: Turn, sender: Peer, message: PromiseRequest) -> None:
@@ -134,64 +134,62 @@ def on_promise_response(
     replica = turn.state.replicas.get(message.incarnation)
     if replica is None or not replica.record.counts(sender):
         return
-    asked = replica.epochs.round
-    if asked is None or asked.epoch != message.epoch:
+    ballot = replica.epochs.round
+    if ballot is None or ballot.epoch != message.epoch:
         return
     if message.abstains:
-        asked.abstaining[sender] = message.status
+        ballot.abstaining[sender] = message.status
     else:
-        (asked.granted if message.granted else asked.refused).add(sender)
-        asked.statuses[sender] = message.status
-    known = _others_serve(replica, asked) and quorum.outcome_known(turn, replica, asked)
-    if enough(asked.granted, replica.record) and known:
+        (ballot.granted if message.granted else ballot.rejected).add(sender)
+        ballot.statuses[sender] = message.status
+    known = _others_serve(replica, ballot) and quorum.outcome_known(turn, replica, ballot)
+    if enough(ballot.granted, replica.record) and known:
         promises.end_round(turn, replica)
         replica.epochs.late_answers = 0
-        if promises.next_version(turn, replica, asked.epoch) is not None:
-            if quorum.prepared(replica, asked) and asked.purpose != "drop":
-                _give_up(turn, replica, asked, lost)
-                won["drop"](turn, replica, asked)
+        if promises.next_version(turn, replica, ballot.epoch) is not None:
+            if quorum.prepared(replica, ballot) and ballot.purpose != "drop":
+                _give_up(turn, replica, ballot, lost)
+                won["drop"](turn, replica, ballot)
             else:
-                won[asked.purpose](turn, replica, asked)
+                won[ballot.purpose](turn, replica, ballot)
         else:
-            _lose(turn, replica, asked, lost)
-    elif _lost(turn, replica, asked):
+            _lose(turn, replica, ballot, lost)
+    elif _lost(turn, replica, ballot):
         promises.end_round(turn, replica)
         members = len(replica.record.joined)
-        because = (
-            f"{len(asked.granted)} of {members} promised it, one knows of {replica.epochs.reported}"
-        )
-        turn.decide("epoch lost", replica, because, "P1", epoch=asked.epoch)
-        if asked.purpose in REPAIR and not asked.again:
-            promises.fence(turn, replica, asked.epoch)
-            seek_epoch(turn, replica, asked.purpose, asked.left, again=True)
+        because = f"{len(ballot.granted)} of {members} promised it, one knows of {replica.epochs.reported}"
+        turn.decide("epoch lost", replica, because, "P1", epoch=ballot.epoch)
+        if ballot.purpose in REPAIR and not ballot.again:
+            promises.fence(turn, replica, ballot.epoch)
+            request_epoch(turn, replica, ballot.purpose, ballot.left, again=True)
         else:
-            _lose(turn, replica, asked, lost)
+            _lose(turn, replica, ballot, lost)
 
 
-def _lost(turn: Turn, replica: Replica, asked: PromiseRound) -> bool:
+def _lost(turn: Turn, replica: Replica, ballot: PromiseRound) -> bool:
     """Whether no further answer can bring this epoch. If a machine is gone and the two other
     members ask for the same epoch, each refuses the other one. If they waited for the third answer,
     both would do so until the deadline, again and again (F187)."""
     members = {one.peer for one in replica.record.joined}
-    missing = members - asked.statuses.keys()
-    few = len(asked.refused) > len(members) - replica.record.quorum
-    return few or not missing or (bool(asked.refused) and not live(turn, missing))
+    missing = members - ballot.statuses.keys()
+    few = len(ballot.rejected) > len(members) - replica.record.quorum
+    return few or not missing or (bool(ballot.rejected) and not live(turn, missing))
 
 
-def _others_serve(replica: Replica, asked: PromiseRound) -> bool:
+def _others_serve(replica: Replica, ballot: PromiseRound) -> bool:
     """Whether the other members can make the change that the epoch is for. Most purposes need only
     promises. A changed Raft configuration also needs Raft's agreement, so the others must be a
     quorum without the member in question (P42, P51), and without one that leaves (F153). A member
     that returns to the address where the group knows it changes nothing."""
-    if asked.purpose not in ("address", "rebuild", "replace"):
+    if ballot.purpose not in ("address", "rebuild", "replace"):
         return True
     if len(replica.record.joined) == 1 or replica.process.raft == replica.process.moved_from:
         return True
     # The member in question is not ready: it has no process, or no copy.
-    ready = {peer for peer in asked.granted if asked.statuses[peer].ready}
-    if asked.left is not None:  # one whose voter has left runs on until a list omits it (F346)
+    ready = {peer for peer in ballot.granted if ballot.statuses[peer].ready}
+    if ballot.left is not None:  # one whose voter has left runs on until a list omits it (F346)
         ready.difference_update(voteless(replica))
-    return enough(ready, asked.left or replica.record)
+    return enough(ready, ballot.left or replica.record)
 
 
 def voteless(replica: Replica) -> list[Peer]:
@@ -203,35 +201,35 @@ def voteless(replica: Replica) -> list[Peer]:
 def _lose(
     turn: Turn,
     replica: Replica,
-    asked: PromiseRound,
+    ballot: PromiseRound,
     lost: dict[Purpose, Callable[[Turn, Replica], None]],
 ) -> None:
     """Spend an epoch that was lost (P3): this node promised it to itself for the round, and nobody
     can use it now."""
-    promises.fence(turn, replica, asked.epoch)
-    _give_up(turn, replica, asked, lost)
+    promises.fence(turn, replica, ballot.epoch)
+    _give_up(turn, replica, ballot, lost)
 
 
 def _give_up(
     turn: Turn,
     replica: Replica,
-    asked: PromiseRound,
+    ballot: PromiseRound,
     lost: dict[Purpose, Callable[[Turn, Replica], None]],
 ) -> None:
     """What the epoch was asked for does not happen now."""
-    if asked.purpose in lost:
-        lost[asked.purpose](turn, replica)
+    if ballot.purpose in lost:
+        lost[ballot.purpose](turn, replica)
 
 
 def on_promise_deadline(
     turn: Turn, replica: Replica, lost: dict[Purpose, Callable[[Turn, Replica], None]]
 ) -> None:
-    asked, replica.epochs.round = replica.epochs.round, None
-    assert asked is not None
+    ballot, replica.epochs.round = replica.epochs.round, None
+    assert ballot is not None
     replica.epochs.late_answers += enough(live(turn, replica.record.peers), replica.record)
     because = "no majority answered in time"
-    turn.decide("epoch not granted", replica, because, "P2", epoch=asked.epoch)
-    _lose(turn, replica, asked, lost)
+    turn.decide("epoch not granted", replica, because, "P2", epoch=ballot.epoch)
+    _lose(turn, replica, ballot, lost)
 
 
 def note_reported(replica: Replica, promised: int) -> None:

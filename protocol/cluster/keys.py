@@ -68,7 +68,7 @@ def on_create(turn: Turn, order: CreateKey) -> None:
         turn.answer(
             order.request,
             None,
-            f"key {key.id} of {key.app} is created, scope {key.scope}{_unheard(turn, 'learn of')}",
+            f"key {key.id} of {key.app} is created, scope {key.scope}{_unreachable(turn, 'learn of')}",
         )
 
 
@@ -76,33 +76,33 @@ def on_revoke(turn: Turn, order: RevokeKey) -> None:
     """Revoke every key with that id. If there are two, neither may be used any more."""
     found = [key for key in turn.state.keys.values() if key.id == order.id]
     if not found:
-        listens = "; this node still listens, and may not know it yet" if turn.state.syncing else ""
+        syncing = "; this node still listens, and may not know it yet" if turn.state.syncing else ""
         turn.answer(
-            order.request, "key-refused", f"no key {order.id[:64]!r} is known here{listens}"
+            order.request, "key-refused", f"no key {order.id[:64]!r} is known here{syncing}"
         )
         return
     left = [key for key in found if not key.revoked]
     for key in left:
         turn.broadcast(KeyUpdate(evolve(key, revoked=True)))
-    said = f"is revoked{_unheard(turn, 'refuse')}" if left else "was revoked before"
-    turn.answer(order.request, None, f"key {order.id} of {found[0].app} {said}")
+    result = f"is revoked{_unreachable(turn, 'refuse')}" if left else "was revoked before"
+    turn.answer(order.request, None, f"key {order.id} of {found[0].app} {result}")
 
 
-def _unheard(turn: Turn, will: str) -> str:
+def _unreachable(turn: Turn, will: str) -> str:
     """The nodes that the news cannot reach now. An operator who revokes a key needs to know them
     (R61)."""
-    silent = [peer for peer in turn.state.known if not is_live(turn, peer)]
-    return f"; not heard now, and to {will} it once they are: {', '.join(silent)}" if silent else ""
+    down = [peer for peer in turn.state.known if not is_live(turn, peer)]
+    return f"; not heard now, and to {will} it once they are: {', '.join(down)}" if down else ""
 
 
 # --- keys of other nodes --------------------------------------------------------------------------
 
 
-def on_news(turn: Turn, sender: Peer, message: KeyUpdate) -> None:
-    take_in(turn, sender, (message.key,))
+def on_update(turn: Turn, sender: Peer, message: KeyUpdate) -> None:
+    merge(turn, sender, (message.key,))
 
 
-def take_in(turn: Turn, sender: Peer, keys: tuple[ApiKey, ...]) -> None:
+def merge(turn: Turn, sender: Peer, keys: tuple[ApiKey, ...]) -> None:
     """Merge these keys durably, and send those that changed to the gateway workers."""
     state = turn.state
     changed: list[ApiKey] = []
@@ -125,7 +125,7 @@ def take_in(turn: Turn, sender: Peer, keys: tuple[ApiKey, ...]) -> None:
     elif new:
         turn.decide("keys learned", None, because, "P23", keys=new)
     if changed:
-        tell_all(turn, tuple(changed))
+        notify_workers(turn, tuple(changed))
 
 
 def differing(state: NodeState, theirs: bytes) -> Iterator[tuple[ApiKey, ...]]:
@@ -145,7 +145,7 @@ def pages(found: list[T]) -> Iterator[tuple[T, ...]]:
 # --- this node's gateway --------------------------------------------------------------------------
 
 
-def tell_all(turn: Turn, changed: tuple[ApiKey, ...]) -> None:
+def notify_workers(turn: Turn, changed: tuple[ApiKey, ...]) -> None:
     """Send these keys to every worker, and whether this node may lack others (P61)."""
     if turn.state.workers:
         turn.act(Keys(None, changed, not turn.state.syncing))

@@ -20,12 +20,12 @@ from __future__ import annotations
 from attrs import evolve
 
 from protocol import limits
-from protocol.effects import Believe, Halt
+from protocol.effects import Halt, TrustGateways
 from protocol.ids import Peer
 from protocol.inputs import Retire
 from protocol.state.node import NodeState
 from protocol.turn import Turn
-from protocol.wire.messages import Counted, Heartbeat
+from protocol.wire.messages import Heartbeat, KnownNode
 from protocol.wire.records import Record, enough
 from protocol.wire.rows import Known, Retired
 
@@ -64,7 +64,7 @@ def may_have_voted(turn: Turn) -> set[Peer]:
     }
 
 
-def take_in(turn: Turn, sender: Peer, beat: Heartbeat) -> bool:
+def admit(turn: Turn, sender: Peer, beat: Heartbeat) -> bool:
     """Make the sender known, and the nodes that it knows, durably. Returns whether the sender is to
     be heard."""
     because = f"{sender} knows that an operator retired it"
@@ -94,8 +94,8 @@ def _note(turn: Turn, peer: Peer, has_joined: bool) -> bool:
     if peer == turn.me or peer in state.retired:
         return False
     if len(state.known) >= limits.KNOWN_NODES and peer not in state.known:
-        if peer not in state.strangers and len(state.strangers) < limits.KNOWN_NODES:
-            state.strangers.add(peer)
+        if peer not in state.rejected_peers and len(state.rejected_peers) < limits.KNOWN_NODES:
+            state.rejected_peers.add(peer)
             turn.decide(
                 "node not admitted", None, f"{limits.KNOWN_NODES} nodes are known", "P64", peer=peer
             )
@@ -106,13 +106,13 @@ def _note(turn: Turn, peer: Peer, has_joined: bool) -> bool:
     return True
 
 
-def counted(turn: Turn) -> tuple[Counted, ...]:
+def counted(turn: Turn) -> tuple[KnownNode, ...]:
     """The other nodes that this one counts, as a part of its answer: a separate message could be
     lost (P11, P61)."""
     nodes = turn.state.nodes
     return tuple(
         [
-            Counted(peer, nodes[peer].store, nodes[peer].life, nodes[peer].joined)
+            KnownNode(peer, nodes[peer].store, nodes[peer].life, nodes[peer].joined)
             for peer in sorted(nodes)
         ]
     )
@@ -124,7 +124,7 @@ def may_join(turn: Turn, peer: Peer) -> None:
     _note(turn, peer, True)
 
 
-def count_too(turn: Turn, named: tuple[Counted, ...]) -> tuple[Peer, ...]:
+def add_known(turn: Turn, named: tuple[KnownNode, ...]) -> tuple[Peer, ...]:
     """Count from now on the nodes that the sender of an answer counts. Returns those that were not
     known here."""
     state = turn.state
@@ -162,13 +162,13 @@ def write(turn: Turn, row: Known) -> None:
     turn.write(f"known/{row.peer}", row)
 
 
-def beyond_agreement(state: NodeState, record: Record, lacking: tuple[Peer, ...] = ()) -> bool:
-    """Whether so many members of a database are retired, or are ``lacking`` a copy, that the others
-    are no majority. Then it can never serve or change again (F67, F298)."""
-    return not enough({*record.peers}.difference(state.retired, lacking), record)
+def quorum_lost(state: NodeState, record: Record, without_data: tuple[Peer, ...] = ()) -> bool:
+    """Whether so many members of a database are retired, or are ``without_data`` a copy, that the
+    others are no majority. Then it can never serve or change again (F67, F298)."""
+    return not enough({*record.peers}.difference(state.retired, without_data), record)
 
 
-def believed(turn: Turn) -> tuple[bytes, ...]:
+def trusted_gateways(turn: Turn) -> tuple[bytes, ...]:
     """The certificates of the other nodes' gateways, from those nodes' signed heartbeats."""
     views = turn.state.peers
     return tuple(
@@ -191,7 +191,7 @@ def retire(turn: Turn, *peers: Peer, because: str) -> None:
         turn.decide("node retired", None, because, "P64", peer=peer)
     if new:
         count(turn)
-        turn.act(Believe(None, believed(turn)))
+        turn.act(TrustGateways(None, trusted_gateways(turn)))
         turn.after("heartbeat", "", 0)  # the others wait for this news, and so do databases
         halt_if_retired(turn)
 

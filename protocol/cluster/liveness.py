@@ -12,11 +12,11 @@ from __future__ import annotations
 from protocol import limits
 from protocol.cluster import digest, known_nodes, rollback
 from protocol.cluster.known_nodes import majority
-from protocol.effects import Believe
+from protocol.effects import TrustGateways
 from protocol.ids import Peer
 from protocol.state.node import PeerView
 from protocol.turn import Turn
-from protocol.wire.messages import Awaited, Heartbeat
+from protocol.wire.messages import AwayNode, Heartbeat
 
 
 def is_live(turn: Turn, peer: Peer) -> bool:
@@ -39,12 +39,12 @@ def eligible(turn: Turn, peer: Peer) -> bool:
     if not is_live(turn, peer) or (turn.state.syncing if peer == me else peers[peer].syncing):
         return False
     needed = majority(len(known))
-    heard = [one for one in known if is_live(turn, one)]
-    ears = peers[peer].heard if peer != me else heard
-    if sum([one == peer or one in ears for one in known]) < needed:
+    live = [one for one in known if is_live(turn, one)]
+    its_view = peers[peer].reachable if peer != me else live
+    if sum([one == peer or one in its_view for one in known]) < needed:
         return False
     # ``peer`` itself is heard; so it counts as heard by this node, and by itself.
-    return sum([one in (peer, me) or peer in peers[one].heard for one in heard]) >= needed
+    return sum([one in (peer, me) or peer in peers[one].reachable for one in live]) >= needed
 
 
 def heartbeat(turn: Turn) -> Heartbeat:
@@ -78,13 +78,13 @@ def heartbeat(turn: Turn) -> Heartbeat:
     )
 
 
-def _awaited(turn: Turn) -> tuple[Awaited, ...]:
+def _awaited(turn: Turn) -> tuple[AwayNode, ...]:
     away, now = turn.state.away, turn.now
-    silent = [peer for peer in turn.state.known if peer in away and not is_live(turn, peer)]
-    return tuple([Awaited(peer, away[peer] - now) for peer in silent if now < away[peer]])
+    down = [peer for peer in turn.state.known if peer in away and not is_live(turn, peer)]
+    return tuple([AwayNode(peer, away[peer] - now) for peer in down if now < away[peer]])
 
 
-def _note_goodbyes(turn: Turn, sender: Peer, beat: Heartbeat) -> None:
+def _note_away(turn: Turn, sender: Peer, beat: Heartbeat) -> None:
     """Remember until when the sender is away, and others of which it knows. A node that was
     restarted has forgotten who said goodbye to it. So it believes the others, as long as it has not
     heard that node itself (R68)."""
@@ -109,7 +109,7 @@ def beat(turn: Turn, _key: str = "") -> None:
     turn.after("heartbeat", "", turn.state.config.health_interval)
 
 
-def enlighten(turn: Turn, coordinator: Peer) -> None:
+def introduce(turn: Turn, coordinator: Peer) -> None:
     """A coordinator ignores answers from nodes that it does not know. So send it a heartbeat first,
     on the same stream. If the heartbeat is lost, only this node's vote is lost: the nodes to count
     are in the answer itself (P11)."""
@@ -127,21 +127,21 @@ def on_heartbeat(turn: Turn, sender: Peer, beat: Heartbeat) -> bool:
     """Note what the sender reports. Returns whether the sender is to be heard: it is of this
     cluster and not retired."""
     if beat.cluster != turn.state.config.cluster:
-        strangers = turn.state.strangers
-        if sender not in strangers and len(strangers) < limits.KNOWN_NODES:
-            strangers.add(sender)  # logged once: a stranger's heartbeats must not fill the log
+        rejected = turn.state.rejected_peers
+        if sender not in rejected and len(rejected) < limits.KNOWN_NODES:
+            rejected.add(sender)  # logged once: a stranger's heartbeats must not fill the log
             turn.decide(
                 "heartbeat refused", None, f"it is of cluster {beat.cluster!r}", "P60", peer=sender
             )
         return False
     fresh = not is_live(turn, sender)
-    if not known_nodes.take_in(turn, sender, beat):
+    if not known_nodes.admit(turn, sender, beat):
         return False
     rollback.note(turn, sender, beat)
     before = turn.state.peers.get(sender)
     turn.state.peers[sender] = PeerView(
         turn.now,
-        frozenset(beat.heard),
+        frozenset(beat.reachable),
         gateway=beat.gateway,
         fingerprint=beat.fingerprint,
         syncing=beat.syncing,
@@ -154,14 +154,14 @@ def on_heartbeat(turn: Turn, sender: Peer, beat: Heartbeat) -> bool:
         stored=beat.stored,
     )
     if before is not None and (
-        turn.state.retired & (before.heard - set(beat.heard))
+        turn.state.retired & (before.reachable - set(beat.reachable))
         or beat.decommissioning > before.decommissioning
     ):
         # The sender is out of service, or one node more knows that a machine is gone (P50).
         turn.after("repairs", "", 0)
     if beat.fingerprint != (before.fingerprint if before is not None else b""):
-        turn.act(Believe(None, known_nodes.believed(turn)))
-    _note_goodbyes(turn, sender, beat)
+        turn.act(TrustGateways(None, known_nodes.trusted_gateways(turn)))
+    _note_away(turn, sender, beat)
     if fresh:
         turn.decide("node heard", None, "its heartbeat arrived", "R45", peer=sender)
     return True

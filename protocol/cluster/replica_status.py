@@ -16,7 +16,7 @@ from protocol.wire.messages import Dropped, ReplicaStatus
 ABSENT = "absent"
 """Stands in place of a state: the record names this node as a member, but nothing of the database
 is or can be started there (P54)."""
-WITHDRAWN = "withdrawn"
+DROP_PREPARED = "withdrawn"
 """An operator drops the database, and this member has ended its rqlited for that (R8)."""
 RUNNING = ("active", "idle", "waking", "replacing")
 
@@ -25,7 +25,7 @@ def of(replica: Replica) -> ReplicaStatus:
     """This member's own view, as it reports it to others."""
     state, slept = replica.state, replica.sleep_epoch if replica.state == "hibernating" else 0
     if replica.drop.epoch:
-        state, slept = WITHDRAWN, replica.drop.epoch
+        state, slept = DROP_PREPARED, replica.drop.epoch
     elif replica.membership.lost:
         state = ABSENT
     return ReplicaStatus(

@@ -30,51 +30,58 @@ from protocol.replica import endings
 from protocol.state.node import NodeState
 from protocol.state.replica import Replica
 from protocol.turn import Turn
-from protocol.wire.messages import Echo, Heartbeat, HighestPromise, Recall, Recalled, SyncRequest
+from protocol.wire.messages import (
+    Heartbeat,
+    HighestPromise,
+    LostPromisesRequest,
+    LostPromisesResponse,
+    RollbackNotice,
+    SyncRequest,
+)
 from protocol.wire.records import Member, Record
-from protocol.wire.rows import Forgotten, Known, Stay
+from protocol.wire.rows import Forgotten, Known, ProcessMark
 
 
-def behind(said: Heartbeat | SyncRequest | NodeState, newest: Known | Echo) -> bool:
-    """Whether a store that describes itself as ``said`` was once further, as ``newest`` remembers
+def behind(report: Heartbeat | SyncRequest | NodeState, newest: Known | RollbackNotice) -> bool:
+    """Whether a store that describes itself as ``report`` was once further, as ``newest`` remembers
     it."""
-    if said.life != newest.life:
-        return said.life < newest.life
-    if newest.store not in ("", said.store):
+    if report.life != newest.life:
+        return report.life < newest.life
+    if newest.store not in ("", report.store):
         return True
-    stays = (*said.trail, Stay(said.process, said.promised))
-    remembered = next((stay.promised for stay in stays if stay.process == newest.process), None)
-    if remembered is None and (len(said.trail) == limits.TRAIL or not newest.process):
-        remembered = said.promised
+    marks = (*report.trail, ProcessMark(report.process, report.promised))
+    remembered = next((mark.promised for mark in marks if mark.process == newest.process), None)
+    if remembered is None and (len(report.trail) == limits.TRAIL or not newest.process):
+        remembered = report.promised
     return remembered is None or remembered < newest.promised
 
 
-def note(turn: Turn, sender: Peer, said: Heartbeat | SyncRequest) -> bool:
+def note(turn: Turn, sender: Peer, report: Heartbeat | SyncRequest) -> bool:
     """Remember the newest state of a peer's store, or tell the peer that its store is behind.
     Returns False when it is behind, and for an unknown peer."""
     row = turn.state.nodes.get(sender)
     if row is None:
         return False
-    if behind(said, row):
-        turn.send(sender, Echo(row.store, row.life, row.process, row.promised))
+    if behind(report, row):
+        turn.send(sender, RollbackNotice(row.store, row.life, row.process, row.promised))
         return False
-    now = Known(row.peer, row.joined, said.store, said.life, said.process, said.promised)
+    now = Known(row.peer, row.joined, report.store, report.life, report.process, report.promised)
     if now != row:
         known_nodes.write(turn, now)
     return True
 
 
-def on_echo(turn: Turn, sender: Peer, echo: Echo) -> bool:
+def on_rollback_notice(turn: Turn, sender: Peer, notice: RollbackNotice) -> bool:
     """Returns whether this store was rolled back. If so, nothing that it promised, made or knew is
     relied upon any more (P62)."""
     state = turn.state
-    if not behind(state, echo):
+    if not behind(state, notice):
         return False
     because = (
-        f"{sender} knows store {echo.store} of it, life {echo.life}, at {echo.promised} "
-        f"promises of process {echo.process}"
+        f"{sender} knows store {notice.store} of it, life {notice.life}, at {notice.promised} "
+        f"promises of process {notice.process}"
     )
-    _went_back(turn, echo.life, because)
+    _on_rollback(turn, notice.life, because)
     return True
 
 
@@ -94,11 +101,11 @@ def on_record(turn: Turn, record: Record) -> bool:
         f"it has written {replica.internal} in epoch {version.epoch}, and knows of "
         f"{replica.epochs.promise.epoch} promised"
     )
-    _went_back(turn, turn.state.life, because)
+    _on_rollback(turn, turn.state.life, because)
     return True
 
 
-def _went_back(turn: Turn, life: int, because: str) -> None:
+def _on_rollback(turn: Turn, life: int, because: str) -> None:
     """Begin a new life, after the given one, with a new store id."""
     state = turn.state
     state.life = life + 1
@@ -119,7 +126,7 @@ def _went_back(turn: Turn, life: int, because: str) -> None:
         endings.end_all(turn, replica)
         promises.fence(turn, replica, replica.epochs.promise.epoch)
         forget(turn, replica)
-    recall(turn)
+    request_lost_promises(turn)
 
 
 def forget(turn: Turn, replica: Replica) -> None:
@@ -136,7 +143,7 @@ def rejoined(turn: Turn, replica: Replica) -> None:
     everyone who asks under an older stamp, so its lost promises do not matter any more (P1,
     P62)."""
     if replica.incarnation in turn.state.forgotten:
-        _remember(turn, replica.incarnation)
+        _unmark(turn, replica.incarnation)
 
 
 def may_promise(turn: Turn, incarnation: str) -> bool:
@@ -145,26 +152,28 @@ def may_promise(turn: Turn, incarnation: str) -> bool:
     return incarnation not in turn.state.forgotten
 
 
-def recall(turn: Turn, _key: str = "") -> None:
+def request_lost_promises(turn: Turn, _key: str = "") -> None:
     """Ask all other members for the lost promises, until each has answered."""
     state = turn.state
-    asked: dict[Peer, list[str]] = {}
+    missing: dict[Peer, list[str]] = {}
     for incarnation in list(state.forgotten):
         replica = state.replicas.get(incarnation)
         if replica is None:
-            _remember(turn, incarnation)
+            _unmark(turn, incarnation)
         elif not _complete(turn, replica):
             for peer in replica.record.peers:
                 if peer != turn.me and peer not in state.forgotten[incarnation]:
-                    asked.setdefault(peer, []).append(incarnation)
-    for peer, incarnations in sorted(asked.items()):
-        for at in range(0, len(incarnations), limits.RECALL_BATCH):
-            turn.send(peer, Recall(tuple(incarnations[at : at + limits.RECALL_BATCH])))
+                    missing.setdefault(peer, []).append(incarnation)
+    for peer, incarnations in sorted(missing.items()):
+        for at in range(0, len(incarnations), limits.LOST_PROMISES_BATCH):
+            turn.send(
+                peer, LostPromisesRequest(tuple(incarnations[at : at + limits.LOST_PROMISES_BATCH]))
+            )
     if state.forgotten:
         turn.after("recall", "", limits.SYNC_TIMEOUT)
 
 
-def on_recall(turn: Turn, sender: Peer, message: Recall) -> None:
+def on_lost_promises_request(turn: Turn, sender: Peer, message: LostPromisesRequest) -> None:
     """Report the epochs that this member has promised or seen in use. It leaves out databases for
     which it has lost its own promises."""
     highest: list[HighestPromise] = []
@@ -181,10 +190,10 @@ def on_recall(turn: Turn, sender: Peer, message: Recall) -> None:
                 )
             )
     if highest:
-        turn.send(sender, Recalled(tuple(highest)))
+        turn.send(sender, LostPromisesResponse(tuple(highest)))
 
 
-def on_recalled(turn: Turn, sender: Peer, message: Recalled) -> None:
+def on_lost_promises_response(turn: Turn, sender: Peer, message: LostPromisesResponse) -> None:
     for incarnation, epoch in message.promises:
         replica = turn.state.replicas.get(incarnation)
         if (
@@ -222,7 +231,7 @@ def _complete(turn: Turn, replica: Replica) -> bool:
         f"every other member has reported its own, up to epoch {epoch}",
         "P62",
     )
-    _remember(turn, replica.incarnation)
+    _unmark(turn, replica.incarnation)
     return True
 
 
@@ -236,6 +245,6 @@ def _half(record: Record, own: Member, reported: Collection[Peer]) -> bool:
     return own.raft != 0 and len(joined) % 2 == 0 and 2 * others >= len(joined)
 
 
-def _remember(turn: Turn, incarnation: str) -> None:
+def _unmark(turn: Turn, incarnation: str) -> None:
     del turn.state.forgotten[incarnation]
     turn.erase(f"forgotten/{incarnation}")

@@ -26,7 +26,7 @@ from protocol.turn import Turn
 from protocol.wire.messages import Heartbeat, Twin
 
 
-def watch(turn: Turn, sender: Peer, beat: Heartbeat, before: PeerView | None) -> None:
+def monitor(turn: Turn, sender: Peer, beat: Heartbeat, before: PeerView | None) -> None:
     """Broadcast a report if an earlier process of this peer speaks again, or if its process now
     names another twin. Remember the peer's last two processes. ``before`` is what was known of the
     peer."""

@@ -108,7 +108,7 @@ def on_answer(turn: Turn, sender: Peer, message: CreateResponse) -> None:
     if work is None or work.attempt != message.attempt or work.phase != "gathering":
         return  # a late offer of an earlier attempt does not count (F5)
     work.answers[sender] = message
-    for peer in known_nodes.count_too(turn, message.known):
+    for peer in known_nodes.add_known(turn, message.known):
         work.named.add(peer)
         turn.send(peer, _request(work))
     if message.record is not None:
@@ -251,9 +251,9 @@ def _close(turn: Turn, work: CreationRound) -> None:
         )
     elif len(members := _with_absent(turn, work, members)) < work.replication_factor:
         refusals = {
-            one.refusal or "its disk is nearly full": peer
+            one.error or "its disk is nearly full": peer
             for peer, one in sorted(work.answers.items())
-            if one.refusal or (one.offer is not None and not one.room)
+            if one.error or (one.offer is not None and not one.room)
         }
         detail = f"insufficient nodes responded: got {len(members)}, need {work.replication_factor}"
         if refusals:
@@ -262,7 +262,7 @@ def _close(turn: Turn, work: CreationRound) -> None:
             )
         kind: Problem = "insufficient-nodes"
         if known >= work.replication_factor:
-            short = {one.shortage for one in work.answers.values() if one.refusal}
+            short = {one.shortage for one in work.answers.values() if one.error}
             for one in ("no-ports", "max-databases", "busy"):  # the one that ends soonest wins
                 kind = one if one in short else kind
         _fall_short(turn, work, kind, detail)
@@ -356,7 +356,7 @@ def on_stored(turn: Turn, sender: Peer, message: CreationStored) -> None:
         return
     assert work.creation is not None
     work.stored[sender] = message.life
-    for peer in known_nodes.count_too(turn, message.known):
+    for peer in known_nodes.add_known(turn, message.known):
         turn.send(peer, StoreCreation(work.creation, work.attempt))
     if other := living_other(turn, work.creation):
         _known(turn, work, other)
@@ -456,7 +456,7 @@ def on_creation_deadline(turn: Turn, internal: str) -> None:
     replica = turn.state.replicas.get(work.creation.incarnation) if work.creation else None
     if replica is not None and not replica.creation.complete:
         set_error(turn, replica, "create-timeout", detail)
-        epochs.seek_epoch(turn, replica, "create")
+        epochs.request_epoch(turn, replica, "create")
 
 
 def _fail(turn: Turn, work: CreationRound, problem: Problem, detail: str) -> None:

@@ -89,7 +89,7 @@ def on_request(turn: Turn, sender: Peer, message: CreateRequest) -> None:
         turn.write(f"name/{internal}", state.names[internal])
     if refusal := admission.placement_error(turn, message.app):
         shortage, detail = refusal
-        turn.send(to, evolve(answer, shortage=shortage, refusal=detail))
+        turn.send(to, evolve(answer, shortage=shortage, error=detail))
         return
     room = max(1, state.config.max_databases - state.load())
     ticket = next_ticket(turn)
@@ -113,7 +113,7 @@ def on_ports(turn: Turn, lease: Lease, http: int, raft: int) -> None:
 
 
 def on_no_ports(turn: Turn, lease: Lease, detail: str) -> None:
-    turn.send(lease.answer_to, evolve(lease.answer, room=0, shortage="no-ports", refusal=detail))
+    turn.send(lease.answer_to, evolve(lease.answer, room=0, shortage="no-ports", error=detail))
     _end_lease(turn, lease, detail)
 
 
@@ -251,7 +251,7 @@ def report_failed(turn: Turn, replica: Replica, cause: str, detail: str) -> None
     if replica.creation.complete:
         process.again_later(turn, replica)
     elif epochs.rank(turn, replica) == 0:
-        epochs.seek_epoch(turn, replica, "create")
+        epochs.request_epoch(turn, replica, "create")
     else:
         turn.after(
             "takeover",

@@ -76,8 +76,8 @@ def _turn_away(turn: Turn) -> None:
     """Refuse the creations that have waited behind others for too long (F274)."""
     pending = turn.state.pending
     for internal, one in list(pending.items()):
-        one.came = one.came or turn.now
-        if one.waits and turn.now >= one.came + limits.CREATION_WAIT:
+        one.queued_at = one.queued_at or turn.now
+        if one.waits and turn.now >= one.queued_at + limits.CREATION_WAIT:
             turn.cancel("request", internal)
             for request in pending.pop(internal).waiters:
                 turn.answer(request, "busy", f"{internal} {_BEHIND}")

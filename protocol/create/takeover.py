@@ -21,10 +21,10 @@ def on_takeover(turn: Turn, replica: Replica) -> None:
     looks after the birth (F8)."""
     rank = epochs.rank(turn, replica)
     pause = limits.COORDINATOR_TIMEOUT + rank * limits.RANK_DELAY
-    turn.after("takeover", replica.incarnation, epochs.patience(replica, pause))
+    turn.after("takeover", replica.incarnation, epochs.timeout(replica, pause))
     failed = replica.process.state == "none" and not replica.creation.complete
     if failed or (rank == 0 and replica.internal not in turn.state.creations):
-        epochs.seek_epoch(turn, replica, "create")
+        epochs.request_epoch(turn, replica, "create")
 
 
 def take_over(turn: Turn, replica: Replica, asked: PromiseRound) -> None:

@@ -65,7 +65,7 @@ def on_order(turn: Turn, order: DropDatabase) -> None:
     if record is None:
         orphans.throw_away(turn, order.incarnation)
         turn.answer(order.request, None, GONE)
-    elif record.phase == "creating" and not known_nodes.beyond_agreement(turn.state, record):
+    elif record.phase == "creating" and not known_nodes.quorum_lost(turn.state, record):
         detail = f"{record.creation.internal} is just being created: try again in a moment"
         turn.answer(order.request, "busy", detail)
     else:
@@ -74,7 +74,7 @@ def on_order(turn: Turn, order: DropDatabase) -> None:
             dropping = Dropping(turn.now + limits.DROP_DEADLINE)
             turn.state.dropping[order.incarnation] = dropping
         dropping.waiters.append(order.request)
-        if known_nodes.beyond_agreement(turn.state, record, order.lacking):
+        if known_nodes.quorum_lost(turn.state, record, order.without_data):
             _give_up(turn, record, "an operator wants it, and most of its copies are lost")
         else:
             _ask(turn, record, dropping)
@@ -85,8 +85,8 @@ def _ask(turn: Turn, record: Record, dropping: Dropping) -> None:
     ask the next one."""
     joined = tuple(one.peer for one in record.joined)
     members = epochs.candidates(turn, joined) or joined
-    member = members[dropping.asked // limits.DROP_TRIES % len(members)]
-    dropping.asked += 1
+    member = members[dropping.attempts // limits.DROP_TRIES % len(members)]
+    dropping.attempts += 1
     turn.after("drop", record.incarnation, limits.DROP_REPEAT)
     turn.send(member, DropRequest(record.incarnation))
 
@@ -146,8 +146,8 @@ def on_ask(turn: Turn, sender: Peer, message: DropRequest) -> None:
     elif replica.drop.round is not None:
         _ask_others(turn, replica, replica.drop.round)
     elif replica.epochs.round is None:
-        epochs.seek_epoch(turn, replica, "drop")
-        if message.until < turn.now + epochs.patience(replica):
+        epochs.request_epoch(turn, replica, "drop")
+        if message.until < turn.now + epochs.timeout(replica):
             turn.after("promise", replica.incarnation, message.until - turn.now)
 
 
@@ -285,7 +285,7 @@ def on_unsettled(turn: Turn, replica: Replica) -> None:
     if _unsettled(replica):
         resolve_later(turn, replica)
         if replica.steady:
-            epochs.seek_epoch(turn, replica, "wake")
+            epochs.request_epoch(turn, replica, "wake")
 
 
 def on_prepare(turn: Turn, sender: Peer, message: PrepareDrop) -> None:
@@ -375,7 +375,7 @@ def on_prepared_timeout(turn: Turn, replica: Replica) -> None:
             then += ", or drop it again"
         set_error(turn, replica, "members-unheard", f"{detail}: {then}")
         reject_waiters(turn, replica)
-    epochs.seek_epoch(turn, replica, "wake")
+    epochs.request_epoch(turn, replica, "wake")
 
 
 def follow(turn: Turn, replica: Replica) -> None:

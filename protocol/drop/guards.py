@@ -31,7 +31,7 @@ def on_drop(turn: Turn, order: DropDatabase) -> None:
     elif order.recovery or (record and record.phase == "quarantined"):
         dropping.on_order(turn, order)
     else:
-        dropping.on_order(turn, evolve(order, lacking=()))
+        dropping.on_order(turn, evolve(order, without_data=()))
 
 
 def on_retire(turn: Turn, order: Retire) -> None:

@@ -17,7 +17,7 @@ def prepared(replica: Replica, asked: PromiseRound) -> set[Peer]:
     return {
         peer
         for peer, one in asked.statuses.items()
-        if one.state == replica_status.WITHDRAWN and one.slept > epoch
+        if one.state == replica_status.DROP_PREPARED and one.slept > epoch
     }
 
 

@@ -169,7 +169,7 @@ def on_doubt(turn: Turn, replica: Replica) -> None:
     rank = epochs.rank(turn, replica)
     turn.after("doubt", replica.incarnation, limits.DOUBT + rank * limits.RANK_DELAY)
     if certain:
-        epochs.seek_epoch(turn, replica, "rest")
+        epochs.request_epoch(turn, replica, "rest")
         return
     replica.sleep.doubt = replica.sleep.doubt or "asked"
     for peer in replica.record.peers:

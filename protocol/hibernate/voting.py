@@ -146,7 +146,7 @@ def on_idle_update(turn: Turn, sender: Peer, message: IdleUpdate) -> None:
         return
     silent = set(epochs.live(turn, epochs.present(replica))) - replica.sleep.idle
     if not silent:
-        epochs.seek_epoch(turn, replica, "sleep")
+        epochs.request_epoch(turn, replica, "sleep")
     elif sender == turn.me:
         for peer in sorted(silent):
             turn.send(peer, ReplicaStatusRequest(message.incarnation))

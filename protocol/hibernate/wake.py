@@ -187,11 +187,11 @@ def on_activate(turn: Turn, replica: Replica) -> None:
     if replica.record.phase == "active":
         return
     turn.after("activate", replica.incarnation, _again(turn, replica))
-    epochs.seek_epoch(turn, replica, "wake")
+    epochs.request_epoch(turn, replica, "wake")
 
 
 def _again(turn: Turn, replica: Replica) -> int:
-    wait = 2 * epochs.patience(replica)
+    wait = 2 * epochs.timeout(replica)
     return wait + epochs.rank(turn, replica) * limits.RANK_DELAY
 
 

@@ -64,7 +64,7 @@ def adopt(turn: Turn, record: Record) -> None:
     if turn.state.decommissioning and not own.raft:
         return  # another node will be named in its place
     if record.phase == "hibernating" and len(record.members) > 1:
-        turn.state.uncopied.setdefault(incarnation, Backoff(turn.now + observe.pause(turn)))
+        turn.state.unreplicated.setdefault(incarnation, Backoff(turn.now + observe.pause(turn)))
     if record.phase != "active" or len(record.members) < 2:
         return
     promise = EpochPromise(incarnation, record.version.epoch, promises.NOBODY)
@@ -155,7 +155,9 @@ def _send_ask(turn: Turn, replica: Replica) -> None:
 def _copies(turn: Turn) -> int:
     """How many copies are being made on this node."""
     state = turn.state
-    return sum(state.replicas[one].process.state in ("starting", "ready") for one in state.lacking)
+    return sum(
+        state.replicas[one].process.state in ("starting", "ready") for one in state.incomplete
+    )
 
 
 def _asked(turn: Turn, replica: Replica) -> int:
@@ -166,7 +168,7 @@ def _asked(turn: Turn, replica: Replica) -> int:
         one is not replica
         and one.requests_copy
         and one.membership.requested_at.get(turn.me, 0) > since
-        for one in [turn.state.replicas[incarnation] for incarnation in turn.state.lacking]
+        for one in [turn.state.replicas[incarnation] for incarnation in turn.state.incomplete]
     )
 
 
@@ -180,7 +182,7 @@ def on_order(turn: Turn, _sender: Peer, message: JoinOrder) -> None:
         return
     own = replica.record.member(turn.me)
     if (
-        message.asking != _asking(turn, replica)
+        message.token != _asking(turn, replica)
         or own is None
         or own != message.record.member(turn.me)
     ):

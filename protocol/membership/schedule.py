@@ -90,7 +90,7 @@ def _asleep(turn: Turn) -> Iterator[Replica]:
             due = not replica.needs_copy and _due(turn, replica)
             if due and epochs.coordinator(turn, replica) == turn.me:
                 yield replica
-    for incarnation in sorted(state.lacking):
+    for incarnation in sorted(state.incomplete):
         replica = state.replicas[incarnation]
         if replica.needs_copy and _due(turn, replica) and _uncopied(turn, replica):
             yield replica
@@ -195,12 +195,12 @@ def _wake_unknown(turn: Turn) -> None:
     """This node lost its disk, or was away when it was named as a newcomer. So it is a member of
     databases of which it has nothing. It learns its part in them when they are awake. The others do
     not know that it has nothing, so it has them woken itself."""
-    uncopied = turn.state.uncopied
+    unreplicated = turn.state.unreplicated
     if turn.state.decommissioning:
         return
-    some = list(islice(uncopied, limits.REPAIR_SCAN))
+    some = list(islice(unreplicated, limits.REPAIR_SCAN))
     for incarnation in some:  # to the end, so that the next look begins with the others
-        uncopied[incarnation] = uncopied.pop(incarnation)
+        unreplicated[incarnation] = unreplicated.pop(incarnation)
     for incarnation in sorted(some):
         record = turn.state.records.get(incarnation)
         if (
@@ -209,10 +209,14 @@ def _wake_unknown(turn: Turn) -> None:
             or record.member(turn.me) is None
             or incarnation in turn.state.replicas
         ):
-            del uncopied[incarnation]
-        elif turn.now >= uncopied[incarnation].until and _free(turn) and _others_can(turn, record):
-            uncopied[incarnation] = observe.next_backoff(
-                turn, uncopied[incarnation], observe.pause(turn)
+            del unreplicated[incarnation]
+        elif (
+            turn.now >= unreplicated[incarnation].until
+            and _free(turn)
+            and _others_can(turn, record)
+        ):
+            unreplicated[incarnation] = observe.next_backoff(
+                turn, unreplicated[incarnation], observe.pause(turn)
             )
             turn.state.repairs.add(incarnation)
             because = "this node is a member, and has nothing of it"
@@ -235,7 +239,7 @@ def _wake(turn: Turn, replica: Replica) -> None:
     """The members can only be changed while the database runs. Clients go first: nothing is woken
     for a repair while starts wait here, or on a full node. A node that is busy repairs only one
     database at a time, but that one it does: it may be busy for ever."""
-    if turn.state.held or admission.refusal(turn) is not None:
+    if turn.state.queued_starts or admission.refusal(turn) is not None:
         return
     if not admission.leisure(turn) and _free(turn) < turn.state.config.starts:
         return

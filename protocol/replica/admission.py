@@ -121,7 +121,7 @@ def has_its_share(state: NodeState, app: str) -> bool:
     """Whether no further database of this application may start."""
     share = _share(state, app)
     return running(state) >= share and (
-        len(_of(app, [state.replicas[one] for one in state.awake - state.held])) >= share
+        len(_of(app, [state.replicas[one] for one in state.awake - state.queued_starts])) >= share
     )
 
 
@@ -159,7 +159,9 @@ def disk_short(turn: Turn) -> bool:
 def fits(state: NodeState, size: int) -> bool:
     """Whether the disk has room for a copy that needs so many bytes, beside those that are being
     made. A copy that filled the disk would stop all other databases of this node (F329)."""
-    begun = [state.replicas[one] for one in state.lacking if state.replicas[one].membership.joining]
+    begun = [
+        state.replicas[one] for one in state.incomplete if state.replicas[one].membership.joining
+    ]
     return not size or size + sum(one.membership.copy_size for one in begun) <= state.disk_spare
 
 
@@ -170,7 +172,7 @@ def admit(turn: Turn) -> None:
     if look and strained(turn.state):
         _make_room(turn, 2 * turn.state.config.starts)
     _begin(turn, look)
-    if look and (turn.state.held or overloaded(turn.state)):
+    if look and (turn.state.queued_starts or overloaded(turn.state)):
         turn.after("room", "", limits.ROOM_POLL)
 
 
@@ -178,7 +180,7 @@ def _begin(turn: Turn, look: bool) -> None:
     state = turn.state
     if len(state.starting) >= state.config.starts:
         return
-    waiting = [state.replicas[incarnation] for incarnation in state.held]
+    waiting = [state.replicas[incarnation] for incarnation in state.queued_starts]
     of_app = Counter(one.record.creation.app for one in waiting)
     ready = sorted(
         [one for one in waiting if sealed.revoked(one)],
@@ -212,7 +214,7 @@ def _urgent(turn: Turn, replica: Replica) -> bool:
 
 def running(state: NodeState) -> int:
     """How many databases have a process, or ports for one, and do not wait for their start."""
-    return len(state.awake) - len(state.held)
+    return len(state.awake) - len(state.queued_starts)
 
 
 def on_started(turn: Turn, incarnation: str) -> None:

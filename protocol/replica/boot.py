@@ -40,10 +40,10 @@ from protocol.wire.rows import (
     NamePromise,
     Outcome,
     PreparedDrop,
+    ProcessMark,
     ReplicaPorts,
     Retired,
     Seen,
-    Stay,
 )
 
 
@@ -84,7 +84,7 @@ def on_boot(turn: Turn, boot: Boot) -> None:
     withdrawn = {row.incarnation: row.epoch for row in loaded.get(PreparedDrop, [])}
     _resume(turn, records, promises, instances, moved, joining, outcomes, withdrawn)
     if state.forgotten:
-        rollback.recall(turn)
+        rollback.request_lost_promises(turn)
     liveness.beat(turn)
     if state.syncing:
         turn.after("listen", "", limits.SYNC_TIMEOUT)
@@ -103,7 +103,7 @@ def _know_itself(turn: Turn, found: list[Identity], founds: bool) -> None:
             own.whole,
             own.decommissioning,
         )
-        state.trail = (*own.trail, Stay(own.process, own.promised))[-limits.TRAIL :]
+        state.trail = (*own.trail, ProcessMark(own.process, own.promised))[-limits.TRAIL :]
     else:
         state.store = derived(state.entropy, "store", turn.me)
         state.whole = founds

@@ -39,12 +39,12 @@ def on_leader(turn: Turn, changed: LeaderChanged) -> None:
         or (election := replica.process.election) is None
     ):
         return
-    started, leader = not election.listens, changed.leader.partition(".")[0]
+    started, leader = not election.raft_running, changed.leader.partition(".")[0]
     if leader:
-        replica.process.election = Election(listens=True, leader=leader)
+        replica.process.election = Election(raft_running=True, leader=leader)
         turn.cancel("election", replica.incarnation)
     elif election.mode != "join":  # one that joins has a leader, and has only not heard it yet
-        election.listens, election.leader = True, ""
+        election.raft_running, election.leader = True, ""
         if election.mode == "found":
             _campaign(turn, replica, election, "it is the first member")
         elif started and election.candidate:
@@ -80,7 +80,9 @@ def _running(replica: Replica) -> Election | None:
     """The state of the election, if this member could vote now."""
     election = replica.process.election
     runs = (
-        replica.process.state in ("starting", "ready") and election is not None and election.listens
+        replica.process.state in ("starting", "ready")
+        and election is not None
+        and election.raft_running
     )
     return election if runs else None
 
@@ -145,7 +147,11 @@ def _on_early_request(turn: Turn, replica: Replica, sender: Peer, request: PreVo
     if request.leader == turn.me:  # it has ended, so the others need not wait for their checks
         turn.send(sender, PreVoteResponse(request.incarnation, request.token, votes=False))
     election = replica.process.election
-    if election is not None and not election.listens and sender <= (election.candidate or sender):
+    if (
+        election is not None
+        and not election.raft_running
+        and sender <= (election.candidate or sender)
+    ):
         election.candidate, election.token = sender, request.token
         turn.after("election", replica.incarnation, limits.PRE_VOTE_WINDOW)
 

@@ -23,7 +23,7 @@ from protocol.cluster import directory, epochs
 from protocol.effects import Trash
 from protocol.ids import dot_of
 from protocol.inputs import DataFound
-from protocol.state.node import Leftover, NodeState
+from protocol.state.node import NodeState, OrphanedData
 from protocol.turn import Turn
 from protocol.wire.messages import SyncWant
 from protocol.wire.records import enough
@@ -32,15 +32,15 @@ from protocol.wire.records import enough
 def on_found(turn: Turn, found: DataFound) -> None:
     state = turn.state
     state.vanished = _vanished(state, found)
-    before, state.leftovers = state.leftovers, {}
+    before, state.orphans = state.orphans, {}
     for internal, incarnation in found.places:
         if incarnation not in state.replicas and _is_incarnation(incarnation):
             since = before[incarnation].since if incarnation in before else turn.now
-            state.leftovers[incarnation] = Leftover(internal, since)
+            state.orphans[incarnation] = OrphanedData(internal, since)
     if state.syncing:
         return
-    for incarnation, leftover in tuple(state.leftovers.items()):
-        if turn.now < leftover.since + limits.LEFTOVER_GRACE:
+    for incarnation, leftover in tuple(state.orphans.items()):
+        if turn.now < leftover.since + limits.ORPHAN_GRACE:
             continue
         if because := _useless(turn, incarnation):
             fields = {"database": leftover.internal, "incarnation": incarnation}
@@ -51,7 +51,7 @@ def on_found(turn: Turn, found: DataFound) -> None:
 
 def _vanished(state: NodeState, found: DataFound) -> set[str]:
     absent = state.replicas.keys() - {incarnation for _, incarnation in found.places} - state.awake
-    return {one for one in absent - state.lacking if state.replicas[one].state == "hibernating"}
+    return {one for one in absent - state.incomplete if state.replicas[one].state == "hibernating"}
 
 
 def _is_incarnation(text: str) -> bool:
@@ -80,7 +80,7 @@ def on_dropped(turn: Turn, incarnation: str) -> None:
 
 def throw_away(turn: Turn, incarnation: str) -> None:
     """Move it to the trash, if it is there."""
-    leftover = turn.state.leftovers.pop(incarnation, None)
+    leftover = turn.state.orphans.pop(incarnation, None)
     if leftover is not None:
         turn.act(Trash(leftover.internal, incarnation))
 
@@ -89,7 +89,7 @@ def unknown(state: NodeState) -> list[str]:
     """The data of databases of which this node has never heard."""
     return [
         incarnation
-        for incarnation in state.leftovers
+        for incarnation in state.orphans
         if incarnation not in state.records and not directory.dropped(state, incarnation)
     ]
 
@@ -101,4 +101,4 @@ def ask(turn: Turn) -> None:
     for peer in epochs.live(turn, turn.state.known):
         for at in range(0, len(wanted) if peer != turn.me else 0, limits.SYNC_BATCH):
             some = tuple(wanted[at : at + limits.SYNC_BATCH])
-            turn.send(peer, SyncWant(0, 0, want=some, have=(), gone=()))
+            turn.send(peer, SyncWant(0, 0, want=some, have=(), dropped=()))

@@ -38,9 +38,9 @@ def on_ports_reserved(turn: Turn, reserved: PortsReserved) -> None:
     if replica is None:
         # Its lease ended while the ports were being reserved (F2).
         turn.act(ReleasePorts(reserved.ticket))
-    elif reserved.asked == replica.process.reservation and replica.requests_copy:
+    elif reserved.reservation == replica.process.reservation and replica.requests_copy:
         join.on_ports(turn, replica, reserved.http, reserved.raft)
-    elif reserved.asked == replica.process.reservation:
+    elif reserved.reservation == replica.process.reservation:
         process.on_ports(turn, replica, reserved.http, reserved.raft)
 
 
@@ -53,7 +53,7 @@ def on_ports_refused(turn: Turn, refused: PortsRefused) -> None:
     if (
         replica is not None
         and replica.process.state == "reserving"
-        and refused.asked == replica.process.reservation
+        and refused.reservation == replica.process.reservation
     ):
         process.fire(turn, replica, "cancel")
         set_error(turn, replica, "no-ports", refused.detail)

@@ -59,7 +59,7 @@ def fire(turn: Turn, replica: Replica, event: str) -> None:
         turn.cancel("election", incarnation)
     if replica.process.state != "starting":
         replica.process.queued = None
-        state.held.discard(incarnation)
+        state.queued_starts.discard(incarnation)
         state.starting.discard(incarnation)
         turn.cancel("start", incarnation)
     state.reindex(replica)
@@ -87,7 +87,7 @@ def spawn(turn: Turn, replica: Replica) -> None:
     assert replica.process.queued is not None
     turn.act(replica.process.queued)
     replica.process.queued = None
-    turn.state.held.discard(replica.incarnation)
+    turn.state.queued_starts.discard(replica.incarnation)
     turn.state.starting.add(replica.incarnation)
     turn.after("start", replica.incarnation, limits.START_SHARE)
 
@@ -175,7 +175,7 @@ def on_ports(turn: Turn, replica: Replica, http: int, raft: int) -> None:
                 "told of another"
             )
         turn.decide("port replaced", replica, because, "P42", raft_port=raft)
-        epochs.seek_epoch(turn, replica, "address")
+        epochs.request_epoch(turn, replica, "address")
 
 
 def remember_move(turn: Turn, replica: Replica, before: Record) -> None:
@@ -341,7 +341,7 @@ def launch(
     start = Start(*who, mode, node_id, *ports, join, peers, sources, yields, votes, incomplete)
     replica.process.election = Election("join" if join or incomplete else mode) if votes else None
     replica.process.queued = start
-    turn.state.held.add(replica.incarnation)
+    turn.state.queued_starts.add(replica.incarnation)
     if not sealed.revoked(replica):
         turn.decide(
             "start waits",

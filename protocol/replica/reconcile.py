@@ -196,7 +196,7 @@ def on_status(turn: Turn, sender: Peer, message: ReplicaStatus) -> None:
             )
     elif stopping.unrecorded(replica):
         stopping.share_doubt(replica)
-    elif message.state != replica_status.WITHDRAWN:
+    elif message.state != replica_status.DROP_PREPARED:
         wake.call_sleeper(turn, replica, sender, message.slept)
 
 

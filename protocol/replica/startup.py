@@ -8,7 +8,7 @@ that has finished still needs the others for a quorum. A start that hangs report
 from __future__ import annotations
 
 from protocol import limits
-from protocol.effects import Waking
+from protocol.effects import ExtendWake
 from protocol.ids import Peer
 from protocol.inputs import ProcessExited, StartProgressed
 from protocol.membership import join
@@ -44,7 +44,7 @@ def on_deadline(turn: Turn, replica: Replica) -> None:
         _ask_on(turn, replica)
         return
     if replica.process.queued is not None and sealed.revoked(replica):
-        set_error(turn, replica, "busy", f"{len(turn.state.held)} {admission.CROWDED}")
+        set_error(turn, replica, "busy", f"{len(turn.state.queued_starts)} {admission.CROWDED}")
     elif _still_due(turn, replica):
         return
     seconds = turn.state.config.wake_deadline / limits.SECOND
@@ -156,4 +156,4 @@ def on_progress(turn: Turn, sender: Peer, message: WakeProgress) -> None:
     if seeking is not None:
         seeking.deadline = turn.now + state.config.wake_deadline
     if waking or seeking is not None:
-        turn.act(Waking(record.creation.app, record.creation.name))
+        turn.act(ExtendWake(record.creation.app, record.creation.name))

@@ -15,7 +15,7 @@ from attrs import frozen
 
 from protocol import limits
 from protocol.cluster import epochs, maintenance, placement
-from protocol.cluster.known_nodes import beyond_agreement
+from protocol.cluster.known_nodes import quorum_lost
 from protocol.cluster.liveness import is_live, majority
 from protocol.ids import DatabaseName, InvalidName, Peer
 from protocol.membership import join, observe
@@ -82,7 +82,7 @@ def of_node(turn: Turn) -> list[Finding]:
 
 def _lost(state: NodeState) -> Iterator[Finding]:
     """Databases that only an operator can bring back (F67)."""
-    beyond = [group for group in state.catalog.groups() if beyond_agreement(state, group.example)]
+    beyond = [group for group in state.catalog.groups() if quorum_lost(state, group.example)]
     if lost := [group for group in beyond if group.example.phase != "creating"]:
         first = max((one.example for one in lost), key=lambda it: bool({*it.peers} - state.retired))
         left, count = " or ".join(sorted({*first.peers} - state.retired)), size_of(lost)
@@ -104,7 +104,7 @@ def _replication(turn: Turn, down: list[Peer]) -> Iterator[Finding]:
     """Each node that is down, with the databases that miss it; then the others that are short."""
     state = turn.state
     groups = state.catalog.groups("active", "hibernating")
-    groups = [one for one in groups if not beyond_agreement(state, one.example)]
+    groups = [one for one in groups if not quorum_lost(state, one.example)]
     for peer in down:
         view, stopped = state.peers.get(peer), maintenance.expected(turn, peer)
         its = [one for one in groups if peer in one.example.peers]
@@ -160,7 +160,7 @@ def _outlook(turn: Turn, down: list[Peer], records: list[Record], peer: Peer) ->
         return "Replacement is in progress, awake databases first."
     if not state.config.replace_after:
         return "Automatic replacement is off (database.replace_after)."
-    due = state.silent.get(peer, turn.now) + state.config.replace_after
+    due = state.down_since.get(peer, turn.now) + state.config.replace_after
     return f"Replacement starts in {roughly(max(due, state.away.get(peer, 0)) - turn.now)}."
 
 
@@ -272,7 +272,7 @@ def local(state: NodeState, now: int) -> list[Finding]:
 
 def lacking(state: NodeState) -> set[str]:
     """The databases of which this node is a member without a complete replica."""
-    return state.lacking | state.vanished | state.uncopied.keys()
+    return state.incomplete | state.vanished | state.unreplicated.keys()
 
 
 def _incomplete(turn: Turn) -> Iterator[Finding]:
@@ -281,7 +281,7 @@ def _incomplete(turn: Turn) -> Iterator[Finding]:
     if sets := [keys for group in groups if (keys := group.records.keys() & lacked)]:
         count, wait = (
             sum(map(len, sets)),
-            min((it.until for it in state.uncopied.values()), default=0),
+            min((it.until for it in state.unreplicated.values()), default=0),
         )
         severity, then = "warning", "Stop no further node until they are rebuilt."
         if wait > turn.now:
@@ -290,7 +290,7 @@ def _incomplete(turn: Turn) -> Iterator[Finding]:
             )
         for record in (state.records[min(keys)] for keys in sets):
             down = sorted({*record.peers} - {*epochs.live(turn, record.peers)} - state.retired)
-            if beyond_agreement(state, record, (turn.me, *down)):
+            if quorum_lost(state, record, (turn.me, *down)):
                 first = f"start {', '.join(down)}, or retire what is dead, and " if down else ""
                 then = f"If it stalls: {first}torpor recover {_name(record)}"
                 severity, then = "critical", f"{_name(record)} has no quorum without it. {then}"
@@ -316,7 +316,7 @@ def _lost_promises(turn: Turn) -> Iterator[Finding]:
         replica = state.replicas.get(incarnation)
         if replica is not None and not replica.needs_copy and not state.syncing:
             mute = tuple(peer for peer in observe.available(turn) if peer not in reported)
-            stuck += [replica.record] * beyond_agreement(state, replica.record, mute)
+            stuck += [replica.record] * quorum_lost(state, replica.record, mute)
             fellows.update(peer for peer in mute if peer != turn.me and replica.record.counts(peer))
     if stuck:
         summary = f"{_have(len(stuck))} a majority of members that are retired or lost their stores"
@@ -370,7 +370,7 @@ def _outnumbered(turn: Turn, replica: Replica) -> Finding | None:
     requesting = {peer for peer, at in replica.membership.requested_at.items() if at > since}
     without = tuple((replica.membership.absent | requesting) - {turn.me})
     created = record.phase != "creating" and not replica.needs_copy
-    if not (without and created and beyond_agreement(turn.state, record, without)):
+    if not (without and created and quorum_lost(turn.state, record, without)):
         return None
     summary, then = (
         f"Most members of {_name(record)} have no replica",
@@ -448,7 +448,7 @@ def _orphaned(state: NodeState) -> Iterator[Finding]:
     """Data of a database that no node knows. Only a person can say if it is needed (F80)."""
     if unknown := [] if state.syncing else orphans.unknown(state):
         incarnation = min(unknown)
-        internal = state.leftovers[incarnation].internal
+        internal = state.orphans[incarnation].internal
         try:
             one = DatabaseName.of_internal(internal)
             then = (

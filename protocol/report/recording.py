@@ -43,7 +43,7 @@ class RecordingError(ValueError):
     """Bytes that cannot be replayed; the text says why."""
 
 
-class Unbegun(RecordingError):
+class EmptySegment(RecordingError):
     """A crash came before the first step of the segment was written."""
 
 
@@ -208,7 +208,7 @@ def read(data: bytes) -> Segment:
     :class:`RecordingError`."""
     if not data.startswith(MAGIC):
         if MAGIC.startswith(data):
-            raise Unbegun("a crash came before its first step")
+            raise EmptySegment("a crash came before its first step")
         raise RecordingError(f"it does not begin with {MAGIC.decode().strip()!r}")
     frames, torn = _frames(data)
     if frames:
@@ -221,7 +221,7 @@ def read(data: bytes) -> Segment:
             )
         if len(frames) > 1:
             return Segment(header, frames[1], torn, tuple(frames[2:]))
-    raise Unbegun("a crash came before its first step")
+    raise EmptySegment("a crash came before its first step")
 
 
 def _frames(data: bytes) -> tuple[list[bytes], int]:

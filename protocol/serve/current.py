@@ -25,7 +25,7 @@ from protocol.cluster import rollback
 from protocol.effects import CheckRestore
 from protocol.hibernate import wake
 from protocol.ids import Peer
-from protocol.inputs import ReadSealed, RestoreChecked, Visited
+from protocol.inputs import ReadSealed, RestoreChecked, SealedReadServed
 from protocol.replica import admission
 from protocol.serve import sealed
 from protocol.state.replica import Replica
@@ -72,7 +72,7 @@ def on_ask(turn: Turn, sender: Peer, message: CurrentRequest) -> None:
 
 def on_restore_checked(turn: Turn, checked: RestoreChecked) -> None:
     turn.send(
-        checked.asker, CurrentResponse(checked.incarnation, checked.number, checked.restoring)
+        checked.requester, CurrentResponse(checked.incarnation, checked.number, checked.restoring)
     )
 
 
@@ -131,7 +131,7 @@ def _prove(turn: Turn, replica: Replica, work: CurrentRound) -> None:
         _begin(turn, replica, work.later)
 
 
-def on_visited(turn: Turn, visited: Visited) -> None:
+def on_visited(turn: Turn, visited: SealedReadServed) -> None:
     """A client has read the copy. A write usually follows, so wake the database, but not yet: it
     could not be read meanwhile, and whoever looks at one page is done in a moment."""
     replica, after = turn.state.replicas.get(visited.incarnation), turn.state.config.wake_behind

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from protocol import limits
 from protocol.cluster import keys, known_nodes
-from protocol.effects import Believe, Forget, Gate
+from protocol.effects import Forget, Gate, TrustGateways
 from protocol.state.replica import Replica
 from protocol.turn import Turn
 
@@ -80,8 +80,8 @@ def busy(replica: Replica) -> bool:
 def on_worker_joined(turn: Turn, worker: int) -> None:
     turn.state.workers.add(worker)
     keys.notify_worker(turn, worker)
-    if fingerprints := known_nodes.believed(turn):
-        turn.act(Believe(worker, fingerprints))
+    if fingerprints := known_nodes.trusted_gateways(turn):
+        turn.act(TrustGateways(worker, fingerprints))
     for replica in turn.state.replicas.values():
         if replica.gate.open or replica.closing or replica.following:
             _tell(turn, replica, worker)

@@ -35,7 +35,7 @@ def violations(
 
 def _rows(state: NodeState) -> Iterator[tuple[str, Any]]:
     yield "identity", state.identity
-    yield from ((f"name/{internal}", held) for internal, held in state.names.items())
+    yield from ((f"name/{internal}", promise) for internal, promise in state.names.items())
     yield from ((f"record/{incarnation}", record) for incarnation, record in state.records.items())
     yield from ((f"key/{digest}", key) for digest, key in state.keys.items())
     yield from ((f"limit/{key}", limit) for key, limit in state.quotas.items())

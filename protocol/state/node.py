@@ -23,13 +23,13 @@ from protocol.state.rounds import (
     Lease,
 )
 from protocol.timers import Timers
-from protocol.wire.node_messages import SYNC_START, SyncCursor
+from protocol.wire.messages import SYNC_START, SyncCursor
 from protocol.wire.records import ApiKey, AppLimit, Attempt, Membership, Record
-from protocol.wire.rows import Identity, Known, NamePromise, Stay
+from protocol.wire.rows import Identity, Known, NamePromise, ProcessMark
 
 
 @frozen
-class Leftover:
+class OrphanedData:
     """Data in this node's data directory that belongs to none of its replicas. ``since``: when it
     was noticed (µs on the node's clock)."""
 
@@ -47,7 +47,7 @@ class Pending:
     begun: int = -1
     """When this node asked for the creation. -1: it waits for its turn (F129)."""
     waiters: list[int] = Factory(list[int])
-    came: int = 0
+    queued_at: int = 0
     """When it began to wait for its turn. 0: its node still listens."""
 
     @property
@@ -86,7 +86,7 @@ class Exchange:
     but ``cursor`` and ``advanced`` are about the current round."""
 
     number: int
-    asked: int
+    requested_at: int
     pages: set[int] = Factory(set[int])
     total: int | None = None
     batches: set[int] = Factory(set[int])
@@ -108,7 +108,7 @@ class PeerView:
     """What another node last reported, and when it was heard."""
 
     last_seen: int
-    heard: frozenset[Peer]
+    reachable: frozenset[Peer]
     gateway: str = ""
     fingerprint: bytes = b""
     syncing: bool = False
@@ -138,7 +138,7 @@ class NodeState:
     created: int = 0
     life: int = 1
     promised: int = 0
-    trail: tuple[Stay, ...] = ()
+    trail: tuple[ProcessMark, ...] = ()
     whole: bool = False
     """The store holds all that this peer ever promised. Every field of
     :class:`protocol.wire.rows.Identity` is durable."""
@@ -159,7 +159,7 @@ class NodeState:
     """By incarnation: the databases of other nodes for which clients of this node wait."""
     dropping: dict[str, Dropping] = Factory(dict[str, Dropping])
     """By incarnation."""
-    leftovers: dict[str, Leftover] = Factory(dict[str, Leftover])
+    orphans: dict[str, OrphanedData] = Factory(dict[str, OrphanedData])
     """By incarnation (F80)."""
     forwarded: set[int] = Factory(set[int])
     """Unanswered requests that came from another node's gateway. They are never forwarded again
@@ -189,11 +189,11 @@ class NodeState:
     peers: dict[Peer, PeerView] = Factory(dict[Peer, PeerView])
     away: dict[Peer, int] = Factory(dict[Peer, int])
     """Nodes that have said goodbye → when they want to be back (R68)."""
-    silent: dict[Peer, int] = Factory(dict[Peer, int])
+    down_since: dict[Peer, int] = Factory(dict[Peer, int])
     """Known nodes that this one does not hear → when it noticed that."""
     repairs: set[str] = Factory(set[str])
     """Databases that this node woke because a member is gone (R44)."""
-    uncopied: dict[str, Backoff] = Factory(dict[str, Backoff])
+    unreplicated: dict[str, Backoff] = Factory(dict[str, Backoff])
     """Sleeping databases of which this node is a member without a copy → when it has them woken."""
     vanished: set[str] = Factory(set[str])
     """Databases that sleep here, and whose data the last look at the disk has not found (F300)."""
@@ -201,7 +201,7 @@ class NodeState:
     """There is no room for more data here (F303)."""
     disk_spare: int = limits.BOUNDLESS
     disk_stored: int = 0
-    strangers: set[Peer] = Factory(set[Peer])
+    rejected_peers: set[Peer] = Factory(set[Peer])
     """Nodes of other clusters that were heard. Each is logged once."""
     syncing: bool = False
     sync_reason: str = ""
@@ -213,7 +213,7 @@ class NodeState:
     store is not the node's first one (P61)."""
     exchanges: dict[Peer, Exchange] = Factory(dict[Peer, Exchange])
     """Exchanges of directories under way, by the peer that was asked."""
-    asks: int = 0
+    sync_rounds: int = 0
     dots: dict[Dot, list[str]] = Factory(dict[Dot, list[str]])
     """Birth number → living incarnations. There is more than one only where a store was cloned
     (P14, F32)."""
@@ -240,8 +240,8 @@ class NodeState:
     probes: int = 0
     proofs: int = 0
     reserves: int = 0
-    held: set[str] = Factory(set[str])
-    """The databases whose start waits (``Hosted.held``)."""
+    queued_starts: set[str] = Factory(set[str])
+    """The databases whose start waits (``Hosted.queued_starts``)."""
     late_at: int = 0
     """When this node was last late with its own work, or 0 (F178)."""
     lag: int = 0
@@ -252,7 +252,7 @@ class NodeState:
     """The databases whose start keeps others waiting."""
     awake: set[str] = field(init=False, eq=False, repr=False, factory=set[str])
     """The hosted databases that count against ``max_databases`` (see :meth:`load`)."""
-    lacking: set[str] = field(init=False, eq=False, repr=False, factory=set[str])
+    incomplete: set[str] = field(init=False, eq=False, repr=False, factory=set[str])
     """The hosted databases that cannot be served from here (``Hosted.lost``)."""
     of_app: Counter[str] = field(init=False, eq=False, repr=False, factory=Counter[str])
     """How many databases of each application are hosted."""
@@ -296,21 +296,21 @@ class NodeState:
 
     def remove_replica(self, incarnation: str) -> None:
         self.of_app[self.replicas[incarnation].record.creation.app] -= 1
-        self._part(self.replicas.pop(incarnation))
+        self._unindex(self.replicas.pop(incarnation))
         self.awake.discard(incarnation)
-        self.lacking.discard(incarnation)
+        self.incomplete.discard(incarnation)
         self.troubled.discard(incarnation)
         self.vanished.discard(incarnation)
-        self.held.discard(incarnation)
+        self.queued_starts.discard(incarnation)
         self.starting.discard(incarnation)
 
     def renew(self, replica: Replica, record: Record) -> None:
         """There is a newer record of a hosted database."""
-        self._part(replica)
+        self._unindex(replica)
         replica.record = record
         self.alike.setdefault(record.membership, SortedSet()).add(replica.incarnation)
 
-    def _part(self, replica: Replica) -> None:
+    def _unindex(self, replica: Replica) -> None:
         alike = self.alike[replica.record.membership]
         alike.discard(replica.incarnation)
         if not alike:
@@ -321,7 +321,7 @@ class NodeState:
         replicas."""
         incarnation = replica.incarnation
         (self.awake.add if replica.awake else self.awake.discard)(incarnation)
-        (self.lacking.add if replica.membership.lost else self.lacking.discard)(incarnation)
+        (self.incomplete.add if replica.membership.lost else self.incomplete.discard)(incarnation)
         (self.troubled.add if replica.troubled else self.troubled.discard)(incarnation)
 
     def living(self, internal: str) -> list[Record]:

@@ -15,16 +15,7 @@ from attrs import Factory, define
 from protocol.effects import Mode, Problem
 from protocol.ids import Peer
 from protocol.membership.plan import Step
-from protocol.wire.messages import (
-    CreateResponse,
-    JoinOrder,
-    PreVoteResponse,
-    Purpose,
-    ReplacementOffer,
-    ReplicaStatus,
-    Report,
-    SleepReport,
-)
+from protocol.wire import messages
 from protocol.wire.records import Attempt, Creation, Member, Record
 from protocol.wire.rows import Outcome
 
@@ -38,7 +29,7 @@ class Lease:
     attempt: Attempt
     internal: str
     answer_to: Peer
-    answer: CreateResponse
+    answer: messages.CreateResponse
     http: int = 0
     raft: int = 0
 
@@ -50,7 +41,7 @@ class Election:
 
     mode: Mode = "restart"
     """How it has started, until it has campaigned or known a leader."""
-    listens: bool = False
+    raft_running: bool = False
     """Raft is running in it."""
     leader: Peer = ""
     """The member that it follows, or itself. Empty: it knows no leader."""
@@ -60,7 +51,7 @@ class Election:
     """The candidate's number for the round."""
     check: int = 0
     """The token of the last :class:`protocol.effects.CheckLeader`."""
-    responses: dict[Peer, PreVoteResponse] = Factory(dict[Peer, PreVoteResponse])
+    responses: dict[Peer, messages.PreVoteResponse] = Factory(dict[Peer, messages.PreVoteResponse])
     rounds: int = 0
     """How often it has asked since it last knew a leader."""
     campaigned: bool = False
@@ -71,17 +62,17 @@ class PromiseRound:
     """A coordinator asks the members for an epoch (P2). Volatile."""
 
     epoch: int
-    purpose: Purpose
+    purpose: messages.Purpose
     left: Record | None = None
     """The record with those members only that are left while the epoch is used, if a member has to
     leave for it."""
     again: bool = False
     """The epoch before it was lost for the same purpose."""
     granted: set[Peer] = Factory(set[Peer])
-    refused: set[Peer] = Factory(set[Peer])
-    statuses: dict[Peer, ReplicaStatus] = Factory(dict[Peer, ReplicaStatus])
+    rejected: set[Peer] = Factory(set[Peer])
+    statuses: dict[Peer, messages.ReplicaStatus] = Factory(dict[Peer, messages.ReplicaStatus])
     """How each of these stands."""
-    abstaining: dict[Peer, ReplicaStatus] = Factory(dict[Peer, ReplicaStatus])
+    abstaining: dict[Peer, messages.ReplicaStatus] = Factory(dict[Peer, messages.ReplicaStatus])
     """The same of members that have answered this very question that their store is lost."""
 
 
@@ -103,7 +94,7 @@ class SleepRound:
     """Voters that have applied everything up to ``index`` → the digest of their copy (P34)."""
     thorough: bool = False
     """The copies differ in their bytes, so their rows are compared too."""
-    reports: dict[Peer, SleepReport] = Factory(dict[Peer, SleepReport])
+    reports: dict[Peer, messages.SleepReport] = Factory(dict[Peer, messages.SleepReport])
 
 
 @define
@@ -123,7 +114,7 @@ class Change:
     request: Member | None = None
     token: str = ""
     """The replica that has sent a join request, if any, and the token of that request."""
-    offers: dict[Peer, ReplacementOffer] | None = None
+    offers: dict[Peer, messages.ReplacementOffer] | None = None
     """None: no offers were requested."""
     step: Step | None = None
     epoch: int = 0
@@ -132,7 +123,7 @@ class Change:
     record: Record | None = None
     stored: set[Peer] = Factory(set[Peer])
     """The new list of members, and who has stored it (P6)."""
-    order: JoinOrder | None = None
+    order: messages.JoinOrder | None = None
 
 
 @define
@@ -166,7 +157,7 @@ class Dropping:
     """A database that operators of this node want to drop (R8). Volatile."""
 
     deadline: int
-    asked: int = 0
+    attempts: int = 0
     """How often a member was asked for it."""
     waiters: list[int] = Factory(list[int])
 
@@ -207,14 +198,14 @@ class CreationRound:
     tries: int = 1
     phase: Literal["gathering", "waiting", "storing", "founding"] = "gathering"
     requesters: set[Peer] = Factory(set[Peer])
-    answers: dict[Peer, CreateResponse] = Factory(dict[Peer, CreateResponse])
+    answers: dict[Peer, messages.CreateResponse] = Factory(dict[Peer, messages.CreateResponse])
     creation: Creation | None = None
     named: set[Peer] = Factory(set[Peer])
     """Nodes that this one has learned of from these answers, and has asked too (P11)."""
     stored: dict[Peer, int] = Factory(dict[Peer, int])
     """Who has stored the birth → the life of that store."""
-    reports: dict[Peer, Report] = Factory(dict[Peer, Report])
-    failure: Report | None = None
+    reports: dict[Peer, messages.Report] = Factory(dict[Peer, messages.Report])
+    failure: messages.Report | None = None
     short: tuple[Problem, str] | None = None
     """What was missing when the nodes were last asked, while some of them still listened. They are
     asked again."""

@@ -17,7 +17,7 @@ from attrs import frozen
 from protocol.wire.records import Attempt, Creation
 
 
-class Stay(NamedTuple):
+class ProcessMark(NamedTuple):
     """How far a store came under one process. ``promised`` counts the steps in which the store
     promised anything."""
 
@@ -40,7 +40,7 @@ class Identity:
     process: str
     """The last process on this store. ``promised`` is how far it came."""
     promised: int
-    trail: tuple[Stay, ...]
+    trail: tuple[ProcessMark, ...]
     """The processes before it, oldest first."""
     whole: bool
     """The store holds all that its peer ever promised. This is true from the founding of the

@@ -205,7 +205,7 @@ class SealedReplica:
 
 
 @frozen
-class Waking:
+class ExtendWake:
     """The start of this database makes progress, so its queries go on waiting (F391)."""
 
     app: str
@@ -339,7 +339,7 @@ class ReadSealed:
 
 
 @frozen
-class Visited:
+class SealedReadServed:
     """A client has read the newest rows of this hibernating database, so a write may follow. Sent
     once for each sleep."""
 
@@ -411,7 +411,7 @@ ToWorker = (
     | Routed
     | Trusted
     | SealedReplica
-    | Waking
+    | ExtendWake
     | Names
     | Keys
     | Writes
@@ -426,7 +426,7 @@ FromWorker = (
     | ListNames
     | DropDatabase
     | ReadSealed
-    | Visited
+    | SealedReadServed
     | SealedAck
     | GateAck
     | Used

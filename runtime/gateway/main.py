@@ -46,6 +46,7 @@ from runtime.gateway.frames import (
     Answer,
     ChannelBroken,
     Closed,
+    ExtendWake,
     Forget,
     FrameReader,
     FromWorker,
@@ -62,7 +63,6 @@ from runtime.gateway.frames import (
     ToHost,
     Trusted,
     Unpinned,
-    Waking,
     WorkerJoined,
     Writes,
     pack,
@@ -377,7 +377,7 @@ class Worker:
                 parts.queues.routed(frame)
             case SealedReplica():
                 parts.sealed_reader.learn(frame)
-            case Waking():
+            case ExtendWake():
                 parts.queues.progressed(frame.app, frame.name)
             case Trusted():
                 parts.hops.keep(frame.fingerprints)

@@ -463,5 +463,5 @@ def _about(
         "sent": {way: dict(sorted(types.items())) for way, types in executor.sent.items()},
         "heartbeat": None
         if beat is None
-        else {"bytes": len(codec.encode(beat)), "live": len(beat.heard)},
+        else {"bytes": len(codec.encode(beat)), "live": len(beat.reachable)},
     }

@@ -29,7 +29,7 @@ import structlog
 import trio
 
 from protocol.cluster import quotas
-from protocol.cluster.known_nodes import beyond_agreement
+from protocol.cluster.known_nodes import quorum_lost
 from protocol.drop.newest import newest
 from protocol.effects import Answer
 from protocol.ids import DatabaseName, InvalidName
@@ -335,7 +335,7 @@ class Control:
     async def _drop(self, request: Mapping[str, Any]) -> Any:
         """Data that belongs to no database can be dropped too, by its incarnation (F80)."""
         named, state = str(request.get("incarnation")), self._engine.state
-        chosen = named if named in state.leftovers else self._chosen(request)
+        chosen = named if named in state.orphans else self._chosen(request)
         sent_at, record = request.get("sent_at"), state.records.get(chosen)
         sent = round(sent_at * 1e6) if isinstance(sent_at, float) else 0
         lacking: tuple[str, ...] = ()
@@ -359,11 +359,11 @@ class Control:
             if record.incarnation == recovery.incarnation:
                 await self._check_newest(database, record)
             # That of an earlier try may have lost its machines too.
-            if record.incarnation == recovery.incarnation or beyond_agreement(state, record):
+            if record.incarnation == recovery.incarnation or quorum_lost(state, record):
                 await self._give_up(record)
         if (
             recovery.incarnation
-            in state.leftovers.keys() - state.records.keys() - state.replicas.keys()
+            in state.orphans.keys() - state.records.keys() - state.replicas.keys()
         ):
             # The node has ended between the drop of an earlier try and the move to the trash.
             await self._done(

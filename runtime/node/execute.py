@@ -113,7 +113,7 @@ class Executor:
             effects.ReleasePorts: self._release,
             effects.Start: self._start,
             effects.CheckRestore: self._check_restore,
-            effects.Waking: self._waking,
+            effects.ExtendWake: self._waking,
             effects.Probe: self._probe,
             effects.Campaign: self._campaign,
             effects.CheckLeader: self._check_leader,
@@ -127,7 +127,7 @@ class Executor:
             effects.Answer: self._answer,
             effects.Halt: self._halt,
             effects.Route: self._route,
-            effects.Believe: self._believe,
+            effects.TrustGateways: self._believe,
             effects.Keys: self._keys,
             effects.Limits: self._set_limits,
             effects.KeepCopy: self._keep_copy,
@@ -195,8 +195,8 @@ class Executor:
                     )
             case frames.ReadSealed(worker, app, name, current):
                 self._report(inputs.ReadSealed(0, worker, app, name, current))
-            case frames.Visited(_, incarnation):
-                self._report(inputs.Visited(0, incarnation))
+            case frames.SealedReadServed(_, incarnation):
+                self._report(inputs.SealedReadServed(0, incarnation))
             case frames.SealedAck(worker, incarnation, generation, in_flight):
                 self._report(inputs.SealedAck(0, worker, incarnation, generation, in_flight))
             case frames.GateAck(worker, incarnation, generation, in_flight):
@@ -229,9 +229,9 @@ class Executor:
         try:
             http, raft = self._ports.reserve(action.ticket, action.http, action.raft)
         except PortsExhausted as error:
-            self._report(inputs.PortsRefused(0, action.ticket, str(error), action.asked))
+            self._report(inputs.PortsRefused(0, action.ticket, str(error), action.reservation))
         else:
-            self._report(inputs.PortsReserved(0, action.ticket, http, raft, action.asked))
+            self._report(inputs.PortsReserved(0, action.ticket, http, raft, action.reservation))
 
     def _hold(self, action: effects.HoldPort) -> None:
         self._ports.hold(action.ticket, action.raft)
@@ -318,11 +318,11 @@ class Executor:
         place = self._directories.replica(action.internal, action.incarnation)
         found = self._sealed_files.restoring(place, action.seal)
         self._report(
-            inputs.RestoreChecked(0, action.incarnation, action.asker, action.number, found)
+            inputs.RestoreChecked(0, action.incarnation, action.requester, action.number, found)
         )
 
-    def _waking(self, action: effects.Waking) -> None:
-        self._gateway.send(None, frames.Waking(action.app, action.name))
+    def _waking(self, action: effects.ExtendWake) -> None:
+        self._gateway.send(None, frames.ExtendWake(action.app, action.name))
 
     def _probe(self, action: effects.Probe) -> None:
         self._processes.start_soon(self._probe_rqlited, action)
@@ -486,7 +486,7 @@ class Executor:
             frame = self._sealed_files.describe(frame, place, action.seal, action.current_at)
         self._gateway.send(action.worker, frame)
 
-    def _believe(self, action: effects.Believe) -> None:
+    def _believe(self, action: effects.TrustGateways) -> None:
         self._gateway.send(action.worker, frames.Trusted(action.fingerprints))
 
     def _set_limits(self, action: effects.Limits) -> None:

@@ -7,11 +7,11 @@ from __future__ import annotations
 
 from protocol.ids import Peer
 from protocol.turn import Turn
-from protocol.wire.messages import Counted
+from protocol.wire.messages import KnownNode
 from protocol.wire.records import Attempt
 
 
-def count_nobody(_turn: Turn, _named: tuple[Counted, ...]) -> tuple[Peer, ...]:
+def count_nobody(_turn: Turn, _named: tuple[KnownNode, ...]) -> tuple[Peer, ...]:
     """Ignore the nodes that an answer names."""
     return ()
 

@@ -50,7 +50,7 @@ def only_granted(asked: PromiseRound) -> set[str]:
 
 
 def all_that_answered(turn: Turn, asked: PromiseRound) -> set[str]:
-    return turn.state.retired | asked.refused
+    return turn.state.retired | asked.rejected
 
 
 def no_time(_turn: Turn) -> int:

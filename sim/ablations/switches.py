@@ -265,7 +265,7 @@ def believe_nobody(*_: object) -> Forget:
 
 
 def launch_at_once() -> Switch:
-    seek = epochs.seek_epoch
+    seek = epochs.request_epoch
 
     def hasty(turn: Turn, replica: Replica, purpose: Purpose) -> None:
         if purpose == "address":
@@ -273,7 +273,7 @@ def launch_at_once() -> Switch:
         else:
             seek(turn, replica, purpose)
 
-    return patch.object(epochs, "seek_epoch", hasty)
+    return patch.object(epochs, "request_epoch", hasty)
 
 
 def at_one_moment() -> Switch:

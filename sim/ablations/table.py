@@ -150,7 +150,7 @@ ABLATIONS: Final[tuple[Ablation, ...]] = (
     Ablation(
         "P11",
         "a coordinator counts whom it knows, not whom those know that answer",
-        off.replaced(known_nodes, "count_too", count_nobody),
+        off.replaced(known_nodes, "add_known", count_nobody),
         ("joined_while_cut_off",),
     ),
     Ablation(
@@ -180,7 +180,7 @@ ABLATIONS: Final[tuple[Ablation, ...]] = (
     Ablation(
         "P15",
         "two databases of one name both go on",
-        off.replaced(directory, "_part", off.nothing),
+        off.replaced(directory, "_quarantine_duplicates", off.nothing),
         ("two_of_one_name",),
     ),
     Ablation(
@@ -460,7 +460,7 @@ ABLATIONS: Final[tuple[Ablation, ...]] = (
     Ablation(
         "F93",
         "a changed certificate is not told",
-        off.replaced(liveness, "Believe", off.believe_nobody),
+        off.replaced(liveness, "TrustGateways", off.believe_nobody),
         ("late_joiner",),
     ),
     Ablation(

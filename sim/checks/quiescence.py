@@ -153,7 +153,12 @@ def _sees_all_live(state: NodeState, now: int, names: frozenset[str]) -> bool:
     for name in names:
         if name != state.config.peer:
             view = state.peers.get(name)
-            if view is None or view.last_seen < fresh or view.syncing or not names <= view.heard:
+            if (
+                view is None
+                or view.last_seen < fresh
+                or view.syncing
+                or not names <= view.reachable
+            ):
                 return False
     return True
 
@@ -188,7 +193,7 @@ def check_dropped(world: World, cluster: list[Machine]) -> None:
         running = {one.start.incarnation for one in machine.processes.values()}
         left = dropped & machine.disk.directories.keys()
         if state is not None:
-            left -= state.leftovers.keys()  # they go to the trash later (F80)
+            left -= state.orphans.keys()  # they go to the trash later (F80)
         for what, those in (("knows", known), ("runs", dropped & running), ("has data of", left)):
             if those:
                 raise Violation("R8", f"{machine.name} still {what} {sorted(those)}, dropped")

@@ -364,7 +364,7 @@ class Quorums:
             incarnation == record.incarnation and _more_than_half(peers, members)
             for (incarnation, _, members), peers in self._prepared_under.items()
         )
-        if not agreed and not known_nodes.beyond_agreement(state, record):
+        if not agreed and not known_nodes.quorum_lost(state, record):
             what = f"{record.creation.internal}, which only {prepared} of {record.peers} prepared"
             raise Violation("R8", f"{state.config.peer} drops {what}")
 

@@ -37,7 +37,7 @@ TIMES: Final = frozenset(
         "woken_at",
         "begun",
         "last_seen",
-        "asked",
+        "requested_at",
         "deadline",
         "set_aside_at",
         "until",

@@ -68,11 +68,16 @@ class Executor:
         took = between(self._rng, timings.PORT_PROBE)
         if isinstance(found, Full):
             self._schedule.after(
-                took, self._feed, inputs.PortsRefused, action.ticket, found.detail, action.asked
+                took,
+                self._feed,
+                inputs.PortsRefused,
+                action.ticket,
+                found.detail,
+                action.reservation,
             )
         else:
             self._schedule.after(
-                took, self._feed, inputs.PortsReserved, action.ticket, *found, action.asked
+                took, self._feed, inputs.PortsReserved, action.ticket, *found, action.reservation
             )
 
     def hold_port(self, action: effects.HoldPort) -> None:
@@ -108,10 +113,10 @@ class Executor:
     def check_restore(self, action: effects.CheckRestore) -> None:
         _, rqlited = self.runs.get(action.incarnation, (0, None))
         found = rqlited is not None and self._files.restoring(rqlited, action.seal)
-        outcome = (action.incarnation, action.asker, action.number, found)
+        outcome = (action.incarnation, action.requester, action.number, found)
         self._schedule.after(1, self._feed, inputs.RestoreChecked, *outcome)
 
-    def waking(self, action: effects.Waking) -> None:
+    def waking(self, action: effects.ExtendWake) -> None:
         for worker in self.workers.values():
             worker.deliver(worker.on_waking, self._arrival(worker), (action.app, action.name))
 
@@ -376,7 +381,7 @@ class Executor:
         if worker is not None:
             worker.deliver(worker.on_route, self._arrival(worker), action)
 
-    def trust(self, action: effects.Believe) -> None:
+    def trust(self, action: effects.TrustGateways) -> None:
         for worker in self.workers.values():
             if action.worker in (None, worker.number):
                 worker.deliver(worker.on_trusted, self._arrival(worker), action.fingerprints)
@@ -423,7 +428,7 @@ HANDLERS: Final[dict[type, Callable[[Executor, Any], None]]] = {
     effects.ReleasePorts: Executor.release_ports,
     effects.Start: Executor.start,
     effects.CheckRestore: Executor.check_restore,
-    effects.Waking: Executor.waking,
+    effects.ExtendWake: Executor.waking,
     effects.Probe: Executor.probe,
     effects.Campaign: Executor.campaign,
     effects.CheckLeader: Executor.check_leader,
@@ -437,7 +442,7 @@ HANDLERS: Final[dict[type, Callable[[Executor, Any], None]]] = {
     effects.Answer: Executor.answer,
     effects.Halt: Executor.halt,
     effects.Route: Executor.route,
-    effects.Believe: Executor.trust,
+    effects.TrustGateways: Executor.trust,
     effects.Keys: Executor.keys,
     effects.Limits: lambda _executor, _action: None,  # the modelled gateway enforces no limits
     effects.KeepCopy: Executor.keep_copy,

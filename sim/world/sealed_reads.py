@@ -10,7 +10,7 @@ from __future__ import annotations
 from attrs import define
 
 from protocol.effects import SealedCopy
-from protocol.inputs import ReadSealed, SealedAck, Visited
+from protocol.inputs import ReadSealed, SealedAck, SealedReadServed
 from sim import timings
 from sim.rqlite.disk import Directory
 from sim.streams import between
@@ -200,7 +200,7 @@ class SealedReads:
         else:
             query.as_of = self._machine.when(reader.permit.current_at)
             if query.cold:
-                self._worker.notify_node(Visited, incarnation)
+                self._worker.notify_node(SealedReadServed, incarnation)
             query.incarnation = incarnation
             at = between(self._rng, timings.TO_GATEWAY)
             self._schedule.after(at, query.end, "ok", "", reader.rows, len(reader.rows))

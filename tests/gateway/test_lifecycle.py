@@ -17,7 +17,7 @@ import pytest
 import trio
 
 from runtime.gateway.callers.key_ring import new_key
-from runtime.gateway.frames import DatabaseRequest, GateAck, Waking, WorkerJoined, WorkerLeft
+from runtime.gateway.frames import DatabaseRequest, ExtendWake, GateAck, WorkerJoined, WorkerLeft
 from runtime.gateway.node_side import bind as bind_module
 from runtime.gateway.node_side import process
 from runtime.gateway.node_side.bind import GatewayFailed
@@ -132,7 +132,7 @@ async def test_F391_progress_of_a_start_keeps_a_query_waiting_until_its_own_time
 
         async def progress() -> None:
             while True:
-                world.host.send(None, Waking("one", "users"))
+                world.host.send(None, ExtendWake("one", "users"))
                 await trio.sleep(0.05)
 
         async with world.client() as client, trio.open_nursery() as nursery:

@@ -347,7 +347,7 @@ async def test_a_state_that_is_too_large_for_the_ring_is_a_warning_that_says_wha
 ) -> None:
     fed = Fed(tmp_path / "recorder")
     fed.boot()
-    fed.engine.state.strangers.update([noise(75 * KIB)])
+    fed.engine.state.rejected_peers.update([noise(75 * KIB)])
     async with fed.recorder.running():
         fed.ask()
     assert fed.recorder.steps == 0

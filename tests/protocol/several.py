@@ -290,7 +290,7 @@ class Several:
                     "ticket": action.ticket,
                     "http": http,
                     "raft": raft,
-                    "asked": action.asked,
+                    "reservation": action.reservation,
                 }
                 back(MILLISECOND, ip.PortsReserved, **fields)
             case fx.Trash():
@@ -406,7 +406,7 @@ class Several:
                         "in_flight": 0,
                     }
                     back(MILLISECOND, ip.SealedAck, worker=action.worker, **done)
-            case fx.Believe():
+            case fx.TrustGateways():
                 self.believed[peer] = action.fingerprints
             case fx.Keys():
                 self.keys.setdefault(peer, {}).update(

@@ -90,7 +90,11 @@ class Solo:
                     action.raft or 7000 + action.ticket,
                 )
                 self.step(
-                    ip.PortsReserved, ticket=action.ticket, http=http, raft=raft, asked=action.asked
+                    ip.PortsReserved,
+                    ticket=action.ticket,
+                    http=http,
+                    raft=raft,
+                    reservation=action.reservation,
                 )
             case fx.Start():
                 self.ready(action)

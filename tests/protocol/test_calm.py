@@ -14,13 +14,13 @@ from protocol.turn import Turn
 from protocol.wire.messages import (
     CreateConfirm,
     Dropped,
-    Echo,
     Heartbeat,
     JoinRequest,
-    Recall,
-    Recalled,
+    LostPromisesRequest,
+    LostPromisesResponse,
     ReplicaStatus,
     ReplicaStatusRequest,
+    RollbackNotice,
     SyncRequest,
     WakeIntent,
 )
@@ -38,7 +38,7 @@ from tests.protocol.several import Several
 
 OTHERS_ALONE = (
     *(ReplicaStatus, ReplicaStatusRequest, WakeIntent, JoinRequest, CreateConfirm, Dropped),
-    *(Heartbeat, SyncRequest, Echo, Recall, Recalled),
+    *(Heartbeat, SyncRequest, RollbackNotice, LostPromisesRequest, LostPromisesResponse),
 )
 """What a node asks others, or tells them, because they may know what it does not. Broadcasts reach
 it too, and are not meant here."""
@@ -104,12 +104,12 @@ def test_P4_nobody_asks_itself_what_only_others_know() -> None:
     said = set[type]()
     send = Turn.send
 
-    def heard(turn: Turn, to: str, message: Any) -> None:
+    def reachable(turn: Turn, to: str, message: Any) -> None:
         if to == turn.me:
             said.add(type(message))
         send(turn, to, message)
 
-    with patch.object(Turn, "send", heard):
+    with patch.object(Turn, "send", reachable):
         world = created()
         copy = dict(world.machines["p3"].rows)
         slept_and_woken(world)

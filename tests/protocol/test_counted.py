@@ -17,9 +17,9 @@ from protocol.wire.messages import (
     CreateConfirm,
     CreateRequest,
     HighestPromise,
+    LostPromisesResponse,
     OutcomeStored,
     PromiseRequest,
-    Recalled,
     RecordUpdate,
     ReplicaStatus,
     Report,
@@ -179,14 +179,19 @@ def test_P62_every_other_member_has_to_tell_and_the_highest_that_is_told_is_spen
     copy = dict(world.machines["p3"].rows)
     slept_and_woken(world)
     (incarnation,) = world.incarnations()
-    world.lose = only(Recalled)
+    world.lose = only(LostPromisesResponse)
     restored(world, "p3", copy)
     world.run(8 * SECOND)
     assert world.syncing() == set()
     assert set(world.state("p3").forgotten) == {incarnation}
 
     def tell(sender: str, epoch: int, of: str = incarnation) -> None:
-        world.step("p3", ip.Received, sender=sender, message=Recalled((HighestPromise(of, epoch),)))
+        world.step(
+            "p3",
+            ip.Received,
+            sender=sender,
+            message=LostPromisesResponse((HighestPromise(of, epoch),)),
+        )
 
     tell("p1", 40)
     tell("p4", 90)

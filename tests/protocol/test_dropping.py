@@ -131,11 +131,11 @@ def test_R8_who_missed_the_drop_learns_of_it() -> None:
 def test_F164_nobody_hears_of_a_drop_before_most_members_have_ended_their_rqlited() -> None:
     world = created()
     group = next(iter(world.groups.values()))
-    heard: list[int] = []
+    reachable: list[int] = []
 
     def lose(sender: str, _to: str, message: object) -> bool:
         if isinstance(message, Dropped):
-            heard.append(len(group.running))
+            reachable.append(len(group.running))
         return isinstance(message, DropPrepared) and sender == "p2"
 
     world.lose = lose
@@ -144,8 +144,8 @@ def test_F164_nobody_hears_of_a_drop_before_most_members_have_ended_their_rqlite
     assert request not in world.answers, "p2 may still lead, and answer reads"
     world.run(limits.LEASE)
     assert world.problem(request) is None
-    assert heard
-    assert max(heard) <= 1
+    assert reachable
+    assert max(reachable) <= 1
 
 
 def test_F165_a_drop_of_which_most_members_never_heard_comes_to_nothing() -> None:

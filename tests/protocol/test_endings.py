@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from protocol import inputs as ip
 from protocol.limits import SECOND
-from protocol.wire.messages import Echo, SleepVote
+from protocol.wire.messages import RollbackNotice, SleepVote
 from tests.protocol.lives import created, until
 
 
@@ -16,7 +16,10 @@ def test_F111_the_deadline_of_a_sleep_that_a_rollback_ended_ends_no_other_one() 
     world = created()
     until(world, "falling asleep", 3)
     world.step(
-        "p1", ip.Received, sender="p2", message=Echo("elsewhere", world.state("p1").life + 1, "", 0)
+        "p1",
+        ip.Received,
+        sender="p2",
+        message=RollbackNotice("elsewhere", world.state("p1").life + 1, "", 0),
     )
     world.run(SECOND)
     world.ask("p2")

@@ -361,8 +361,8 @@ def test_P11_proof_a_coordinator_that_is_not_told_of_joiners_is_caught(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """By the answer itself, and by the heartbeat before it: either is enough here."""
-    monkeypatch.setattr(liveness, "enlighten", lambda *_: None)
-    monkeypatch.setattr(known_nodes, "count_too", lambda *_: ())
+    monkeypatch.setattr(liveness, "introduce", lambda *_: None)
+    monkeypatch.setattr(known_nodes, "add_known", lambda *_: ())
     with pytest.raises(AssertionError):
         test_P11_P61_a_coordinator_that_missed_joiners_counts_them_before_it_counts_answers()
 
@@ -382,11 +382,11 @@ def test_F81_P61_who_is_named_in_the_settings_counts_before_it_was_heard() -> No
     """A stranger does not, nor what comes under this node's own name."""
     node = Node(Config("p1", known=("p1", "p2"), replication_factor=1))
     node.step(ip.Boot(0, b"e" * 32, found=True))
-    heard = []
+    reachable = []
     for now, peer in enumerate(("p2", "p9", "p1"), 1):
         asked = CreateRequest(Attempt(1, peer), "myapp", f"of-{peer}", 1)
-        heard.append(bool(node.step(ip.Received(now, peer, asked)).actions))
-    assert heard == [True, False, False]
+        reachable.append(bool(node.step(ip.Received(now, peer, asked)).actions))
+    assert reachable == [True, False, False]
     fields = (b"k" * 32, "myapp", "read")
     (answer,) = [
         one

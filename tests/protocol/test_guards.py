@@ -82,7 +82,7 @@ def test_F298_only_a_recovery_drops_a_database_without_its_members(recovery: boo
     incarnation = record(world).incarnation
     for peer in ("p2", "p3"):
         world.crash(peer)
-    order = {"incarnation": incarnation, "lacking": ("p2", "p3"), "recovery": recovery}
+    order = {"incarnation": incarnation, "without_data": ("p2", "p3"), "recovery": recovery}
     world.step("p1", ip.DropDatabase, request=-99, **order)
     world.run(2 * limits.DROP_DEADLINE)
     assert (incarnation in world.state("p1").records) != recovery

@@ -174,7 +174,7 @@ def test_F22_F84_ports_that_are_refused_after_a_wake_was_given_up_change_nothing
     assert solo.answers[request].problem is not None
     assert (solo.db.state, solo.db.process) == ("hibernating", "none")
     before = kept(solo.node.state)
-    solo.step(ip.PortsRefused, ticket=wanted.ticket, detail="late", asked=wanted.asked)
+    solo.step(ip.PortsRefused, ticket=wanted.ticket, detail="late", reservation=wanted.reservation)
     assert kept(solo.node.state) == before
 
 
@@ -230,28 +230,28 @@ ABOUT_NODES = (
 
 def overhear(world: Several) -> list[tuple[str, str, Any]]:
     """All messages about databases from now on: (sender, receiver, message)."""
-    heard: list[tuple[str, str, Any]] = []
+    reachable: list[tuple[str, str, Any]] = []
     deliver = world.deliver
 
     def noted(sender: str, to: str, message: Any) -> None:
         if not isinstance(message, ABOUT_NODES):
-            heard.append((sender, to, message))
+            reachable.append((sender, to, message))
         deliver(sender, to, message)
 
     world.deliver = noted  # type: ignore[method-assign]
-    return heard
+    return reachable
 
 
 @pytest.mark.parametrize("again", ["asleep", "awake", "being voted for"])
 def test_F44_P4_a_whole_life_that_is_told_again_changes_nothing(again: str) -> None:
     """Every message of a birth, a sleep and a wake comes once more, in its order."""
     world = formed(4)
-    heard = overhear(world)
+    reachable = overhear(world)
     world.ask("p1")
     world.run(12 * SECOND)
     world.ask("p1")
     world.run(3 * SECOND)
-    late = [one for one in heard if not isinstance(one[2], IdleUpdate | CreateRequest)]
+    late = [one for one in reachable if not isinstance(one[2], IdleUpdate | CreateRequest)]
     if again == "asleep":
         world.run(10 * SECOND)
     elif again == "being voted for":
@@ -270,7 +270,7 @@ def test_P8_a_node_without_a_copy_takes_no_part_whatever_it_is_told(knows: bool)
     world = formed(5)
     if not knows:
         world.partition("p5")
-    heard = overhear(world)
+    reachable = overhear(world)
     world.ask("p1")
     world.run(12 * SECOND)
     world.ask("p1")
@@ -278,7 +278,7 @@ def test_P8_a_node_without_a_copy_takes_no_part_whatever_it_is_told(knows: bool)
     lose(world, "p3")
     until(world, "copy complete")
     world.lose = lambda sender, _to, _message: sender == OUTSIDE
-    for sender, to, message in heard:
+    for sender, to, message in reachable:
         if to != OUTSIDE and not isinstance(message, CreateResponse | CreateRequest):
             world.step(OUTSIDE, ip.Received, sender=sender, message=message)
             assert not world.state(OUTSIDE).replicas

@@ -31,7 +31,7 @@ def test_F391_the_wake_deadline_counts_from_the_last_progress() -> None:
     for _ in range(5):
         solo.wait(CONFIG.wake_deadline - SECOND)
         solo.step(ip.StartProgressed, incarnation=start.incarnation, run=start.run)
-    assert solo.actions(fx.Waking) == [fx.Waking("myapp", "users")] * 5
+    assert solo.actions(fx.ExtendWake) == [fx.ExtendWake("myapp", "users")] * 5
     solo.wait(CONFIG.wake_deadline - SECOND)
     assert request not in solo.answers
     solo.step(ip.StartProgressed, incarnation=start.incarnation, run=start.run - 1)
@@ -44,7 +44,7 @@ def test_F392_the_runtime_says_whether_a_start_can_have_written(restoring: bool)
     solo, _request, start = waking()
     (check,) = newest(solo)
     assert isinstance(check, fx.CheckRestore)
-    checked = {"asker": check.asker, "number": check.number, "restoring": restoring}
+    checked = {"requester": check.requester, "number": check.number, "restoring": restoring}
     (copy,) = solo.step(ip.RestoreChecked, incarnation=start.incarnation, **checked).actions
     assert isinstance(copy, fx.SealedCopy)
     assert copy.open == copy.proven == restoring

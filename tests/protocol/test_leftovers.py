@@ -20,7 +20,7 @@ INTERNAL = "myapp_users"
 
 def look(world: Several, peer: str, *incarnations: str) -> None:
     """The node finds data of these. The next look comes later than the time of grace."""
-    with patch.object(limits, "LEFTOVER_GRACE", SECOND):
+    with patch.object(limits, "ORPHAN_GRACE", SECOND):
         world.step(peer, ip.DataFound, places=tuple((INTERNAL, one) for one in incarnations))
     world.run(2 * SECOND)
 
@@ -53,7 +53,7 @@ def test_F325_data_goes_to_the_trash_at_once_when_its_database_is_dropped() -> N
     incarnation = record(world).incarnation
     forgetful(world, "p3")
     look(world, "p3", incarnation)
-    assert incarnation in world.state("p3").leftovers
+    assert incarnation in world.state("p3").orphans
     assert drop(world, "p1") == ""
     world.run(SECOND)
     assert ("p3", incarnation) in world.trash
@@ -77,19 +77,21 @@ def test_F80_a_database_that_is_hosted_or_needs_its_member_is_no_leftover() -> N
     for _ in range(3):
         look(world, "p1", incarnation)
         assert not world.trash
-    assert not world.state("p1").leftovers
+    assert not world.state("p1").orphans
 
 
-@pytest.mark.parametrize("heard", [True, False])
-def test_F80_the_copy_of_a_former_member_goes_only_while_the_members_are_there(heard: bool) -> None:
+@pytest.mark.parametrize("reachable", [True, False])
+def test_F80_the_copy_of_a_former_member_goes_only_while_the_members_are_there(
+    reachable: bool,
+) -> None:
     world = created(4)
     incarnation = record(world).incarnation
     look(world, "p4", incarnation)
-    if not heard:
+    if not reachable:
         world.crash("p1")
         world.crash("p2")
         world.run(10 * SECOND)
     look(world, "p4", incarnation)
-    assert (("p4", incarnation) in world.trash) == heard
+    assert (("p4", incarnation) in world.trash) == reachable
     needed = views.scarce(world.state("p4"), world.now)
-    assert (incarnation in needed) != heard, "what is in the trash is not deleted either"
+    assert (incarnation in needed) != reachable, "what is in the trash is not deleted either"

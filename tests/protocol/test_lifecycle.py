@@ -396,7 +396,7 @@ def test_F47_P42_a_taken_raft_port_is_replaced_under_a_promised_epoch() -> None:
         "an earlier answer, once more (F84)"
     )
     effects = solo.step(
-        ip.PortsReserved, ticket=asked.ticket, http=5050, raft=7777, asked=asked.asked
+        ip.PortsReserved, ticket=asked.ticket, http=5050, raft=7777, reservation=asked.reservation
     )
     start = solo.release(fx.Start)
     assert start.peers == ((start.node_id, "127.0.0.1:7777"),)

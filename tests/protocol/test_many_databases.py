@@ -54,10 +54,10 @@ def calls(work: Callable[[], object]) -> Counter[str]:
 
 
 @pytest.mark.parametrize(
-    ("members", "heard"), [("123", "2345"), ("123", "245"), ("123", ""), ("012", "0345")]
+    ("members", "reachable"), [("123", "2345"), ("123", "245"), ("123", ""), ("012", "0345")]
 )
 def test_F159_heartbeats_status_and_metrics_cost_the_same_with_many_databases(
-    members: str, heard: str
+    members: str, reachable: str
 ) -> None:
     """Also when a machine is gone, whether this node coordinates the repairs or another one."""
 
@@ -72,7 +72,7 @@ def test_F159_heartbeats_status_and_metrics_cost_the_same_with_many_databases(
         node, state = bench.node, bench.state
         everyone = tuple(f"p{n}" for n in f"1{others}")
         for _ in range(5):
-            bench.waits(state.config.health_interval - 1).is_live(heard, heard=everyone)
+            bench.waits(state.config.health_interval - 1).is_live(reachable, reachable=everyone)
 
         def work() -> None:
             now = bench.now + state.config.health_interval

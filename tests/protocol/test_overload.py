@@ -135,7 +135,7 @@ def test_F275_wakes_behind_reads_leave_room_for_one_that_a_client_waits_for() ->
     solo.wait(700 * SECOND)
     solo.hold, solo.log = {fx.Start}, []
     for view in solo.node.view()[:9]:
-        solo.step(ip.Visited, incarnation=view.incarnation)
+        solo.step(ip.SealedReadServed, incarnation=view.incarnation)
     solo.wait(solo.config.wake_behind + MILLISECOND)
     solo.ask("d9")
     assert [one.internal[-2:] for one in solo.actions(fx.Start)] == ["d0", "d1", "d9"]

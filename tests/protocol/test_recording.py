@@ -15,7 +15,7 @@ from protocol.effects import NOTHING, Effects
 from protocol.limits import SECOND
 from protocol.node import Config, Node
 from protocol.report import recording
-from protocol.report.recording import Header, RecordingError, Segment, Unbegun, Writer
+from protocol.report.recording import EmptySegment, Header, RecordingError, Segment, Writer
 from protocol.wire.structure import CodecError, decoder, encoder
 from tests.protocol.solo import Solo
 from tests.protocol.values import values
@@ -89,7 +89,7 @@ def test_zeros_that_begin_within_the_last_step_are_a_file_that_lost_power(lost: 
 
 @given(st.integers(0, BEGINNING - 1))
 def test_what_ends_before_its_first_step_has_not_begun(length: int) -> None:
-    with pytest.raises(Unbegun):
+    with pytest.raises(EmptySegment):
         recording.read(LIFE[:length])
 
 
@@ -162,9 +162,9 @@ def test_a_restored_state_equals_the_one_taken_and_gives_the_same_bytes() -> Non
 def test_sets_are_sorted_so_that_their_order_of_insertion_is_in_no_checkpoint() -> None:
     texts = [f"peer{n}" for n in range(50)]
     one, other = Node(Config("p1")), Node(Config("p1"))
-    one.state.strangers.update(texts)
+    one.state.rejected_peers.update(texts)
     for text in reversed(texts):
-        other.state.strangers.add(text)
+        other.state.rejected_peers.add(text)
     assert recording.checkpoint(one) == recording.checkpoint(other)
 
 

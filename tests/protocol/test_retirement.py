@@ -152,7 +152,7 @@ def test_F33_most_nodes_are_gone_for_good_and_an_operator_says_so_to_one_that_li
 def test_P64_proof_retirements_that_do_not_spread_are_caught(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    take_in = known_nodes.take_in
+    take_in = known_nodes.admit
     monkeypatch.setattr(
         known_nodes,
         "take_in",
@@ -197,7 +197,7 @@ def test_P64_a_heartbeat_of_the_largest_cluster_fits_into_a_message() -> None:
     everybody = tuple(name(n) for n in range(limits.KNOWN_NODES + 100))
     gone = tuple(f"12D3KooX{n:044d}" for n in range(limits.RETIRED))
     known_nodes.count(turn)
-    known_nodes.take_in(
+    known_nodes.admit(
         turn, name(1), Heartbeat("", "bb", 0, everybody, (), 9, b"", False, retired=gone)
     )
     for peer in state.known:
@@ -239,7 +239,7 @@ def test_F75_proof_a_deaf_candidate_is_caught(monkeypatch: pytest.MonkeyPatch) -
 def test_P64_nothing_is_left_of_a_node_that_was_retired() -> None:
     """An exchange with it was under way, and the workers had its certificate."""
     world = formed()
-    directory_sync.ask(Turn(world.state("p1"), world.now), "p3")
+    directory_sync.request_round(Turn(world.state("p1"), world.now), "p3")
     assert world.machines["p3"].config.fingerprint in world.believed["p1"]
     world.retire("p1", "p3")
     assert "p3" not in world.state("p1").exchanges

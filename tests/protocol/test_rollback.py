@@ -15,13 +15,13 @@ from protocol.node import _MESSAGES
 from protocol.turn import Turn
 from protocol.wire import codec
 from protocol.wire.messages import (
-    Echo,
     Heartbeat,
+    LostPromisesRequest,
     MembersStored,
     PromiseRequest,
     PromiseResponse,
-    Recall,
     RecordUpdate,
+    RollbackNotice,
     StoreMembers,
     Twin,
 )
@@ -254,7 +254,7 @@ def test_P62_P5_a_record_of_its_own_betrays_a_rollback_that_no_heartbeat_told_of
     request = world.ask(host)
     world.run(SECOND)
     assert world.problem(request) is None
-    world.lose = lambda _from, to, message: to == host and isinstance(message, Echo)
+    world.lose = lambda _from, to, message: to == host and isinstance(message, RollbackNotice)
     restored(world, host, copy)
     for machine in world.machines.values():
         if machine.peer != host and machine.node is not None:
@@ -388,7 +388,7 @@ def test_P63_a_process_that_was_stopped_while_its_successor_started_stops_with_i
 def test_P62_proof_without_the_echo_a_rollback_is_not_noticed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setitem(_MESSAGES, Echo, lambda *_: None)
+    monkeypatch.setitem(_MESSAGES, RollbackNotice, lambda *_: None)
     for proof in (
         test_F32_P62_a_restored_store_takes_a_new_id_and_promises_again_when_all_have_told,
         test_F27_a_wiped_node_returns_and_its_clock_does_not_run_backwards,
@@ -410,14 +410,14 @@ def test_P62_proof_promising_before_all_have_told_is_caught(
 
 
 def test_P62_proof_members_that_forgot_and_tell_are_caught(monkeypatch: pytest.MonkeyPatch) -> None:
-    recall = rollback.on_recall
+    recall = rollback.on_lost_promises_request
 
-    def tells_anyway(turn: Turn, sender: str, message: Recall) -> None:
+    def tells_anyway(turn: Turn, sender: str, message: LostPromisesRequest) -> None:
         with monkeypatch.context() as patch:
             patch.setattr(rollback, "may_promise", lambda *_: True)
             recall(turn, sender, message)
 
-    monkeypatch.setitem(_MESSAGES, Recall, tells_anyway)
+    monkeypatch.setitem(_MESSAGES, LostPromisesRequest, tells_anyway)
     with pytest.raises(AssertionError):
         test_P62_two_members_that_both_forgot_do_not_tell_each_other()
 
@@ -455,7 +455,7 @@ def test_P63_proof_a_process_that_stops_when_it_is_told_of_another_one_is_caught
 def test_P62_F24_a_new_life_is_durable_where_there_is_no_database() -> None:
     world = Several(3, 1)
     world.run(2 * SECOND)
-    world.step("p1", ip.Received, sender="p2", message=Echo("elsewhere", 2, "", 0))
+    world.step("p1", ip.Received, sender="p2", message=RollbackNotice("elsewhere", 2, "", 0))
     assert identity(world, "p1").life == 3
 
 
@@ -467,7 +467,9 @@ def test_P62_F111_a_creation_ends_with_the_store_that_promised_it() -> None:
     world.ask("p1", "orders")
     state = world.state("p1")
     assert state.creations
-    world.step("p1", ip.Received, sender="p2", message=Echo("elsewhere", state.life + 1, "", 0))
+    world.step(
+        "p1", ip.Received, sender="p2", message=RollbackNotice("elsewhere", state.life + 1, "", 0)
+    )
     assert not state.creations
     assert (state.created, state.trail) == (0, ())
     world.run(20 * SECOND)

@@ -582,8 +582,8 @@ def test_P2_a_coordinator_asks_for_one_epoch_at_a_time() -> None:
     world = created()
     (replica,) = world.state("p1").replicas.values()
     turn = Turn(world.state("p1"), world.now)
-    epochs.seek_epoch(turn, replica, "wake")
+    epochs.request_epoch(turn, replica, "wake")
     asked = replica.epochs.round
-    epochs.seek_epoch(turn, replica, "sleep")
+    epochs.request_epoch(turn, replica, "sleep")
     assert replica.epochs.round is asked
     assert [send.to for send in turn.sends] == ["p2", "p3"]

@@ -51,7 +51,7 @@ class Three:
         self.turn(to, lambda turn: _MESSAGES[type(message)](turn, sender, message))
 
     def ask(self, peer: str, other: str) -> None:
-        self.turn(peer, lambda turn: directory_sync.ask(turn, other))
+        self.turn(peer, lambda turn: directory_sync.request_round(turn, other))
 
     def exchange(self) -> None:
         """Everybody asks everybody, and nothing is lost: twice, so that what was learned last is

@@ -198,7 +198,7 @@ def test_an_engine_that_remembers_otherwise_is_found_at_the_next_segment(
 
     def step(engine: Node, given: Any) -> Effects:
         wanted = real(engine, given)
-        engine.state.strangers.add("nobody")  # no effect reveals it
+        engine.state.rejected_peers.add("nobody")  # no effect reveals it
         return wanted
 
     monkeypatch.setattr(Node, "step", step)

@@ -29,7 +29,7 @@ from attrs import define, field
 
 from runtime.gateway.calls import Call
 from runtime.gateway.file_stat import is_sealed
-from runtime.gateway.frames import ReadSealed, SealedAck, SealedReplica, Visited
+from runtime.gateway.frames import ReadSealed, SealedAck, SealedReadServed, SealedReplica
 from runtime.gateway.problems import ApiError, Retry
 from runtime.gateway.routing.gates import Gates
 from runtime.gateway.routing.hops import Routes
@@ -86,7 +86,7 @@ class SealedReader:
     gates: Gates
     routes: Routes
     """Receives the nodes that may have a replica, when this node has none."""
-    send: Callable[[ReadSealed | Visited | SealedAck], None]
+    send: Callable[[ReadSealed | SealedReadServed | SealedAck], None]
     """Takes frames for the node."""
     _open: dict[_Name, SealedReplica] = field(factory=dict[_Name, SealedReplica], init=False)
     _closed: dict[str, SealedReplica] = field(factory=dict[str, SealedReplica], init=False)
@@ -237,7 +237,7 @@ class SealedReader:
         replica = self._open.get((app, name))
         if replica is not None and replica.incarnation not in self._visited:
             self._visited.add(replica.incarnation)
-            self.send(Visited(self.config.worker, replica.incarnation))
+            self.send(SealedReadServed(self.config.worker, replica.incarnation))
 
     async def _newest(self, call: Call, name: str) -> SealedReplica | None:
         """The replica, if the node confirms that it has the newest rows (P35). A check that is

@@ -39,7 +39,7 @@ def silent(name: str) -> Change:
     return peer(name, last_seen=ago(HOUR))
 
 
-def heard(name: str) -> Change:
+def reachable(name: str) -> Change:
     return peer(name, last_seen=ago(0))
 
 

@@ -9,7 +9,7 @@ from typing import Any
 
 from protocol import inputs as ip
 from protocol.limits import SECOND
-from protocol.wire.messages import DropPrepared, Echo
+from protocol.wire.messages import DropPrepared, RollbackNotice
 from tests.protocol.lives import drop, lose, order, port_of, record
 from tests.protocol.replaced import PATIENCE
 from tests.protocol.several import Several, only
@@ -62,7 +62,7 @@ def born() -> Taped:
 
 def rolled_back() -> Taped:
     world = Taped()
-    world.step("p2", ip.Received, sender="p1", message=Echo("elsewhere", 2, "", 0))
+    world.step("p2", ip.Received, sender="p1", message=RollbackNotice("elsewhere", 2, "", 0))
     return world.after(7)
 
 

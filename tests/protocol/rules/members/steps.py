@@ -85,7 +85,9 @@ def sampled(**fields: Any) -> Change:
 def reserved(trial: Trial) -> None:
     """The ports come for which the last step has asked."""
     ask = trial.first(fx.ReservePorts)
-    happens(ip.PortsReserved, ticket=ask.ticket, http=5001, raft=7001, asked=ask.asked)(trial)
+    happens(ip.PortsReserved, ticket=ask.ticket, http=5001, raft=7001, reservation=ask.reservation)(
+        trial
+    )
 
 
 def candidate(name: str) -> Change:

@@ -12,7 +12,7 @@ from protocol import inputs as ip
 from protocol import limits
 from protocol.state.rounds import CreationRound
 from protocol.wire import messages as ms
-from protocol.wire.node_messages import Counted
+from protocol.wire.messages import KnownNode
 from protocol.wire.records import Attempt, Member, initial_record, quarantined, voters
 from tests.protocol.rules.circumstances import UNKNOWN, comes, recorded, silent
 from tests.protocol.rules.members.births import (
@@ -173,9 +173,7 @@ def test_R61_a_failure_names_the_shortage_that_ends_soonest() -> None:
         steps = [denies(f"p{number}", **one) for number, one in enumerate(offers, 2)]
         return gathered(*steps, why=creation(replication_factor=5)).first(fx.Answer).problem
 
-    busy, full = (
-        {"offer": None, "shortage": it, "refusal": it} for it in ("busy", "max-databases")
-    )
+    busy, full = ({"offer": None, "shortage": it, "error": it} for it in ("busy", "max-databases"))
     short = {"room": 0}
     assert problem(full, busy, short, {}) == "busy"
     assert problem(short, full, short, {}) == "max-databases"
@@ -194,7 +192,9 @@ def test_P11_the_birth_that_was_stored_last_is_carried_on_under_this_attempt() -
     assert gathered(*steps, why=OTHER_DROPPED).first(ms.StoreCreation).creation == younger
     trial = gathered(*steps)
     assert trial.first(ms.StoreCreation) == ms.StoreCreation(OTHER, FIRST)
-    stored = ms.CreationStored(OTHER.incarnation, FIRST, True, known=(Counted("p9", "", 0, True),))
+    stored = ms.CreationStored(
+        OTHER.incarnation, FIRST, True, known=(KnownNode("p9", "", 0, True),)
+    )
     assert trial.take(comes("p2", stored)).first(ms.StoreCreation).attempt == FIRST
     trial.take(given(sender="p3")).take(given(sender="p4"))
     assert trial.first(ms.CreateConfirm).attempt == FIRST

@@ -65,13 +65,13 @@ def test_P54_nothing_is_adopted_that_nobody_could_copy() -> None:
         said(record=but(phase="quarantined")),
     ):
         state = adopts.when(why).state
-        assert (state.replicas, state.uncopied) == ({}, {})
+        assert (state.replicas, state.unreplicated) == ({}, {})
 
 
 def test_F185_a_newcomer_beside_an_only_member_wants_its_copy_awake_or_asleep() -> None:
     adopts = at(stories.grown, "p2", "new member")
     assert adopts.when().take(reserved).told(ms.JoinRequest) == ["p1"]
-    assert adopts.when(said(record=but(phase="hibernating"))).state.uncopied
+    assert adopts.when(said(record=but(phase="hibernating"))).state.unreplicated
 
 
 def test_P61_what_came_while_a_node_listened_is_adopted_afterwards_and_once() -> None:

@@ -8,7 +8,7 @@ from attrs import evolve
 from protocol import effects as fx
 from protocol import limits
 from protocol.wire import messages as ms
-from protocol.wire.node_messages import Counted
+from protocol.wire.messages import KnownNode
 from protocol.wire.records import Attempt, Member
 from tests.protocol.rules.circumstances import (
     DRAINS,
@@ -86,7 +86,7 @@ def test_P11_a_birth_is_made_from_the_denials_of_this_attempt() -> None:
         said(attempt=EARLIER),
         said(stance="superseded"),
         creation(phase="waiting"),
-        said(known=(Counted("p9", "", 0, True),)),
+        said(known=(KnownNode("p9", "", 0, True),)),
     )
     assert stores.when().told(ms.StoreCreation) == ["p2", "p3", "p4", "p5"]
 
@@ -101,7 +101,7 @@ def test_R61_a_creation_that_fails_says_why_to_all_that_took_part() -> None:
     )
     half = moment("p1", on=ms.CreateResponse).when().take(passes("offers"), four)
     assert "a majority of 3 is needed" in half.first(fx.Answer).detail
-    full = said(offer=None, shortage="max-databases", refusal="full")
+    full = said(offer=None, shortage="max-databases", error="full")
     for replicas, problem in ((5, "max-databases"), (6, "insufficient-nodes")):
         failed = moment("p1", "StoreCreation").when(full, creation(replication_factor=replicas))
         assert failed.first(fx.Answer).problem == problem
@@ -192,7 +192,7 @@ def test_F5_an_answer_begins_a_creation_only_if_it_has_overtaken_its_request() -
 
 
 def test_P11_nodes_that_an_answer_names_are_asked_too() -> None:
-    named = said(known=tuple(Counted(one, "", 0, True) for one in ("p8", "p9")))
+    named = said(known=tuple(KnownNode(one, "", 0, True) for one in ("p8", "p9")))
     assert moment("p1", on=ms.CreateResponse).when(named).told(ms.CreateRequest) == ["p8", "p9"]
     assert moment("p1", on=ms.CreationStored).when(named).told(ms.StoreCreation) == ["p8", "p9"]
 

@@ -23,10 +23,10 @@ from tests.protocol.rules.circumstances import (
     UNKNOWN,
     UNSTEADY,
     exits,
-    heard,
     instead,
     member,
     passes,
+    reachable,
     recorded,
     silent,
     voteless,
@@ -49,8 +49,8 @@ def test_P54_a_node_adopts_a_database_that_names_it_and_is_awake() -> None:
     asleep = said(record=but(phase="hibernating"))
     adopts.unless(LISTENS, DRAINS, asleep, said(record=but(members=lambda _, old: old[:3])))
     later = adopts.when(asleep)
-    assert [one.until - later.now for one in later.state.uncopied.values()] == [PATIENCE]
-    assert not adopts.when().state.uncopied
+    assert [one.until - later.now for one in later.state.unreplicated.values()] == [PATIENCE]
+    assert not adopts.when().state.unreplicated
     assert adopts.when().replica.membership.lost == "missing"
 
 
@@ -66,8 +66,8 @@ def test_P38_a_member_pauses_after_its_second_copy_was_set_aside() -> None:
     asks = Moment(stories.rebuilt, "p3", "JoinRequest")
     asks.unless(
         database(copies_set_aside=2, set_aside_at=ago(limits.SET_ASIDE_PAUSE - 1)),
-        given(asked=plus(1)),
-        given(asked=plus(-1)),
+        given(reservation=plus(1)),
+        given(reservation=plus(-1)),
     )
     asks.even_if(
         database(copies_set_aside=1, set_aside_at=ago(SECOND)),
@@ -200,11 +200,11 @@ def test_P52_while_an_order_holds_only_its_member_is_answered() -> None:
     )
     assert orders.when().take(again).deeds == {"JoinOrder"}
     stamp = orders.when().first(ms.JoinOrder).record.member("p3").join
-    for asking in ("", "~"):
-        assert orders.when().take(again, said(asking=asking, stamp=stamp)).deeds == {"Probe"}
-        earlier = said(asking=asking, stamp=stamp - 1)
+    for token in ("", "~"):
+        assert orders.when().take(again, said(token=token, stamp=stamp)).deeds == {"Probe"}
+        earlier = said(token=token, stamp=stamp - 1)
         assert orders.when().take(again, earlier).deeds == {"ReplicaStatus"}, "F337"
-    other = both(given(sender="p2"), said(asking="other", offer=but(peer="p2")))
+    other = both(given(sender="p2"), said(token="other", offer=but(peer="p2")))
     assert not orders.when().take(again, other).deeds
 
 
@@ -222,7 +222,7 @@ def test_P53_a_member_obeys_only_the_order_that_it_waits_for() -> None:
     newer = recorded(stamp=Stamp(0, 99, 0))
     joins.unless(
         LISTENS,
-        said(asking="earlier"),
+        said(token="earlier"),
         database(process__state="none"),
         database(lost=""),
         both(newer, member("p3", join=99)),
@@ -257,7 +257,7 @@ def test_F185_a_second_member_gets_its_vote_after_its_copy() -> None:
 
 
 def test_R44_a_newcomer_is_sent_away_if_the_member_is_back() -> None:
-    back = Moment(stories.replaced, "p1", "RemoveVoters").when(heard("p3"))
+    back = Moment(stories.replaced, "p1", "RemoveVoters").when(reachable("p3"))
     assert back.first(ms.RecordUpdate).record.peers == ("p1", "p2", "p3")
     assert "RemoveVoters" not in back.deeds
     assert back.replica.membership.rebuilding is None

@@ -17,9 +17,9 @@ from tests.protocol.rules.circumstances import (
     HOUR,
     OUTBID,
     comes,
-    heard,
     member,
     passes,
+    reachable,
     recorded,
     silent,
     voteless,
@@ -84,7 +84,7 @@ def test_F129_nothing_is_woken_for_a_repair_while_a_start_waits() -> None:
     def waits(trial: Trial) -> None:
         other = twin(trial, state="waking", process__state="starting")
         other.process.queued = fx.Start(other.internal, other.incarnation, 1, "restart", "", 1, 2)
-        trial.state.held.add(other.incarnation)
+        trial.state.queued_starts.add(other.incarnation)
 
     assert not woken(looked(4, waits))
 
@@ -112,8 +112,8 @@ def test_F68_news_of_a_sleep_does_not_put_off_the_wake_for_a_missing_copy() -> N
     trial = at(stories.replaced, "p4", "new member").when(asleep, node(config=but(replace_after=0)))
     assert not trial.take(LOOKS).deeds
     (record,) = trial.state.records.values()
-    trial.take(comes("p1", ms.RecordUpdate(record)), node(uncopied=each(until=0)))
-    dropped = node(uncopied=lambda _, old: {"0-1-00": Backoff(), **old})
+    trial.take(comes("p1", ms.RecordUpdate(record)), node(unreplicated=each(until=0)))
+    dropped = node(unreplicated=lambda _, old: {"0-1-00": Backoff(), **old})
     assert trial.take(LOOKS, dropped).first(ms.WakeIntent).epoch == 50
 
 
@@ -135,7 +135,7 @@ def test_P54_a_newcomer_is_named_once_with_its_host_and_a_stamp_of_its_own() -> 
 
 def test_P53_a_member_that_is_taken_back_gets_a_new_copy_whatever_its_stamp() -> None:
     seeks = at(stories.replaced, "p1", "PromiseRequest", ms.ReplacementOffer)
-    trial = seeks.when(said(room=0), heard("p3"), member("p3", join=4), voteless("p3", HOUR))
+    trial = seeks.when(said(room=0), reachable("p3"), member("p3", join=4), voteless("p3", HOUR))
     assert trial.replica.membership.rebuilding.offer.join == 0
 
 
@@ -175,11 +175,13 @@ def test_R9_a_sleeping_database_is_woken_to_let_a_lost_member_go() -> None:
 
 
 def test_R9_a_sleeping_database_is_woken_for_more_replicas() -> None:
-    assert woken(looked(1, heard("p3"), wanted(4)))
+    assert woken(looked(1, reachable("p3"), wanted(4)))
 
 
 @pytest.mark.parametrize(("lost", "away"), [("", silent("p2")), ("missing", AS_IT_IS)])
 def test_F68_a_newcomer_makes_no_quorum_for_a_wake(lost: str, away: Change) -> None:
-    both_short = both(candidate("p4"), heard("p5"), away, another(lost=lost), another(lost=lost))
+    both_short = both(
+        candidate("p4"), reachable("p5"), away, another(lost=lost), another(lost=lost)
+    )
     assert "myapp_twin2" not in woken(looked(4, both_short))
-    assert "myapp_twin2" in woken(looked(4, both_short, heard("p3")))
+    assert "myapp_twin2" in woken(looked(4, both_short, reachable("p3")))

@@ -27,9 +27,9 @@ from tests.protocol.rules.circumstances import (
     TAKES_IN,
     UNKNOWN,
     UNSTEADY,
-    heard,
     member,
     passes,
+    reachable,
     recorded,
     silent,
     voteless,
@@ -53,22 +53,22 @@ from tests.protocol.rules.moments import (
 
 
 def silent_for(time: int) -> Change:
-    return node(silent=lambda trial, _: {"p3": trial.now - time})
+    return node(down_since=lambda trial, _: {"p3": trial.now - time})
 
 
 def test_P50_a_member_is_replaced_when_most_have_missed_it_for_long() -> None:
     needed = Moment(stories.replaced, "p1", "ReplacementNeeded")
     needed.unless(
-        heard("p3"),
+        reachable("p3"),
         silent("p2"),
         silent_for(PATIENCE - 1),
-        node(silent={}),
-        peer("p2", heard=frozenset({"p1", "p3"})),
+        node(down_since={}),
+        peer("p2", reachable=frozenset({"p1", "p3"})),
         node(away=lambda trial, _: {"p3": trial.now + SECOND}),
         node(config=but(replace_after=0)),
         wanted(2),
     )
-    needed.even_if(silent_for(PATIENCE), both(node(silent={}), node(retired={"p3"})))
+    needed.even_if(silent_for(PATIENCE), both(node(down_since={}), node(retired={"p3"})))
     needed.unless(
         *UNSTEADY,
         REPLACES,
@@ -93,7 +93,7 @@ def test_P50_an_earlier_silence_does_not_count() -> None:
 )
 def test_R44_a_member_without_a_vote_has_its_time(absent: set[str], patience: int) -> None:
     needed = Moment(stories.replaced, "p1", "ReplacementNeeded")
-    there = both(heard("p3"), database(absent=absent))
+    there = both(reachable("p3"), database(absent=absent))
     no_vote = both(there, given(voters=lambda _, old: old[:2]))
     needed.even_if(both(no_vote, voteless("p3", patience)))
     needed.unless(no_vote, both(no_vote, voteless("p3", patience - 1)))
@@ -123,14 +123,14 @@ def test_R44_a_node_offers_the_room_that_it_has() -> None:
 
 def test_R44_the_leader_waits_for_all_that_could_offer() -> None:
     seeks = Moment(stories.replaced, "p1", "PromiseRequest", ms.ReplacementOffer)
-    seeks.unless(UNKNOWN, heard("p5"), database(replacement=None), given(sender="p2"))
+    seeks.unless(UNKNOWN, reachable("p5"), database(replacement=None), given(sender="p2"))
     seeks.even_if(
-        both(heard("p5"), peer("p5", decommissioning=True)),
-        both(heard("p5"), peer("p5", syncing=True)),
+        both(reachable("p5"), peer("p5", decommissioning=True)),
+        both(reachable("p5"), peer("p5", syncing=True)),
     )
     assert seeks.when().take().due("replace") == limits.REBUILD_WINDOW
     assert seeks.when().take(passes("replace")).replica.membership.replacement is None
-    back = seeks.when(heard("p3"))
+    back = seeks.when(reachable("p3"))
     assert (back.deeds, back.replica.membership.replacement) == (set(), None)
 
 
@@ -141,14 +141,14 @@ def test_F68_F171_without_room_the_leader_pauses_until_another_node_is_there() -
         assert none.deeds == {"no replacement"}
         assert none.replica.membership.offers.until == none.now + pause
         assert not none.take(LOOKS).deeds
-        assert none.take(LOOKS, heard("p5")).deeds == {"Probe"}
-        other = database(membership=but(offers=but(heard=("p5",))))
+        assert none.take(LOOKS, reachable("p5")).deeds == {"Probe"}
+        other = database(membership=but(offers=but(reachable=("p5",))))
         assert none.take(LOOKS, other, silent("p5")).deeds == {"Probe"}
 
 
 def test_P53_without_room_a_member_that_lost_its_vote_is_taken_back() -> None:
     seeks = Moment(stories.replaced, "p1", "PromiseRequest", ms.ReplacementOffer)
-    back = both(said(room=0), heard("p3"), voteless("p3", HOUR))
+    back = both(said(room=0), reachable("p3"), voteless("p3", HOUR))
     work = seeks.when(back).replica.membership.rebuilding
     assert work is not None
     assert (work.offer.peer, work.offer.join) == ("p3", 0)
@@ -158,14 +158,14 @@ def test_P53_without_room_a_member_that_lost_its_vote_is_taken_back() -> None:
 
 def test_F354_a_member_that_comes_back_ends_the_pause_once() -> None:
     seeks = Moment(stories.replaced, "p1", "PromiseRequest", ms.ReplacementOffer)
-    back = both(heard("p3"), voteless("p3", HOUR))
+    back = both(reachable("p3"), voteless("p3", HOUR))
     assert seeks.when(said(room=0)).take(LOOKS, back).deeds == {"Probe"}
     assert not seeks.when(said(room=0), back).take(LOOKS, database(rebuilding=None)).deeds
 
 
 def test_R44_the_node_with_the_most_room_is_named() -> None:
     names = Moment(stories.replaced, "p1", "RecordUpdate", ms.PromiseResponse)
-    names.unless(*UNSTEADY, OUTBID, heard("p3"), database(replacement=None))
+    names.unless(*UNSTEADY, OUTBID, reachable("p3"), database(replacement=None))
     for room, chosen in ((99, "p4"), (101, "p5")):
         more = {"p5": ms.ReplacementOffer("", "hp5", room)}
         done = names.when(database(replacement=but(offers=lambda _, old, more=more: old | more)))
@@ -196,8 +196,8 @@ def test_F68_a_database_is_woken_for_a_repair_only_if_that_can_help() -> None:
     wakes.unless(
         LISTENS,
         FULL,
-        heard("p3"),
-        both(heard("p5"), silent("p2")),
+        reachable("p3"),
+        both(reachable("p5"), silent("p2")),
         peer("p4", decommissioning=True),
         peer("p4", syncing=True),
         silent("p4"),
@@ -209,19 +209,19 @@ def test_F68_a_database_is_woken_for_a_repair_only_if_that_can_help() -> None:
     wakes.even_if(
         node(config=but(starts=1)),
         wanted(2),
-        both(heard("p3"), member("p3", raft=0), peer("p4", decommissioning=True)),
+        both(reachable("p3"), member("p3", raft=0), peer("p4", decommissioning=True)),
     )
     assert wakes.when().state.repairs
     for room in (both(), FULL, node(config=but(starts=0))):
         assert wakes.when(room).due("repairs") == limits.REPAIR_POLL
-    assert wakes.when(heard("p3")).due("repairs") is None
+    assert wakes.when(reachable("p3")).due("repairs") is None
 
 
 def test_F68_wakes_in_vain_come_less_and_less_often() -> None:
     wakes = Moment(stories.replaced_asleep, "p1", "woken for a repair")
 
     def tried(over: int, pause: int, nodes: tuple[str, ...] = ("p1", "p2", "p4")) -> Change:
-        return database(membership=but(wake=but(until=ago(over), heard=nodes, pause=pause)))
+        return database(membership=but(wake=but(until=ago(over), reachable=nodes, pause=pause)))
 
     wakes.unless(tried(-SECOND, HOUR))
     for before, pause in (
@@ -238,7 +238,7 @@ def test_F68_wakes_in_vain_come_less_and_less_often() -> None:
 def test_P54_a_member_without_a_copy_has_its_database_woken_itself() -> None:
     wakes = Moment(stories.replaced_asleep, "p1", "woken for a repair")
     lacks = both(
-        heard("p3"),
+        reachable("p3"),
         lambda trial: join.set_lost(Turn(trial.state, trial.now), trial.replica, "missing"),
     )
     wakes.even_if(lacks, both(lacks, database(copies_set_aside=1)))
@@ -255,7 +255,7 @@ def test_P54_a_member_without_a_copy_has_its_database_woken_itself() -> None:
 
 def test_R44_a_member_that_has_nothing_of_a_sleeping_database_has_it_woken() -> None:
     named = Moment(stories.replaced, "p4", "new member")
-    due = node(uncopied=lambda _, old: dict.fromkeys(old, Backoff()))
+    due = node(unreplicated=lambda _, old: dict.fromkeys(old, Backoff()))
 
     def look(*changes: Change) -> Trial:
         return named.when(said(record=but(phase="hibernating"))).take(LOOKS, *changes)
@@ -267,7 +267,7 @@ def test_R44_a_member_that_has_nothing_of_a_sleeping_database_has_it_woken() -> 
     for other in (DRAINS, node(config=but(starts=0)), without("p2")):
         assert not look(due, other).deeds
     for over in (without("p4"), recorded(phase="active"), node(records={})):
-        assert not look(due, over).state.uncopied
+        assert not look(due, over).state.unreplicated
 
 
 def test_F190_a_repaired_database_is_asked_to_sleep_for_a_while() -> None:

@@ -7,7 +7,7 @@ import pytest
 from protocol import effects as fx
 from protocol import inputs as ip
 from protocol import limits
-from protocol.membership import change, observe
+from protocol.membership import observe
 from protocol.turn import Turn
 from protocol.wire import messages as ms
 from protocol.wire.records import Member
@@ -57,7 +57,7 @@ from tests.protocol.rules.moments import (
 
 def gone(name: str) -> Change:
     """It is retired, and nobody hears it."""
-    deaf = node(peers=each(heard=lambda _, old: old - {name}))
+    deaf = node(peers=each(reachable=lambda _, old: old - {name}))
     return both(silent(name), deaf, node(retired=lambda _, old: old | {name}))
 
 
@@ -125,7 +125,7 @@ def test_R44_who_joins_gets_the_place_of_a_lost_member_or_a_free_one(
 
 def test_P50_only_members_with_a_say_bear_witness_that_a_machine_is_gone() -> None:
     def lost(*changes: Change) -> tuple[str, ...]:
-        trial = leading(gone("p3"), peer("p2", heard=frozenset({"p3"})), *changes)
+        trial = leading(gone("p3"), peer("p2", reachable=frozenset({"p3"})), *changes)
         return observe.lost(turn_of(trial), trial.replica)
 
     assert lost(FIVE) == ("p3",)
@@ -312,7 +312,7 @@ def test_R44_a_repair_begins_as_soon_as_the_database_is_awake() -> None:
         wanted(3),
         LISTENS,
         node(config=but(starts=0)),
-        node(peers=each(heard=frozenset())),
+        node(peers=each(reachable=frozenset())),
     ):
         assert not looks(why)
 

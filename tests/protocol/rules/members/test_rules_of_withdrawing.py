@@ -7,7 +7,7 @@ import pytest
 from protocol import effects as fx
 from protocol import inputs as ip
 from protocol import limits
-from protocol.state.node import Leftover
+from protocol.state.node import OrphanedData
 from protocol.state.rounds import DropRound
 from protocol.wire import messages as ms
 from protocol.wire.records import Seal
@@ -113,7 +113,7 @@ def test_F164_a_withdrawn_replica_is_not_started_for_doubt_of_its_sleep() -> Non
 
 
 def test_F80_a_drop_of_what_is_gone_throws_away_what_is_left_of_it() -> None:
-    left = node(leftovers={OTHER.incarnation: Leftover(NAME, 0)})
+    left = node(orphans={OTHER.incarnation: OrphanedData(NAME, 0)})
     trial = at(stories.dropped, "p4", "DropRequest").when(
         OTHER_DROPPED, left, given(incarnation=OTHER.incarnation, request=7)
     )

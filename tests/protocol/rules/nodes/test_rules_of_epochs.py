@@ -58,7 +58,7 @@ ANSWERS = {
 no, without a promise of its own; abstains; yes, with a record that is later than the drop."""
 
 
-def asking(digits: str, purpose: Any, left: str = "") -> Bench:
+def token(digits: str, purpose: Any, left: str = "") -> Bench:
     bench = Bench(*replica_rows(digits), rows.EpochPromise(ID, NEXT, "p1")).is_live("2345")
     bench.replica.epochs.round = rounds.PromiseRound(NEXT, purpose, record(left) if left else None)
     bench.replica.process.voters = tuple(one.node_id(ID) for one in bench.replica.record.joined)
@@ -98,7 +98,7 @@ def outcome(bench: Bench, answers: str) -> str:
 def test_P2_P3_F187_an_epoch_is_won_by_a_majority_and_spent_when_none_can_come(
     digits: str, answers: str, unheard: str, result: str
 ) -> None:
-    bench = asking(digits, "wake").having(*map(silent, peers(unheard)))
+    bench = token(digits, "wake").having(*map(silent, peers(unheard)))
     assert outcome(bench, answers) == result
     assert bench.replica.epochs.promise.holder == ("" if result == "lost" else "p1")
     assert (bench.replica.epochs.round is None) == bool(result)
@@ -120,19 +120,19 @@ def test_P2_P3_F187_an_epoch_is_won_by_a_majority_and_spent_when_none_can_come(
 def test_P42_P51_F153_voters_change_only_if_those_that_stay_are_a_running_quorum(
     purpose: str, digits: str, left: str, answers: str, won: bool
 ) -> None:
-    assert (outcome(asking(digits, purpose, left), answers) == "won") == won
+    assert (outcome(token(digits, purpose, left), answers) == "won") == won
 
 
 @pytest.mark.parametrize(("former", "result"), [(7001, "won"), (7002, "lost")])
 def test_P42_only_a_return_to_the_former_address_needs_no_running_quorum(
     former: int, result: str
 ) -> None:
-    assert outcome(asking("123", "address").having(database(moved_from=former)), "yyy") == result
+    assert outcome(token("123", "address").having(database(moved_from=former)), "yyy") == result
 
 
 @pytest.mark.parametrize("purpose", ["rebuild", "replace"])
 def test_F187_a_repair_asks_again_with_the_same_members_in_mind(purpose: str) -> None:
-    bench = asking("123", purpose, "13")
+    bench = token("123", purpose, "13")
     assert not outcome(bench, "ynn")
     assert bench.replica.epochs.round == rounds.PromiseRound(
         NEXT + 1, purpose, record("13"), again=True
@@ -161,7 +161,7 @@ def test_F187_a_repair_asks_again_with_the_same_members_in_mind(purpose: str) ->
 def test_R8_F165_F336_F343_an_interrupted_drop_is_settled_first_and_only_when_its_end_is_known(
     digits: str, answers: str, change: Change, result: str, spared: bool
 ) -> None:
-    bench = asking(digits, "wake").having(change)
+    bench = token(digits, "wake").having(change)
     asked = bench.replica.epochs.round
     assert outcome(bench, answers) == result
     assert epochs.spared(bench.replica, asked) == spared
@@ -169,17 +169,17 @@ def test_R8_F165_F336_F343_an_interrupted_drop_is_settled_first_and_only_when_it
 
 
 def test_P54_who_abstains_neither_promises_nor_refuses() -> None:
-    assert outcome(asking("123", "wake").having(silent("p3")), "ya") == ""
-    assert outcome(asking("123", "wake"), "yay") == "won"
+    assert outcome(token("123", "wake").having(silent("p3")), "ya") == ""
+    assert outcome(token("123", "wake"), "yay") == "won"
 
 
 def test_R8_an_operator_may_drop_again_while_a_member_is_silent() -> None:
-    assert outcome(asking("123", "drop"), "yw") == "won"
+    assert outcome(token("123", "drop"), "yw") == "won"
 
 
 @pytest.mark.parametrize("promise", [but(holder=""), but(holder="p2"), but(epoch=NEXT + 1)])
 def test_P5_what_an_epoch_was_asked_for_ends_if_it_is_lost_meanwhile(promise: Any) -> None:
-    assert outcome(asking("123", "wake").having(database(promise=promise)), "yy") == "lost"
+    assert outcome(token("123", "wake").having(database(promise=promise)), "yy") == "lost"
 
 
 def test_F22_a_round_goes_on_beside_further_wishes_and_answers_for_other_epochs() -> None:
@@ -198,12 +198,12 @@ def test_F179_patience_doubles_while_members_that_are_heard_answer_late(
 ) -> None:
     bench = Bench(*replica_rows()).listened().having(*map(silent, peers(unheard)))
     for window in windows:
-        epochs.seek_epoch(bench.turn, bench.replica, "wake")
+        epochs.request_epoch(bench.turn, bench.replica, "wake")
         assert bench.due("promise") == window * limits.PROMISE_WINDOW
         assert not bench.take(passes("promise")).replica.epochs.promise.holder
     epoch = bench.gets(DROP).first(ms.PromiseRequest).epoch
     bench.gets(ms.PromiseResponse(ID, epoch, *ANSWERS["y"]))
-    assert epochs.patience(bench.replica) == limits.PROMISE_WINDOW
+    assert epochs.timeout(bench.replica) == limits.PROMISE_WINDOW
 
 
 @pytest.mark.parametrize(
@@ -281,7 +281,7 @@ def test_P3_P32_spending_voids_a_vote_but_lowers_no_promise_and_opens_no_door(
 def test_P5_P62_only_an_only_member_writes_in_the_generation_of_its_life(
     digits: str, before: tuple[int, int, int], after: tuple[int, int, int]
 ) -> None:
-    bench = asking(digits, "wake").having(node(life=3), recorded(version=Version(*before, "s2")))
+    bench = token(digits, "wake").having(node(life=3), recorded(version=Version(*before, "s2")))
     assert promises.next_version(bench.turn, bench.replica, NEXT) == Version(*after, "s1")
 
 
@@ -343,7 +343,7 @@ def test_P2_F112_every_member_is_asked_also_one_that_was_silent_or_absent() -> N
 
 
 def test_P2_a_member_that_is_to_leave_still_counts_for_the_majority_of_promises() -> None:
-    assert not outcome(asking("1234", "replace", "123"), "rr")
+    assert not outcome(token("1234", "replace", "123"), "rr")
 
 
 def test_F165_the_promise_of_a_member_that_has_left_since_spares_no_database() -> None:

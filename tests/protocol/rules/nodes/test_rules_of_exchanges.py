@@ -105,7 +105,7 @@ def test_P61_a_peer_that_has_joined_since_counts_again() -> None:
 
 
 def test_P61_the_nodes_that_an_answer_names_count_before_the_answer() -> None:
-    named = tuple(ms.Counted(name, "", 0, True) for name in peers("34"))
+    named = tuple(ms.KnownNode(name, "", 0, True) for name in peers("34"))
     assert Bench(others="2").merges("2", known=named).state.syncing
 
 
@@ -198,7 +198,7 @@ def test_P61_who_answers_counts_the_asker_and_names_nodes_only_from_a_whole_stor
 
 
 def test_P61_P62_no_directory_is_listed_for_a_store_that_is_behind_or_not_known() -> None:
-    assert Bench().gets(sync_ask(promised=2)).deeds == {"Echo"}
+    assert Bench().gets(sync_ask(promised=2)).deeds == {"RollbackNotice"}
     assert not Bench(others="", known=ALL).gets(sync_ask()).deeds
 
 

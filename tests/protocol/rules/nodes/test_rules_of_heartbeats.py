@@ -54,7 +54,7 @@ def test_R45_P62_a_heartbeat_and_a_question_describe_the_node_and_its_store() ->
     assert ask == evolve(ask, whole=True, **store)
     beat = bench.beat()
     assert beat == evolve(beat, whole=True, syncing=True, decommissioning=True, **store, **reached)
-    assert (beat.known, beat.heard) == (peers("123"), peers("12"))
+    assert (beat.known, beat.reachable) == (peers("123"), peers("12"))
     assert (beat.joining, beat.retired) == (("p3",), ("p4",))
     assert (beat.room, beat.away) == (CONFIG.max_databases - 1, 0)
     assert bench.does(ip.Stopping).first(ms.Heartbeat).away == 9
@@ -63,8 +63,8 @@ def test_R45_P62_a_heartbeat_and_a_question_describe_the_node_and_its_store() ->
 def test_R45_a_peer_is_heard_until_three_heartbeats_are_missed_whatever_else_it_sends() -> None:
     bench = Bench().is_live("2").waits(THRESHOLD)
     assert bench.due("heartbeat") == CONFIG.health_interval
-    assert "p2" in bench.gets(sync_ask()).beat().heard
-    assert "p2" not in bench.waits(1).beat().heard
+    assert "p2" in bench.gets(sync_ask()).beat().reachable
+    assert "p2" not in bench.waits(1).beat().reachable
 
 
 def test_F75_a_coordinator_hears_a_majority_is_heard_by_one_and_does_not_listen() -> None:
@@ -72,8 +72,8 @@ def test_F75_a_coordinator_hears_a_majority_is_heard_by_one_and_does_not_listen(
         bench = (
             Bench()
             .is_live("3")
-            .is_live("45", heard=())
-            .is_live("2", heard=peers(is_live), **fields)
+            .is_live("45", reachable=())
+            .is_live("2", reachable=peers(is_live), **fields)
         )
         return liveness.eligible(bench.having(*changes).turn, "p2")
 
@@ -81,7 +81,7 @@ def test_F75_a_coordinator_hears_a_majority_is_heard_by_one_and_does_not_listen(
     assert not eligible("249")
     assert not eligible("45", syncing=True)
     assert not eligible("45", silent("p3"))
-    assert not eligible("45", peer("p3", heard={"p1"}))
+    assert not eligible("45", peer("p3", reachable={"p1"}))
 
 
 def test_P61_only_a_whole_store_makes_others_known_and_who_has_joined_stays_so() -> None:
@@ -109,14 +109,14 @@ def test_P62_the_newest_store_of_a_peer_is_kept_and_two_of_one_life_are_both_voi
     store: str, life: int, row: rows.Known, joined: bool
 ) -> None:
     bench = Bench(known("p3", life=2, joined=joined))
-    named = ms.Counted("p1", "s1", 1, True), ms.Counted("p3", store, life, not joined)
+    named = ms.KnownNode("p1", "s1", 1, True), ms.KnownNode("p3", store, life, not joined)
     assert bench.merges("2", known=named).state.nodes["p3"] == row
 
 
 def test_P11_a_coordinator_learns_which_named_nodes_are_new() -> None:
     bench = Bench(rows.Retired("p6"))
-    named = tuple(ms.Counted(name, "", 0, False) for name in peers("12678"))
-    assert known_nodes.count_too(bench.turn, named) == peers("78")
+    named = tuple(ms.KnownNode(name, "", 0, False) for name in peers("12678"))
+    assert known_nodes.add_known(bench.turn, named) == peers("78")
     assert known_nodes.joined(bench.turn) == {*peers("2345")}
 
 
@@ -138,7 +138,7 @@ def test_P64_a_full_cluster_admits_only_who_is_counted_already(
     bench = Bench(others="", known=peers("14"))
     assert bench.is_live("23").deeds == {"node not admitted"}
     assert not bench.take().deeds
-    assert bench.is_live("4").beat().heard == peers("124")
+    assert bench.is_live("4").beat().reachable == peers("124")
 
 
 def test_P60_another_cluster_retires_nobody_and_is_logged_once() -> None:
@@ -168,28 +168,30 @@ def test_F67_a_database_is_beyond_agreement_when_those_left_are_no_majority(
     digits: str, beyond: bool
 ) -> None:
     state = Bench().does(ip.Retire, -1, "p2").state
-    assert known_nodes.beyond_agreement(state, record(digits)) == beyond
+    assert known_nodes.quorum_lost(state, record(digits)) == beyond
 
 
 def test_F93_the_newest_certificate_of_each_known_node_is_believed() -> None:
     bench = Bench().is_live("4").is_live("3", fingerprint=b"3").waits(HOUR)
     for shown, believed in ((b"a", (b"3", b"a")), (b"b", (b"3", b"b")), (b"", (b"3",))):
-        assert bench.is_live("2", fingerprint=shown).first(fx.Believe).fingerprints == believed
-        assert "Believe" not in bench.take().deeds
-    assert bench.does(ip.Retire, -1, "p3").first(fx.Believe) == fx.Believe(None, ())
+        assert (
+            bench.is_live("2", fingerprint=shown).first(fx.TrustGateways).fingerprints == believed
+        )
+        assert "TrustGateways" not in bench.take().deeds
+    assert bench.does(ip.Retire, -1, "p3").first(fx.TrustGateways) == fx.TrustGateways(None, ())
 
 
 def test_P50_repairs_go_on_as_soon_as_a_peer_hears_a_retired_node_no_more() -> None:
     bench = Bench().is_live("2").does(ip.Retire, -1, "p5")
-    assert bench.is_live("2", heard=peers("1235")).due("repairs") is None
-    assert bench.is_live("2", heard=peers("123")).due("repairs") == 0
+    assert bench.is_live("2", reachable=peers("1235")).due("repairs") is None
+    assert bench.is_live("2", reachable=peers("123")).due("repairs") == 0
 
 
 def test_P11_a_coordinator_that_knows_fewer_nodes_gets_a_heartbeat_first() -> None:
     bench, request = Bench(), ms.CreateRequest(Attempt(1, "p2"), "myapp", "users", 3)
     assert [*map(type, bench.gets(request, "p3").sent(object))] == [ms.Heartbeat, ms.CreateResponse]
     assert bench.is_live("2", known=ALL[:4]).gets(request, "p3").told(ms.Heartbeat) == ["p2"]
-    assert not bench.is_live("2", known=ALL, heard=()).gets(request, "p3").told(ms.Heartbeat)
+    assert not bench.is_live("2", known=ALL, reachable=()).gets(request, "p3").told(ms.Heartbeat)
 
 
 def test_R68_a_goodbye_lasts_from_its_last_heartbeat_and_is_passed_on_with_the_time_left() -> None:
@@ -202,7 +204,7 @@ def test_R68_a_goodbye_lasts_from_its_last_heartbeat_and_is_passed_on_with_the_t
 def test_R68_of_several_reports_of_a_goodbye_the_longest_counts() -> None:
     bench = Bench()
     for left in (5, 9, 7):
-        bench.is_live("2", awaited=(ms.Awaited("p3", left),))
+        bench.is_live("2", awaited=(ms.AwayNode("p3", left),))
     assert bench.beat().awaited == (("p3", 9),)
 
 
@@ -269,5 +271,5 @@ def test_P64_a_node_that_only_the_settings_name_can_be_retired() -> None:
 
 
 def test_R68_no_report_of_a_goodbye_counts_for_a_node_that_this_process_has_heard() -> None:
-    bench = Bench().is_live("3").waits(HOUR).is_live("2", awaited=(ms.Awaited("p3", HOUR),))
+    bench = Bench().is_live("3").waits(HOUR).is_live("2", awaited=(ms.AwayNode("p3", HOUR),))
     assert not maintenance.expected(bench.turn, "p3")

@@ -39,12 +39,12 @@ from tests.protocol.rules.nodes.bench import (
     replica_rows,
 )
 
-ECHO = ms.Echo("later", 3, "", 0)
+ECHO = ms.RollbackNotice("later", 3, "", 0)
 FORGOTTEN = rows.Forgotten(ID)
 
 
-def recalled(epoch: int) -> ms.Recalled:
-    return ms.Recalled((ms.HighestPromise("s9-1-00", 99), ms.HighestPromise(ID, epoch)))
+def recalled(epoch: int) -> ms.LostPromisesResponse:
+    return ms.LostPromisesResponse((ms.HighestPromise("s9-1-00", 99), ms.HighestPromise(ID, epoch)))
 
 
 @pytest.mark.parametrize(
@@ -56,8 +56,14 @@ def recalled(epoch: int) -> ms.Recalled:
         ({"life": 1, "promised": 9}, True),
         ({"life": 3, "store": "new", "promised": 0}, False),
         ({"process": "next", "promised": 9}, True),
-        ({"process": "next", "promised": 9, "trail": (rows.Stay("first", 2),)}, True),
-        ({"process": "next", "trail": (rows.Stay("first", 3), rows.Stay("second", 3))}, False),
+        ({"process": "next", "promised": 9, "trail": (rows.ProcessMark("first", 2),)}, True),
+        (
+            {
+                "process": "next",
+                "trail": (rows.ProcessMark("first", 3), rows.ProcessMark("second", 3)),
+            },
+            False,
+        ),
     ],
 )
 def test_P62_a_peer_is_told_that_its_store_was_further_or_else_it_is_remembered(
@@ -65,14 +71,14 @@ def test_P62_a_peer_is_told_that_its_store_was_further_or_else_it_is_remembered(
 ) -> None:
     before = known("p2", life=2)
     bench = Bench(before).is_live("2", **{"life": 2, **fields})
-    assert bench.sent(ms.Echo) == [ms.Echo("s2", 2, "first", 3)] * behind
+    assert bench.sent(ms.RollbackNotice) == [ms.RollbackNotice("s2", 2, "first", 3)] * behind
     newest = evolve(before, **{name: fields[name] for name in fields.keys() - {"trail"}})
     assert bench.state.nodes["p2"] == (before if behind else newest)
 
 
 @pytest.mark.parametrize("store", ["", "s2"])
 def test_P62_a_store_that_only_others_have_named_is_not_behind(store: str) -> None:
-    assert not Bench(rows.Known("p2", True, store, 1)).is_live("2").sent(ms.Echo)
+    assert not Bench(rows.Known("p2", True, store, 1)).is_live("2").sent(ms.RollbackNotice)
 
 
 @pytest.mark.parametrize(
@@ -105,7 +111,7 @@ def test_P62_no_answer_to_an_earlier_life_counts() -> None:
     bench = (
         Bench(*replica_rows(), FORGOTTEN).is_live("2").merges("3", whole=False).gets(recalled(9))
     )
-    assert bench.having(silent("p2")).gets(ECHO).told(ms.Recall) == ["p2", "p3"]
+    assert bench.having(silent("p2")).gets(ECHO).told(ms.LostPromisesRequest) == ["p2", "p3"]
     assert not bench.gets(ms.SyncDone(1, 0, True)).state.synced
     assert bench.merges("45").state.syncing
 
@@ -182,20 +188,24 @@ def test_P3_P62_all_that_was_reported_or_recorded_is_spent_when_listening_ends(
 def test_P62_all_lost_promises_are_asked_for_again_and_again(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(limits, "RECALL_BATCH", 2)
+    monkeypatch.setattr(limits, "LOST_PROMISES_BATCH", 2)
     ids = tuple(f"s2-{n}-00" for n in "123")
     stored = [row for one in ids for row in replica_rows("12", one, name=f"n{one[3]}")]
     bench = Bench(*stored, rows.Forgotten("s9-1-00"))
-    assert len(bench.gets(ms.Recall(("s9-1-00", *ids))).first(ms.Recalled).promises) == len(ids)
-    asked = [ms.Recall(ids[:2]), ms.Recall(ids[2:])]
-    assert bench.gets(ECHO).restarted().sent(ms.Recall) == asked
-    assert bench.waits(limits.SYNC_TIMEOUT).sent(ms.Recall) == asked
+    assert len(
+        bench.gets(ms.LostPromisesRequest(("s9-1-00", *ids)))
+        .first(ms.LostPromisesResponse)
+        .promises
+    ) == len(ids)
+    asked = [ms.LostPromisesRequest(ids[:2]), ms.LostPromisesRequest(ids[2:])]
+    assert bench.gets(ECHO).restarted().sent(ms.LostPromisesRequest) == asked
+    assert bench.waits(limits.SYNC_TIMEOUT).sent(ms.LostPromisesRequest) == asked
     assert (*bench.state.forgotten,) == ids
 
 
 def test_P62_a_member_with_an_empty_store_asks_at_once_and_promises_when_it_has_rejoined() -> None:
     bench = Bench().listened().gets(ms.RecordUpdate(record(phase="active")))
-    assert bench.waits(0).told(ms.Recall) == ["p2", "p3"]
+    assert bench.waits(0).told(ms.LostPromisesRequest) == ["p2", "p3"]
     rollback.rejoined(bench.turn, bench.replica)
     assert rollback.may_promise(bench.turn, ID)
 
@@ -222,8 +232,8 @@ def test_P62_F111_F157_nothing_that_a_node_coordinates_outlives_its_store() -> N
 
 def test_P62_each_database_is_reported_and_regained_by_itself() -> None:
     other = *replica_rows("12", "s3-1-00", name="other"), rows.Forgotten("s3-1-00")
-    bench = Bench(*replica_rows("13+2"), *other).gets(ms.Recall(("s3-1-00", ID)))
-    assert bench.first(ms.Recalled).promises == ((ID, EPOCH),)
+    bench = Bench(*replica_rows("13+2"), *other).gets(ms.LostPromisesRequest(("s3-1-00", ID)))
+    assert bench.first(ms.LostPromisesResponse).promises == ((ID, EPOCH),)
     bench = Bench(*replica_rows("12"), FORGOTTEN, *other).listened()
     reports = tuple(ms.HighestPromise(one, 9) for one in bench.state.replicas)
-    assert not bench.gets(ms.Recalled(reports)).state.forgotten
+    assert not bench.gets(ms.LostPromisesResponse(reports)).state.forgotten

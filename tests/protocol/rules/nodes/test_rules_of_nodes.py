@@ -9,18 +9,18 @@ from protocol.cluster import known_nodes
 from protocol.limits import SECOND
 from protocol.turn import Turn
 from protocol.wire import messages as ms
-from protocol.wire.node_messages import Awaited, Counted
+from protocol.wire.messages import AwayNode, KnownNode
 from protocol.wire.records import Member, Stamp
-from protocol.wire.rows import Stay
+from protocol.wire.rows import ProcessMark
 from tests.protocol.rules import stories
 from tests.protocol.rules.circumstances import (
     DRAINS,
     HOUR,
     LISTENS,
     comes,
-    heard,
     member,
     passes,
+    reachable,
     recorded,
     without,
 )
@@ -40,7 +40,7 @@ from tests.protocol.rules.moments import (
 
 
 def test_F111_a_store_that_went_back_ends_every_round_with_its_deadline() -> None:
-    echo = comes("p4", ms.Echo("elsewhere", 2, "", 0))
+    echo = comes("p4", ms.RollbackNotice("elsewhere", 2, "", 0))
     for story, who, deed, timer in (
         (stories.moved, "p3", "StoreMembers", "members"),
         (stories.rebuilt, "p1", "StoreMembers", "rebuild"),
@@ -57,18 +57,18 @@ def test_F111_a_store_that_went_back_ends_every_round_with_its_deadline() -> Non
 
 
 def test_P62_a_member_reports_only_promises_that_it_knows_and_only_to_members() -> None:
-    reports = Moment(stories.rolled_back, "p1", "Recalled")
+    reports = Moment(stories.rolled_back, "p1", "LostPromisesResponse")
     forgot = node(forgotten=lambda trial, _: {trial.replica.incarnation: {}})
     reports.unless(forgot, given(sender="p4"), node(replica={}))
     for higher in (
         database(promise=but(epoch=9)),
         recorded(version=lambda _, old: old._replace(epoch=9)),
     ):
-        assert reports.when(higher).first(ms.Recalled).promises[0][1] == 9
+        assert reports.when(higher).first(ms.LostPromisesResponse).promises[0][1] == 9
 
 
 def test_P62_a_member_promises_again_above_all_that_the_others_report() -> None:
-    asks = Moment(stories.rolled_back, "p2", "Recall")
+    asks = Moment(stories.rolled_back, "p2", "LostPromisesRequest")
 
     def reported(epochs: dict[str, int], *changes: Change) -> Trial:
         known = node(forgotten=lambda _, old: dict.fromkeys(old, epochs), syncing=False)
@@ -76,7 +76,7 @@ def test_P62_a_member_promises_again_above_all_that_the_others_report() -> None:
 
     everybody = {"p1": 7, "p3": 9}
     assert reported(everybody).replica.epochs.promise.epoch == 9
-    assert reported({"p1": 7}).told(ms.Recall) == ["p3"]
+    assert reported({"p1": 7}).told(ms.LostPromisesRequest) == ["p3"]
     lost = database(lost="missing")
     for other in (
         LISTENS,
@@ -108,7 +108,7 @@ def test_P6_a_member_stores_a_list_unless_it_knows_better() -> None:
 def test_P1_F187_a_leader_that_has_lost_an_epoch_asks_once_more() -> None:
     answered = Moment(stories.replaced, "p1", "candidate nominated")
     refused = said(granted=False, status=but(promised=20))
-    assert not answered.when(refused, heard("p3")).deeds
+    assert not answered.when(refused, reachable("p3")).deeds
     trial = answered.when(refused)
     assert trial.first(ms.PromiseRequest).epoch == 21
     assert trial.take(said(epoch=21)).deeds == {"epoch lost"}
@@ -117,11 +117,11 @@ def test_P1_F187_a_leader_that_has_lost_an_epoch_asks_once_more() -> None:
 
 def test_R68_a_node_believes_the_goodbye_of_another_that_it_has_never_heard() -> None:
     beat = Moment(stories.falls_asleep, "p2", on=ms.Heartbeat)
-    told = said(awaited=(Awaited("p5", SECOND), Awaited("p9", SECOND)))
+    told = said(awaited=(AwayNode("p5", SECOND), AwayNode("p9", SECOND)))
     unheard = node(peers=lambda _, old: {name: old[name] for name in old if name != "p5"})
     assert not beat.when(told).state.away
     trial = beat.when(told, unheard)
-    assert trial.take(passes("heartbeat")).first(ms.Heartbeat).awaited == (Awaited("p5", SECOND),)
+    assert trial.take(passes("heartbeat")).first(ms.Heartbeat).awaited == (AwayNode("p5", SECOND),)
     assert not trial.take(passes("heartbeat"), node(away={"p5": 1})).first(ms.Heartbeat).awaited
     assert not beat.when(said(away=SECOND)).take(said(away=0)).state.away
 
@@ -149,14 +149,14 @@ def test_P21_a_node_sends_what_is_wanted_and_wants_what_it_lacks() -> None:
     record = knows.when().replica.record
     new, gone = "aaaa-1-00", "bbbb-1-00"
     offer = ms.SyncWant(
-        1, 1, want=(record.incarnation,), have=(new, gone, record.incarnation), gone=()
+        1, 1, want=(record.incarnation,), have=(new, gone, record.incarnation), dropped=()
     )
     trial = knows.when(comes("p2", ms.Dropped(gone))).take(comes("p2", offer))
     assert trial.first(ms.SyncRecords) == ms.SyncRecords(1, 1, (record,), (new,), (gone,))
 
 
 def test_P62_only_members_report_promises_and_only_those_that_were_asked_for() -> None:
-    is_live = Moment(stories.rolled_back, "p2", on=ms.Recalled)
+    is_live = Moment(stories.rolled_back, "p2", on=ms.LostPromisesResponse)
     assert any(is_live.when().state.forgotten.values())
     for other in (given(sender="p4"), node(forgotten={}), node(replica={})):
         assert not any(is_live.when(other).state.forgotten.values())
@@ -171,7 +171,7 @@ def test_P61_a_peer_that_joins_may_have_voted_if_an_earlier_store_of_it_is_known
 
 def test_P61_a_node_that_joins_asks_those_that_an_exchange_has_named() -> None:
     done = Moment(stories.rolled_back, "p2", on=ms.SyncDone)
-    named = said(known=(Counted("p9", "", 0, True),))
+    named = said(known=(KnownNode("p9", "", 0, True),))
     assert "p9" in done.when(named).told(ms.SyncRequest)
     for other in (node(whole=True), node(syncing=False)):
         assert not done.when(named, other).told(ms.SyncRequest)
@@ -180,7 +180,7 @@ def test_P61_a_node_that_joins_asks_those_that_an_exchange_has_named() -> None:
 def test_P62_a_process_that_no_longer_fits_into_the_trail_is_no_rollback() -> None:
     back = Moment(stories.rolled_back, "p2", "store rolled back")
     old = said(store="", life=1, process="long ago")
-    trail = tuple(Stay(str(number), 0) for number in range(limits.TRAIL))
+    trail = tuple(ProcessMark(str(number), 0) for number in range(limits.TRAIL))
     back.unless(both(old, node(trail=trail)))
     back.even_if(both(old, node(trail=trail[1:])), both(old, node(trail=trail), said(promised=99)))
 
@@ -198,5 +198,5 @@ def test_F80_a_node_that_listens_throws_no_data_away() -> None:
     for syncing in (True, False):
         trial = Moment(stories.dropped, "p4", on=ms.Dropped).when()
         trial.given = ip.DataFound(trial.now, (("myapp_users", trial.given.message.incarnation),))
-        trial.take().take(node(syncing=syncing, leftovers=each(since=ago(HOUR))))
+        trial.take().take(node(syncing=syncing, orphans=each(since=ago(HOUR))))
         assert ("Trash" in trial.deeds) != syncing

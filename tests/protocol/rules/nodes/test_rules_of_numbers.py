@@ -182,7 +182,7 @@ def test_F129_a_start_that_waits_for_its_turn_ends_with_its_reason() -> None:
     starts, crowded = Moment(stories.woken, "p2", "Start"), node(starting={*"abcd"})
     record = starts.when().replica.record
     dropped = starts.when(crowded).take(comes("p1", ms.Dropped(record.incarnation)))
-    assert not dropped.state.held | dropped.state.awake
+    assert not dropped.state.queued_starts | dropped.state.awake
     other = starts.when(crowded).take(database(runs_as=7), comes("p1", ms.RecordUpdate(record)))
     assert other.deeds == {"joined in vain"}
     assert other.due("backoff")
@@ -199,7 +199,9 @@ def test_F68_an_only_member_without_its_copy_has_nobody_to_copy_from(
         said(record=but(members=members(digits))),
     )
     assert bool(named.when(news).state.replicas) == copied
-    assert bool(named.when(news, said(record=but(phase="hibernating"))).state.uncopied) == copied
+    assert (
+        bool(named.when(news, said(record=but(phase="hibernating"))).state.unreplicated) == copied
+    )
 
 
 @pytest.mark.parametrize(("replicas", "text"), [(1, "has 1 replica"), (2, "gets 2 replicas")])

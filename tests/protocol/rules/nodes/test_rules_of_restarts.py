@@ -42,7 +42,7 @@ MARKS = (
 
 
 def test_F24_P62_a_store_goes_on_as_it_was_and_remembers_its_last_processes() -> None:
-    trail = tuple(rows.Stay(str(n), n) for n in range(limits.TRAIL))
+    trail = tuple(rows.ProcessMark(str(n), n) for n in range(limits.TRAIL))
     before = evolve(JOINING, life=3, decommissioning=True, trail=trail)
     bench = Bench(before)
     after = bench.state.identity
@@ -98,7 +98,7 @@ def test_P54_a_copy_that_was_not_complete_is_still_missing(
 ) -> None:
     bench = Bench(*stored)
     assert bench.replica.membership.lost == lost
-    assert bool(bench.state.lacking) == bool(lost)
+    assert bool(bench.state.incomplete) == bool(lost)
 
 
 @pytest.mark.parametrize("raft", [0, 7009])
@@ -170,20 +170,22 @@ def test_P12_P13_a_birth_is_dropped_only_if_nobody_can_believe_it_finished(
 
 
 @pytest.mark.parametrize(
-    ("digits", "heard", "goes"),
+    ("digits", "reachable", "goes"),
     [("234", "23", True), ("234", "25", False), ("23+4", "24", False), ("23+1", "23", False)],
 )
 def test_F80_the_copy_of_no_member_goes_while_most_members_are_heard(
-    digits: str, heard: str, goes: bool
+    digits: str, reachable: str, goes: bool
 ) -> None:
-    bench = Bench(record(digits)).does(ip.DataFound, FOUND).listened().waits(HOUR).is_live(heard)
+    bench = (
+        Bench(record(digits)).does(ip.DataFound, FOUND).listened().waits(HOUR).is_live(reachable)
+    )
     assert ("Trash" in bench.does(ip.DataFound, FOUND).deeds) == goes
-    assert (ID in bench.state.leftovers) != goes
+    assert (ID in bench.state.orphans) != goes
 
 
 def test_F80_data_goes_only_after_it_was_found_at_every_look_of_its_grace() -> None:
     bench = Bench(rows.Seen("s2", 1), others="").does(ip.DataFound, FOUND).does(ip.DataFound, ())
-    for pause in (HOUR, limits.LEFTOVER_GRACE - 1):
+    for pause in (HOUR, limits.ORPHAN_GRACE - 1):
         assert "Trash" not in bench.does(ip.DataFound, FOUND, after=pause).deeds
     bench.does(ip.DataFound, ((NAME, "s9-1-00"), *FOUND), after=1)
     assert bench.effects.actions == (fx.Trash(NAME, ID),)

@@ -74,7 +74,7 @@ def test_F111_a_deadline_ends_with_the_states_in_which_it_makes_sense(
 
 def test_P54_F111_a_member_goes_on_asking_for_its_copy_when_its_rounds_end() -> None:
     trial = Moment(stories.rebuilt, "p3", "JoinRequest").when()
-    assert trial.take(comes("p4", ms.Echo("later", 2, "", 0))).due("rebuild")
+    assert trial.take(comes("p4", ms.RollbackNotice("later", 2, "", 0))).due("rebuild")
 
 
 @pytest.mark.parametrize(
@@ -186,7 +186,9 @@ def test_F129_F159_a_database_that_is_gone_is_counted_nowhere(running: set[str])
     join.set_lost(Turn(state, trial.now), trial.replica, "missing")
     state.renew(trial.replica, trial.replica.record.of(members("12")))
     state.remove_replica(trial.replica.incarnation)
-    assert not any((state.awake, state.lacking, state.held, state.alike, state.starting - running))
+    assert not any(
+        (state.awake, state.incomplete, state.queued_starts, state.alike, state.starting - running)
+    )
 
 
 def test_F129_a_start_keeps_others_waiting_no_longer_than_it_lasts() -> None:
@@ -238,4 +240,4 @@ def test_P32_P40_no_stage_on_the_way_to_sleep_is_taken_for_another(
 def test_F129_a_start_that_was_given_up_waits_for_its_turn_no_more() -> None:
     trial = Moment(stories.woken, "p2", "Start").when(node(starting={*"abcd"}))
     rqlited.stop(Turn(trial.state, trial.now), trial.replica)
-    assert (trial.replica.process.queued, trial.state.held) == (None, set())
+    assert (trial.replica.process.queued, trial.state.queued_starts) == (None, set())

@@ -70,7 +70,7 @@ def test_F56_a_new_worker_learns_each_door_that_is_open_or_must_be_acknowledged(
             situation is active,
             trial.replica.process.http,
         )
-    assert asleep(gets(ip.WorkerJoined, 2)).deeds == {"Keys", "Believe"}
+    assert asleep(gets(ip.WorkerJoined, 2)).deeds == {"Keys", "TrustGateways"}
 
 
 def test_P30_each_swing_of_a_door_needs_acknowledgements_of_its_own() -> None:

@@ -93,7 +93,7 @@ def test_F24_a_port_that_was_given_up_and_is_back_is_stored() -> None:
 
 
 def test_F22_an_answer_to_an_earlier_request_for_ports_changes_nothing() -> None:
-    earlier = given(asked=reserving().first(fx.ReservePorts).asked)
+    earlier = given(reservation=reserving().first(fx.ReservePorts).reservation)
     for answer in (ports(), no_ports(), both(ports(), NO_COPY)):
         trial = starting(exits()).take(passes("backoff"))
         assert not trial.take(answer, earlier).deeds

@@ -83,7 +83,9 @@ def second_start(trial: Trial) -> Trial:
     """A client of p1 wakes ``more0`` too."""
     second = named(trial, "more0")
     asked = trial.take(CALLED, said(incarnation=second.incarnation)).first(fx.ReservePorts)
-    return trial.take(gets(ip.PortsReserved, asked.ticket, asked.http, asked.raft, asked.asked))
+    return trial.take(
+        gets(ip.PortsReserved, asked.ticket, asked.http, asked.raft, asked.reservation)
+    )
 
 
 @pytest.mark.parametrize(

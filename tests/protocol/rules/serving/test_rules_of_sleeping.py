@@ -261,7 +261,7 @@ def test_P34_a_reader_counts_until_it_has_closed_the_copy_as_it_was_told() -> No
 
 def test_R39_the_first_read_sets_the_time_of_the_wake_behind_it() -> None:
     read = Moment(stories.read_asleep, "p1", "SealedCopy")
-    visit, soon = instead(ip.Visited), node(config=but(wake_behind=SECOND))
+    visit, soon = instead(ip.SealedReadServed), node(config=but(wake_behind=SECOND))
     assert read.when(visit, soon).take(given(now=plus(1))).due("behind") == SECOND - 1
     for other in (node(config=but(wake_behind=0)), database(state="waking"), given(incarnation="")):
         assert read.when(visit, soon, other).due("behind") is None

@@ -19,9 +19,9 @@ from tests.protocol.rules.circumstances import (
     UNKNOWN,
     comes,
     exits,
-    heard,
     member,
     passes,
+    reachable,
     recorded,
     silent,
     without,
@@ -61,7 +61,10 @@ def test_P40_F158_a_member_starts_for_the_sleep_that_it_is_in() -> None:
 def test_P42_a_member_starts_at_once_only_where_its_group_knows_it() -> None:
     starts = Moment(stories.woken, "p2", "Start")
     starts.unless(
-        given(asked=plus(1)), given(asked=plus(-1)), given(raft=plus(-1)), database(moved_from=7999)
+        given(reservation=plus(1)),
+        given(reservation=plus(-1)),
+        given(raft=plus(-1)),
+        database(moved_from=7999),
     )
     assert starts.when(database(process__state="none")).deeds == {"ReleasePorts"}
     assert not starts.when().effects.writes
@@ -187,7 +190,7 @@ def test_P33_of_two_members_the_one_that_is_behind_follows() -> None:
     assert starting.when(sleeps, said(state="absent")).told(ms.WakeIntent) == ["p1"]
     again = both(sleeps, database(hung=1, waiters=[]), silent("p1"), silent("p3"))
     assert not starting.when(again).deeds, "F350"
-    for reason in (database(waiters=[1]), said(slept=plus(2)), database(hung=0), heard("p1")):
+    for reason in (database(waiters=[1]), said(slept=plus(2)), database(hung=0), reachable("p1")):
         assert starting.when(again, reason).told(ms.WakeIntent) == ["p1"]
     for other in (
         said(slept=0),
