@@ -8,7 +8,9 @@ from attrs import evolve
 
 from protocol import inputs as ip
 from protocol.limits import SECOND
-from protocol.state.rounds import PromiseRound, RebuildRound, ReplacementRound, SleepRound
+from protocol.membership.plan import Step
+from protocol.state import rounds
+from protocol.state.rounds import PromiseRound, SleepRound
 from protocol.wire.messages import PrepareDrop
 from protocol.wire.records import Member, Preference
 from tests.protocol.rules.moments import Change, Trial, ago, but, database, node, peer, plus, said
@@ -30,8 +32,13 @@ UNSTEADY = (
 )
 """The member does not serve, or a sleep is being prepared."""
 SEEKS_EPOCH = database(epochs__round=PromiseRound(99, "wake"))
-REPLACES = database(replacement=ReplacementRound())
-TAKES_IN = database(rebuilding=RebuildRound(Member("p2", "hp2", 1), "another"))
+RECRUITING = {"membership__stage": "recruiting", "change": rounds.Change(offers={})}
+REPLACES = database(**RECRUITING)
+TAKES_IN = database(
+    membership__stage="removing",
+    change=rounds.Change(Member("p2", "hp2", 1), "another", step=Step("admit", ()), epoch=98),
+)
+NO_CHANGE = database(membership__stage="stable", change=None)
 FULL = node(config=but(max_databases=0))
 
 

@@ -15,6 +15,7 @@ from tests.protocol.rules.circumstances import (
     DRAINS,
     HOUR,
     LISTENS,
+    NO_CHANGE,
     OTHER_EPOCHS,
     OUTBID,
     REPLACES,
@@ -134,12 +135,12 @@ def test_P51_only_the_leader_seeks_an_epoch_for_it() -> None:
     seeks = Moment(stories.rebuilt, "p1", "PromiseRequest", ip.Probed)
     seeks.unless(
         *UNSTEADY,
-        database(rebuilding=None),
+        NO_CHANGE,
         given(token=plus(1)),
-        database(rebuilding=but(record=lambda trial, _: trial.replica.record)),
+        database(membership__stage="joining"),
     )
     for hindrance in (given(ok=False), given(leader=False), SEEKS_EPOCH, CLOSING):
-        assert seeks.when(hindrance).replica.membership.rebuilding is None
+        assert seeks.when(hindrance).replica.membership.change is None
 
 
 def test_P51_the_former_voter_is_removed_with_those_that_no_record_names() -> None:
@@ -148,26 +149,26 @@ def test_P51_the_former_voter_is_removed_with_those_that_no_record_names() -> No
         *UNSTEADY,
         *OTHER_EPOCHS,
         OUTBID,
-        database(rebuilding=None),
+        NO_CHANGE,
         without("p3"),
         silent("p2"),
         said(status=but(ready=False)),
         said(granted=False),
     )
     for hindrance in (CLOSING, silent("p2")):
-        assert removes.when(hindrance).replica.membership.rebuilding is None
+        assert removes.when(hindrance).replica.membership.change is None
     order = removes.when(database(voters=lambda _, old: (*old, "p9.late"))).first(fx.RemoveVoters)
     assert [one[:2] for one in order.node_ids] == ["p3", "p9"]
 
 
 def test_P53_the_new_list_is_stored_once_and_only_after_the_removal() -> None:
     stores = Moment(stories.rebuilt, "p1", "StoreMembers")
-    stores.unless(given(epoch=plus(1)), given(epoch=plus(-1)), database(rebuilding=None))
+    stores.unless(given(epoch=plus(1)), given(epoch=plus(-1)), NO_CHANGE)
     assert not stores.when().take().deeds
     for failure in (given(ok=False), OUTBID):
         failed = stores.when(failure)
         assert failed.deeds == {"member not taken in"}
-        assert failed.replica.membership.rebuilding is None
+        assert failed.replica.membership.change is None
 
 
 def test_P6_the_order_to_join_needs_a_majority_of_the_others() -> None:
@@ -178,13 +179,13 @@ def test_P6_the_order_to_join_needs_a_majority_of_the_others() -> None:
         said(stored=False),
         given(sender="p3"),
         given(sender="p4"),
-        database(rebuilding=None),
-        database(rebuilding=but(record=None)),
-        database(rebuilding=but(stored=set())),
+        NO_CHANGE,
+        database(membership__stage="removing", change=but(record=None)),
+        database(change=but(stored=set())),
     )
     done = orders.when()
     assert done.deeds >= {"RecordUpdate", "member taken in anew"}
-    assert done.due("rebuild") == limits.JOIN_LEASE
+    assert done.due("change") == limits.JOIN_LEASE
     assert (
         done.first(ms.JoinOrder).index
         == Moment(stories.rebuilt, "p1", on=ip.VotersRemoved).when().given.applied
@@ -212,9 +213,10 @@ def test_P52_the_next_member_need_not_wait_once_this_one_has_its_copy() -> None:
     orders = Moment(stories.rebuilt, "p1", "JoinOrder")
     status = Moment(stories.rebuilt, "p3", "copy complete").when().first(ms.ReplicaStatus)
     news = given(sender="p3", message=status)
-    assert orders.when().take(news).replica.membership.rebuilding is None
-    for other in (given(sender="p2"), said(promised=1), database(rebuilding=but(order=None))):
-        assert orders.when().take(news, other).replica.membership.rebuilding is not None
+    assert orders.when().take(news).replica.membership.change is None
+    storing = database(membership__stage="storing", change=but(order=None))
+    for other in (given(sender="p2"), said(promised=1), storing):
+        assert orders.when().take(news, other).replica.membership.change is not None
 
 
 def test_P53_a_member_obeys_only_the_order_that_it_waits_for() -> None:
@@ -260,4 +262,4 @@ def test_R44_a_newcomer_is_sent_away_if_the_member_is_back() -> None:
     back = Moment(stories.replaced, "p1", "RemoveVoters").when(reachable("p3"))
     assert back.first(ms.RecordUpdate).record.peers == ("p1", "p2", "p3")
     assert "RemoveVoters" not in back.deeds
-    assert back.replica.membership.rebuilding is None
+    assert back.replica.membership.change is None

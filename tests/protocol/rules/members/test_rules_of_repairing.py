@@ -9,13 +9,14 @@ import pytest
 from protocol import effects as fx
 from protocol import inputs as ip
 from protocol import limits
-from protocol.state.rounds import Backoff, ReplacementRound
+from protocol.state.rounds import Backoff
 from protocol.wire import messages as ms
 from protocol.wire.records import Member
 from tests.protocol.rules import stories
 from tests.protocol.rules.circumstances import (
     HOUR,
     OUTBID,
+    RECRUITING,
     comes,
     member,
     passes,
@@ -37,7 +38,7 @@ from tests.protocol.rules.members.steps import (
 )
 from tests.protocol.rules.moments import Change, Trial, both, but, database, each, node, peer, said
 
-AWAKE = {"state": "active", "process": "ready", "leader": True}
+AWAKE = {"state": "active", "process__state": "ready", "leader": True}
 
 
 def looked(starts: int, *twins: Change) -> Trial:
@@ -76,7 +77,7 @@ def test_R44_sleeping_databases_get_only_the_starts_that_other_repairs_leave() -
         trial.state.repairs.add(twin(trial, state="waking").incarnation)
 
     assert len(woken(looked(2, another(), another()))) == 2
-    for other in (another(**AWAKE), another(**AWAKE, replacement=ReplacementRound()), waking):
+    for other in (another(**AWAKE), another(**AWAKE, **RECRUITING), waking):
         assert len(woken(looked(2, another(), other))) == 1
 
 
@@ -136,7 +137,7 @@ def test_P54_a_newcomer_is_named_once_with_its_host_and_a_stamp_of_its_own() -> 
 def test_P53_a_member_that_is_taken_back_gets_a_new_copy_whatever_its_stamp() -> None:
     seeks = at(stories.replaced, "p1", "PromiseRequest", ms.ReplacementOffer)
     trial = seeks.when(said(room=0), reachable("p3"), member("p3", join=4), voteless("p3", HOUR))
-    assert trial.replica.membership.rebuilding.offer.join == 0
+    assert trial.replica.membership.change.request.join == 0
 
 
 def test_R44_a_node_offers_only_the_room_that_is_left_and_none_beside_its_old_copy() -> None:

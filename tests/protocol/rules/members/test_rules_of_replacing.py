@@ -20,6 +20,7 @@ from tests.protocol.rules.circumstances import (
     FULL,
     HOUR,
     LISTENS,
+    NO_CHANGE,
     OTHER_EPOCHS,
     OUTBID,
     REPLACES,
@@ -123,55 +124,55 @@ def test_R44_a_node_offers_the_room_that_it_has() -> None:
 
 def test_R44_the_leader_waits_for_all_that_could_offer() -> None:
     seeks = Moment(stories.replaced, "p1", "PromiseRequest", ms.ReplacementOffer)
-    seeks.unless(UNKNOWN, reachable("p5"), database(replacement=None), given(sender="p2"))
+    seeks.unless(UNKNOWN, reachable("p5"), NO_CHANGE, given(sender="p2"))
     seeks.even_if(
         both(reachable("p5"), peer("p5", decommissioning=True)),
         both(reachable("p5"), peer("p5", syncing=True)),
     )
-    assert seeks.when().take().due("replace") == limits.REBUILD_WINDOW
-    assert seeks.when().take(passes("replace")).replica.membership.replacement is None
+    assert seeks.when().take().due("change") == limits.REBUILD_WINDOW
+    assert seeks.when().take(passes("change")).replica.membership.change is None
     back = seeks.when(reachable("p3"))
-    assert (back.deeds, back.replica.membership.replacement) == (set(), None)
+    assert (back.deeds, back.replica.membership.change) == (set(), None)
 
 
 def test_F68_F171_without_room_the_leader_pauses_until_another_node_is_there() -> None:
     seeks = Moment(stories.replaced, "p1", "PromiseRequest", ms.ReplacementOffer)
-    for why, pause in ((said(room=0), limits.ROOMLESS), (passes("replace"), limits.REPAIR_REPEAT)):
+    for why, pause in ((said(room=0), limits.ROOMLESS), (passes("change"), limits.REPAIR_REPEAT)):
         none = seeks.when(why)
         assert none.deeds == {"no replacement"}
         assert none.replica.membership.offers.until == none.now + pause
         assert not none.take(LOOKS).deeds
         assert none.take(LOOKS, reachable("p5")).deeds == {"Probe"}
-        other = database(membership=but(offers=but(reachable=("p5",))))
+        other = database(membership=but(offers=but(live=("p5",))))
         assert none.take(LOOKS, other, silent("p5")).deeds == {"Probe"}
 
 
 def test_P53_without_room_a_member_that_lost_its_vote_is_taken_back() -> None:
     seeks = Moment(stories.replaced, "p1", "PromiseRequest", ms.ReplacementOffer)
     back = both(said(room=0), reachable("p3"), voteless("p3", HOUR))
-    work = seeks.when(back).replica.membership.rebuilding
+    work = seeks.when(back).replica.membership.change
     assert work is not None
-    assert (work.offer.peer, work.offer.join) == ("p3", 0)
+    assert (work.request.peer, work.request.join) == ("p3", 0)
     for other in (silent("p3"), database(absent={"p3"})):
-        assert seeks.when(back, other).replica.membership.rebuilding is None
+        assert seeks.when(back, other).replica.membership.change is None
 
 
 def test_F354_a_member_that_comes_back_ends_the_pause_once() -> None:
     seeks = Moment(stories.replaced, "p1", "PromiseRequest", ms.ReplacementOffer)
     back = both(reachable("p3"), voteless("p3", HOUR))
     assert seeks.when(said(room=0)).take(LOOKS, back).deeds == {"Probe"}
-    assert not seeks.when(said(room=0), back).take(LOOKS, database(rebuilding=None)).deeds
+    assert not seeks.when(said(room=0), back).take(LOOKS, NO_CHANGE).deeds
 
 
 def test_R44_the_node_with_the_most_room_is_named() -> None:
     names = Moment(stories.replaced, "p1", "RecordUpdate", ms.PromiseResponse)
-    names.unless(*UNSTEADY, OUTBID, reachable("p3"), database(replacement=None))
+    names.unless(*UNSTEADY, OUTBID, reachable("p3"), NO_CHANGE)
     for room, chosen in ((99, "p4"), (101, "p5")):
         more = {"p5": ms.ReplacementOffer("", "hp5", room)}
-        done = names.when(database(replacement=but(offers=lambda _, old, more=more: old | more)))
+        done = names.when(database(change=but(offers=lambda _, old, more=more: old | more)))
         assert done.replica.record.peers[3:] == (chosen,)
         assert [dict(one.fields) for one in done.effects.decisions] == [{"peer": chosen}]
-        assert done.replica.membership.replacement is None
+        assert done.replica.membership.change is None
 
 
 def test_R44_a_newcomer_has_its_time_to_ask() -> None:
@@ -188,7 +189,7 @@ def test_P52_only_a_leader_at_rest_removes_a_stray_voter() -> None:
     stray = given(voters=lambda _, old: (*old, "p9.late"))
     assert "PromiseRequest" in sample.when(stray).deeds
     for other in (*UNSTEADY, REPLACES, TAKES_IN, SEEKS_EPOCH, given(leader=False)):
-        assert sample.when(stray, other).due("replace") is None
+        assert sample.when(stray, other).due("change") is None
 
 
 def test_F68_a_database_is_woken_for_a_repair_only_if_that_can_help() -> None:
@@ -221,7 +222,7 @@ def test_F68_wakes_in_vain_come_less_and_less_often() -> None:
     wakes = Moment(stories.replaced_asleep, "p1", "woken for a repair")
 
     def tried(over: int, pause: int, nodes: tuple[str, ...] = ("p1", "p2", "p4")) -> Change:
-        return database(membership=but(wake=but(until=ago(over), reachable=nodes, pause=pause)))
+        return database(membership=but(wake=but(until=ago(over), live=nodes, pause=pause)))
 
     wakes.unless(tried(-SECOND, HOUR))
     for before, pause in (
@@ -273,7 +274,7 @@ def test_R44_a_member_that_has_nothing_of_a_sleeping_database_has_it_woken() -> 
 def test_F190_a_repaired_database_is_asked_to_sleep_for_a_while() -> None:
     asks = Moment(stories.replaced_asleep, "p1", "SleepRequest")
     asks.unless(voteless("p4", 0), wanted(4), node(repairs=set()), database(state="waking"))
-    assert "Probe" in asks.when(voteless("p4", 0), database(rebuilding=None)).deeds
+    assert "Probe" in asks.when(voteless("p4", 0), NO_CHANGE).deeds
     assert "Probe" not in asks.when(voteless("p4", 0), TAKES_IN).deeds
     assert asks.when().state.repairs
     assert asks.when(database(state="hibernating", process__state="stopping")).state.repairs
@@ -323,20 +324,20 @@ def test_F292_the_member_that_leaves_is_not_waited_for() -> None:
 def test_R68_a_leader_that_has_to_leave_gives_up_the_lead_but_not_again_at_once() -> None:
     yields = Moment(stories.leader_drained, "p1", "Terminate", ms.PromiseResponse)
     yields.unless(*UNSTEADY)
-    assert yields.when(CLOSING).replica.membership.replacement is None
+    assert yields.when(CLOSING).replica.membership.change is None
     seeks = Moment(stories.shrunk, "p1", "PromiseRequest")
-    before = database(membership=seeks.when(DRAINS).replica.membership)
+    before = database(lead=seeks.when(DRAINS).replica.membership.lead)
     seeks.unless(both(before, DRAINS))
-    seeks.even_if(before, both(database(membership=seeks.when().replica.membership), DRAINS))
+    seeks.even_if(before, both(database(lead=seeks.when().replica.membership.lead), DRAINS))
 
 
 def test_P53_P6_a_member_has_left_when_its_voter_has_and_most_have_stored_that() -> None:
     gone = Moment(stories.shrunk, "p1", "RemoveVoters").when(without("p5"))
-    assert (gone.deeds, gone.replica.membership.replacement) == (set(), None)
+    assert (gone.deeds, gone.replica.membership.change) == (set(), None)
     stores = Moment(stories.shrunk, "p1", "StoreMembers")
-    for failure in (given(ok=False), OUTBID, without("p5"), database(replacement=None)):
+    for failure in (given(ok=False), OUTBID, without("p5"), NO_CHANGE):
         failed = stores.when(failure)
-        assert (failed.deeds, failed.replica.membership.replacement) == (set(), None)
+        assert (failed.deeds, failed.replica.membership.change) == (set(), None)
     left = Moment(stories.shrunk, "p1", "RecordUpdate", ms.MembersStored)
     left.unless(
         *OTHER_EPOCHS,
@@ -344,9 +345,9 @@ def test_P53_P6_a_member_has_left_when_its_voter_has_and_most_have_stored_that()
         said(stored=False),
         given(sender="p2"),
         given(sender="p5"),
-        database(replacement=but(record=None)),
+        database(membership__stage="removing", change=but(record=None)),
     )
-    assert left.when().replica.membership.replacement is None
+    assert left.when().replica.membership.change is None
 
 
 def test_R44_a_newcomer_knows_after_a_restart_that_it_has_no_copy() -> None:

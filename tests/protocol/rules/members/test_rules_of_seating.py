@@ -101,28 +101,6 @@ ALONE = both(without("p2"), without("p3"), database(voters=lambda _, old: old[:1
 FIVE = both(voter("p4"), voter("p5"))
 
 
-@pytest.mark.parametrize(
-    ("why", "expected"),
-    [
-        (both(candidate("p4"), gone("p2")), "p1 p4 p3"),
-        (both(candidate("p4"), candidate("p5"), gone("p2"), wanted(5)), "p1 p4 p3 p5"),
-        (both(candidate("p4"), wanted(4)), "p1 p2 p3 p4"),
-        (both(candidate("p4"), is_decommissioning("p2")), "p1 p2 p3 p4"),
-        (both(candidate("p4"), is_decommissioning("p2"), silent("p3")), "p1 p2 p3"),
-        (both(candidate("p4"), ALONE, DRAINS, wanted(1)), "p1 p4"),
-        (both(voter("p4"), gone("p2")), "p1 p3 p4"),
-        (both(voter("p4"), voteless("p4", HOUR)), "p1 p2 p3 p4"),
-        (both(voter("p4"), gone("p2"), wanted(4), candidate("p5")), "p1 p2 p3 p4 p5"),
-    ],
-)
-def test_R44_who_joins_gets_the_place_of_a_lost_member_or_a_free_one(
-    why: Change, expected: str
-) -> None:
-    trial = leading(why)
-    members = observe.seated(turn_of(trial), trial.replica, Member("p4", "hp4", 7044))
-    assert " ".join(one.peer for one in members) == expected
-
-
 def test_P50_only_members_with_a_say_bear_witness_that_a_machine_is_gone() -> None:
     def lost(*changes: Change) -> tuple[str, ...]:
         trial = leading(gone("p3"), peer("p2", reachable=frozenset({"p3"})), *changes)
@@ -158,35 +136,9 @@ def test_F189_a_copy_is_due_for_a_lost_member_also_once_a_newcomer_is_named() ->
     assert not observe.copy_due(turn_of(trial), trial.replica)
 
 
-@pytest.mark.parametrize(("replicas", "kept"), [(2, ()), (3, ()), (4, ("p4",))])
-def test_R44_silent_newcomers_stay_listed_only_for_free_places(
-    replicas: int, kept: tuple[str, ...]
-) -> None:
-    record = leading(candidate("p4"), candidate("p5"), wanted(replicas)).replica.record
-    assert tuple(one.peer for one in observe.members_with(record, []))[3:] == kept
-
-
-@pytest.mark.parametrize(
-    ("why", "expected"),
-    [
-        (candidate("p4"), ""),
-        (both(candidate("p4"), wanted(2), silent("p2")), ""),
-        (both(candidate("p4"), wanted(2)), "p3"),
-        (both(FIVE, voteless("p2", HOUR), is_decommissioning("p3")), "p2"),
-        (both(voter("p4"), silent("p2")), "p4"),
-        (both(wanted(2), recorded(members=lambda _, old: old[::-1])), "p2"),
-    ],
-)
-def test_R9_a_lost_member_leaves_first_the_leader_last_and_no_newcomer_counts(
-    why: Change, expected: str
-) -> None:
-    trial = leading(why)
-    assert surplus.of(turn_of(trial), trial.replica) == expected
-
-
 def test_P6_a_member_leaves_on_the_word_of_most_of_those_that_stay() -> None:
     trial = leading(voter("p4"), database(reported=8)).take(LOOKS).take(sampled())
-    assert trial.due("replace") == limits.REBUILD_WINDOW
+    assert trial.due("change") == limits.REBUILD_WINDOW
     trial.take(serves("p4")).take(serves("p2"))
     assert [one[:2] for one in trial.first(fx.RemoveVoters).node_ids] == ["p4"]
     assert trial.take(removed).told(ms.StoreMembers) == ["p2", "p3"]
@@ -201,11 +153,11 @@ def test_R68_a_leader_closes_its_door_when_it_gives_up_the_lead() -> None:
 
 def test_P52_taking_a_member_in_ends_with_its_time_or_with_the_process() -> None:
     trial = asked_by("p3", database(state="idle"))
-    assert trial.due("rebuild") == limits.REBUILD_WINDOW
+    assert trial.due("change") == limits.REBUILD_WINDOW
     assert trial.replica.membership.requested_at == {"p3": trial.now}
-    for end in (expires("rebuild"), exits()):
+    for end in (expires("change"), exits()):
         trial = asked_by("p3").take(end)
-        assert (trial.replica.membership.rebuilding, trial.due("rebuild")) == (None, None)
+        assert (trial.replica.membership.change, trial.due("change")) == (None, None)
 
 
 @pytest.mark.parametrize(
@@ -259,10 +211,10 @@ def test_F185_a_second_member_has_time_for_its_copy_and_then_keeps_it(why: Chang
 def test_P52_all_stray_voters_are_removed_under_an_epoch_within_a_deadline() -> None:
     strays = "p3.former", "p9.late"
     trial = leading(database(voters=lambda _, old: (*old, *strays))).take(sampled())
-    assert trial.due("replace") == limits.REBUILD_WINDOW
+    assert trial.due("change") == limits.REBUILD_WINDOW
     assert trial.take(serves("p2")).first(fx.RemoveVoters).node_ids == strays
-    assert trial.due("replace")
-    assert (trial.take(removed).deeds, trial.due("replace")) == (set(), None)
+    assert trial.due("change")
+    assert (trial.take(removed).deeds, trial.due("change")) == (set(), None)
 
 
 def test_R44_a_newcomer_that_is_not_needed_any_more_is_struck_from_the_list() -> None:
@@ -324,11 +276,11 @@ def test_P51_only_the_removal_of_this_epoch_counts_and_gives_the_index_to_wait_f
     assert trial.take(stores("p2")).first(ms.JoinOrder).index == 77
     assert "member replaced" in trial.deeds
     has_copy = comes("p4", ms.ReplicaStatus(trial.replica.incarnation, 9, "active"))
-    assert trial.take(has_copy).due("rebuild") is None
+    assert trial.take(has_copy).due("change") is None
 
 
 def test_F185_a_newcomer_that_copies_is_no_stray_voter() -> None:
     copies = both(voter("p4"), member("p4", raft=0))
-    assert leading(copies).take(sampled()).due("replace") is None
+    assert leading(copies).take(sampled()).due("change") is None
     trial = leading(copies, database(voters=lambda _, old: (*old, "p9.late"))).take(sampled())
     assert trial.take(serves("p2")).first(fx.RemoveVoters).node_ids == ("p9.late",)

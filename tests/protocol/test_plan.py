@@ -1,0 +1,134 @@
+"""The membership planner is a pure function, so its tests are tables of groups (R9, R44, R68)."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator
+from itertools import product
+from typing import Any, get_args, get_type_hints
+
+import pytest
+
+from protocol.membership.plan import Group, Step, plan
+from protocol.wire.records import Member, Preference, enough
+from tests.protocol.rules.nodes.bench import ID, peers, record
+
+EPOCH = 9
+
+
+def group(
+    members: str,
+    wanted: int = 3,
+    *,
+    down: str = "",
+    dead: str = "",
+    decommissioning: str = "",
+    voteless: str = "",
+    **fields: Any,
+) -> Group:
+    """What the leader p1 knows. Nodes are digits: in ``12+4``, p1 and p2 have joined, and p4 is a
+    candidate. A dead member is down too, unless it is dead because it has no vote."""
+    listed = record(members, phase="active", preference=Preference(1, replicas=wanted))
+    unreachable = {*peers(down), *peers(dead)} - {*peers(voteless)}
+    return Group(
+        listed,
+        "p1",
+        [peer for peer in listed.peers if peer not in unreachable],
+        peers(dead),
+        peers(decommissioning),
+        tuple(one.node_id(ID) for one in listed.joined if one.peer not in peers(voteless)),
+        peers(voteless),
+        **fields,
+    )
+
+
+def digits(step: Step) -> str:
+    return "".join(one.peer[1:] for one in step.members)
+
+
+@pytest.mark.parametrize(
+    ("members", "facts", "expected"),
+    [
+        ("123+4", {"dead": "2"}, "143"),
+        ("123+45", {"dead": "2", "wanted": 5}, "1435"),
+        ("123+4", {"wanted": 4}, "1234"),
+        ("123+4", {"decommissioning": "2"}, "1234"),
+        ("123+4", {"decommissioning": "2", "down": "3"}, "123"),
+        ("1+4", {"decommissioning": "1", "wanted": 1}, "14"),
+        ("1234", {"dead": "2"}, "134"),
+        ("1234", {"dead": "4", "voteless": "4"}, "1234"),
+        ("1234+5", {"dead": "2", "wanted": 4}, "12345"),
+    ],
+)
+def test_R44_a_joiner_gets_the_place_of_a_dead_member_or_a_free_one(
+    members: str, facts: dict[str, Any], expected: str
+) -> None:
+    step = plan(group(members, **facts, request=Member("p4", "hp4", 7044)), EPOCH)
+    assert step is not None
+    assert (step.kind, digits(step)) == ("admit" if "4" in expected else "nominate", expected)
+
+
+@pytest.mark.parametrize(("wanted", "expected"), [(3, "123"), (4, "1234")])
+def test_R44_candidates_that_are_down_stay_listed_only_for_free_places(
+    wanted: int, expected: str
+) -> None:
+    step = plan(group("123+45", wanted, down="45", offers=()))
+    assert step is not None
+    assert (step.kind, digits(step)) == ("nominate", expected)
+
+
+@pytest.mark.parametrize(
+    ("members", "facts", "expected"),
+    [
+        ("123+4", {}, ""),
+        ("123+4", {"wanted": 2, "down": "2"}, ""),
+        ("123+4", {"wanted": 2}, "p3"),
+        ("12345", {"dead": "2", "voteless": "2", "decommissioning": "3"}, "p2"),
+        ("1234", {"down": "2"}, "p4"),
+        ("321", {"wanted": 2}, "p2"),
+    ],
+)
+def test_R9_a_dead_member_leaves_first_the_leader_last_and_no_candidate_counts(
+    members: str, facts: dict[str, Any], expected: str
+) -> None:
+    step = plan(group(members, **facts))
+    assert step is not None
+    assert (step.kind, step.leaver) == ("remove" if expected else "nominate", expected)
+
+
+def all_groups() -> Iterator[Group]:
+    """Up to five members in every combination of states, for each replication factor, with each
+    event that can lead to a step."""
+    states = ("healthy", "down", "dead", "decommissioning", "voteless")
+    for size, wanted in product(range(1, 6), repeat=2):
+        joined = "12345"[:size]
+        for chosen in product(("healthy", "decommissioning"), *[states] * (size - 1)):
+            facts: dict[str, Any] = {
+                state: "".join(n for n, one in zip(joined, chosen, strict=True) if one == state)
+                for state in states[1:]
+            }
+            yield group(joined, wanted, **facts)
+            yield group(joined, wanted, **facts, offers=(Member("p6", "hp6", 0),))
+            yield group(joined + "+6", wanted, **facts, request=Member("p6", "hp6", 7044))
+            if size > 1:
+                yield group(joined, wanted, **facts, request=Member("p2", "hp2", 7044))
+
+
+def test_P5_P53_every_step_for_every_group_of_up_to_five_members_is_safe() -> None:
+    kinds: Counter[str] = Counter()
+    for one in all_groups():
+        if (step := plan(one, EPOCH)) is None:
+            continue
+        kinds[step.kind] += 1
+        after = one.record.of(step.members)
+        old, new = {*one.record.joined}, {*after.joined}
+        assert len({m.peer for m in old} - {m.peer for m in new}) <= 1, ("one leaves", one)
+        assert new - old <= {step.joiner}, ("only the joiner joins", one)
+        assert len({*after.peers}) == len(after.peers), ("a node is listed once", one)
+        assert {m.node_id(ID) for m in old - new} <= {*step.remove_voters}, ("P53", one)
+        assert not {m.node_id(ID) for m in new} & {*step.remove_voters}, ("others vote", one)
+        assert after.counts("p1"), ("the leader cannot remove its own vote", one)
+        assert len(new) >= min(len(old), one.record.wanted), ("it does not shrink", one)
+        if step.kind == "remove":
+            assert enough(one.live, after), ("the others are a quorum", one)
+    assert kinds.keys() == {*get_args(get_type_hints(Step)["kind"])} - {"purge"}
