@@ -232,7 +232,7 @@ def test_nothing_points_to_the_machine_it_was_written_on() -> None:
         for a, b in (
             ("npm", "js.org"),
             ("pypi", ".org"),
-            ("python", "hosted"),
+            ("pythonhos", "ted"),
             ("crates", ".io"),
             ("proxy.", "golang"),
         )
