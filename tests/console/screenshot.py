@@ -17,7 +17,7 @@ from tests.cluster.cluster_world import cluster
 from tests.console.console_world import TABLE, program
 
 PICTURE: Final = Path(__file__).parents[2] / "specs" / "guide" / "console.png"
-DATABASES: Final = 48
+DATABASES: Final = 20
 
 
 def photograph(link: str) -> None:
@@ -43,7 +43,7 @@ async def main(directory: Path) -> None:
                 await trio.sleep(0.5)
 
         async with trio.open_nursery() as clients:
-            for number in (2, 7, 19, 23, 36):
+            for number in (2, 7, 15):
                 clients.start_soon(keep_busy, number)
             await trio.sleep(10)
             link = (await node_rpc(nodes[0], "console"))["link"]
