@@ -12,4 +12,4 @@ workload:
 faults:
   - {steal: raft, at: 44513ms, node: n1, database: shop/orders, for: 8s}
   - {kill: node, at: 13065ms, node: n1}
-  - {remove: binary, at: {event: "birth confirmed", nth: 2, after: 60ms}, node: n1, for: 45s}
+  - {remove: binary, at: {event: "creation confirmed", nth: 2, after: 60ms}, node: n1, for: 45s}

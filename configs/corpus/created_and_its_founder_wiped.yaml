@@ -14,6 +14,6 @@ faults:
   - {crash: machine, at: {event: Probe}, node: n1, back: 20s}
   - {wipe: disk, at: 22121ms, node: n1}
 expect:
-  - {seen: "birth finished"}
+  - {seen: "creation finished"}
   - {seen: "copy complete", node: n1}
   - {acknowledged: 1, database: shop/users}

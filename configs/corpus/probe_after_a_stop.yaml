@@ -15,7 +15,7 @@ faults:
   - {partition: out, at: {event: Probe, nth: 3}, node: n4, for: 8s, back: 5s, factor: 5, side: [n3, n2, n4]}
   - {wipe: disk, at: {event: woken, after: 1ms}, node: n1, for: 25s, back: 20s, factor: 5}
   - {crash: machine, at: {event: ProcessExited, nth: 4, after: 60ms}, node: n4, for: 8s, back: 20s, factor: 50}
-  - {pause: worker, at: {event: "falling asleep", nth: 3}, node: n5, database: shop/users, for: 8s, back: 0, factor: 5}
+  - {pause: worker, at: {event: "sleep committed", nth: 3}, node: n5, database: shop/users, for: 8s, back: 0, factor: 5}
   - {crash: machine, at: {event: "database created", nth: 5}, node: n4, for: 2s, back: 0, factor: 5}
   - {crash: machine, at: {event: ProcessExited, nth: 3}, node: n3, for: 8s, back: 0, factor: 50}
   - {fill: disk, at: 56045ms, node: n5, for: 8s, back: 0, factor: 50}

@@ -11,7 +11,7 @@ workload:
   - {database: myapp/users, node: n2, at: 35s, until: 40s, every: 50ms, writes: 1}
 faults:
   - {wipe: disk, node: n3, at: 9s, back: 1s}
-  - {crash: machine, node: n1, at: {event: member taken in anew}, back: 15s}
+  - {crash: machine, node: n1, at: {event: member readmitted}, back: 15s}
 expect:
   - {never: copy complete, at: 25s}
   - {seen: copy complete, node: n3, times: 1}

@@ -11,7 +11,7 @@ workload:
   - {database: myapp/users, node: n1, at: 200s, queries: 3}
 faults:
   - {crash: machine, node: n3, at: 20s, back: never}
-  - {crash: machine, node: n1, at: {event: member taken in anew}, back: 12s}
+  - {crash: machine, node: n1, at: {event: member readmitted}, back: 12s}
   - {crash: machine, node: n2, at: 180s, back: never}
 expect:
   - {seen: copy complete, at: 170s}

@@ -16,6 +16,6 @@ faults:
   - {wipe: disk, at: 20s, node: n2, back: 500ms}
 expect:
   - {seen: port replaced, node: n3, at: 18s}
-  - {seen: start put off, node: n3, after: 20s}
+  - {seen: start postponed, node: n3, after: 20s}
   - {answered: all}
   - {acknowledged: 20, database: shop/orders}

@@ -9,9 +9,9 @@ nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeou
 workload:
   - {database: myapp/users, node: n2, at: 4s, until: 6s, every: 50ms, writes: 1}
 faults:
-  - {crash: machine, node: n1, at: {event: falling asleep, after: 5ms}, back: 60s}
+  - {crash: machine, node: n1, at: {event: sleep committed, after: 5ms}, back: 60s}
 expect:
-  - {seen: falling asleep, node: n3, at: 20s}
+  - {seen: sleep committed, node: n3, at: 20s}
   - {never: hibernated, at: 20s}
   - {seen: started after the others, node: n2}
   - {seen: started after the others, node: n3}

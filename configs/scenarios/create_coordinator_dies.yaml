@@ -10,9 +10,9 @@ workload:
   - {database: myapp/users, node: n3, at: 4s, writes: 1}
   - {database: myapp/users, node: n3, at: 20s, until: 22s, every: 100ms, writes: 0.8}
 faults:
-  - {crash: machine, node: n1, at: {event: birth confirmed}, back: 20s}
+  - {crash: machine, node: n1, at: {event: creation confirmed}, back: 20s}
 expect:
-  - {seen: birth confirmed, node: n1, times: 1}
+  - {seen: creation confirmed, node: n1, times: 1}
   - {acknowledged: 10, database: myapp/users}
   - {seen: database created, database: myapp/users, times: 1}
   - {never: database created, node: n1}

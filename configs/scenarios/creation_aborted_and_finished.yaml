@@ -17,9 +17,9 @@ faults:
   - {pause: node, node: n1, at: {event: ProcessReady, after: 200ms}, for: 3s}
   - {pause: rqlited, node: n3, database: myapp/users, at: {event: ProcessReady, after: 580ms}, for: 3s}
   - {kill: rqlited, node: n2, at: {event: Start, after: 1301ms}}
-  - {partition: both, node: n2, at: {event: birth abandoned}, for: 25s}
+  - {partition: both, node: n2, at: {event: creation aborted}, for: 25s}
 expect:
-  - {seen: birth abandoned, node: n2, at: 7s}
+  - {seen: creation aborted, node: n2, at: 7s}
   - {seen: database created, database: myapp/users, after: 19s, times: 1}
   - {failed: 1}
   - {acknowledged: 100, database: myapp/users}

@@ -36,15 +36,15 @@ faults:
   - {fill: disk, at: 2891ms, for: 50ms, factor: 5}
   - {fail: start, at: 9894ms, database: a/b_c, for: 50ms, back: 3s, factor: 50}
   - {pause: rqlited, at: {event: Probe, nth: 2}, database: shop/orders, for: 4s, factor: 5}
-  - {kill: node, at: {event: "falling asleep", nth: 3, after: 400ms}, database: shop/orders, for: 7s, back: 50ms, factor: 5}
+  - {kill: node, at: {event: "sleep committed", nth: 3, after: 400ms}, database: shop/orders, for: 7s, back: 50ms, factor: 5}
   - {hang: start, at: 6135ms, database: shop/orders, for: 50ms, back: 0, times: 2, factor: 5}
-  - {kill: worker, at: {event: "falling asleep", nth: 4, after: 400ms}, database: shop/orders, back: 0, factor: 50}
+  - {kill: worker, at: {event: "sleep committed", nth: 4, after: 400ms}, database: shop/orders, back: 0, factor: 50}
   - {pause: rqlited, at: {event: ReleasePorts, nth: 3, after: 200us}, database: a/b_c, for: 7s, factor: 50}
   - {stop: node, at: 3984ms, factor: 50}
   - {fail: start, at: 12901ms, database: shop/users, back: 0, times: 5, factor: 50}
   - {fail: start, at: {event: Snapshotted, nth: 2, after: 200us}, for: 7s, times: 5, factor: 5}
   - {repeat: ProcessExited, at: 20034ms, for: 300ms, factor: 5}
 expect:
-  - {seen: birth abandoned}
+  - {seen: creation aborted}
   - {seen: creation failed}
   - {seen: database created}

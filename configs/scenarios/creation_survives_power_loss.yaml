@@ -17,5 +17,5 @@ faults:
   - {crash: machine, node: n4, at: 4100ms, back: 1s}
   - {crash: machine, node: n5, at: 4100ms, back: 1s}
 expect:
-  - {seen: birth carried on}
+  - {seen: creation resumed}
   - {seen: database created, times: 1}

@@ -12,5 +12,5 @@ workload:
 faults:
   - {crash: machine, at: {event: Start}, node: n1, back: 5s}
 expect:
-  - {seen: birth carried on, database: a_b/c, times: 1}
+  - {seen: creation resumed, database: a_b/c, times: 1}
   - {acknowledged: 1, database: a_b/c}

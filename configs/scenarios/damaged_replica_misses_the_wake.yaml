@@ -18,6 +18,6 @@ faults:
   - {retire: node, at: 23s, node: n3, source: n1}
   - {partition: in, node: n2, at: 24900ms, for: 200ms}
 expect:
-  - {seen: copy of no use, node: n2, times: 1}
-  - {seen: others called, node: n3, after: 25s}
+  - {seen: replica unusable, node: n2, times: 1}
+  - {seen: wake intent sent, node: n3, after: 25s}
   - {answered: all}

@@ -15,6 +15,6 @@ faults:
   - {retire: node, at: 9s, node: n3, source: n1}
   - {fail: start, at: 11s, node: n2, times: 5, cause: crashed}
 expect:
-  - {seen: copy of no use, node: n2, times: 1}
+  - {seen: replica unusable, node: n2, times: 1}
   - {seen: woken, node: n2, after: 12s, at: 25s}
   - {never: copy begun}

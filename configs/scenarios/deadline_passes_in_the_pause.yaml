@@ -11,4 +11,4 @@ faults:
   - {pause: node, node: n2, at: {event: Probed, nth: 7}, for: 15s}
 expect:
   - {seen: sleep vetoed, node: n2}
-  - {never: falling asleep, node: n2, at: 27s}
+  - {never: sleep committed, node: n2, at: 27s}

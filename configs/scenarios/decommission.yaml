@@ -13,7 +13,7 @@ workload:
 faults:
   - {decommission: node, node: n2, source: n1, at: 10s}
 expect:
-  - {seen: lead given up, node: n1, after: 10s}
+  - {seen: leader stepped down, node: n1, after: 10s}
   - {seen: candidate nominated, after: 10s}
   - {seen: copy complete, node: n4, at: 20s}
   - {seen: replaced here, node: n1, at: 20s}

@@ -12,7 +12,7 @@ faults:
   - {pause: node, at: 3s, node: n3, for: 6s}
   - {fill: disk, at: 4s, node: n3, for: 1s}
 expect:
-  - {seen: log applied again, node: n3, times: 1}
+  - {seen: log replayed, node: n3, times: 1}
   - {seen: hibernated, at: 45s}
   - acknowledged: 40
   - answered: all

@@ -12,8 +12,8 @@ workload:
 faults:
   - {fail: statement, at: 3s, node: n3}
 expect:
-  - {seen: log applied again, node: n3, times: 1}
-  - {seen: copy set aside, node: n3, times: 1}
+  - {seen: log replayed, node: n3, times: 1}
+  - {seen: replica set aside, node: n3, times: 1}
   - {seen: copy complete, node: n3, at: 20s, times: 1}
   - {seen: sleep sealed, after: 16s, at: 35s}
   - {state: active, database: myapp/users, node: n3, at: 43s}

@@ -14,6 +14,6 @@ faults:
 expect:
   - {state: dropping, database: shop/orders, node: n1, at: 17s}
   - {state: active, database: shop/orders, node: n2, at: 17s}
-  - {seen: not dropped after all, after: 17s, at: 25s}
+  - {seen: drop aborted, after: 17s, at: 25s}
   - {never: database dropped}
   - {answered: all}

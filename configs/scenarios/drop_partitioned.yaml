@@ -18,4 +18,4 @@ expect:
   - {seen: election started, node: n3, after: 6s, at: 8s}
   - {seen: database dropped, after: 10s, at: 13s}
   - {seen: database created, after: 10s, at: 14s}
-  - {seen: copy given up, node: n3, after: 20s, at: 23s}
+  - {seen: replica dropped, node: n3, after: 20s, at: 23s}

@@ -13,5 +13,5 @@ faults:
   - {pause: node, at: {event: Terminate}, node: n1, for: 9500ms}
   - {partition: both, at: 10803ms, node: n2, for: 8s, side: [n2]}
 expect:
-  - {seen: not dropped after all, after: 19s, at: 25s}
+  - {seen: drop aborted, after: 19s, at: 25s}
   - {never: database dropped}

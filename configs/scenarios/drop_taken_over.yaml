@@ -14,4 +14,4 @@ faults:
 expect:
   - {seen: database dropped, after: 10s, at: 20s}
   - {seen: database created, after: 12s, at: 25s}
-  - {never: not dropped after all}
+  - {never: drop aborted}

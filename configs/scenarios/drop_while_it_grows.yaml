@@ -16,4 +16,4 @@ faults:
   - {partition: both, at: 11800ms, node: n2, for: 30s, side: [n2]}
 expect:
   - {seen: database dropped, node: n2}
-  - {never: not dropped after all}
+  - {never: drop aborted}

@@ -16,5 +16,5 @@ expect:
   - {seen: database dropped, after: 15s, at: 20s}
   - {stale: 90}
   - {seen: wakeup request received, node: n3, after: 24s, at: 30s}
-  - {seen: copy given up, node: n3, after: 39s}
+  - {seen: replica dropped, node: n3, after: 39s}
 final_clients: [n1]

@@ -21,4 +21,4 @@ faults:
   - {kill: rqlited, at: 69s, node: n2}
   - {kill: rqlited, at: 69s, node: n3}
 expect:
-  - {seen: does not follow, node: n1}
+  - {seen: sleep not followed, node: n1}

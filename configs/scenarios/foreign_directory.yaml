@@ -15,7 +15,7 @@ faults:
   - {fail: start, database: myapp/users, node: n3, at: 25s, times: 6, cause: data_foreign}
 expect:
   - {state: hibernating, database: myapp/users, at: 24s}
-  - {seen: instance failed, database: myapp/users, node: n3}
+  - {seen: rqlited failed, database: myapp/users, node: n3}
   - {state: active, database: myapp/users, node: n1, at: 32s}
   - {seen: member absent, database: myapp/users, after: 30s}
   - {state: hibernating, database: myapp/users, node: n1, at: 60s}

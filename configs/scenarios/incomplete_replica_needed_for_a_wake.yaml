@@ -15,6 +15,6 @@ faults:
   - {crash: machine, node: n1, at: 36s, back: never}
   - {slow: disk, node: n3, at: 44s, factor: 100, for: 20s}
 expect:
-  - {seen: copy goes on, node: n3, times: 1}
+  - {seen: copy resumed, node: n3, times: 1}
   - {seen: copy complete, node: n3, after: 45s, at: 55s}
   - {answered: all}

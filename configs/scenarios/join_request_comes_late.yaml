@@ -15,4 +15,4 @@ faults:
   - {pause: rqlited, node: n1, database: shop/orders, at: 20s, for: 2s}
 expect:
   - {seen: copy complete, node: n3, at: 20s}
-  - {never: joined in vain}
+  - {never: join superseded}

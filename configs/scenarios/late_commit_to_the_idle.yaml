@@ -15,6 +15,6 @@ expect:
   - {seen: database idle, node: n2, after: 20s, at: 27s}
   - {seen: commit ignored, node: n2, times: 1}
   - {seen: commit ignored, node: n3, times: 1}
-  - {never: falling asleep, node: n2, at: 30s}
+  - {never: sleep committed, node: n2, at: 30s}
   - {answered: all}
   - {acknowledged: 20, database: myapp/users}

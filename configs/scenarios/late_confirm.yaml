@@ -24,7 +24,7 @@ faults:
   - {hold: both, at: 34428ms, node: n1, for: 2s, back: 20s, factor: 50, side: [n4, n1, n2]}
   - {slow: disk, at: 16551ms, node: n2, for: 8s, back: 20s, factor: 5}
   - {crash: machine, at: {event: ReleasePorts, nth: 3}, node: n1, for: 8s, back: 5s, factor: 50}
-  - {partition: both, at: {event: "birth confirmed"}, node: n3, for: 2s, back: 20s, factor: 5, side: [n2]}
+  - {partition: both, at: {event: "creation confirmed"}, node: n3, for: 2s, back: 20s, factor: 5, side: [n2]}
   - {hold: both, at: 12226ms, node: n1, for: 2s, back: 20s, factor: 50, side: [n2]}
   - {crash: machine, at: {event: Probed}, node: n2, for: 8s, back: 0, factor: 5}
 expect:

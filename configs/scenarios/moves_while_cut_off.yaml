@@ -13,5 +13,5 @@ faults:
   - {steal: raft, node: n2, database: myapp/users, at: 18s, for: 1m}
   - {partition: both, node: n2, at: {event: port replaced, after: 4ms}, for: 5s}
 expect:
-  - {seen: start put off, node: n2}
+  - {seen: start postponed, node: n2}
   - {acknowledged: 100, database: myapp/users}

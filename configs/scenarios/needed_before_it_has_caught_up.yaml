@@ -11,8 +11,8 @@ workload:
 faults:
   - {wipe: disk, node: n3, at: 9s, back: 1s}
   - {kill: node, node: n3, at: {event: ProcessReady, nth: 2}, back: 1s}
-  - {crash: machine, node: n1, at: {event: member taken in anew, after: 100ms}, back: never}
+  - {crash: machine, node: n1, at: {event: member readmitted, after: 100ms}, back: never}
 expect:
   - {seen: copy complete, node: n3, at: 40s}
   - {seen: copy complete, node: n4, at: 60s}
-  - {seen: copy goes on, node: n3}
+  - {seen: copy resumed, node: n3}

@@ -12,9 +12,9 @@ workload:
 faults:
   - {pause: node, node: n1, at: {event: Snapshot}, for: 60s}
 expect:
-  - {seen: falling asleep, node: n1, times: 1}
+  - {seen: sleep committed, node: n1, times: 1}
   - {seen: commit ignored, node: n2, times: 1, after: 80s}
   - {seen: commit ignored, node: n3, times: 1, after: 80s}
-  - {never: falling asleep, node: n2}
-  - {never: falling asleep, node: n3}
+  - {never: sleep committed, node: n2}
+  - {never: sleep committed, node: n3}
   - {acknowledged: 100, database: myapp/users}

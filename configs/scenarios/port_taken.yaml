@@ -15,7 +15,7 @@ faults:
   - {steal: http, database: myapp/users, at: 9s, for: 1m}
   - {steal: raft, database: myapp/users, at: 19s, for: 1m}
 expect:
-  - {seen: instance failed, database: myapp/users, times: 2}
+  - {seen: rqlited failed, database: myapp/users, times: 2}
   - {seen: port replaced, database: myapp/users, times: 1}
   - {answered: all}
   - {acknowledged: 40}

@@ -13,6 +13,6 @@ faults:
   - {steal: raft, at: 10s, node: n5, for: 8s}
   - {crash: machine, at: 11800ms, node: all}
 expect:
-  - {seen: start put off, node: n5}
+  - {seen: start postponed, node: n5}
   - {never: wake failed}
-  - {never: member taken in anew}
+  - {never: member readmitted}

@@ -13,7 +13,7 @@ faults:
   - {fail: start, at: 4900ms, node: n3, times: 4, cause: crashed}
   - {kill: rqlited, at: 5s, node: n3}
 expect:
-  - {seen: "copy of no use", node: n3, times: 1}
+  - {seen: "replica unusable", node: n3, times: 1}
   - {seen: "copy complete", node: n3, times: 1}
   - {seen: "sleep sealed"}
   - {answered: all}

@@ -22,7 +22,7 @@ faults:
   - {partition: both, at: {event: PortsReserved, after: 400ms}, node: n1, for: 300ms, factor: 50, side: [n3, n1]}
   - {pause: node, at: {event: PortsReserved, nth: 4}, node: n2, database: shop/orders, for: 8s, back: 5s, factor: 50}
   - {slow: disk, at: 57875ms, node: n1, for: 8s, back: 20s, factor: 5}
-  - {pause: rqlited, at: {event: "falling asleep", nth: 4, after: 400ms}, node: n1, for: 25s, back: 20s, factor: 5}
+  - {pause: rqlited, at: {event: "sleep committed", nth: 4, after: 400ms}, node: n1, for: 25s, back: 20s, factor: 5}
   - {partition: both, at: 21052ms, node: n3, for: 2s, factor: 50, side: [n2, n3]}
   - {kill: node, at: 46270ms, node: n3, for: 8s, back: 20s, factor: 50}
   - {hold: both, at: {event: Forget, nth: 2, after: 5ms}, node: n2, for: 2s, back: 20s, factor: 5, side: [n1]}

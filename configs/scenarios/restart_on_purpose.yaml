@@ -16,6 +16,6 @@ workload:
 faults:
   - {stop: node, node: n3, at: 10s, back: 20s}
 expect:
-  - {seen: node says goodbye, after: 10s, at: 12s}
+  - {seen: node shutting down, after: 10s, at: 12s}
   - {never: replacement needed}
   - {acknowledged: 300, database: myapp/users}

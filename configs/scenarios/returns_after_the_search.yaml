@@ -22,6 +22,6 @@ faults:
   - {decommission: node, at: {event: "new member", after: 50ms}, node: n4, source: n4}
   - {partition: both, at: {event: RemoveVoters, after: 2ms}, node: n1, for: 7500ms, source: n2}
 expect:
-  - {seen: member not taken in, at: 20s}
+  - {seen: member not admitted, at: 20s}
   - {seen: no replacement, at: 30s}
   - {seen: copy complete, node: n3, at: 70s}

@@ -18,5 +18,5 @@ expect:
   - {answered: all, database: myapp/two}
   - {answered: all, database: myapp/three}
   - {answered: all, database: myapp/busy}
-  - {seen: room wanted, database: myapp/one}
+  - {seen: eviction requested, database: myapp/one}
   - {processes: 6, at: 24s}

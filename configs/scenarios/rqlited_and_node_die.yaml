@@ -15,8 +15,8 @@ faults:
   - {kill: node, at: {event: Snapshot, nth: 1}, back: 1s}
   - {kill: node, at: 16s, back: 700ms}
 expect:
-  - {seen: instance died, database: myapp/users, times: 1}
-  - {between: instance died, and: woken, database: myapp/users, within: 2s}
+  - {seen: rqlited died, database: myapp/users, times: 1}
+  - {between: rqlited died, and: woken, database: myapp/users, within: 2s}
   - {seen: cluster manager started, times: 3}
   - {seen: database created, times: 1}
   - {state: hibernating, database: myapp/users, at: 13500ms}

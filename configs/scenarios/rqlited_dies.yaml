@@ -14,9 +14,9 @@ faults:
   - {kill: rqlited, database: myapp/users, at: {event: Start, nth: 3, after: 20ms}}
   - {pause: rqlited, database: myapp/users, at: 12s, for: 2s}
 expect:
-  - {seen: instance died, database: myapp/users, times: 1}
-  - {seen: instance failed, database: myapp/users, times: 2}
-  - {between: instance died, and: woken, database: myapp/users, within: 4s}
+  - {seen: rqlited died, database: myapp/users, times: 1}
+  - {seen: rqlited failed, database: myapp/users, times: 2}
+  - {between: rqlited died, and: woken, database: myapp/users, within: 4s}
   - {starts: 4, database: myapp/users}
   - {acknowledged: 200, database: myapp/users}
   - {state: hibernating, database: myapp/users, at: 30s}

@@ -14,5 +14,5 @@ faults:
   - {partition: both, at: {event: database idle, after: 19ms}, node: n2, for: 5886ms}
   - {partition: both, at: 10811ms, node: n3, for: 12s, source: n1}
 expect:
-  - {never: falling asleep, at: 16s}
+  - {never: sleep committed, at: 16s}
   - {state: hibernating, database: shop/orders, at: 39s}

@@ -12,5 +12,5 @@ faults:
   - {wipe: disk, node: n3, at: 9s, back: 1s}
   - {partition: both, node: n3, at: {event: "copy begun", after: 4ms}, for: 160s}
 expect:
-  - {seen: copy goes on, node: n3}
+  - {seen: copy resumed, node: n3}
   - {seen: copy complete, node: n3, at: 195s}

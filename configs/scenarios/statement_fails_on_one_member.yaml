@@ -13,7 +13,7 @@ faults:
   - {fail: statement, at: 3s, node: n3}
   - {crash: machine, at: 35s, node: n1, back: 20s}
 expect:
-  - {seen: copies differ, times: 1}
-  - {seen: instance died, node: n3}
+  - {seen: replicas differ, times: 1}
+  - {seen: rqlited died, node: n3}
   - {seen: sleep sealed, at: 35s}
   - acknowledged: 15

@@ -15,7 +15,7 @@ faults:
   - {rollback: store, node: n3, at: 35s, back: 1s}
 expect:
   - {seen: store rolled back, node: n3, times: 1}
-  - {seen: promises again, database: myapp/users, node: n3, times: 1}
+  - {seen: promises recovered, database: myapp/users, node: n3, times: 1}
   - {state: active, database: myapp/users, at: 45500ms}
   - {answered: all}
   - {acknowledged: 80, database: myapp/users}

@@ -15,8 +15,8 @@ faults:
   - {steal: raft, node: n2, database: myapp/users, at: 15s, for: 20s}
   - {steal: raft, node: n3, database: myapp/users, at: 15s, for: 20s}
 expect:
-  - {seen: start put off, node: n2, at: 30s}
-  - {seen: start put off, node: n3, at: 30s}
+  - {seen: start postponed, node: n2, at: 30s}
+  - {seen: start postponed, node: n3, at: 30s}
   - {failed: 1}
   - {processes: 3, at: 46s}
   - {acknowledged: 40, database: myapp/users}

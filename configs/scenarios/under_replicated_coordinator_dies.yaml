@@ -11,8 +11,8 @@ workload:
   - {database: myapp/users, node: n3, at: 30s, writes: 1}
 faults:
   - {crash: machine, node: n1, at: 5s, back: 8s}
-  - {kill: node, node: n2, at: {event: birth confirmed}}
+  - {kill: node, node: n2, at: {event: creation confirmed}}
 expect:
-  - {seen: birth confirmed, node: n2, times: 1}
-  - {seen: birth finished, at: 25s, times: 1}
+  - {seen: creation confirmed, node: n2, times: 1}
+  - {seen: creation finished, at: 25s, times: 1}
   - {answered: all}

@@ -31,4 +31,4 @@ faults:
   - {partition: both, at: {event: GateAck, nth: 3, after: 5ms}, node: n3, for: 25s, back: 5s, factor: 50, side: [n4]}
   - {partition: both, at: 52691ms, node: n4, for: 8s, factor: 5, side: [n4, n2, n1]}
 expect:
-  - {seen: falling asleep}
+  - {seen: sleep committed}

@@ -13,5 +13,5 @@ faults:
   - {hold: out, node: n3, at: {event: Gate, nth: 2}, for: 2s}
 expect:
   - {seen: sleep vetoed, node: n3, at: 12s}
-  - {never: falling asleep, at: 12s}
+  - {never: sleep committed, at: 12s}
   - {answered: all}

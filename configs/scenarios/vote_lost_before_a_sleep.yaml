@@ -17,6 +17,6 @@ faults:
   - {partition: out, at: 9041ms, node: n3, for: 8289ms}
   - {partition: in, at: {event: RemoveVoters, after: 2ms}, node: n2, side: [n2]}
 expect:
-  - {seen: member not taken in, at: 20s}
+  - {seen: member not admitted, at: 20s}
   - {seen: copy complete, at: 70s}
 final_clients: [nobody]

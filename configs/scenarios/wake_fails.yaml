@@ -16,7 +16,7 @@ faults:
   - {fail: start, database: myapp/users, at: 9s, times: 2}
   - {remove: binary, at: 19s, for: 5s}
 expect:
-  - {seen: instance failed, database: myapp/users, times: 2}
+  - {seen: rqlited failed, database: myapp/users, times: 2}
   - {between: wakeup request received, and: woken, database: myapp/users, within: 8s}
   - {answered: all, database: myapp/users}
   - {error: binary_missing, database: myapp/other}

@@ -20,8 +20,8 @@ faults:
   - {fail: start, at: 8773ms, node: n3, database: shop/users, for: 25s, back: 0, factor: 50}
   - {slow: disk, at: 40159ms, node: n1, for: 300ms, back: 5s, factor: 5}
   - {kill: node, at: {event: ProcessExited, nth: 2}, node: n1, database: shop/orders, for: 300ms, factor: 5}
-  - {pause: node, at: {event: "falling asleep"}, node: n3, for: 300ms, back: 20s, factor: 5}
+  - {pause: node, at: {event: "sleep committed"}, node: n3, for: 300ms, back: 20s, factor: 5}
   - {crash: machine, at: 9304ms, node: n2, for: 300ms, back: 5s, factor: 50}
   - {disturb: network, at: 59400ms, node: n1, for: 300ms, loss: 1.0}
 expect:
-  - {seen: "others called"}
+  - {seen: "wake intent sent"}

@@ -125,7 +125,7 @@ def on_sync_timer(turn: Turn, _key: str = "") -> None:
     """While this node listens, ask again, because a question or its answer may be lost. Log which
     nodes it waits for whenever that changes, so that an operator can act (F33)."""
     state = turn.state
-    turn.after("listen", "", limits.SYNC_TIMEOUT)
+    turn.after("sync", "", limits.SYNC_TIMEOUT)
     missing = tuple(sorted(known_nodes.joined(turn) - state.synced))
     for peer in missing:
         exchange = state.exchanges.get(peer)
@@ -140,7 +140,7 @@ def on_sync_timer(turn: Turn, _key: str = "") -> None:
         )
     if because != state.sync_reason and (down or not missing):
         state.sync_reason = because
-        turn.decide("still listening", None, because[: limits.DETAIL], "P61")
+        turn.decide("still syncing", None, because[: limits.DETAIL], "P61")
 
 
 def on_retire(turn: Turn, order: Retire) -> None:
@@ -369,11 +369,11 @@ def consider(turn: Turn) -> None:
     if not state.syncing or not enough(turn):
         return
     state.syncing = False
-    turn.cancel("listen", "")
+    turn.cancel("sync", "")
     if not state.whole:
         state.whole = True
         turn.write_identity()
-    for timer in ("heartbeat", "listened", *(("recall",) if state.forgotten else ())):
+    for timer in ("heartbeat", "synced", *(("recall",) if state.forgotten else ())):
         turn.after(timer, "", 0)
     keys.notify_workers(turn, ())
     because = f"the directories of {len(state.synced)} other nodes are merged"

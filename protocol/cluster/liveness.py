@@ -95,7 +95,7 @@ def _note_away(turn: Turn, sender: Peer, beat: Heartbeat) -> None:
         if sender not in away:
             wish = f"wants to be back within {beat.away // limits.SECOND} s"
             turn.decide(
-                "node says goodbye", None, f"it was told to stop, and {wish}", "R68", peer=sender
+                "node shutting down", None, f"it was told to stop, and {wish}", "R68", peer=sender
             )
         away[sender] = turn.now + beat.away
     for one in beat.awaited:
@@ -163,5 +163,5 @@ def on_heartbeat(turn: Turn, sender: Peer, beat: Heartbeat) -> bool:
         turn.act(TrustGateways(None, known_nodes.trusted_gateways(turn)))
     _note_away(turn, sender, beat)
     if fresh:
-        turn.decide("node heard", None, "its heartbeat arrived", "R45", peer=sender)
+        turn.decide("node live", None, "its heartbeat arrived", "R45", peer=sender)
     return True

@@ -60,7 +60,9 @@ def on_order(turn: Turn, message: DecommissionOrder) -> None:
     turn.state.decommissioning = message.begin
     turn.write_identity()
     if message.begin:
-        turn.decide("node drains", None, "an operator takes it out of service", "R68")
+        turn.decide("decommission started", None, "an operator takes it out of service", "R68")
     else:
-        turn.decide("node stays", None, "an operator wants it to keep its databases", "R68")
+        turn.decide(
+            "decommission cancelled", None, "an operator wants it to keep its databases", "R68"
+        )
     turn.after("heartbeat", "", 0)

@@ -226,7 +226,7 @@ def _complete(turn: Turn, replica: Replica) -> bool:
     if epoch > replica.epochs.promise.epoch:
         promises.fence(turn, replica, epoch)
     turn.decide(
-        "promises again",
+        "promises recovered",
         replica,
         f"every other member has reported its own, up to epoch {epoch}",
         "P62",

@@ -52,5 +52,5 @@ def on_twin(turn: Turn, _sender: Peer, message: Twin) -> None:
             f"another process runs under peer id {turn.me}, and was told of this one: both "
             "stop (P63)"
         )
-        turn.decide("twin heard", None, because, "P63", twin=message.process)
+        turn.decide("twin detected", None, because, "P63", twin=message.process)
         turn.act(Halt(because))

@@ -96,7 +96,7 @@ def _begin(turn: Turn, work: CreationRound) -> None:
     turn.state.timers.set("creation", work.internal, work.begun + limits.CREATION_DEADLINE)
 
 
-def on_answer(turn: Turn, sender: Peer, message: CreateResponse) -> None:
+def on_response(turn: Turn, sender: Peer, message: CreateResponse) -> None:
     internal = DatabaseName.internal_of(message.app, message.name)
     held, work = turn.state.names.get(internal), turn.state.creations.get(internal)
     unasked = held is None or held.attempt < message.attempt
@@ -119,10 +119,10 @@ def on_answer(turn: Turn, sender: Peer, message: CreateResponse) -> None:
             turn.send(sender, Dropped(message.record.incarnation))
             turn.send(sender, _request(work))
             return
-        _known(turn, work, _take_in(turn, message.record))
+        _exists(turn, work, _learn(turn, message.record))
         return
     if message.stance == "superseded":
-        _give_way(turn, work, sender, message.higher)
+        _superseded(turn, work, sender, message.higher)
         return
     denials = _denials(turn, work)
     live, members = epochs.live(turn, turn.state.known), _members(turn, denials, work)
@@ -141,7 +141,7 @@ def on_answer(turn: Turn, sender: Peer, message: CreateResponse) -> None:
         turn.after("offers", internal, limits.OFFER_GRACE if spread else limits.ABSENT_GRACE)
 
 
-def _take_in(turn: Turn, record: Record) -> Record:
+def _learn(turn: Turn, record: Record) -> Record:
     """Treat the record in an answer like news of it: this node may be a chosen member that no
     confirm has reached (F28, F7)."""
     turn.learn(record)
@@ -149,7 +149,7 @@ def _take_in(turn: Turn, record: Record) -> Record:
     return record if known is None else join(known, record)
 
 
-def _known(turn: Turn, work: CreationRound, record: Record) -> None:
+def _exists(turn: Turn, work: CreationRound, record: Record) -> None:
     """The name exists already: create nothing, and send its record to all requesters (P10)."""
     endings.end_creation(turn, work)
     for requester in sorted(work.requesters):
@@ -168,7 +168,7 @@ def living_other(turn: Turn, creation: Creation) -> Record | None:
     )
 
 
-def _give_way(turn: Turn, work: CreationRound, to: Peer, higher: int) -> None:
+def _superseded(turn: Turn, work: CreationRound, to: Peer, higher: int) -> None:
     """The name is promised to a higher attempt, whose coordinator may be gone. So the requesters
     learn that number, and can ask for a higher one."""
     because = f"{to} promised the name to attempt {higher}"
@@ -229,10 +229,10 @@ def _close(turn: Turn, work: CreationRound) -> None:
             f"only {len(denials)} of {known} known nodes could deny the name, a majority "
             f"of {needed} is needed"
         )
-        _fall_short(turn, work, "insufficient-nodes", detail)
+        _wait_or_fail(turn, work, "insufficient-nodes", detail)
         return
     if because := orphaned.end(turn, work.internal, denials):
-        _fall_short(turn, work, "insufficient-nodes", because)
+        _wait_or_fail(turn, work, "insufficient-nodes", because)
         return
     stored = [
         (one.stored, one.creation)
@@ -243,7 +243,7 @@ def _close(turn: Turn, work: CreationRound) -> None:
     if stored:
         _, work.creation = max(stored, key=lambda one: one[0])
         turn.decide(
-            "birth carried on",
+            "creation resumed",
             None,
             "an earlier attempt stored it",
             "P11",
@@ -265,7 +265,7 @@ def _close(turn: Turn, work: CreationRound) -> None:
             short = {one.shortage for one in work.answers.values() if one.error}
             for one in ("no-ports", "max-databases", "busy"):  # the one that ends soonest wins
                 kind = one if one in short else kind
-        _fall_short(turn, work, kind, detail)
+        _wait_or_fail(turn, work, kind, detail)
         return
     else:
         work.creation = _mint(turn, work, members)
@@ -274,7 +274,7 @@ def _close(turn: Turn, work: CreationRound) -> None:
         turn.send(peer, StoreCreation(work.creation, work.attempt))
 
 
-def _fall_short(turn: Turn, work: CreationRound, problem: Problem, detail: str) -> None:
+def _wait_or_fail(turn: Turn, work: CreationRound, problem: Problem, detail: str) -> None:
     """There are not enough answers. Nodes that answered *unsure* still listen and may soon be done,
     so they are asked again. If there are none, no further answer can come, and the creation
     fails."""
@@ -297,14 +297,14 @@ def on_retry(turn: Turn, internal: str) -> None:
     """Ask all nodes again, unless the name exists by now or is promised to a higher attempt."""
     work, held = turn.state.creations[internal], turn.state.names.get(internal)
     if living := orphaned.living(turn.state, internal):
-        _known(turn, work, directory.chosen(turn.state, internal) or living[0])
+        _exists(turn, work, directory.chosen(turn.state, internal) or living[0])
     elif held is not None and held.attempt > work.attempt:
-        _give_way(turn, work, held.attempt.coordinator, held.attempt.n)
+        _superseded(turn, work, held.attempt.coordinator, held.attempt.n)
     else:
-        _again(turn, work)
+        _next_attempt(turn, work)
 
 
-def _again(turn: Turn, work: CreationRound) -> None:
+def _next_attempt(turn: Turn, work: CreationRound) -> None:
     """Begin a higher attempt for the same requesters, within the same deadline."""
     endings.end_creation(turn, work)
     held = turn.state.names.get(work.internal)
@@ -352,14 +352,14 @@ def on_stored(turn: Turn, sender: Peer, message: CreationStored) -> None:
     if work is None or work.phase != "storing" or work.attempt != message.attempt:
         return
     if not message.stored:
-        _give_way(turn, work, sender, message.higher)
+        _superseded(turn, work, sender, message.higher)
         return
     assert work.creation is not None
     work.stored[sender] = message.life
     for peer in known_nodes.add_known(turn, message.known):
         turn.send(peer, StoreCreation(work.creation, work.attempt))
     if other := living_other(turn, work.creation):
-        _known(turn, work, other)
+        _exists(turn, work, other)
         return
     stored = [peer for peer, life in work.stored.items() if known_nodes.counts(turn, peer, life)]
     if len(stored) >= majority(len(turn.state.known)):
@@ -369,7 +369,7 @@ def on_stored(turn: Turn, sender: Peer, message: CreationStored) -> None:
         because = (
             f"{creation.founder} founds it, a majority of the known nodes has stored its birth"
         )
-        turn.decide("birth confirmed", None, because, "P11", database=work.internal)
+        turn.decide("creation confirmed", None, because, "P11", database=work.internal)
         turn.broadcast(CreateConfirm(initial_record(creation), work.attempt))
         turn.after("confirm", work.internal, limits.CONFIRM_REPEAT)
 
@@ -441,7 +441,7 @@ def on_aborted(turn: Turn, incarnation: str) -> None:
         return
     turn.decide("creation tried again", None, because, "F9", database=work.internal)
     work.tries += 1
-    _again(turn, work)
+    _next_attempt(turn, work)
 
 
 def on_creation_deadline(turn: Turn, internal: str) -> None:

@@ -79,12 +79,12 @@ def on_stored(turn: Turn, sender: Peer, message: OutcomeStored) -> None:
         return
     replica.creation.deciding = None
     if not deciding.outcome.finished:
-        turn.decide("birth abandoned", replica, deciding.because, "P12")
+        turn.decide("creation aborted", replica, deciding.because, "P12")
         turn.broadcast(Dropped(replica.incarnation))
         return
     record = promises.next_record(turn, replica, message.epoch, "active")
     if record is not None:
-        turn.decide("birth finished", replica, deciding.because, "P13")
+        turn.decide("creation finished", replica, deciding.because, "P13")
         turn.broadcast(RecordUpdate(record))
 
 

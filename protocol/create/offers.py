@@ -249,7 +249,7 @@ def report_failed(turn: Turn, replica: Replica, cause: str, detail: str) -> None
         Report(replica.incarnation, 1, "failed", cause=cause, detail=detail[: limits.DETAIL]),
     )
     if replica.creation.complete:
-        process.again_later(turn, replica)
+        process.retry_later(turn, replica)
     elif epochs.rank(turn, replica) == 0:
         epochs.request_epoch(turn, replica, "create")
     else:
@@ -292,7 +292,7 @@ def on_dropped(turn: Turn, sender: Peer, message: Dropped) -> None:
             because = replica.error or "its birth came to nothing"
             turn.decide("database dropped", replica, because, "P12")
         else:
-            turn.decide("copy given up", replica, "the database was dropped", "R8")
+            turn.decide("replica dropped", replica, "the database was dropped", "R8")
         fire(turn, replica, "drop")
 
 

@@ -74,7 +74,7 @@ def end(turn: Turn, internal: str, denials: Mapping[Peer, CreateResponse]) -> st
     for incarnation in found:
         because = "its members are retired, and nobody has seen it finished"
         turn.decide(
-            "birth abandoned", None, because, "P12", database=internal, incarnation=incarnation
+            "creation aborted", None, because, "P12", database=internal, incarnation=incarnation
         )
         turn.broadcast(Dropped(incarnation))
     return ""

@@ -24,7 +24,7 @@ from protocol.wire.records import Attempt, Record
 _BEHIND: Final = "has waited too long for the creation of other databases"
 
 
-def ask(turn: Turn, app: str, name: str, request: int) -> None:
+def create(turn: Turn, app: str, name: str, request: int) -> None:
     """A client of this node touched a name that nobody here knows: ask all nodes (R1, R40)."""
     internal = DatabaseName.internal_of(app, name)
     pending = turn.state.pending.get(internal)
@@ -33,7 +33,7 @@ def ask(turn: Turn, app: str, name: str, request: int) -> None:
             turn.answer(request, "max-databases", because)
             return
         queue = [one.app for one in turn.state.pending.values() if one.waits]
-        most = _at_once(turn) * limits.CREATIONS_WAITING
+        most = _concurrency(turn) * limits.CREATIONS_WAITING
         if admission.full(queue, app, most) and not turn.state.syncing:
             turn.answer(
                 request, "busy", f"{len(queue)} new databases wait for their creation already"
@@ -45,7 +45,7 @@ def ask(turn: Turn, app: str, name: str, request: int) -> None:
     _enqueue(turn, pending, request)
 
 
-def _at_once(turn: Turn) -> int:
+def _concurrency(turn: Turn) -> int:
     """How many creations this node may ask for at one time. Each one starts rqlited on several
     nodes. Too many at once would all take too long, and would then be tried again, for ever
     (F129)."""
@@ -58,21 +58,21 @@ def begin_next(turn: Turn, _key: str = "") -> None:
     may yet learn that the name exists."""
     if turn.state.syncing:
         return
-    _turn_away(turn)
+    _expire_queued(turn)
     pending = turn.state.pending.values()
     share = limits.CREATION_WAIT if admission.strained(turn.state) else limits.START_SHARE
     begun = sum(not one.waits and turn.now < one.begun + share for one in pending)
     of_app = Counter(one.app for one in pending)
     waiting = sorted((one for one in pending if one.waits), key=lambda one: of_app[one.app])
     admitted = [one for one in waiting if not admission.overloaded(turn.state, one.app)]
-    for one in admitted[: max(0, _at_once(turn) - begun)]:
+    for one in admitted[: max(0, _concurrency(turn) - begun)]:
         one.begun = turn.now
         _begin(turn, one)
     if any(one.waits for one in waiting):
         turn.after("next", "", limits.ROOM_POLL)
 
 
-def _turn_away(turn: Turn) -> None:
+def _expire_queued(turn: Turn) -> None:
     """Refuse the creations that have waited behind others for too long (F274)."""
     pending = turn.state.pending
     for internal, one in list(pending.items()):
@@ -93,7 +93,7 @@ def _no_room(turn: Turn, app: str, internal: str) -> str:
         or state.syncing
     ):
         return ""
-    shortage, detail = admission.refusal(turn, app) or ("", "")
+    shortage, detail = admission.start_error(turn, app) or ("", "")
     return detail if shortage == "max-databases" and not state.decommissioning else ""
 
 
@@ -180,7 +180,7 @@ def on_attempt_deadline(turn: Turn, internal: str) -> None:
         turn.after("attempt", internal, limits.COORDINATOR_TIMEOUT)
     else:
         because = f"nothing came of attempt {pending.attempt.n} of {pending.attempt.coordinator}"
-        turn.decide("creation asked again", None, because, "F8", database=internal)
+        turn.decide("creation requested again", None, because, "F8", database=internal)
         _attempt(turn, pending)
 
 

@@ -60,7 +60,7 @@ def take_over(turn: Turn, replica: Replica, asked: PromiseRound) -> None:
         "backoff", replica.incarnation
     ):
         # Only if none is set: setting it anew each time would put it off for ever.
-        process.again_later(turn, replica)
+        process.retry_later(turn, replica)
 
 
 def _lost_here(turn: Turn, replica: Replica) -> bool:

@@ -53,7 +53,7 @@ from protocol.wire.messages import (
 from protocol.wire.records import Record, enough
 from protocol.wire.rows import PreparedDrop
 
-GONE = (
+DROPPED = (
     "it is dropped, and its name is free; its data stays in the trash of its nodes for up to 7 days"
 )
 
@@ -63,8 +63,8 @@ GONE = (
 def on_order(turn: Turn, order: DropDatabase) -> None:
     record = turn.state.records.get(order.incarnation)
     if record is None:
-        orphans.throw_away(turn, order.incarnation)
-        turn.answer(order.request, None, GONE)
+        orphans.trash(turn, order.incarnation)
+        turn.answer(order.request, None, DROPPED)
     elif record.phase == "creating" and not known_nodes.quorum_lost(turn.state, record):
         detail = f"{record.creation.internal} is just being created: try again in a moment"
         turn.answer(order.request, "busy", detail)
@@ -75,12 +75,12 @@ def on_order(turn: Turn, order: DropDatabase) -> None:
             turn.state.dropping[order.incarnation] = dropping
         dropping.waiters.append(order.request)
         if known_nodes.quorum_lost(turn.state, record, order.without_data):
-            _give_up(turn, record, "an operator wants it, and most of its copies are lost")
+            _force_drop(turn, record, "an operator wants it, and most of its copies are lost")
         else:
-            _ask(turn, record, dropping)
+            _send_request(turn, record, dropping)
 
 
-def _ask(turn: Turn, record: Record, dropping: Dropping) -> None:
+def _send_request(turn: Turn, record: Record, dropping: Dropping) -> None:
     """A member may be gone without anybody knowing it yet. So after some questions to one member,
     ask the next one."""
     joined = tuple(one.peer for one in record.joined)
@@ -104,7 +104,7 @@ def on_timer(turn: Turn, incarnation: str) -> None:
     if record is None:
         on_dropped_anywhere(turn, incarnation)
     elif turn.now < dropping.deadline:
-        _ask(turn, record, dropping)
+        _send_request(turn, record, dropping)
     else:
         heard = epochs.live(turn, record.peers)
         detail = (
@@ -125,13 +125,13 @@ def on_dropped_anywhere(turn: Turn, incarnation: str) -> None:
     if dropping is not None:
         turn.cancel("drop", incarnation)
         for request in dropping.waiters:
-            turn.answer(request, None, GONE)
+            turn.answer(request, None, DROPPED)
 
 
 # --- as the member that sees to it ----------------------------------------------------------------
 
 
-def on_ask(turn: Turn, sender: Peer, message: DropRequest) -> None:
+def on_request(turn: Turn, sender: Peer, message: DropRequest) -> None:
     """It needs no process for that, so the database may sleep."""
     replica = turn.state.replicas.get(message.incarnation)
     record = turn.state.records.get(message.incarnation) if replica is None else replica.record
@@ -144,7 +144,7 @@ def on_ask(turn: Turn, sender: Peer, message: DropRequest) -> None:
     elif replica is None:
         _drop_alone(turn, record)
     elif replica.drop.round is not None:
-        _ask_others(turn, replica, replica.drop.round)
+        _send_prepares(turn, replica, replica.drop.round)
     elif replica.epochs.round is None:
         epochs.request_epoch(turn, replica, "drop")
         if message.until < turn.now + epochs.timeout(replica):
@@ -162,14 +162,14 @@ def _drop_alone(turn: Turn, record: Record) -> None:
         for peer in epochs.live(turn, unmerged):
             directory_sync.begin(turn, peer)
     else:
-        _give_up(turn, record, "an operator wants it, and its only member has lost its store")
+        _force_drop(turn, record, "an operator wants it, and its only member has lost its store")
 
 
 def _unmerged(turn: Turn) -> list[Peer]:
     return [peer for peer in turn.state.known if peer != turn.me and peer not in turn.state.synced]
 
 
-def _give_up(turn: Turn, record: Record, because: str) -> None:
+def _force_drop(turn: Turn, record: Record, because: str) -> None:
     turn.decide("database dropped", None, because, "F67", database=record.creation.internal)
     turn.broadcast(Dropped(record.incarnation))
 
@@ -178,16 +178,16 @@ def drop(turn: Turn, replica: Replica, asked: PromiseRound) -> None:
     """Most members have promised the epoch, so nobody can record anything older any more. It was
     asked for to drop the database, or for something else, and then members answered that they have
     withdrawn it."""
-    if asked.purpose != "drop" and quorum.spared(replica, asked):
-        _spare(turn, replica, asked)
+    if asked.purpose != "drop" and quorum.can_abort(replica, asked):
+        _abort(turn, replica, asked)
         return
-    _withdraw(turn, replica, asked.epoch)
-    replica.drop.round = DropRound(asked.epoch, quorum.mute(turn, asked))
-    _ask_others(turn, replica, replica.drop.round)
+    _prepare(turn, replica, asked.epoch)
+    replica.drop.round = DropRound(asked.epoch, quorum.excluded(turn, asked))
+    _send_prepares(turn, replica, replica.drop.round)
     _report(turn, replica)
 
 
-def _spare(turn: Turn, replica: Replica, asked: PromiseRound) -> None:
+def _abort(turn: Turn, replica: Replica, asked: PromiseRound) -> None:
     """No majority has withdrawn the database, and clients may have used it since. A record of this
     epoch tells the others that it goes on."""
     runs = any(one.state in replica_status.RUNNING for one in asked.statuses.values())
@@ -197,13 +197,13 @@ def _spare(turn: Turn, replica: Replica, asked: PromiseRound) -> None:
     record = promises.next_record(turn, replica, asked.epoch, phase, seal)
     if record is not None:
         because = "most of its members have never withdrawn it"
-        turn.decide("not dropped after all", replica, because, "F165", epoch=asked.epoch)
+        turn.decide("drop aborted", replica, because, "F165", epoch=asked.epoch)
         turn.broadcast(RecordUpdate(record))
 
 
-def _ask_others(turn: Turn, replica: Replica, asked: DropRound) -> None:
+def _send_prepares(turn: Turn, replica: Replica, asked: DropRound) -> None:
     for peer in replica.record.peers:
-        if peer != turn.me and peer not in asked.withdrawn:
+        if peer != turn.me and peer not in asked.prepared:
             turn.send(peer, PrepareDrop(replica.incarnation, asked.epoch))
 
 
@@ -225,11 +225,11 @@ def on_prepared(turn: Turn, sender: Peer, message: DropPrepared) -> None:
     if replica is None or asked is None or asked.epoch != message.epoch:
         return
     before = _stopped(replica, asked)
-    asked.withdrawn.add(sender)
-    if asked.withdrawn >= {one.peer for one in replica.record.joined}:
+    asked.prepared.add(sender)
+    if asked.prepared >= {one.peer for one in replica.record.joined}:
         _announce(turn, replica)
     elif not before and _stopped(replica, asked):
-        turn.after("withdrawn", replica.incarnation, _lease_wait(turn))
+        turn.after("prepared", replica.incarnation, _lease_wait(turn))
 
 
 def _lease_wait(turn: Turn) -> int:
@@ -239,8 +239,8 @@ def _lease_wait(turn: Turn) -> int:
 
 def _stopped(replica: Replica, asked: DropRound) -> bool:
     """Whether the drop is decided, and nobody can write to the database any more."""
-    decided = enough(asked.withdrawn, replica.record)
-    return decided and quorum.none_could_serve(replica.record, asked.withdrawn | asked.mute)
+    decided = enough(asked.prepared, replica.record)
+    return decided and quorum.none_could_serve(replica.record, asked.prepared | asked.excluded)
 
 
 def _announce(turn: Turn, replica: Replica) -> None:
@@ -256,17 +256,17 @@ def on_promised(turn: Turn, sender: Peer, message: PromiseRequest) -> None:
     """Another member has asked for an epoch, and this one has answered."""
     replica = turn.state.replicas.get(message.incarnation)
     if replica is not None and message.purpose == "drop" and sender != turn.me:
-        watch(turn, replica)
+        note_promise(turn, replica)
 
 
-def watch(turn: Turn, replica: Replica) -> None:
+def note_promise(turn: Turn, replica: Replica) -> None:
     """Whoever has got an epoch from this member may withdraw the database, and be cut off. Look at
     that when the operator has stopped waiting."""
     replica.drop.unresolved = replica.epochs.promise.epoch
     resolve_later(turn, replica)
 
 
-def _unsettled(replica: Replica) -> bool:
+def _unresolved(replica: Replica) -> bool:
     """A database that sleeps gets a new record anyway when it wakes."""
     record = replica.record
     return record.phase == "active" and record.version.epoch < replica.drop.unresolved
@@ -274,15 +274,15 @@ def _unsettled(replica: Replica) -> bool:
 
 def resolve_later(turn: Turn, replica: Replica) -> None:
     """Also when the phase has changed: the record of an earlier wake may come after the promise."""
-    if _unsettled(replica):
+    if _unresolved(replica):
         pause = limits.DROP_DEADLINE + epochs.rank(turn, replica) * limits.RANK_DELAY
-        turn.after("unsettled", replica.incarnation, pause)
+        turn.after("resolve", replica.incarnation, pause)
 
 
-def on_unsettled(turn: Turn, replica: Replica) -> None:
+def on_resolve_timer(turn: Turn, replica: Replica) -> None:
     """Have a record written that ends the drop. Otherwise nobody could tell how it has ended, once
     this member has lost its store. Then it would go on, however much was written since (F344)."""
-    if _unsettled(replica):
+    if _unresolved(replica):
         resolve_later(turn, replica)
         if replica.steady:
             epochs.request_epoch(turn, replica, "wake")
@@ -308,11 +308,11 @@ def on_prepare(turn: Turn, sender: Peer, message: PrepareDrop) -> None:
         until = turn.now + limits.DROP_FRESH
         turn.send(sender, PrepareDropCheck(message.incarnation, message.epoch, until))
     else:
-        _withdraw(turn, replica, message.epoch)
+        _prepare(turn, replica, message.epoch)
         _report(turn, replica)
 
 
-def _withdraw(turn: Turn, replica: Replica, epoch: int) -> None:
+def _prepare(turn: Turn, replica: Replica, epoch: int) -> None:
     """End the process soon, whatever it does: nothing that was acknowledged is lost by that. A
     quarantined database has none."""
     incarnation, before, replica.drop.epoch = replica.incarnation, replica.drop.epoch, epoch
@@ -322,7 +322,7 @@ def _withdraw(turn: Turn, replica: Replica, epoch: int) -> None:
         endings.end_all(turn, replica)
         hibernation.reset(turn, replica)
         replica.drop.timeouts = 0
-        process.hurry(turn, replica)
+        process.kill_soon(turn, replica)
     if before != epoch:
         _store(turn, replica)
     _await(turn, replica)
@@ -338,7 +338,7 @@ def _await(turn: Turn, replica: Replica) -> None:
     """The drop should be over by then. The members look after it one after the other."""
     rank = epochs.rank(turn, replica)
     pause = 2 * limits.PROMISE_WINDOW + rank * limits.RANK_DELAY
-    turn.after("withdrawn", replica.incarnation, pause)
+    turn.after("prepared", replica.incarnation, pause)
 
 
 def _report(turn: Turn, replica: Replica) -> None:
@@ -392,14 +392,14 @@ def follow(turn: Turn, replica: Replica) -> None:
     replica.drop.epoch, replica.drop.round, replica.error = 0, None, ""
     process.reset_backoff(replica)
     turn.erase(f"withdrawn/{replica.incarnation}")
-    turn.cancel("withdrawn", replica.incarnation)
+    turn.cancel("prepared", replica.incarnation)
     if not fire(turn, replica, "abort_drop"):
         return
     if record.phase == "active":
         hibernation.begin(turn, replica, "assume", epoch)
         wake.follow(turn, replica, "it was not dropped after all")
     elif replica.waiters:
-        wake.want(turn, replica)
+        wake.request(turn, replica)
 
 
 def dropped_here(turn: Turn, incarnation: str) -> list[int]:

@@ -19,7 +19,7 @@ from protocol.state.replica import Replica
 from protocol.turn import Turn
 
 
-def obey(turn: Turn, replica: Replica) -> list[int]:
+def enter(turn: Turn, replica: Replica) -> list[int]:
     """Stop all work on this replica, once. Returns the requests that waited for it."""
     waiters, replica.waiters = replica.waiters, []  # they are not refused: the name has a database
     if not fire(turn, replica, "conflict"):
@@ -36,7 +36,7 @@ def obey(turn: Turn, replica: Replica) -> list[int]:
     chosen = directory.chosen(turn.state, replica.internal)
     here = turn.state.replicas.get(chosen.incarnation) if chosen is not None else None
     if here is not None and here.gate.open:
-        gates.swing(turn, here, True)  # of a name's doors a worker uses the last that opened
+        gates.open(turn, here)  # of a name's doors a worker uses the last that opened
     turn.decide("quarantined", replica, replica.error, "P15", incarnation=replica.incarnation)
     return waiters
 

@@ -36,7 +36,7 @@ def _bound(asked: PromiseRound) -> set[Peer]:
     return {peer for peer, one in asked.statuses.items() if one.promised >= asked.epoch}
 
 
-def spared(replica: Replica, asked: PromiseRound) -> bool:
+def can_abort(replica: Replica, asked: PromiseRound) -> bool:
     """Whether no majority has withdrawn the database, nor ever will under an earlier epoch."""
     others, record = _bound(asked) - prepared(replica, asked), replica.record
     if _just_changed(record):
@@ -55,15 +55,15 @@ def outcome_known(turn: Turn, replica: Replica, asked: PromiseRound) -> bool:
     that could know it, nothing is decided before they are heard again. But an operator may drop the
     database once more. No drop begins or goes on while the silent ones could serve (F340)."""
     withdrawn, ordered = prepared(replica, asked), asked.purpose == "drop"
-    if not ordered and (not withdrawn or spared(replica, asked)):
+    if not ordered and (not withdrawn or can_abort(replica, asked)):
         return True
-    gone = mute(turn, asked)
+    gone = excluded(turn, asked)
     unknown = {one.peer for one in replica.record.joined} - _bound(asked) - withdrawn
     goes_on = ordered or enough(withdrawn, replica.record) or unknown <= gone
     return goes_on and none_could_serve(replica.record, asked.granted | gone)
 
 
-def mute(turn: Turn, asked: PromiseRound) -> set[Peer]:
+def excluded(turn: Turn, asked: PromiseRound) -> set[Peer]:
     """The nodes that run no rqlited, and will never say whether they have withdrawn the database.
     One that once had no copy is none of them: it may have served ever since (F336)."""
     return turn.state.retired | asked.abstaining.keys()

@@ -44,7 +44,7 @@ def _reading_time(replica: Replica) -> int:
 # --- as a member ----------------------------------------------------------------------------------
 
 
-def on_ask(turn: Turn, sender: Peer, message: SealRequest) -> None:
+def on_request(turn: Turn, sender: Peer, message: SealRequest) -> None:
     replica = turn.state.replicas.get(message.incarnation)
     if (
         replica is not None
@@ -63,7 +63,7 @@ def on_ask(turn: Turn, sender: Peer, message: SealRequest) -> None:
 def on_strong_read(turn: Turn, replica: Replica, read: Probed) -> None:
     """As the Raft leader's node: report the index, or that the strong read failed."""
     if replica.vote:
-        _insist_on_votes(turn, replica)
+        _check_voters(turn, replica)
     if replica.vote:
         index = read.applied if read.ok and read.leader else -1
         turn.send(
@@ -71,7 +71,7 @@ def on_strong_read(turn: Turn, replica: Replica, read: Probed) -> None:
         )
 
 
-def _insist_on_votes(turn: Turn, replica: Replica) -> None:
+def _check_voters(turn: Turn, replica: Replica) -> None:
     """That read is the last look at the Raft group before the sleep. If a member has lost its vote
     since the database became idle, this node takes back its own vote for the sleep (F304)."""
     if observe.outvoted(turn, replica):
@@ -115,7 +115,7 @@ def on_contents(turn: Turn, replica: Replica, read: ContentsRead) -> None:
 # --- as the coordinator ---------------------------------------------------------------------------
 
 
-def on_answer(turn: Turn, sender: Peer, message: SealResponse) -> None:
+def on_response(turn: Turn, sender: Peer, message: SealResponse) -> None:
     """Take the leader's index first, then what each copy holds at that index. If not all members
     have voted, or the leader's index is missing, the sleep gets no seal."""
     replica = turn.state.replicas.get(message.incarnation)
@@ -127,7 +127,7 @@ def on_answer(turn: Turn, sender: Peer, message: SealResponse) -> None:
     ):
         return
     attempt = replica.sleep.round
-    if not _asked(attempt, sender):
+    if not _was_requested(attempt, sender):
         return
     everyone = len(attempt.votes) == len(replica.record.members)
     if attempt.index < 0 and message.index < 0 and not everyone:
@@ -141,7 +141,7 @@ def on_answer(turn: Turn, sender: Peer, message: SealResponse) -> None:
         if len(attempt.votes) == 1:
             voting.commit(turn, replica, attempt.index)  # there is nothing to compare it with
         else:
-            _ask_all(turn, replica, attempt)
+            _request_digests(turn, replica, attempt)
     elif message.index != attempt.index:
         voting.abort(
             turn, replica, f"{sender} has applied entry {message.index} since the leader was asked"
@@ -152,13 +152,13 @@ def on_answer(turn: Turn, sender: Peer, message: SealResponse) -> None:
             _compare(turn, replica, attempt)
 
 
-def _asked(attempt: SleepRound, member: Peer) -> bool:
+def _was_requested(attempt: SleepRound, member: Peer) -> bool:
     """Whether this member may have been asked. Nobody is before the votes are enough, so an answer
     that comes earlier must not commit the sleep (P31, F334)."""
     return attempt.sealing and member in attempt.votes
 
 
-def _ask_all(turn: Turn, replica: Replica, attempt: SleepRound) -> None:
+def _request_digests(turn: Turn, replica: Replica, attempt: SleepRound) -> None:
     attempt.contents.clear()
     turn.after("votes", replica.incarnation, limits.COMPARE_WINDOW + _reading_time(replica))
     for peer in replica.record.peers:
@@ -174,13 +174,13 @@ def _compare(turn: Turn, replica: Replica, attempt: SleepRound) -> None:
         return
     if not attempt.thorough:
         attempt.thorough = True
-        _ask_all(turn, replica, attempt)
+        _request_digests(turn, replica, attempt)
         return
     known = count >= replica.record.quorum
     odd = tuple(peer for peer, digest in attempt.contents.items() if not known or digest != most)
     difference = f"{', '.join(odd)} unlike the others" if known else "no majority of them is alike"
     turn.decide(
-        "copies differ",
+        "replicas differ",
         replica,
         f"at entry {attempt.index} of its log: {difference}",
         "P38",

@@ -54,7 +54,7 @@ def _note_comparison(turn: Turn, replica: Replica, message: SleepCommit) -> None
     elif replica.sleep.thorough and not replica.sleep.conflict:
         replica.sleep.conflict = "suspected"
         because = "their bytes differ, and their rows could not be compared"
-        turn.decide("copies may differ", replica, because, "F268")
+        turn.decide("replicas may differ", replica, because, "F268")
     replica.sleep.thorough = False
 
 
@@ -74,7 +74,7 @@ def on_commit(turn: Turn, sender: Peer, message: SleepCommit) -> None:
             if message.index >= 0
             else "every member that is heard voted for it"
         )
-        turn.decide("falling asleep", replica, because, "P31", epoch=message.epoch)
+        turn.decide("sleep committed", replica, because, "P31", epoch=message.epoch)
         turn.after("doubt", replica.incarnation, _stops_window(turn, replica) + limits.DOUBT)
     else:
         turn.decide(
@@ -171,7 +171,7 @@ def on_doubt(turn: Turn, replica: Replica) -> None:
     if certain:
         epochs.request_epoch(turn, replica, "rest")
         return
-    replica.sleep.doubt = replica.sleep.doubt or "asked"
+    replica.sleep.doubt = replica.sleep.doubt or "queried"
     for peer in replica.record.peers:
         if peer != turn.me:
             turn.send(peer, ReplicaStatusRequest(replica.incarnation))

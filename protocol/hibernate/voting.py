@@ -75,16 +75,16 @@ def on_idle_sample(turn: Turn, replica: Replica, sample: Probed) -> None:
             "P30",
             idle_time=seconds,
         )
-        _tell_idle(turn, replica, True)
+        _send_idle(turn, replica, True)
     if replica.state in ("active", "replacing"):
-        gates.watch(turn, replica)
+        gates.schedule_idle_check(turn, replica)
     elif replica.state == "idle":
         # The timeout is 0 where databases never sleep by themselves. Then an operator wants this
         # sleep (R4).
         timeout = replica.sleeps_after(turn.state.config)
-        turn.after("idle", replica.incarnation, gates.glance(timeout) or limits.PROBE_RETRY)
+        turn.after("idle", replica.incarnation, gates.idle_interval(timeout) or limits.PROBE_RETRY)
         if replica.sleep.round is None:
-            _tell_idle(turn, replica, True)
+            _send_idle(turn, replica, True)
 
 
 def _become_idle(turn: Turn, replica: Replica) -> bool:
@@ -103,11 +103,11 @@ def _long_unused(turn: Turn, replica: Replica) -> bool:
     )
     if not wished and observe.copy_due(turn, replica):
         return False
-    patience = replica.sleep.idle_after if wished else admission.patience(turn, replica)
+    patience = replica.sleep.idle_after if wished else admission.idle_timeout(turn, replica)
     return (wished or timeout > 0) and turn.now - replica.sleep.last_used >= patience
 
 
-def _tell_idle(turn: Turn, replica: Replica, idle: bool) -> None:
+def _send_idle(turn: Turn, replica: Replica, idle: bool) -> None:
     turn.send(
         epochs.coordinator(turn, replica),
         IdleUpdate(replica.incarnation, replica.epochs.promise.epoch, idle),
@@ -123,8 +123,8 @@ def used(turn: Turn, replica: Replica, because: str) -> None:
         if replica.closing:
             veto(turn, replica, because)
         fire(turn, replica, "used")
-        _tell_idle(turn, replica, False)
-        gates.watch(turn, replica)
+        _send_idle(turn, replica, False)
+        gates.schedule_idle_check(turn, replica)
 
 
 def on_query(turn: Turn, replica: Replica) -> None:
@@ -165,7 +165,7 @@ def on_absent(turn: Turn, replica: Replica, peer: Peer) -> None:
             peer=peer,
         )
         if replica.state == "idle" and replica.sleep.round is None:
-            _tell_idle(turn, replica, True)
+            _send_idle(turn, replica, True)
 
 
 # --- proposal and votes ---------------------------------------------------------------------------
@@ -215,7 +215,7 @@ def on_proposal(turn: Turn, sender: Peer, message: SleepProposal) -> None:
     machine.begin(turn, replica, "propose", message.epoch)
     turn.cancel("idle", replica.incarnation)
     turn.after("drain", replica.incarnation, limits.DRAIN_WINDOW)
-    gates.swing(turn, replica, False)
+    gates.close(turn, replica)
     consider_vote(turn, replica)
 
 
@@ -264,8 +264,8 @@ def veto(turn: Turn, replica: Replica, because: str) -> None:
     epoch, holder = replica.closing, replica.epochs.promise.holder
     machine.reset(turn, replica)
     promises.fence(turn, replica, epoch)
-    gates.swing(turn, replica, True)
-    gates.watch(turn, replica)
+    gates.open(turn, replica)
+    gates.schedule_idle_check(turn, replica)
     turn.decide("sleep vetoed", replica, because, "P31", epoch=epoch)
     _refuse(turn, replica, holder or turn.me, epoch, because)
 
@@ -388,7 +388,7 @@ def follow(turn: Turn, replica: Replica) -> None:
         machine.begin(turn, replica, "follow", replica.record.version.epoch)
         turn.cancel("idle", replica.incarnation)
         turn.after("drain", replica.incarnation, limits.DRAIN_WINDOW)
-        gates.swing(turn, replica, False)
+        gates.close(turn, replica)
     _consider_stop(turn, replica)
 
 
@@ -411,9 +411,9 @@ def stay(turn: Turn, replica: Replica, because: str) -> None:
     epoch = replica.following
     machine.reset(turn, replica)
     promises.fence(turn, replica, epoch + 1)
-    gates.swing(turn, replica, True)
-    gates.watch(turn, replica)
-    turn.decide("does not follow", replica, because, "P33", epoch=epoch)
+    gates.open(turn, replica)
+    gates.schedule_idle_check(turn, replica)
+    turn.decide("sleep not followed", replica, because, "P33", epoch=epoch)
     if replica.record.phase == "hibernating":
         wake.insist(turn, replica)
 
@@ -441,7 +441,7 @@ def replay_log(turn: Turn, replica: Replica, because: str, *, outvoted: bool) ->
     alike. Without such a majority any copy may be the right one, and none is set aside."""
     replica.sleep.diverged = replica.sleep.replayed and outvoted
     if not replica.sleep.diverged:
-        turn.decide("log applied again", replica, because, "P38")
+        turn.decide("log replayed", replica, because, "P38")
     epoch = replica.closing
     machine.reset(turn, replica)
     promises.fence(turn, replica, epoch)

@@ -25,7 +25,7 @@ from protocol.wire.messages import Dropped, RecordUpdate, ReplicaStatusRequest, 
 from protocol.wire.records import enough
 
 
-def want(turn: Turn, replica: Replica) -> None:
+def request(turn: Turn, replica: Replica) -> None:
     """A client of this node needs a database that sleeps: send the intent to all members. If this
     node has no room for the start, it refuses its client, so the others would wake the database for
     nobody (F158)."""
@@ -36,7 +36,7 @@ def want(turn: Turn, replica: Replica) -> None:
 def _refused(turn: Turn, replica: Replica) -> bool:
     """Whether this node cannot start the database now. Then its clients are told so."""
     refusal = (
-        admission.refusal(turn, replica.record.creation.app)
+        admission.start_error(turn, replica.record.creation.app)
         if replica.process.state == "none"
         else None
     )
@@ -95,7 +95,7 @@ def _end_sleep(turn: Turn, replica: Replica) -> None:
     machine.end_round(turn, replica)
     if not fire(turn, replica, "wake"):
         replica.sleep.wake_pending = True  # after SIGTERM: the start follows the observed exit
-        process.hurry(turn, replica)
+        process.kill_soon(turn, replica)
 
 
 def insist(turn: Turn, replica: Replica) -> None:
@@ -109,7 +109,7 @@ def insist(turn: Turn, replica: Replica) -> None:
 def call(turn: Turn, replica: Replica, epoch: int) -> None:
     """This member continues to serve, while the others may be falling asleep in that epoch, or be
     asleep already. Send them the intent to wake."""
-    turn.decide("others called", replica, f"they have slept since epoch {epoch}", "P33")
+    turn.decide("wake intent sent", replica, f"they have slept since epoch {epoch}", "P33")
     for peer in replica.record.peers:
         if peer != turn.me:
             turn.send(peer, WakeIntent(replica.incarnation, epoch))
@@ -118,12 +118,12 @@ def call(turn: Turn, replica: Replica, epoch: int) -> None:
 def call_sleeper(turn: Turn, replica: Replica, peer: Peer, slept: int) -> None:
     """If ``peer`` sleeps while this member runs and waits for a quorum, wake it (P33)."""
     runs = replica.state == "waking" and replica.process.state in ("starting", "ready")
-    if slept and runs and not _in_vain(turn, replica, slept):
-        turn.decide("others called", replica, f"{peer} has slept since epoch {slept}", "P33")
+    if slept and runs and not _futile(turn, replica, slept):
+        turn.decide("wake intent sent", replica, f"{peer} has slept since epoch {slept}", "P33")
         turn.send(peer, WakeIntent(replica.incarnation, slept))
 
 
-def _in_vain(turn: Turn, replica: Replica, slept: int) -> bool:
+def _futile(turn: Turn, replica: Replica, slept: int) -> bool:
     """Whether a start has got no quorum before, too few members are heard for one now, and no
     client waits for the end of this sleep. Two members that give up by turns would call each other
     for ever (F350)."""
@@ -186,11 +186,11 @@ def on_activate(turn: Turn, replica: Replica) -> None:
     and with equal waits they would do so for ever (P2)."""
     if replica.record.phase == "active":
         return
-    turn.after("activate", replica.incarnation, _again(turn, replica))
+    turn.after("activate", replica.incarnation, _activate_delay(turn, replica))
     epochs.request_epoch(turn, replica, "wake")
 
 
-def _again(turn: Turn, replica: Replica) -> int:
+def _activate_delay(turn: Turn, replica: Replica) -> int:
     wait = 2 * epochs.timeout(replica)
     return wait + epochs.rank(turn, replica) * limits.RANK_DELAY
 

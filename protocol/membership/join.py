@@ -79,7 +79,7 @@ def adopt(turn: Turn, record: Record) -> None:
     turn.after("quorum", incarnation, limits.QUORUM_POLL)
     if own.raft:
         because = "the record names this node, but its store was lost"
-        turn.decide("member again", replica, because, "P54")
+        turn.decide("member rejoining", replica, because, "P54")
     else:
         turn.decide(
             "new member", replica, "the record names this node, which has no copy yet", "R44"
@@ -99,14 +99,14 @@ def on_ports(turn: Turn, replica: Replica, http: int, raft: int) -> None:
     process.set_ports(replica, http, raft)
     replica.membership.requests = 0
     replica.membership.copy_size = 0  # the database may have shrunk since the last order
-    _ask(turn, replica)
+    _request(turn, replica)
 
 
-def _asking(turn: Turn, replica: Replica) -> str:
+def _token(turn: Turn, replica: Replica) -> str:
     return f"{turn.state.process}.{replica.process.reservation}"
 
 
-def _ask(turn: Turn, replica: Replica) -> None:
+def _request(turn: Turn, replica: Replica) -> None:
     """Ask every other member, since this node cannot know which one leads. Do not ask while this
     node makes as many copies as it may. Do not ask for a while, either, after several copies in a
     row had to be set aside: whatever made them differ is probably still there. Nor while
@@ -119,13 +119,13 @@ def _ask(turn: Turn, replica: Replica) -> None:
     pauses = replica.membership.copies_set_aside > 1 and turn.now < resume
     if too_large(turn, replica):
         # Whoever leads next has to know it, so that another node gets the place (F342).
-        _tell_all(turn, replica)
-    elif not pauses and _copies(turn) + _asked(turn, replica) < limits.REBUILDS:
+        _send_status(turn, replica)
+    elif not pauses and _copies(turn) + _recent_requests(turn, replica) < limits.REBUILDS:
         replica.membership.requests += 1
-        _send_ask(turn, replica)
+        _send_request(turn, replica)
 
 
-def _tell_all(turn: Turn, replica: Replica) -> None:
+def _send_status(turn: Turn, replica: Replica) -> None:
     for peer in replica.record.peers:
         replica_status.send(turn, peer, replica.incarnation)
 
@@ -137,7 +137,7 @@ def too_large(turn: Turn, replica: Replica) -> bool:
     )
 
 
-def _send_ask(turn: Turn, replica: Replica) -> None:
+def _send_request(turn: Turn, replica: Replica) -> None:
     replica.membership.requested_at[turn.me] = turn.now
     own = replica.record.member(turn.me)
     begun = (
@@ -146,7 +146,7 @@ def _send_ask(turn: Turn, replica: Replica) -> None:
         else 0
     )
     offer = Member(turn.me, turn.state.config.host, replica.process.raft, begun)
-    ask = JoinRequest(replica.incarnation, _asking(turn, replica), offer, own.join if own else 0)
+    ask = JoinRequest(replica.incarnation, _token(turn, replica), offer, own.join if own else 0)
     for peer in replica.record.peers:
         if peer != turn.me:
             turn.send(peer, ask)
@@ -160,7 +160,7 @@ def _copies(turn: Turn) -> int:
     )
 
 
-def _asked(turn: Turn, replica: Replica) -> int:
+def _recent_requests(turn: Turn, replica: Replica) -> int:
     """For how many other databases this node has just asked. Before it is ordered to join, another
     member may lose its vote for it. So it asks only for as many as it can copy at once (P51)."""
     since = turn.now - limits.PROMISE_WINDOW
@@ -182,7 +182,7 @@ def on_order(turn: Turn, _sender: Peer, message: JoinOrder) -> None:
         return
     own = replica.record.member(turn.me)
     if (
-        message.token != _asking(turn, replica)
+        message.token != _token(turn, replica)
         or own is None
         or own != message.record.member(turn.me)
     ):
@@ -201,7 +201,7 @@ def on_order(turn: Turn, _sender: Peer, message: JoinOrder) -> None:
     elif own.raft:
         turn.after("recall", "", 0)  # it may have a say only now (P62)
     replica.membership.copied = False
-    process.settled(turn, replica)
+    process.confirm_address(turn, replica)
     process.write_ports(turn, replica)
     replica.membership.awaited = message.index
     process.note_start(turn, replica)
@@ -219,7 +219,7 @@ def on_order(turn: Turn, _sender: Peer, message: JoinOrder) -> None:
 def complete(turn: Turn, replica: Replica, applied: int) -> bool:
     """Whether this member may serve, after a strong read. If its copy is new, it may not before it
     has applied everything that the leader had. Until then, look again after a moment (P54)."""
-    process.end_asking(turn, replica)
+    process.end_join_requests(turn, replica)
     if replica.membership.joining and applied < replica.membership.awaited:
         turn.after("reprobe", replica.incarnation, limits.REPROBE)
         return False
@@ -240,7 +240,7 @@ def complete(turn: Turn, replica: Replica, applied: int) -> bool:
             join=replica.membership.joining,
         )
         _forget_copy(turn, replica)
-        _tell_all(turn, replica)  # until now they count it as one without a copy
+        _send_status(turn, replica)  # until now they count it as one without a copy
     return True
 
 
@@ -254,7 +254,7 @@ def on_exit(turn: Turn, replica: Replica, exited: ProcessExited, *, starting: bo
     """Note what this node still has of the database after an exit. An incomplete copy is of no use
     yet, but is kept. ``starting``: the process was never ready."""
     machine.end(turn, replica)
-    process.end_asking(turn, replica)
+    process.end_join_requests(turn, replica)
     several = len(replica.record.members) > 1 and replica.record.phase != "creating"
     if exited.cause == "data_missing":
         _forget_copy(turn, replica)
@@ -268,14 +268,14 @@ def on_exit(turn: Turn, replica: Replica, exited: ProcessExited, *, starting: bo
         and len(replica.record.joined) > 2
     ):
         turn.decide(
-            "copy of no use", replica, f"its rqlited dies at each start: {exited.detail}", "F119"
+            "replica unusable", replica, f"its rqlited dies at each start: {exited.detail}", "F119"
         )
         _forget_copy(turn, replica)
         process.reset_backoff(replica)
         set_lost(turn, replica, "damaged")
     elif observe.unreached(turn, replica):
         because = "its start got no quorum, and its group knows another address of this machine"
-        turn.decide("copy of no use", replica, because, "F333")
+        turn.decide("replica unusable", replica, because, "F333")
         set_lost(turn, replica, "damaged")
     elif not replica.membership.joining:
         # A member without room on its disk cannot start either, and tries again. Until then the
@@ -287,7 +287,7 @@ def set_aside(turn: Turn, replica: Replica) -> None:
     """The process is gone. From now on this member counts as one whose disk was lost (P38, P54)."""
     hibernation.forget_divergence(replica)
     turn.decide(
-        "copy set aside",
+        "replica set aside",
         replica,
         "it differs from the others, and its log did not repair it",
         "P38",
@@ -311,21 +311,21 @@ def follow(turn: Turn, replica: Replica) -> None:
     ):
         return
     turn.decide(
-        "joined in vain",
+        "join superseded",
         replica,
         f"its join stamp is {own.join} by now, not {replica.process.runs_as}",
         "P53",
     )
     hibernation.reset(turn, replica)
     if replica.gate.open:
-        gates.swing(turn, replica, False)
+        gates.close(turn, replica)
     process.start_over(turn, replica)
 
 
 def on_sample(turn: Turn, replica: Replica, sample: Probed) -> None:
     """This member has joined: check whether its copy is complete."""
     if replica.state == "waking" and complete(turn, replica, sample.applied if sample.ok else -1):
-        process.settled(turn, replica)
+        process.confirm_address(turn, replica)
         hibernation.note_counter(replica, sample.counter)
         wake.on_ready(turn, replica)
 
@@ -334,7 +334,7 @@ def on_timer(turn: Turn, replica: Replica) -> None:
     """Nobody has responded, so repeat the join request."""
     if replica.membership.joining and replica.process.state == "starting":
         turn.after("rebuild", replica.incarnation, limits.REBUILD_REPEAT_MAX)
-        _send_ask(turn, replica)
+        _send_request(turn, replica)
     if not replica.requests_copy:
         return
     if replica.membership.lost == "damaged" and replica.membership.requests >= limits.REBUILD_TRIES:
@@ -345,7 +345,7 @@ def on_timer(turn: Turn, replica: Replica) -> None:
     elif is_needed(turn, replica):
         start_alone(turn, replica)
     else:
-        _ask(turn, replica)
+        _request(turn, replica)
 
 
 # --- when the others are no quorum without this member
@@ -383,7 +383,7 @@ def start_alone(turn: Turn, replica: Replica) -> None:
         )  # its group knows only the old port, which may be free by now
         return
     because = "the others are no quorum without this member"
-    turn.decide("copy goes on", replica, because, "F305", join=replica.membership.joining)
+    turn.decide("copy resumed", replica, because, "F305", join=replica.membership.joining)
     replica.membership.awaited = max(
         replica.membership.awaited, 1
     )  # the first that it applies is the leader's snapshot

@@ -33,7 +33,7 @@ def poll(turn: Turn) -> None:
         update_state(turn, replica)
     _let_sleep(turn)
     _find_leaders(turn)
-    _ask_absent(turn)
+    _poll_absent(turn)
     awake = [replica for replica in _awake(turn) if change.needed(turn, replica)]
     awake.sort(key=lambda one: len(epochs.live(turn, one.record.peers)))
     for replica in awake[: max(1, _free(turn))]:
@@ -82,7 +82,7 @@ def _asleep(turn: Turn) -> Iterator[Replica]:
     short: list[tuple[int, Membership]] = []
     for membership, alike in state.alike.items():
         record = state.replicas[next(iter(alike))].record
-        if _curable(turn, record):
+        if _repairable(turn, record):
             short.append((len(epochs.live(turn, record.peers)), membership))
     for _, membership in sorted(short):
         for incarnation in _coordinated(turn, state.alike[membership]):
@@ -160,7 +160,7 @@ def _find_leaders(turn: Turn) -> None:
             process.probe(turn, replica, "idle")
 
 
-def _ask_absent(turn: Turn) -> None:
+def _poll_absent(turn: Turn) -> None:
     """No member leaves before the others have their copies. A member says only once that its copy
     is complete, and that message may be lost. So the Raft leader's node asks (F318)."""
     for replica in _awake(turn):
@@ -225,7 +225,7 @@ def _wake_unknown(turn: Turn) -> None:
             turn.broadcast(WakeIntent(incarnation, record.version.epoch))
 
 
-def _curable(turn: Turn, record: Record) -> bool:
+def _repairable(turn: Turn, record: Record) -> bool:
     """Whether the planner would have a step after a wake, and the live members are a quorum.
     Otherwise the database would be woken for nothing, again and again (F68)."""
     if not enough(epochs.live(turn, record.peers), record):
@@ -239,9 +239,9 @@ def _wake(turn: Turn, replica: Replica) -> None:
     """The members can only be changed while the database runs. Clients go first: nothing is woken
     for a repair while starts wait here, or on a full node. A node that is busy repairs only one
     database at a time, but that one it does: it may be busy for ever."""
-    if turn.state.queued_starts or admission.refusal(turn) is not None:
+    if turn.state.queued_starts or admission.start_error(turn) is not None:
         return
-    if not admission.leisure(turn) and _free(turn) < turn.state.config.starts:
+    if not admission.has_slack(turn) and _free(turn) < turn.state.config.starts:
         return
     turn.state.repairs.add(replica.incarnation)
     replica.membership.wake = observe.next_backoff(
@@ -261,7 +261,7 @@ def _let_sleep(turn: Turn) -> None:
             turn.state.repairs.discard(incarnation)
         elif not replica.serving:
             continue
-        elif _whole(turn, replica):
+        elif _complete(turn, replica):
             for peer in replica.record.peers:
                 turn.send(peer, SleepRequest(incarnation, limits.LEAST_AWAKE))
             if turn.now >= replica.process.woken_at + limits.COPY_HOLD:
@@ -270,7 +270,7 @@ def _let_sleep(turn: Turn) -> None:
             process.probe(turn, replica, "idle")  # the new member may have its vote by now
 
 
-def _whole(turn: Turn, replica: Replica) -> bool:
+def _complete(turn: Turn, replica: Replica) -> bool:
     """Every member is a voter, and there are as many as there should be."""
     return _all_vote(replica) and observe.settled(turn, replica.record)
 

@@ -63,7 +63,7 @@ def overloaded(state: NodeState, app: str = "") -> bool:
     return app in ("", most) or 2 * count <= len(state.awake)
 
 
-def leisure(turn: Turn) -> bool:
+def has_slack(turn: Turn) -> bool:
     """Whether a start for which nobody waits would delay no start for which somebody does."""
     state = turn.state
     under_way = len(state.starting) + sum(map(_waits, _awake(turn)))
@@ -76,17 +76,17 @@ def full(waiting: Sequence[str], app: str, most: int) -> bool:
     return len(waiting) >= most * (1 if app in waiting or not app else 2)
 
 
-def patience(turn: Turn, replica: Replica) -> int:
+def idle_timeout(turn: Turn, replica: Replica) -> int:
     """For how long nobody must have used a database, so that it may sleep (µs). A wake copies the
     whole database, so a large one waits longer, unless an operator has set its time (F394)."""
     late = turn.state.late_at and turn.now < turn.state.late_at + limits.LATE_FOR
     timeout = replica.sleeps_after(turn.state.config)
     if replica.record.preference.sleep_after < 0:
         timeout *= min(1 + replica.process.size // limits.IDLE_STEP, limits.IDLE_STEPS)
-    return gates.glance(timeout) if late else timeout
+    return gates.idle_interval(timeout) if late else timeout
 
 
-def refusal(turn: Turn, app: str = "") -> tuple[Shortage, str] | None:
+def start_error(turn: Turn, app: str = "") -> tuple[Shortage, str] | None:
     """Why nothing more can be woken or created here now, or None. ``app``: whose client asks."""
     state = turn.state
     if overloaded(state, app):
@@ -142,7 +142,7 @@ def placement_error(turn: Turn, app: str = "") -> tuple[Shortage, str] | None:
     """Why this node does not become a member of one more database, or None."""
     if turn.state.decommissioning:
         return "max-databases", "an operator takes this node out of service"
-    return refusal(turn, app)
+    return start_error(turn, app)
 
 
 def on_disk(turn: Turn, changed: DiskChanged) -> None:
@@ -270,7 +270,7 @@ def _may_sleep(turn: Turn, replica: Replica) -> bool:
 def _make_room(turn: Turn, needed: int, app: str = "") -> None:
     """Ask for the sleep of as many databases as are needed, beside those that leave already."""
     for replica in _of(app, _idle(turn))[: max(0, needed - len(_of(app, _leaving(turn))))]:
-        turn.decide("room wanted", replica, "it was idle for longest here", "F49")
+        turn.decide("eviction requested", replica, "it was idle for longest here", "F49")
         replica.sleep.requested_until = turn.now + limits.WISH
         for peer in replica.record.peers:
             turn.send(peer, SleepRequest(replica.incarnation, limits.LEAST_AWAKE))

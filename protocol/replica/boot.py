@@ -64,7 +64,7 @@ def on_boot(turn: Turn, boot: Boot) -> None:
     state.retired = {row.peer for row in loaded.get(Retired, [])}
     state.forgotten = {row.incarnation: {} for row in loaded.get(Forgotten, [])}
     known_nodes.count(turn)
-    _know_itself(turn, loaded.get(Identity, []), boot.found)
+    _load_identity(turn, loaded.get(Identity, []), boot.found)
     state.syncing = not directory_sync.enough(turn)
     state.names = {held.internal: held for held in loaded.get(NamePromise, [])}
     records: list[Record] = sorted(loaded.get(Record, []), key=lambda record: record.incarnation)
@@ -87,11 +87,11 @@ def on_boot(turn: Turn, boot: Boot) -> None:
         rollback.request_lost_promises(turn)
     liveness.beat(turn)
     if state.syncing:
-        turn.after("listen", "", limits.SYNC_TIMEOUT)
+        turn.after("sync", "", limits.SYNC_TIMEOUT)
     known_nodes.halt_if_retired(turn)
 
 
-def _know_itself(turn: Turn, found: list[Identity], founds: bool) -> None:
+def _load_identity(turn: Turn, found: list[Identity], founds: bool) -> None:
     """Take the store's identity from its row. If the row is of another peer, the data directory was
     copied, and nothing in it belongs to this peer (F32)."""
     state = turn.state
@@ -162,8 +162,8 @@ def _resume(
         found.append(replica)
     # Only once every port is held: a start must not take the port of another database (F84).
     for replica in found:
-        _take_up(turn, replica)
-        dropping.watch(turn, replica)  # what an epoch was promised for is not stored
+        _resume_one(turn, replica)
+        dropping.note_promise(turn, replica)  # what an epoch was promised for is not stored
     for incarnation, instance in instances.items():
         counts["dropped"] += 1
         turn.act(Trash(instance.internal, incarnation))
@@ -182,10 +182,10 @@ def _resume(
     turn.decide("reconciliation results", None, because, "P61" if because else "", **counts)
 
 
-def _take_up(turn: Turn, replica: Replica) -> None:
+def _resume_one(turn: Turn, replica: Replica) -> None:
     record = replica.record
     if replica.drop.epoch:
-        turn.after("withdrawn", record.incarnation, limits.PROMISE_WINDOW)
+        turn.after("prepared", record.incarnation, limits.PROMISE_WINDOW)
     elif replica.sleep.resting:
         turn.after("doubt", record.incarnation, 0 if len(record.joined) == 1 else limits.DOUBT)
     elif record.phase == "active":

@@ -52,7 +52,7 @@ def on_leader(turn: Turn, changed: LeaderChanged) -> None:
                 election.candidate, PreVoteResponse(replica.incarnation, election.token, True)
             )
         elif started:
-            _ask(turn, replica, election)
+            _request_votes(turn, replica, election)
         elif not election.candidate:  # an election may be under way
             turn.after("election", replica.incarnation, limits.PRE_VOTE_WINDOW)
 
@@ -63,7 +63,7 @@ def on_suspected(turn: Turn, suspected: LeaderSuspected) -> None:
     if replica is None or (election := _running(replica)) is None or admission.strained(turn.state):
         return
     if election.leader not in ("", turn.me) and not election.candidate:
-        _ask(turn, replica, election)
+        _request_votes(turn, replica, election)
 
 
 def on_timeout(turn: Turn, replica: Replica) -> None:
@@ -73,7 +73,7 @@ def on_timeout(turn: Turn, replica: Replica) -> None:
     if election.leader:  # a campaign would have ended that, so none has begun
         election.campaigned = False
     if _running(replica) and not election.leader and election.rounds < limits.PRE_VOTE_ROUNDS:
-        _ask(turn, replica, election)
+        _request_votes(turn, replica, election)
 
 
 def _running(replica: Replica) -> Election | None:
@@ -87,7 +87,7 @@ def _running(replica: Replica) -> Election | None:
     return election if runs else None
 
 
-def _ask(turn: Turn, replica: Replica, election: Election) -> None:
+def _request_votes(turn: Turn, replica: Replica, election: Election) -> None:
     if election.campaigned:
         return
     if not election.leader:
@@ -175,7 +175,7 @@ def on_response(turn: Turn, sender: Peer, response: PreVoteResponse) -> None:
         return
     if not _is_current(turn, election, response):
         if sender == election.leader and not election.candidate:  # its leader has stepped down
-            _ask(turn, replica, election)
+            _request_votes(turn, replica, election)
         return
     election.responses[sender] = response
     if _has_majority(turn, replica, election):

@@ -45,8 +45,8 @@ def on_found(turn: Turn, found: DataFound) -> None:
         if because := _useless(turn, incarnation):
             fields = {"database": leftover.internal, "incarnation": incarnation}
             turn.decide("old data set aside", None, because, "F80", **fields)
-            throw_away(turn, incarnation)
-    ask(turn)
+            trash(turn, incarnation)
+    request_records(turn)
 
 
 def _vanished(state: NodeState, found: DataFound) -> set[str]:
@@ -75,10 +75,10 @@ def on_dropped(turn: Turn, incarnation: str) -> None:
     """``torpor undrop`` and ``torpor recover`` look for the copy in the trash."""
     state = turn.state
     if incarnation in state.records and incarnation not in state.replicas and not state.syncing:
-        throw_away(turn, incarnation)
+        trash(turn, incarnation)
 
 
-def throw_away(turn: Turn, incarnation: str) -> None:
+def trash(turn: Turn, incarnation: str) -> None:
     """Move it to the trash, if it is there."""
     leftover = turn.state.orphans.pop(incarnation, None)
     if leftover is not None:
@@ -94,7 +94,7 @@ def unknown(state: NodeState) -> list[str]:
     ]
 
 
-def ask(turn: Turn) -> None:
+def request_records(turn: Turn) -> None:
     """Ask the other nodes about them. Each answers with the records that it has, and names those
     that were dropped."""
     wanted = unknown(turn.state)

@@ -61,7 +61,7 @@ def on_ports_refused(turn: Turn, refused: PortsRefused) -> None:
             startup.give_up(turn, replica)
         else:
             replica.process.failures += 1
-            process.again_later(turn, replica)
+            process.retry_later(turn, replica)
 
 
 def _current(
@@ -98,7 +98,7 @@ def on_ready(turn: Turn, ready: ProcessReady) -> None:
     )
     if not join.complete(turn, replica, ready.applied):
         return
-    process.settled(turn, replica)
+    process.confirm_address(turn, replica)
     if replica.state == "waking":
         wake.on_ready(turn, replica)
         schedule.on_awake(turn, replica)
@@ -197,7 +197,7 @@ def on_exited(turn: Turn, exited: ProcessExited) -> None:
     gates.on_exit(replica)
     requests.reroute_waiters(turn, replica)
     if replica.discard:
-        process.bury(turn, replica)
+        process.remove(turn, replica)
         return
     if replica.sleep.diverged:
         join.set_aside(turn, replica)
@@ -220,7 +220,7 @@ def _crashed(turn: Turn, replica: Replica, exited: ProcessExited, lived: int) ->
     """Restart at once. If the process ends soon after its start again, wait longer each time, as
     after a start that failed."""
     turn.decide(
-        "instance died",
+        "rqlited died",
         replica,
         f"{exited.cause}: {exited.detail}",
         "F60",

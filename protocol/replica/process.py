@@ -41,9 +41,9 @@ TIMERS = (
         "promise",
         "members",
         "reprobe",
-        "unsettled",
+        "resolve",
     ),
-    *("takeover", "activate", "rebuild", "change", "start", "current", "behind", "withdrawn"),
+    *("takeover", "activate", "rebuild", "change", "start", "current", "behind", "prepared"),
 )
 """All deadlines that a database can have on this node."""
 
@@ -159,7 +159,7 @@ def on_ports(turn: Turn, replica: Replica, http: int, raft: int) -> None:
             replica,
             f"its Raft port {member.raft} is taken, and one of two members cannot get another",
         )
-    elif _unborn(replica):
+    elif _being_created(replica):
         # A member that may never have been a voter keeps its address: a record with a new one would
         # say that the birth was finished (P13).
         try_again(
@@ -197,7 +197,7 @@ def remember_move(turn: Turn, replica: Replica, before: Record) -> None:
     turn.write(f"moved/{replica.incarnation}", Moved(replica.incarnation, was.raft))
 
 
-def _unborn(replica: Replica) -> bool:
+def _being_created(replica: Replica) -> bool:
     return replica.record.phase == "creating" and len(replica.record.members) > 1
 
 
@@ -301,11 +301,11 @@ def try_again(turn: Turn, replica: Replica, because: str) -> None:
     replica.process.failures += 1
     replica.problem, replica.error = "instance-failed", because[: limits.DETAIL]
     turn.state.troubled.add(replica.incarnation)
-    turn.decide("start put off", replica, because, "P42", attempt=replica.process.failures)
-    again_later(turn, replica)
+    turn.decide("start postponed", replica, because, "P42", attempt=replica.process.failures)
+    retry_later(turn, replica)
 
 
-def settled(turn: Turn, replica: Replica) -> None:
+def confirm_address(turn: Turn, replica: Replica) -> None:
     """A strong read has passed, so its group knows its address."""
     replica.process.back = False
     if replica.process.moved_from:
@@ -371,7 +371,7 @@ def probe(turn: Turn, replica: Replica, purpose: ProbeFor) -> None:
 
 def stop(turn: Turn, replica: Replica) -> None:
     """Send SIGTERM, and SIGKILL after the stop timeout, whatever the process is doing."""
-    end_asking(turn, replica)
+    end_join_requests(turn, replica)
     if replica.process.queued is not None:
         fire(turn, replica, "cancel")
     elif replica.process.state in ("starting", "ready", "snapshotting"):
@@ -387,7 +387,7 @@ def stop(turn: Turn, replica: Replica) -> None:
         turn.cancel("rebuild", replica.incarnation)
 
 
-def end_asking(turn: Turn, replica: Replica) -> None:
+def end_join_requests(turn: Turn, replica: Replica) -> None:
     """A member that has started by itself asks to be taken in only during that start (F305)."""
     if replica.membership.joining:
         turn.cancel("rebuild", replica.incarnation)
@@ -398,10 +398,10 @@ def start_over(turn: Turn, replica: Replica) -> None:
     waited = replica.process.queued is not None
     stop(turn, replica)
     if waited:  # no exit will come
-        again_later(turn, replica)
+        retry_later(turn, replica)
 
 
-def hurry(turn: Turn, replica: Replica) -> None:
+def kill_soon(turn: Turn, replica: Replica) -> None:
     """A client waits for the exit of this process. A clean stop takes some milliseconds, but
     rqlited may hang on to a member whose machine is silent. Killing it then loses nothing: all that
     it has acknowledged is on the disk (F132)."""
@@ -416,7 +416,7 @@ def free_port(turn: Turn, replica: Replica) -> None:
         turn.act(ReleasePorts(replica.ticket, raft=False))
 
 
-def again_later(turn: Turn, replica: Replica) -> None:
+def retry_later(turn: Turn, replica: Replica) -> None:
     """Restart after a backoff that doubles with each failure (F60)."""
     delay = min(
         limits.RESTART_BACKOFF << min(replica.process.failures, 16), limits.RESTART_BACKOFF_MAX
@@ -431,7 +431,7 @@ def on_backoff(turn: Turn, replica: Replica) -> None:
         begin(turn, replica)
 
 
-def bury(turn: Turn, replica: Replica) -> None:
+def remove(turn: Turn, replica: Replica) -> None:
     """Remove all that is left of a discarded database: rows, ports and directory. Call it only once
     its process is gone."""
     incarnation = replica.incarnation

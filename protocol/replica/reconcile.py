@@ -46,7 +46,7 @@ def on_record(turn: Turn, sender: Peer, message: RecordUpdate) -> None:
     requests.on_record(turn, record)
     replica = turn.state.replicas.get(record.incarnation)
     if replica is not None and record.member(turn.me) is None:
-        requests.ask_again(turn, record, leave(turn, replica))
+        requests.retry(turn, record, leave(turn, replica))
     elif replica is not None:
         process.remember_move(turn, replica, before or record)
         if record.phase != "creating":
@@ -60,7 +60,7 @@ def on_record(turn: Turn, sender: Peer, message: RecordUpdate) -> None:
         join.follow(turn, replica)
         schedule.update_state(turn, replica)
         if replica.gate.open and before is not None and before.preference != record.preference:
-            gates.watch(turn, replica)
+            gates.schedule_idle_check(turn, replica)
         if before is None or (before.phase, before.wanted) != (record.phase, record.wanted):
             schedule.on_awake(turn, replica)
             dropping.resolve_later(turn, replica)
@@ -81,9 +81,9 @@ def _follow(turn: Turn, replica: Replica, before: Record) -> None:
     itself."""
     record = replica.record
     if record.phase != "creating" and replica.state == "creating":
-        _born(turn, replica)
+        _on_created(turn, replica)
     if record.phase == "quarantined":
-        requests.ask_again(turn, record, quarantine.obey(turn, replica))
+        requests.retry(turn, record, quarantine.enter(turn, replica))
         return
     if record.phase == "active" and replica.state == "hibernating":
         slept = replica.stopping or before.version.epoch
@@ -116,7 +116,7 @@ def _follow(turn: Turn, replica: Replica, before: Record) -> None:
         voting.stay(turn, replica, "the others run it again")
 
 
-def _born(turn: Turn, replica: Replica) -> None:
+def _on_created(turn: Turn, replica: Replica) -> None:
     """The birth is finished, so all its members were voters once. A replica that cannot serve yet
     goes on like one that wakes. A member that has started nothing has lost its disk since then, and
     the database with it: the others rebuild its copy, or it hosts nothing (P54)."""
@@ -135,7 +135,7 @@ def _born(turn: Turn, replica: Replica) -> None:
     turn.decide(
         "replica lost", replica, "the database was born with it, and nothing of it is here", "P54"
     )
-    process.bury(turn, replica)
+    process.remove(turn, replica)
 
 
 def on_store_members(turn: Turn, sender: Peer, message: StoreMembers) -> None:

@@ -41,7 +41,7 @@ def on_deadline(turn: Turn, replica: Replica) -> None:
             process.stop(turn, replica)
         return
     if replica.requests_copy:
-        _ask_on(turn, replica)
+        _keep_requesting(turn, replica)
         return
     if replica.process.queued is not None and sealed.revoked(replica):
         set_error(turn, replica, "busy", f"{len(turn.state.queued_starts)} {admission.CROWDED}")
@@ -54,7 +54,7 @@ def on_deadline(turn: Turn, replica: Replica) -> None:
     give_up(turn, replica)
 
 
-def _ask_on(turn: Turn, replica: Replica) -> None:
+def _keep_requesting(turn: Turn, replica: Replica) -> None:
     """A member without a copy asks for one as long as the others are awake. If they have not woken,
     it goes back to sleep, so that its repair is begun again later (F349)."""
     if _nobody_woke(turn, replica) and fire(turn, replica, "wake_failed"):
@@ -104,7 +104,7 @@ def give_up(turn: Turn, replica: Replica) -> None:
             "backoff", replica.incarnation
         ):
             # It was still waiting for ports, so no exit will come.
-            process.again_later(turn, replica)
+            process.retry_later(turn, replica)
 
 
 def on_exit(turn: Turn, replica: Replica, exited: ProcessExited, asked: bool) -> None:
@@ -122,7 +122,7 @@ def on_exit(turn: Turn, replica: Replica, exited: ProcessExited, asked: bool) ->
         turn.decide(
             "started again", replica, "it got no quorum in time, and its exit is observed", "F46"
         )
-        process.again_later(turn, replica)
+        process.retry_later(turn, replica)
         return
     set_error(
         turn,
@@ -131,11 +131,11 @@ def on_exit(turn: Turn, replica: Replica, exited: ProcessExited, asked: bool) ->
         f"{exited.cause}: {exited.detail}" if exited.detail else exited.cause,
     )
     replica.process.failures += 1
-    turn.decide("instance failed", replica, replica.error, "F46", attempt=replica.process.failures)
+    turn.decide("rqlited failed", replica, replica.error, "F46", attempt=replica.process.failures)
     if exited.cause in PERMANENT and replica.record.phase == "hibernating":
         give_up(turn, replica)
     else:
-        process.again_later(turn, replica)
+        process.retry_later(turn, replica)
 
 
 def on_progressed(turn: Turn, progressed: StartProgressed) -> None:

@@ -87,14 +87,14 @@ class Subject:
     def open_gate(self) -> None:
         hibernation.on_serving(self.turn, self.replica)
         self.replica.error, self.replica.process.requested = "", False
-        gates.swing(self.turn, self.replica, True)
-        gates.watch(self.turn, self.replica)
+        gates.open(self.turn, self.replica)
+        gates.schedule_idle_check(self.turn, self.replica)
 
     def close_gate(self) -> None:
         self.turn.cancel("idle", self.replica.incarnation)
         self.turn.cancel("drain", self.replica.incarnation)
         hibernation.end_round(self.turn, self.replica)
-        gates.swing(self.turn, self.replica, False)
+        gates.close(self.turn, self.replica)
 
     def answer_waiters(self) -> None:
         for request in self.replica.waiters:
@@ -120,7 +120,7 @@ class Subject:
         if self.replica.state in SERVING:  # it has crashed, so it obeys no commit
             hibernation.reset(self.turn, self.replica)
         if self.replica.process.failures > 1:
-            process.again_later(self.turn, self.replica)
+            process.retry_later(self.turn, self.replica)
         else:
             process.fence_and_begin(self.turn, self.replica)
         self.set_deadlines()
@@ -165,7 +165,7 @@ def fire(turn: Turn, replica: Replica, event: str, epoch: int = 0) -> bool:
     replica.state = target
     turn.state.reindex(replica)
     if replica.discard and replica.process.state == "none":
-        process.bury(turn, replica)
+        process.remove(turn, replica)
     return True
 
 

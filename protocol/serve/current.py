@@ -57,7 +57,7 @@ def _begin(turn: Turn, replica: Replica, workers: set[int]) -> None:
         turn.send(peer, question)
 
 
-def on_ask(turn: Turn, sender: Peer, message: CurrentRequest) -> None:
+def on_request(turn: Turn, sender: Peer, message: CurrentRequest) -> None:
     replica = _witness(turn, message)
     if replica is None or not _wakes_from(replica, message.epoch):
         sleeps = _sleeps_on(replica, message.epoch)
@@ -104,7 +104,7 @@ def _wakes_from(replica: Replica, epoch: int) -> bool:
     return sealed.first_start(replica) and sealed.held(replica).epoch == epoch
 
 
-def on_answer(turn: Turn, sender: Peer, message: CurrentResponse) -> None:
+def on_response(turn: Turn, sender: Peer, message: CurrentResponse) -> None:
     replica = turn.state.replicas.get(message.incarnation)
     work = replica.gate.current if replica is not None else None
     if replica is None or work is None or work.number != message.number:
@@ -142,7 +142,7 @@ def on_visited(turn: Turn, visited: SealedReadServed) -> None:
 
 def on_behind(turn: Turn, replica: Replica) -> None:
     """Nobody waits for this wake. So it is left out where it would be in somebody's way (F275)."""
-    if not admission.leisure(turn):
+    if not admission.has_slack(turn):
         return
     turn.decide("woken behind a read", replica, "its clients have come back", "R39")
-    wake.want(turn, replica)
+    wake.request(turn, replica)

@@ -12,7 +12,7 @@ from protocol.state.replica import Replica
 from protocol.turn import Turn
 
 
-def _tell(turn: Turn, replica: Replica, worker: int | None = None) -> None:
+def _notify(turn: Turn, replica: Replica, worker: int | None = None) -> None:
     creation = replica.record.creation
     turn.act(
         Gate(
@@ -27,13 +27,20 @@ def _tell(turn: Turn, replica: Replica, worker: int | None = None) -> None:
     )
 
 
-def swing(turn: Turn, replica: Replica, opened: bool) -> None:
-    """Open or close the door under a new generation, so that acknowledgements of older generations
-    no longer count."""
+def open(turn: Turn, replica: Replica) -> None:  # noqa: A001
+    _set(turn, replica, True)
+
+
+def close(turn: Turn, replica: Replica) -> None:
+    _set(turn, replica, False)
+
+
+def _set(turn: Turn, replica: Replica, opened: bool) -> None:
+    """Each change begins a new generation, so that earlier acknowledgements no longer count."""
     replica.gate.generation += 1
     replica.gate.open = opened
     replica.gate.acks.clear()
-    _tell(turn, replica)
+    _notify(turn, replica)
 
 
 def forget(turn: Turn, replica: Replica) -> None:
@@ -44,20 +51,20 @@ def forget(turn: Turn, replica: Replica) -> None:
     turn.act(Forget(replica.incarnation))
 
 
-def glance(timeout: int) -> int:
+def idle_interval(timeout: int) -> int:
     """The time between two looks at a database that falls asleep after ``timeout``; 0 for one that
     never does."""
     return max(1, timeout // 4) if timeout else 0
 
 
-def watch(turn: Turn, replica: Replica) -> None:
+def schedule_idle_check(turn: Turn, replica: Replica) -> None:
     """Read rqlite's own counters four times within the hibernation timeout, and once when it has
     passed. So queries that go directly to rqlite, past every door, are noticed too (F40)."""
     timeout = replica.sleeps_after(turn.state.config)
     if turn.now < replica.sleep.requested_until:
         turn.after("idle", replica.incarnation, limits.PROBE_RETRY)
     elif timeout:
-        due, soon = replica.sleep.last_used + timeout, turn.now + glance(timeout)
+        due, soon = replica.sleep.last_used + timeout, turn.now + idle_interval(timeout)
         # If the time has passed already, the chart does not let it fall asleep yet. Look again in
         # a while: looking at once would never end.
         turn.state.timers.set(
@@ -84,7 +91,7 @@ def on_worker_joined(turn: Turn, worker: int) -> None:
         turn.act(TrustGateways(worker, fingerprints))
     for replica in turn.state.replicas.values():
         if replica.gate.open or replica.closing or replica.following:
-            _tell(turn, replica, worker)
+            _notify(turn, replica, worker)
 
 
 def on_worker_left(turn: Turn, worker: int) -> None:

@@ -45,7 +45,7 @@ def on_timer(turn: Turn, token: str) -> None:
             turn.send(peer, LookupRequest(token, one.internal))
 
 
-def on_ask(turn: Turn, sender: Peer, message: LookupRequest) -> None:
+def on_request(turn: Turn, sender: Peer, message: LookupRequest) -> None:
     state = turn.state
     living = orphaned.living(state, message.internal)
     for record in living:
@@ -57,7 +57,7 @@ def on_ask(turn: Turn, sender: Peer, message: LookupRequest) -> None:
         turn.send(sender, LookupMiss(message.token, sure))
 
 
-def on_unknown(turn: Turn, sender: Peer, message: LookupMiss) -> None:
+def on_miss(turn: Turn, sender: Peer, message: LookupMiss) -> None:
     """A stored birth of which no node at all has a record has never begun."""
     one, known = turn.state.inquiries.get(message.token), turn.state.known
     if one is None:

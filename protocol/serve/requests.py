@@ -19,7 +19,7 @@ from protocol.turn import Turn
 from protocol.wire.records import Record
 
 
-def on_ask(turn: Turn, ask: DatabaseRequest) -> None:
+def on_request(turn: Turn, ask: DatabaseRequest) -> None:
     try:
         internal = DatabaseName.internal_of(ask.app, ask.name)
     except InvalidName as error:
@@ -37,7 +37,7 @@ def on_ask(turn: Turn, ask: DatabaseRequest) -> None:
         lookup.begin(turn, ask, internal)
         return
     if not living:
-        requester.ask(turn, ask.app, ask.name, ask.request)
+        requester.create(turn, ask.app, ask.name, ask.request)
         return
     record = directory.chosen(turn.state, internal)
     if record is None:
@@ -52,7 +52,7 @@ def on_ask(turn: Turn, ask: DatabaseRequest) -> None:
     if record.phase == "creating" and (replica is not None or not ask.forwarded):
         requester.wait(turn, record, ask.request)
     elif replica is None or _lost(replica) or (ask.elsewhere and routing.serves(turn, record)):
-        routing.ask(turn, record, ask.request)
+        routing.route(turn, record, ask.request)
     elif replica.serving and replica.process.state == "ready":
         voting.used(turn, replica, "a query arrived")
         turn.answer(ask.request)
@@ -68,15 +68,15 @@ def resume(turn: Turn, internal: str) -> None:
     """The name exists after all: ask again for the clients that wait for it."""
     pending = requester.end_wait(turn, internal)
     if pending is not None:
-        _ask_again(turn, pending.app, pending.name, pending.waiters)
+        _retry(turn, pending.app, pending.name, pending.waiters)
 
 
 def on_record(turn: Turn, record: Record) -> None:
     """News of a database. Clients may have waited until another node serves it: ask again for
     them."""
-    ask_again(turn, record, lookup.found(turn, record.creation.internal))
+    retry(turn, record, lookup.found(turn, record.creation.internal))
     quarantined = record.phase == "quarantined"
-    ask_again(
+    retry(
         turn,
         record,
         routing.end_wait(turn, record.incarnation)
@@ -87,17 +87,17 @@ def on_record(turn: Turn, record: Record) -> None:
 
 def on_dropped(turn: Turn, record: Record, waiters: list[int]) -> None:
     """Clients that waited for this incarnation want the name, so ask again for them (R1)."""
-    ask_again(turn, record, waiters + routing.end_wait(turn, record.incarnation))
+    retry(turn, record, waiters + routing.end_wait(turn, record.incarnation))
 
 
-def ask_again(turn: Turn, record: Record, waiters: list[int]) -> None:
+def retry(turn: Turn, record: Record, waiters: list[int]) -> None:
     """Clients that waited for one incarnation of a name want the name: ask again for them."""
-    _ask_again(turn, record.creation.app, record.creation.name, waiters)
+    _retry(turn, record.creation.app, record.creation.name, waiters)
 
 
-def _ask_again(turn: Turn, app: str, name: str, waiters: list[int]) -> None:
+def _retry(turn: Turn, app: str, name: str, waiters: list[int]) -> None:
     for request in waiters:
-        on_ask(
+        on_request(
             turn,
             DatabaseRequest(
                 turn.now, request, app, name, forwarded=request in turn.state.forwarded
@@ -118,7 +118,7 @@ def reroute_waiters(turn: Turn, replica: Replica) -> None:
     if _lost(replica):
         waiters, replica.waiters = replica.waiters, []
         for request in waiters:
-            routing.ask(turn, replica.record, request)
+            routing.route(turn, replica.record, request)
 
 
 def on_synced(turn: Turn, _key: str) -> None:
@@ -126,7 +126,7 @@ def on_synced(turn: Turn, _key: str) -> None:
     requester.begin_next(turn)
     join.on_synced(turn)
     stopping.on_synced(turn)
-    orphans.ask(turn)
+    orphans.request_records(turn)
 
 
 def _wait(turn: Turn, replica: Replica, request: int) -> None:
@@ -137,7 +137,7 @@ def _wait(turn: Turn, replica: Replica, request: int) -> None:
         return
     replica.waiters.append(request)
     if replica.state == "hibernating" and not replica.sleep.wake_pending:
-        wake.want(turn, replica)
+        wake.request(turn, replica)
 
 
 def on_used(turn: Turn, report: Used) -> None:

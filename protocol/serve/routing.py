@@ -17,7 +17,7 @@ from protocol.wire.messages import WakeIntent
 from protocol.wire.records import Record
 
 
-def ask(turn: Turn, record: Record, request: int) -> None:
+def route(turn: Turn, record: Record, request: int) -> None:
     """A client of this node needs a database that other nodes serve."""
     internal = record.creation.internal
     if request in turn.state.forwarded:
@@ -125,7 +125,7 @@ def on_seek(turn: Turn, incarnation: str) -> None:
     problem: Problem = "wake-timeout" if asleep else "members-unheard"
     what = "said that it is awake" if asleep else "been heard"
     detail = f"no member has {what} within {seconds:g} s; members: {_members(turn, record)}"
-    turn.decide("no member to ask", None, detail, "F51", database=record.creation.internal)
+    turn.decide("no member reachable", None, detail, "F51", database=record.creation.internal)
     for request in end_wait(turn, incarnation):
         turn.answer(request, problem, detail)
 
@@ -136,7 +136,7 @@ def on_live(turn: Turn, peer: Peer) -> None:
         record = turn.state.records[incarnation]
         if serves(turn, record):
             for request in end_wait(turn, incarnation):
-                ask(turn, record, request)
+                route(turn, record, request)
 
 
 def on_record(turn: Turn, record: Record) -> list[int]:

@@ -180,7 +180,7 @@ class SleepState:
     """The last comparison was inconclusive, or found no majority of equal replicas (P38)."""
     resting: bool = False
     """It was awake when the node stopped. It starts only for a client or another member (F130)."""
-    doubt: Literal["", "asked", "shared"] = ""
+    doubt: Literal["", "queried", "shared"] = ""
     """No record confirms its sleep: it has queried the others; they have none either (P33)."""
     round: rounds.SleepRound | None = None
     idle: set[Peer] = Factory(set[Peer])

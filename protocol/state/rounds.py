@@ -168,9 +168,9 @@ class DropRound:
     successor asks for an epoch of its own."""
 
     epoch: int
-    mute: set[Peer]
+    excluded: set[Peer]
     """Nodes that cannot withdraw it and need not: they are retired, or have lost their store."""
-    withdrawn: set[Peer] = Factory(set[Peer])
+    prepared: set[Peer] = Factory(set[Peer])
     """Those that have, and whose rqlited has ended."""
 
 

@@ -96,7 +96,7 @@ class Usage:
             self._woken(decision)
         elif event in _FAILED_WAKES:
             self._failed_wakes[_FAILED_WAKES[event]] += 1
-        elif event == "falling asleep":
+        elif event == "sleep committed":
             self._falling[internal] = now
         elif event == "hibernated" and internal in self._falling:
             self._durations["sleep"].observe((now - self._falling.pop(internal)) / 1e6)

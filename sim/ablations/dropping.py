@@ -28,7 +28,9 @@ def of_no_use(*_: object) -> str:
 
 
 def whenever_it_comes(turn: Turn, sender: str, message: DropRequest) -> None:
-    dropping.on_ask(turn, sender, DropRequest(message.incarnation, turn.now + limits.DROP_FRESH))
+    dropping.on_request(
+        turn, sender, DropRequest(message.incarnation, turn.now + limits.DROP_FRESH)
+    )
 
 
 def however_late(turn: Turn, sender: str, message: PrepareDrop) -> None:
@@ -67,7 +69,7 @@ DROPPING: Final[tuple[Ablation, ...]] = (
     Ablation(
         "F165",
         "a drop that came to nothing takes effect later",
-        replaced(quorum, "spared", never),
+        replaced(quorum, "can_abort", never),
         ("drop_half_way",),
     ),
     Ablation(
@@ -91,7 +93,7 @@ DROPPING: Final[tuple[Ablation, ...]] = (
     Ablation(
         "F336",
         "a member that once had no copy is not asked how a drop has ended",
-        replaced(quorum, "mute", ever_absent),
+        replaced(quorum, "excluded", ever_absent),
         ("drop_with_a_full_disk",),
     ),
     Ablation(
@@ -103,13 +105,13 @@ DROPPING: Final[tuple[Ablation, ...]] = (
     Ablation(
         "F343",
         "a member that refuses an epoch counts as one that may have withdrawn the database",
-        lambda: patch.multiple(quorum, _bound=only_granted, mute=all_that_answered),
+        lambda: patch.multiple(quorum, _bound=only_granted, excluded=all_that_answered),
         ("drop_resolved_despite_a_rejection",),
     ),
     Ablation(
         "F344",
         "members that serve on leave a failed drop open",
-        replaced(dropping, "watch", never),
+        replaced(dropping, "note_promise", never),
         ("drop_fails_then_a_member_dies",),
     ),
     Ablation(

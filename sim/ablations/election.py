@@ -40,7 +40,7 @@ ELECTION: Final[tuple[Ablation, ...]] = (
     Ablation(
         "F361",
         "a member campaigns without a pre-vote",
-        replaced(election, "_ask", campaign_at_once),
+        replaced(election, "_request_votes", campaign_at_once),
         ("election_spares_a_live_leader",),
     ),
     Ablation(

@@ -219,13 +219,13 @@ REPLACEMENT: Final[tuple[Ablation, ...]] = (
     Ablation(
         "F304",
         "a sleep that is under way goes on when a member loses its vote",
-        replaced(seal, "_insist_on_votes", nothing),
+        replaced(seal, "_check_voters", nothing),
         ("vote_lost_while_idle",),
     ),
     Ablation(
         "F318",
         "a leader waits for ever for the news that a copy is complete",
-        replaced(schedule, "_ask_absent", nothing),
+        replaced(schedule, "_poll_absent", nothing),
         ("caught_up_message_lost",),
     ),
     Ablation(
@@ -273,7 +273,7 @@ REPLACEMENT: Final[tuple[Ablation, ...]] = (
     Ablation(
         "F350",
         "members without a quorum wake each other for ever",
-        replaced(wake, "_in_vain", never),
+        replaced(wake, "_futile", never),
         ("two_wake_without_quorum",),
     ),
     Ablation(
@@ -315,7 +315,7 @@ REPLACEMENT: Final[tuple[Ablation, ...]] = (
     Ablation(
         "P51",
         "a node asks for more copies than it can make",
-        replaced(join, "_asked", never),
+        replaced(join, "_recent_requests", never),
         ("many_lose_a_member",),
     ),
     Ablation(

@@ -283,7 +283,7 @@ def at_one_moment() -> Switch:
     def alike(_turn: Turn, _hosted: Replica) -> int:
         return 2 * limits.PROMISE_WINDOW
 
-    return patch.object(wake, "_again", alike)
+    return patch.object(wake, "_activate_delay", alike)
 
 
 def promise_lower() -> Switch:

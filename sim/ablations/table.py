@@ -138,7 +138,7 @@ ABLATIONS: Final[tuple[Ablation, ...]] = (
     Ablation(
         "P10",
         "who still listens is not asked again",
-        off.replaced(coordinator, "_fall_short", coordinator._fail),  # pyright: ignore[reportPrivateUsage]
+        off.replaced(coordinator, "_wait_or_fail", coordinator._fail),  # pyright: ignore[reportPrivateUsage]
         ("create_while_node_syncs",),
     ),
     Ablation(
@@ -235,7 +235,7 @@ ABLATIONS: Final[tuple[Ablation, ...]] = (
     Ablation(
         "P13",
         "a replica that cannot serve when its birth is finished waits for ever",
-        off.replaced(reconcile, "_born", off.acknowledge_only),
+        off.replaced(reconcile, "_on_created", off.acknowledge_only),
         ("created_while_member_has_no_quorum", "concurrent_create"),
     ),
     Ablation(
@@ -336,7 +336,7 @@ ABLATIONS: Final[tuple[Ablation, ...]] = (
     Ablation(
         "P42",
         "a member moves before the database is born",
-        off.replaced(process, "_unborn", off.never),
+        off.replaced(process, "_being_created", off.never),
         ("port_taken_during_creation",),
     ),
     Ablation(
@@ -409,7 +409,7 @@ ABLATIONS: Final[tuple[Ablation, ...]] = (
     Ablation(
         "F28",
         "a birth that an answer tells of is only noted",
-        off.replaced(coordinator, "_take_in", directory.merge),
+        off.replaced(coordinator, "_learn", directory.merge),
         ("chosen_member_misses_the_confirm",),
     ),
     Ablation(
@@ -424,7 +424,7 @@ ABLATIONS: Final[tuple[Ablation, ...]] = (
     Ablation(
         "F46",
         "a failed start is not retried",
-        off.replaced(process, "again_later", off.nothing),
+        off.replaced(process, "retry_later", off.nothing),
         ("wake_fails",),
     ),
     Ablation(

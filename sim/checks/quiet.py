@@ -15,8 +15,8 @@ from sim.violation import Violation
 
 NEEDLESS: Final = frozenset(
     (
-        *("instance died", "instance failed", "wake failed", "start put off", "replica lost"),
-        *("store rolled back", "still listening", "no member to ask"),
+        *("rqlited died", "rqlited failed", "wake failed", "start postponed", "replica lost"),
+        *("store rolled back", "still syncing", "no member reachable"),
     )
 )
 """Decisions that are only needed after a fault. A sleep that a client interrupts is not among them:
@@ -26,13 +26,13 @@ ONCE: Final = frozenset(
         "epoch lost",
         "epoch not granted",
         "port replaced",
-        "birth carried on",
-        "birth finished",
-        "birth abandoned",
+        "creation resumed",
+        "creation finished",
+        "creation aborted",
         "database dropped",
         "creation tried again",
         "creation superseded",
-        "creation asked again",
+        "creation requested again",
     )
 )
 """Decisions that may also follow an earlier fault."""

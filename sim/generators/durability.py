@@ -30,7 +30,7 @@ NTH: Final = 3
 
 ENDINGS: Final = (("kill", "rqlited"), ("kill", "node"), ("stop", "node"), ("crash", "machine"))
 AROUND_A_SLEEP: Final = (
-    *("database idle", "falling asleep", "Snapshot", "Snapshotted", "Terminate"),
+    *("database idle", "sleep committed", "Snapshot", "Snapshotted", "Terminate"),
     *("ProcessExited", "hibernated", "wakeup request received", "woken"),
 )
 

@@ -15,13 +15,13 @@ from sim.scenario.scenario import Fault, Machines, Moment, Scenario, Traffic
 MS: Final = limits.MILLISECOND
 DECISIONS: Final = (
     "database idle",
-    "falling asleep",
+    "sleep committed",
     "hibernated",
     "woken",
     "Snapshot",
     "wakeup request received",
     "Terminate",
-    *("birth confirmed", "sleep vetoed", "epoch lost", "Start"),
+    *("creation confirmed", "sleep vetoed", "epoch lost", "Start"),
 )
 LASTS: Final = 90 * limits.SECOND
 

@@ -25,10 +25,10 @@ STEPS: Final = (
         "replacement needed",
         "candidate nominated",
         "new member",
-        "member again",
+        "member rejoining",
     ),
-    *("RemoveVoters", "VotersRemoved", "member replaced", "member taken in anew", "copy begun"),
-    *("copy complete", "lead given up", "member left", "replaced here", "database dropped"),
+    *("RemoveVoters", "VotersRemoved", "member replaced", "member readmitted", "copy begun"),
+    *("copy complete", "leader stepped down", "member left", "replaced here", "database dropped"),
 )
 
 

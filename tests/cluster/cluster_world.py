@@ -148,7 +148,7 @@ def is_live(*others: World) -> Callable[[Line], bool]:
     left = {other.peer for other in others}
 
     def seen(line: Line) -> bool:
-        if line.get("event") == "node heard":
+        if line.get("event") == "node live":
             left.discard(line["peer"])
         return not left
 

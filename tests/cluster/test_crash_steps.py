@@ -31,7 +31,7 @@ RECOVERS_WITHIN = 40.0
 CREATE: dict[str, Seen] = {
     "asked": outcome("DatabaseRequest"),
     "ports": action("ReservePorts"),
-    "creation": event("birth confirmed"),
+    "creation": event("creation confirmed"),
     "process": lambda line: (
         line.get("event") == "rqlited" and "launch command" in line.get("line", "")
     ),
@@ -45,7 +45,7 @@ SLEEP: dict[str, Seen] = {
     "idle": event("database idle"),
     "closing": action("Gate", open=False),
     "seal": action("Probe", strong=True),
-    "commit": event("falling asleep"),
+    "commit": event("sleep committed"),
     "snapshot": outcome("Snapshotted"),
     "terminate": action("Terminate"),
     "exited": outcome("ProcessExited"),

@@ -90,7 +90,7 @@ async def test_F24_F28_F50_a_dead_member_costs_seconds_and_follows_when_it_retur
         for node, before in zip(
             others, since, strict=True
         ):  # else they fall asleep without it, and without a seal
-            await node.until(event("node heard", peer=dead.peer), since=before)
+            await node.until(event("node live", peer=dead.peer), since=before)
         rows = await served([dead], 20, rows)
         view = await until_asleep([dead, *others], sealed=True)
 
@@ -141,7 +141,7 @@ async def test_F60_F61_an_rqlited_and_then_a_node_process_die_and_nothing_is_dou
         since = len(leader.lines)
         killed.kill()
         rows = await served([leader, *(node for node in nodes if node is not leader)], 1, [0])
-        died = await leader.until(event("instance died"), since=since)
+        died = await leader.until(event("rqlited died"), since=since)
         assert "killed" in died["because"]
         await leader.until(event("instance started"), since=since)
         assert not killed.is_running()  # reaped: no zombie
@@ -275,10 +275,10 @@ async def test_F66_a_paused_node_is_missed_by_nobody_and_follows_afterwards(tmp_
             if silence > 3:
                 for node in others:
                     await node.until(
-                        event("node heard", peer=slow.peer), since=since[nodes.index(node)]
+                        event("node live", peer=slow.peer), since=since[nodes.index(node)]
                     )
             for node in nodes:
-                assert node.count(event("instance died")) == 0
+                assert node.count(event("rqlited died")) == 0
         await until_asleep(nodes, sealed=True)
         await patiently(nodes, 30, rows)
         assert (await inspected(nodes[0]))["error"] == ""

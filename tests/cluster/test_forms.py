@@ -39,7 +39,7 @@ async def test_F24_R45_a_killed_node_returns_and_is_live_and_serves_again(tmp_pa
         for node, seen in zip(nodes[:2], since[:2], strict=True):
             await node.until(event("peer connected", peer=me), since=seen)
             await nodes[2].until(
-                event("node heard", peer=node.node.status()["node_id"]), since=since[2]
+                event("node live", peer=node.node.status()["node_id"]), since=since[2]
             )
         await nodes[0].execute("users", "INSERT INTO users VALUES ('ada')")
         assert await nodes[0].rows("users", "SELECT name FROM users") == [{"name": "ada"}]
@@ -60,7 +60,7 @@ async def test_F33_three_nodes_that_restart_at_once_meet_again_and_listen_no_mor
             for other in nodes:
                 if other is not node:
                     await node.until(
-                        event("node heard", peer=other.node.status()["node_id"]), since=seen
+                        event("node live", peer=other.node.status()["node_id"]), since=seen
                     )
             await node.until(merged, since=seen)
 

@@ -63,7 +63,7 @@ async def test_R1_R2_R3_R40_R41_R42_R43_two_databases_live_their_lives_on_three_
                     view["epoch"],
                     "hibernating",
                 )
-                assert "falling asleep" in [why["event"] for why in one["decisions"]]
+                assert "sleep committed" in [why["event"] for why in one["decisions"]]
         assert [port for port in ports if listening(port)] == []
         for node in nodes:
             status = await node_rpc(node.node, "status")
@@ -122,7 +122,7 @@ def gate_closes(line: Line) -> bool:
 MOMENTS: dict[str, Seen] = {
     "idle": event("database idle"),
     "the drain": gate_closes,
-    "the commit": event("falling asleep"),
+    "the commit": event("sleep committed"),
     "the snapshot": action("Snapshot"),
     "SIGTERM": action("Terminate"),
     "the first exit": event("outcome", kind="ProcessExited"),
@@ -180,4 +180,4 @@ async def test_F41_R5_queries_through_members_and_others_at_any_moment_of_a_slee
         rows = await outside.rows("users", "SELECT n FROM t ORDER BY n")
         assert [row["n"] for row in rows] == sorted(written)
         for member in its:
-            assert member.count(event("instance died")) == 0
+            assert member.count(event("rqlited died")) == 0

@@ -49,7 +49,7 @@ async def test_R68_the_leader_s_machine_is_decommissioned_and_no_query_fails(
         assert f"stop it, then torpor node retire {leader.directory.name}" in problem["text"]
         leader.node.process.terminate()
         await leader.node.process.wait()
-        await other.until(event("node says goodbye", peer=leader.peer))
+        await other.until(event("node shutting down", peer=leader.peer))
         await node_rpc(other.node, "retire", peer=leader.peer)
         assert (await node_rpc(other.node, "status"))["problems"] == []
 

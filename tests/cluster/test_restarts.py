@@ -162,7 +162,7 @@ async def test_F33_R61_two_nodes_lose_one_and_the_other_says_what_to_do(tmp_path
 
         since = len(left.lines)
         await lost.start()
-        await left.until(event("node heard", peer=lost.peer), since=since)
+        await left.until(event("node live", peer=lost.peer), since=since)
         for node in nodes:
             await until_one(node, lambda one: one["phase"] == "active" and one["open"])
             assert {"n": 7} in await node.rows("users", "SELECT n FROM t")

@@ -115,7 +115,7 @@ async def test_F160_F161_an_rqlited_that_stands_still_costs_seconds_and_is_start
             while not (shown := (await node_rpc(still.node, "status"))["stalled"]):  # noqa: ASYNC110
                 await trio.sleep(LOOK)
         assert [(one["database"], one["pid"]) for one in shown] == [("shop/users", process.pid)]
-        died = await still.until(event("instance died"), since=since, within=40)
+        died = await still.until(event("rqlited died"), since=since, within=40)
         assert "stalled" in died["because"]
         await still.until(event("instance started"), since=since)
         assert (await node_rpc(still.node, "status"))["stalled"] == []
@@ -147,5 +147,5 @@ async def test_F163_the_leader_s_disk_hangs_and_the_others_elect_another_one(
                 await leader.until(event("rqlited stalled"), since=since, within=60)
                 assert await write(client, -1, key="last")
                 nursery.cancel_scope.cancel()
-        await leader.until(event("instance died"), since=since)
+        await leader.until(event("rqlited died"), since=since)
         await leader.until(event("instance started"), since=since)

@@ -70,7 +70,7 @@ async def test_F60_a_dead_rqlited_is_noticed_and_started_again_without_a_request
         (process,) = w.rqliteds()
         at = len(w.lines)
         process.kill()
-        died = await w.until(event("instance died"), since=at)
+        died = await w.until(event("rqlited died"), since=at)
         assert "killed" in died["because"]
         await w.until(event("instance started"), since=at)
         (second,) = w.rqliteds()

@@ -84,7 +84,7 @@ def test_F104_P11_nodes_that_join_between_a_denial_and_the_birth_are_counted() -
             world.step(new, ip.PeerConnected, peer=old)
     world.run(20 * MILLISECOND)
     assert not world.syncing()
-    assert not world.events("birth confirmed")
+    assert not world.events("creation confirmed")
     world.cut = away | between(("p2",), ("p3", "p4", "p5"))
     second = world.ask("p3")
     world.run(9 * SECOND)
@@ -233,7 +233,7 @@ def test_F106_P12_a_birth_whose_members_are_retired_gives_its_name_back(rf: int)
     request = world.ask("p2")
     world.run(11 * SECOND)
     assert world.problem(request) in (None, "not-a-member"), world.story()
-    assert world.events("birth abandoned")
+    assert world.events("creation aborted")
     assert len(world.incarnations()) == 1
 
 
@@ -287,5 +287,5 @@ def test_F106_P13_what_was_acknowledged_is_not_dropped_when_its_members_are_reti
     world.run(3 * SECOND)
     world.ask("p5")
     world.run(11 * SECOND)
-    assert not world.events("birth abandoned"), world.story()
+    assert not world.events("creation aborted"), world.story()
     assert world.incarnations() == {incarnation}

@@ -218,7 +218,7 @@ def test_P31_a_vote_for_an_earlier_epoch_counts_for_nothing_in_the_next() -> Non
     late = SleepVote(incarnation, replica.sleep.round.epoch - 1, granted=True, leader=True)
     world.step("p1", ip.Received, sender="p3", message=late)
     world.run(500 * MILLISECOND)
-    assert not world.events("falling asleep"), world.story()
+    assert not world.events("sleep committed"), world.story()
 
 
 def test_F22_P33_news_of_an_earlier_epoch_wakes_nobody_who_has_stopped_since() -> None:
@@ -228,7 +228,7 @@ def test_F22_P33_news_of_an_earlier_epoch_wakes_nobody_who_has_stopped_since() -
     (incarnation,) = world.incarnations()
     lost = PromiseRequest(incarnation, 6, "sleep", Stamp(0, 0, 0))
     world.step("p1", ip.Received, sender="p3", message=lost)
-    until(world, "falling asleep", 3)
+    until(world, "sleep committed", 3)
     world.cut = {(one, "p2") for one in world.machines}
     world.run(500 * MILLISECOND)
     replica = here(world, "p2", incarnation)
@@ -264,7 +264,7 @@ def test_P33_an_only_member_whose_sleep_could_not_be_recorded_starts_by_itself()
     """Its epoch was spent after the commit."""
     world = created(1, 1)
     (incarnation,) = world.incarnations()
-    until(world, "falling asleep")
+    until(world, "sleep committed")
     hibernation.end_round(Turn(world.state("p1"), world.now), here(world, "p1", incarnation))
     world.run(30 * SECOND)
     assert world.events("started after the others") == ["p1"], world.story()
@@ -358,7 +358,7 @@ def test_P12_a_member_that_has_not_seen_all_voters_drops_nothing_that_others_hav
     assert here(world, "p2", incarnation).creation.complete
     dies_unseen(world, "p3", incarnation)
     world.run(5 * SECOND)
-    assert not world.events("birth abandoned"), world.story()
+    assert not world.events("creation aborted"), world.story()
 
 
 def test_P13_P12_who_restarts_in_a_birth_may_have_seen_it_complete() -> None:
@@ -375,7 +375,7 @@ def test_P13_P12_who_restarts_in_a_birth_may_have_seen_it_complete() -> None:
     world.boot("p2")
     world.boot("p3")
     world.run(20 * SECOND)
-    assert not world.events("birth abandoned"), world.story()
+    assert not world.events("creation aborted"), world.story()
     world.foreign.clear()
     world.lose = nothing
     world.boot("p1")
@@ -389,7 +389,7 @@ def test_P13_P12_who_restarts_in_a_birth_may_have_seen_it_complete() -> None:
 def test_P33_a_stop_that_was_reported_for_another_sleep_counts_for_nothing() -> None:
     world = created()
     world.lose = only(SleepReport, to="p1")
-    until(world, "falling asleep", 3)
+    until(world, "sleep committed", 3)
     (incarnation,) = world.incarnations()
     replica = here(world, "p1", incarnation)
     assert replica.sleep.round is not None

@@ -14,7 +14,7 @@ def test_F111_the_deadline_of_a_sleep_that_a_rollback_ended_ends_no_other_one() 
     sleep is being voted for when the stops of the first one would be overdue: that round was thrown
     away, and its voters kept their doors closed until the drain ended."""
     world = created()
-    until(world, "falling asleep", 3)
+    until(world, "sleep committed", 3)
     world.step(
         "p1",
         ip.Received,

@@ -54,8 +54,8 @@ def test_P12_who_finishes_a_birth_and_is_cut_off_is_not_contradicted() -> None:
     for peer in ("p2", "p3"):
         dies_unseen(world, peer, incarnation)
     world.run(12 * SECOND)
-    assert not world.events("birth abandoned"), world.story()
-    assert len(world.events("birth finished")) > 1, "somebody carried it on"
+    assert not world.events("creation aborted"), world.story()
+    assert len(world.events("creation finished")) > 1, "somebody carried it on"
     cut.clear()
     world.lose = lambda *_: False
     world.run(15 * SECOND)
@@ -77,12 +77,12 @@ def test_P12_a_drop_that_nobody_has_heard_of_is_carried_on() -> None:
         or (sender == "p2" and isinstance(message, Dropped))
     )
     dies_unseen(world, "p2", incarnation)
-    until(world, "birth abandoned")
-    assert world.events("birth abandoned") == ["p2"], world.story()
+    until(world, "creation aborted")
+    assert world.events("creation aborted") == ["p2"], world.story()
     world.crash("p2")  # at once: its next heartbeat would tell p3 that its directory differs
     world.lose = lambda *_: False
     world.run(15 * SECOND)
-    assert not world.events("birth finished"), world.story()
+    assert not world.events("creation finished"), world.story()
     assert incarnation not in world.incarnations()
     world.boot("p2")
     world.run(5 * SECOND)
@@ -108,8 +108,8 @@ def test_P12_a_drop_that_no_majority_has_stored_is_not_one() -> None:
     dies_unseen(world, "p2", incarnation)
     world.run(20 * SECOND)
     assert cut, world.story()
-    assert not world.events("birth abandoned")
-    assert world.events("birth finished"), world.story()
+    assert not world.events("creation aborted")
+    assert world.events("creation finished"), world.story()
     world.lose = lambda *_: False
     world.run(15 * SECOND)
     assert world.incarnations() == {incarnation}
@@ -309,7 +309,7 @@ def test_F156_a_member_that_has_no_copy_yet_is_not_waited_for() -> None:
     world.crash("p1")
     world.run(5 * SECOND)
     world.ask("p3")
-    until(world, "birth confirmed")
+    until(world, "creation confirmed")
     world.crash("p2")
     world.boot("p1")
     world.boot("p2")

@@ -183,7 +183,7 @@ def test_F33_a_majority_that_comes_back_is_enough_and_a_minority_is_not() -> Non
     reasons = [
         decision.because
         for _at, peer, decision in world.log
-        if decision.event == "still listening" and peer == "p2"
+        if decision.event == "still syncing" and peer == "p2"
     ]
     assert reasons == [
         (
@@ -339,8 +339,10 @@ def test_P60_a_heartbeat_of_another_cluster_changes_nothing() -> None:
 def test_P61_proof_a_fresh_store_that_calls_itself_whole_is_caught(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    know = boot._know_itself
-    monkeypatch.setattr(boot, "_know_itself", lambda turn, found, _founds: know(turn, found, True))
+    know = boot._load_identity
+    monkeypatch.setattr(
+        boot, "_load_identity", lambda turn, found, _founds: know(turn, found, True)
+    )
     with pytest.raises(AssertionError):
         test_P61_two_fresh_nodes_that_know_nobody_create_nothing()
 

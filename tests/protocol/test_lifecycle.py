@@ -103,7 +103,7 @@ def test_F8_a_coordinator_that_is_silent_is_followed_by_the_next() -> None:
     )
     solo.step(ip.Received, sender="p0", message=stored)
     assert solo.answers[request].problem is None
-    assert "creation asked again" in solo.events()
+    assert "creation requested again" in solo.events()
 
 
 @pytest.mark.parametrize("cause", ["binary_missing", "disk", "crashed"])
@@ -672,7 +672,7 @@ def test_F8_P10_a_birth_that_takes_long_is_not_asked_for_again() -> None:
     solo = Solo(hold={fx.Start})
     solo.ask()
     solo.wait(2 * COORDINATOR_TIMEOUT)
-    assert "creation asked again" not in solo.events()
+    assert "creation requested again" not in solo.events()
     assert solo.node.state.names["myapp_users"].attempt == Attempt(1, "p1")
 
 

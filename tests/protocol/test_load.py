@@ -47,8 +47,8 @@ def looks(databases: int) -> int:
     world.run(15 * SECOND)
     assert len(world.state("p1").replica) == databases
     assert set(world.states().values()) == {"hibernating"}
-    curable = schedule._curable
-    with patch.object(schedule, "_curable", side_effect=curable) as look:
+    curable = schedule._repairable
+    with patch.object(schedule, "_repairable", side_effect=curable) as look:
         world.run(10 * SECOND)
     return look.call_count
 

@@ -39,12 +39,12 @@ def test_R68_the_status_does_not_wait_for_a_machine_that_is_there() -> None:
 def test_R68_a_leader_first_leaves_the_lead_to_another_member() -> None:
     world = created()
     drain(world, "p1", "p1")
-    until(world, "lead given up")
+    until(world, "leader stepped down")
     assert world.events("copy complete")
     until(world, "replaced here")
     assert sorted(record(world).peers) == ["p2", "p3", "p4"]
     world.run(60 * SECOND)
-    assert len(world.events("lead given up")) == 1
+    assert len(world.events("leader stepped down")) == 1
     agreed(world)
 
 
@@ -67,7 +67,7 @@ def test_R68_F68_without_another_machine_nothing_moves_and_nothing_is_woken() ->
     drain(world, "p1", "p3")
     world.run(60 * SECOND)
     assert not world.events("woken for a repair")
-    assert not world.events("lead given up")
+    assert not world.events("leader stepped down")
     assert record(world).peers == ("p1", "p2", "p3")
     request = world.ask("p3")
     world.run(3 * SECOND)

@@ -20,7 +20,7 @@ def test_R4_a_database_that_shall_never_sleep_stays_awake_also_after_a_restart()
     world = created()
     assert "never" in prefer(world, "p2", 0)
     world.run(60 * SECOND)
-    assert not world.events("falling asleep")
+    assert not world.events("sleep committed")
     for peer in ("p1", "p2", "p3"):
         world.crash(peer)
     for peer in ("p1", "p2", "p3"):
@@ -35,7 +35,7 @@ def test_R4_one_database_sleeps_later_than_the_others() -> None:
     world = created()
     prefer(world, "p1", 30 * SECOND)
     world.run(20 * SECOND)
-    assert not world.events("falling asleep")
+    assert not world.events("sleep committed")
     world.run(20 * SECOND)
     assert world.phases() == {"hibernating"}
 

@@ -105,11 +105,11 @@ def test_F70_P52_an_order_that_was_lost_is_said_again() -> None:
     world = created()
     world.lose = only(JoinOrder)
     lose(world, "p3")
-    until(world, "member taken in anew")
+    until(world, "member readmitted")
     world.run(SECOND // 10)
     world.lose = lambda _from, _to, _message: False
     until(world, "copy complete")
-    assert len(world.events("member taken in anew")) == 1
+    assert len(world.events("member readmitted")) == 1
 
 
 def test_F70_P53_who_was_taken_in_twice_at_one_time_follows_the_record() -> None:
@@ -121,7 +121,7 @@ def test_F70_P53_who_was_taken_in_twice_at_one_time_follows_the_record() -> None
     for peer in world.machines:
         news = RecordUpdate(evolve(old, members=anew, stamp=Stamp(0, 0, old.stamp.sequence + 1)))
         world.step(peer, ip.Received, sender="p1" if peer != "p1" else "p2", message=news)
-    assert world.events("joined in vain") == ["p3"]
+    assert world.events("join superseded") == ["p3"]
     until(world, "copy complete")
     (group,) = world.groups.values()
     assert group.voters == {member.node_id(old.incarnation) for member in record(world).members}
@@ -155,7 +155,7 @@ def test_F119_P54_a_copy_on_which_no_rqlited_lives_is_made_anew() -> None:
     for _ in range(12):
         world.ask("p1")  # while it sleeps nothing is made anew
         world.run(SECOND)
-    assert world.events("copy of no use") == world.events("copy complete") == ["p3"]
+    assert world.events("replica unusable") == world.events("copy complete") == ["p3"]
     until(world, "sleep sealed")
 
 
@@ -166,13 +166,13 @@ def test_F119_a_copy_that_the_others_need_is_tried_again() -> None:
     world.crash("p2")
     world.damaged.add("p3")
     die(world, "p3")
-    until(world, "copy of no use")
+    until(world, "replica unusable")
     world.damaged.clear()
     (group,) = world.groups.values()
     assert group.leader is None
     until(world, "woken", len(world.events("woken")) + 1)
     assert group.leader is not None
-    assert not world.events("member taken in anew")
+    assert not world.events("member readmitted")
 
 
 def test_F70_P12_a_member_that_lost_its_disk_in_a_birth_finishes_it_and_is_rebuilt() -> None:

@@ -63,7 +63,7 @@ def test_F329_a_member_whose_new_disk_is_too_small_waits_for_room() -> None:
     lose(world, "p3")
     world.run(60 * SECOND)
     assert not world.events("copy begun")
-    assert len(world.events("member taken in anew")) == 1, "it asks no more"
+    assert len(world.events("member readmitted")) == 1, "it asks no more"
     advice = said(world, "p3")
     assert "on this node's disk. A replica of myapp/users needs 100 MiB" in advice
     world.step("p3", ip.DiskChanged, short=False, spare=COPY_BYTES)
@@ -110,7 +110,7 @@ def test_F333_a_member_under_another_name_keeps_its_copy_while_the_others_are_aw
     world.boot("p3")
     world.run(90 * SECOND)
     assert world.events("started again")
-    assert not world.events("copy of no use")
+    assert not world.events("replica unusable")
 
 
 def test_R44_nobody_is_replaced_where_that_is_switched_off() -> None:
@@ -320,7 +320,7 @@ def test_P53_no_list_leaves_a_member_out_whose_voter_is_still_in_the_group() -> 
     world = created()
     world.crash("p3")
     with patch.object(Group, "remove", lambda *_: (False, 0)):
-        until(world, "member not taken in")
+        until(world, "member not admitted")
         world.run(10 * SECOND)
         assert record(world).peers == ("p1", "p2", "p3", "p4")
     until(world, "copy complete")
@@ -346,7 +346,7 @@ def test_R44_what_fell_asleep_before_a_new_member_had_its_copy_is_woken_for_that
     world = created(hibernation_timeout=5 * SECOND)
     world.crash("p3")
     world.lose = only(JoinOrder)
-    until(world, "member taken in anew")
+    until(world, "member readmitted")
     until(world, "hibernated", 2)
     world.lose = nothing
     until(world, "copy complete")
@@ -380,9 +380,9 @@ def test_F189_a_database_does_not_fall_asleep_while_its_new_copy_is_due() -> Non
         world.crash("p3")
         world.retire("p1", "p3")
         world.run(15 * SECOND)
-        assert bool(world.events("falling asleep")) == slept, world.story()
+        assert bool(world.events("sleep committed")) == slept, world.story()
         world.run(40 * SECOND)
-        assert world.events("falling asleep")
+        assert world.events("sleep committed")
 
 
 def test_F190_a_database_sleeps_soon_after_its_repair() -> None:

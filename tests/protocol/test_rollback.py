@@ -68,7 +68,7 @@ def test_F32_P62_a_restored_store_takes_a_new_id_and_promises_again_when_all_hav
     assert after.life == 2
     assert world.events("store rolled back") == ["p3"]
     world.run(8 * SECOND)
-    assert world.events("promises again") == ["p3"]
+    assert world.events("promises recovered") == ["p3"]
     assert promised(world, "p3") >= lost
     assert not any(key.startswith("forgotten/") for key in world.machines["p3"].rows)
     slept_and_woken(world)
@@ -181,7 +181,7 @@ def test_P62_two_members_that_both_forgot_do_not_tell_each_other() -> None:
     assert world.syncing() == set()
     assert world.state(second).forgotten
     assert world.state(third).forgotten
-    assert world.events("promises again") == []
+    assert world.events("promises recovered") == []
 
 
 def test_P62_two_of_three_lost_their_memory_and_wait_for_an_operator() -> None:
@@ -212,7 +212,7 @@ def test_F32_a_database_of_one_replica_goes_on_after_its_store_was_put_back() ->
     assert world.problem(request) is None
     restored(world, host, copy)
     world.run(8 * SECOND)
-    assert world.events("promises again") == [host]
+    assert world.events("promises recovered") == [host]
     request = world.ask(host)
     world.run(12 * SECOND)
     assert world.problem(request) is None

@@ -11,7 +11,7 @@ def test_P34_bytes_that_mean_nothing_are_no_difference() -> None:
     world = created()
     world.copies = lambda peer, thorough: b"alike" if thorough else peer.encode()
     until(world, "sleep sealed")
-    assert not world.events("copies differ")
+    assert not world.events("replicas differ")
 
 
 def test_F103_P38_a_copy_that_differs_applies_its_log_again_and_the_next_sleep_is_sealed() -> None:
@@ -21,7 +21,7 @@ def test_F103_P38_a_copy_that_differs_applies_its_log_again_and_the_next_sleep_i
         b"less" if peer == "p2" and world.state(peer).runs == first else b"alike"
     )
     until(world, "sleep sealed")
-    assert world.events("log applied again") == ["p2"]
+    assert world.events("log replayed") == ["p2"]
     assert world.state("p2").runs == first + 1
     assert [world.state(peer).runs for peer in ("p1", "p3")] == [1, 1], (
         "the others served meanwhile"
@@ -36,7 +36,7 @@ def test_F103_P38_one_copy_after_the_other_differs_and_the_others_sleep_without_
     world = created()
     world.copies = lambda peer, _thorough: b"less" if peer == "p3" else b"alike"
     until(world, "hibernated")
-    assert world.events("copy set aside") == ["p3", "p3"]
+    assert world.events("replica set aside") == ["p3", "p3"]
     assert world.events("copy complete") == ["p3"]
     assert [peer for peer, _incarnation in world.trash] == ["p3"]
     assert not world.events("sleep sealed"), "one copy is missing"
@@ -52,7 +52,7 @@ def test_F103_P38_where_no_majority_is_alike_nothing_is_set_aside_and_the_status
     world = created(2, rf=2)
     world.copies = lambda peer, _thorough: peer.encode()
     until(world, "hibernated")
-    assert sorted(world.events("log applied again")) == ["p1", "p2"]
+    assert sorted(world.events("log replayed")) == ["p1", "p2"]
     assert not world.trash
     assert not world.events("sleep sealed")
     for peer in world.machines:
@@ -71,12 +71,12 @@ def test_F103_P38_where_no_majority_is_alike_nothing_is_set_aside_by_a_coordinat
     and p3 do, and would throw away what is left."""
     world = created()
     world.copies = lambda peer, _thorough: peer.encode()
-    until(world, "log applied again", 3)
+    until(world, "log replayed", 3)
     world.run(SECOND)
     world.crash("p1")
     world.boot("p1")
     until(world, "hibernated")
-    assert len(world.events("log applied again")) == 6
+    assert len(world.events("log replayed")) == 6
     assert not world.trash
     assert not world.events("sleep sealed")
 
@@ -93,5 +93,5 @@ def test_P34_what_was_written_since_the_leader_was_asked_ends_the_sleep() -> Non
 
     world.copies = written_meanwhile
     until(world, "sleep vetoed")
-    assert not world.events("falling asleep")
+    assert not world.events("sleep committed")
     until(world, "sleep sealed")

@@ -61,7 +61,7 @@ def deaf(sender: str, to: str, message: Any) -> bool:
 def test_P33_who_obeyed_a_commit_that_the_others_gave_up_starts_with_them() -> None:
     world = created()
     world.lose = only(SleepCommit, to="p3")
-    until(world, "falling asleep", 2)
+    until(world, "sleep committed", 2)
     world.lose = deaf
     request = world.ask("p1")
     world.run(16 * SECOND)
@@ -79,7 +79,7 @@ def test_P33_a_sleep_that_nobody_recorded_is_over() -> None:
     """The coordinator dies right after its commit: the others stopped for a sleep of which there is
     no record."""
     world = created()
-    until(world, "falling asleep", 3)
+    until(world, "sleep committed", 3)
     world.crash("p1")
     world.run(10 * SECOND)
     assert world.states() == {"p2": "hibernating", "p3": "hibernating"}
@@ -95,7 +95,7 @@ def test_P33_a_sleep_that_nobody_recorded_is_over() -> None:
 def test_F157_who_was_idle_before_a_wake_does_not_count_as_idle_after_it() -> None:
     """Otherwise the next sleep is proposed too early. Its veto costs a whole timeout."""
     world = created()
-    until(world, "falling asleep", 3)
+    until(world, "sleep committed", 3)
     world.ask("p1")
     world.run(SECOND)
     assert set(world.states().values()) == {"active"}
@@ -113,14 +113,14 @@ def test_P33_who_runs_without_a_quorum_calls_the_others() -> None:
     not follow the sleep then."""
     world = created()
     world.lose = only(SleepCommit, to="p3")
-    until(world, "falling asleep", 2)
+    until(world, "sleep committed", 2)
     world.partition("p3")
     world.run(30 * SECOND)
     assert world.states() == {"p1": "hibernating", "p2": "hibernating", "p3": "idle"}
     world.cut.clear()
-    until(world, "others called")
+    until(world, "wake intent sent")
     world.run(SECOND)
-    assert "p3" in world.events("others called")
+    assert "p3" in world.events("wake intent sent")
     assert set(world.states().values()) <= {"active", "idle"}, world.story()
     world.run(30 * SECOND)
     all_asleep(world)
@@ -132,10 +132,10 @@ def test_P33_a_member_that_wakes_alone_asks_and_calls_the_others() -> None:
     world = created()
     world.crash("p3")
     world.lose = lambda _from, _to, message: isinstance(message, (SleepReport, WakeIntent))
-    until(world, "falling asleep", 2)
+    until(world, "sleep committed", 2)
     world.boot("p3")
     world.ask("p3")
-    until(world, "others called")
+    until(world, "wake intent sent")
     world.lose = nothing
     world.run(5 * SECOND)
     assert set(world.states().values()) <= {"active", "idle"}, world.story()
@@ -151,7 +151,7 @@ def test_P33_who_comes_back_while_the_others_sleep_goes_to_sleep() -> None:
     world.boot("p3")
     world.run(5 * SECOND)
     all_asleep(world)
-    assert not world.events("others called"), "it wakes nobody"
+    assert not world.events("wake intent sent"), "it wakes nobody"
 
 
 # --- P4: stale messages are answered --------------------------------------------------------------
@@ -241,7 +241,7 @@ def test_P31_a_heard_member_that_does_not_vote_keeps_the_others_awake() -> None:
     world = created()
     world.lose = only(SleepProposal, to="p3")
     world.run(40 * SECOND)
-    assert not world.events("falling asleep"), world.story()
+    assert not world.events("sleep committed"), world.story()
 
 
 def test_P31_without_a_leader_among_the_voters_there_is_no_commit() -> None:
@@ -253,14 +253,14 @@ def test_P31_without_a_leader_among_the_voters_there_is_no_commit() -> None:
         one: where for one, where in group.running.items() if where[0] == "p2"
     }  # p2 alone: no leader
     world.run(40 * SECOND)
-    assert not world.events("falling asleep"), world.story()
+    assert not world.events("sleep committed"), world.story()
 
 
 def test_F50_the_others_do_not_wait_for_a_member_that_is_not_heard() -> None:
     world = created()
     world.crash("p3")
     world.run(4 * SECOND)  # it is not heard any more
-    until(world, "falling asleep", 2)
+    until(world, "sleep committed", 2)
     proposed = [now for now, _p, d in world.log if d.event == "database idle"][-1]
     assert world.now - proposed < SECOND, "no deadline was waited for"
 
@@ -431,7 +431,7 @@ def test_F113_who_serves_on_when_a_commit_comes_calls_the_others_back() -> None:
     """A client reaches p3 after its vote, and before the commit does. Without the others, which
     obey it, nobody could serve that client."""
     world = created()
-    until(world, "falling asleep")
+    until(world, "sleep committed")
     request = world.ask("p3")
     world.run(100 * MILLISECOND)
     assert world.events("commit ignored") == ["p3"]
@@ -450,7 +450,7 @@ def test_P33_a_member_that_does_not_follow_spends_the_epoch_after_that_sleep() -
         world.run(SECOND // 1000)
     slept = replica.following
     request = world.ask("p3")
-    until(world, "does not follow")
+    until(world, "sleep not followed")
     assert replica.epochs.promise == EpochPromise(replica.incarnation, slept + 1, "")
     world.run(SECOND)
     assert world.problem(request) is None
@@ -490,7 +490,7 @@ def test_P32_who_cancels_its_stop_gives_the_others_time_to_end(rf: int) -> None:
     """Their processes may be ending, and would still answer its strong read, but not the write after
     it."""
     world = created(rf, rf)
-    until(world, "falling asleep")
+    until(world, "sleep committed")
     world.cut = {("p1", peer) for peer in world.machines}
     (replica,) = world.state("p1").replicas.values()
     assert replica.process.state == "snapshotting"

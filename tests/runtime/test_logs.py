@@ -46,7 +46,7 @@ def test_R60_json_is_one_object_on_each_line(tmp_path: Path) -> None:
     try:
         raise ValueError("a\nb")
     except ValueError:
-        early.exception("instance failed", path=tmp_path)
+        early.exception("rqlited failed", path=tmp_path)
     logging.getLogger("uvicorn").info("chatter")
     logging.getLogger("uvicorn").warning("slow %s", "reader", extra={"database": "shop_users"})
     first, second, third = (json.loads(line) for line in file.read_text().splitlines())
@@ -61,7 +61,7 @@ def test_R60_json_is_one_object_on_each_line(tmp_path: Path) -> None:
         "logger": "cluster",
     }
     assert (second["event"], second["level"], second["path"]) == (
-        "instance failed",
+        "rqlited failed",
         "error",
         str(tmp_path),
     )

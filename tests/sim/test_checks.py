@@ -80,7 +80,7 @@ def test_R8_what_is_left_of_a_dropped_database_is_noticed(monkeypatch: pytest.Mo
     monkeypatch.undo()
     monkeypatch.setattr(dropping, "_stopped", lambda *_: True)
     monkeypatch.setattr(dropping, "on_prepared", lambda *_: None)
-    monkeypatch.setattr(dropping, "_ask_others", lambda *_: None)
+    monkeypatch.setattr(dropping, "_send_prepares", lambda *_: None)
     assert "R8" in broken(scenario)
 
 
@@ -187,7 +187,7 @@ def test_F3_a_request_that_is_answered_twice_is_noticed(monkeypatch: pytest.Monk
 def test_liveness_a_database_that_never_comes_back_is_noticed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(process, "again_later", lambda _turn, _replica: None)
+    monkeypatch.setattr(process, "retry_later", lambda _turn, _replica: None)
     # They would report the missing timer first.
     monkeypatch.setattr(deadlines, "violations", lambda _state: ())
     scenario = Scenario(
@@ -246,7 +246,7 @@ def test_an_engine_that_raises_is_a_finding_with_its_place(monkeypatch: pytest.M
     def fail(*_: object) -> None:
         raise ZeroDivisionError("a bug")
 
-    monkeypatch.setattr(gates, "swing", fail)
+    monkeypatch.setattr(gates, "open", fail)
     assert "ZeroDivisionError: a bug [test_checks.py:" in broken(story("first_access"))
 
 

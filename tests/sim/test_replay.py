@@ -134,7 +134,7 @@ def test_the_story_is_printed_with_times_and_reasons(
     _, output = replayed(capsys, recorded.directory, "--story")
     events = (
         "database created",
-        "falling asleep",
+        "sleep committed",
         "hibernated",
         "wakeup request received",
         "woken",

@@ -59,7 +59,7 @@ def test_the_digest_is_the_same_in_every_process_with_any_hash_seed_from_any_dir
 def test_the_story_gives_each_decision_with_its_reason_and_invariant_and_the_verdict() -> None:
     done = command("scenario", "sleep_and_wake")
     assert done.returncode == 0
-    assert "falling asleep — every member voted for it [P31]" in done.stdout
+    assert "sleep committed — every member voted for it [P31]" in done.stdout
     assert "client" in done.stdout
     assert "✓ every query of myapp/users was answered" in done.stdout
     assert "verdict: held" in done.stdout

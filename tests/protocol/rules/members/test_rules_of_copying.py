@@ -79,8 +79,8 @@ def test_P61_what_came_while_a_node_listened_is_adopted_afterwards_and_once() ->
     assert not trial.take(
         knows(evolve(EXISTING, creation=evolve(OTHER, name="other")))
     ).state.replicas
-    assert len(trial.take(node(syncing=False), passes("listened")).state.replicas) == 2
-    assert "new member" not in trial.take(passes("listened")).deeds
+    assert len(trial.take(node(syncing=False), passes("synced")).state.replicas) == 2
+    assert "new member" not in trial.take(passes("synced")).deeds
 
 
 def test_P51_a_node_asks_for_and_makes_only_so_many_copies_at_once() -> None:

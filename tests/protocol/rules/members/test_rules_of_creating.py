@@ -177,7 +177,7 @@ def test_P12_a_birth_of_retired_members_is_given_up_only_when_all_nodes_have_ans
         members=(Member("p9", "", 1),),
     )
     known = both(node(retired={"p9"}), creation(answers=each(creation=old, stored=EARLIER)))
-    assert stores.when(known).deeds >= {"birth abandoned", "Dropped", "StoreCreation"}
+    assert stores.when(known).deeds >= {"creation aborted", "Dropped", "StoreCreation"}
     early = stores.when(known, passes("offers"))
     assert "Dropped" not in early.deeds
     assert "p5 may know" in early.first(fx.Answer).detail

@@ -84,7 +84,7 @@ def test_F165_a_member_withdraws_only_for_the_newest_epoch() -> None:
         fx.Terminate(done.replica.incarnation, done.replica.process.run, limits.HURRY)
         in done.effects.actions
     )
-    assert done.due("withdrawn") == 2 * limits.PROMISE_WINDOW + limits.RANK_DELAY
+    assert done.due("prepared") == 2 * limits.PROMISE_WINDOW + limits.RANK_DELAY
     assert "DropPrepared" not in done.deeds
 
 
@@ -98,21 +98,21 @@ def test_F164_a_drop_is_known_when_all_have_stopped_or_most_have_for_long() -> N
     known = Moment(stories.dropped, "p1", "Dropped", ms.DropPrepared)
     most, few = (database(drop__round=but(withdrawn=some)) for some in ({"p1"}, set()))
     known.unless(*OTHER_EPOCHS, UNKNOWN, database(drop__round=None), most)
-    assert known.when(most).due("withdrawn") == limits.LEASE
-    assert known.when(most).take(given(now=plus(1))).due("withdrawn") == limits.LEASE - 1
-    assert known.when(few, given(now=plus(1))).due("withdrawn") != limits.LEASE
-    assert "Dropped" in known.when(most).take(passes("withdrawn")).deeds
-    unknown = known.when(few).take(passes("withdrawn"))
+    assert known.when(most).due("prepared") == limits.LEASE
+    assert known.when(most).take(given(now=plus(1))).due("prepared") == limits.LEASE - 1
+    assert known.when(few, given(now=plus(1))).due("prepared") != limits.LEASE
+    assert "Dropped" in known.when(most).take(passes("prepared")).deeds
+    unknown = known.when(few).take(passes("prepared"))
     assert (unknown.deeds, unknown.replica.drop.round) == ({"PromiseRequest"}, None)
 
 
 def test_F165_clients_are_refused_when_a_second_look_at_a_drop_is_needed() -> None:
     stopped = Moment(stories.dropped, "p2", "DropPrepared")
     for other in (LISTENS, database(discard=True)):
-        assert not stopped.when().take(passes("withdrawn"), other).deeds
+        assert not stopped.when().take(passes("prepared"), other).deeds
     trial = stopped.when(database(waiters=[7]))
-    assert trial.take(passes("withdrawn")).deeds == {"PromiseRequest"}
-    assert trial.take(passes("withdrawn")).first(fx.Answer).problem == "members-unheard"
+    assert trial.take(passes("prepared")).deeds == {"PromiseRequest"}
+    assert trial.take(passes("prepared")).first(fx.Answer).problem == "members-unheard"
 
 
 def test_F165_a_record_of_a_later_epoch_ends_a_drop() -> None:

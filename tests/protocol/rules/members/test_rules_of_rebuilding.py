@@ -167,7 +167,7 @@ def test_P53_the_new_list_is_stored_once_and_only_after_the_removal() -> None:
     assert not stores.when().take().deeds
     for failure in (given(ok=False), OUTBID):
         failed = stores.when(failure)
-        assert failed.deeds == {"member not taken in"}
+        assert failed.deeds == {"member not admitted"}
         assert failed.replica.membership.change is None
 
 
@@ -184,7 +184,7 @@ def test_P6_the_order_to_join_needs_a_majority_of_the_others() -> None:
         database(change=but(stored=set())),
     )
     done = orders.when()
-    assert done.deeds >= {"RecordUpdate", "member taken in anew"}
+    assert done.deeds >= {"RecordUpdate", "member readmitted"}
     assert done.due("change") == limits.JOIN_LEASE
     assert (
         done.first(ms.JoinOrder).index

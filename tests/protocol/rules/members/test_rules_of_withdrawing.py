@@ -49,7 +49,7 @@ def test_F164_a_withdrawal_ends_a_sleep_that_was_prepared_and_its_deadlines() ->
     incarnation = trial.replica.incarnation
     trial.take(withdrawal("p3", 9))
     assert not trial.replica.closing
-    assert [kind for kind, key in trial.state.timers.names() if key == incarnation] == ["withdrawn"]
+    assert [kind for kind, key in trial.state.timers.names() if key == incarnation] == ["prepared"]
 
 
 def test_F164_a_drop_waits_for_a_silent_member_but_not_for_a_newcomer() -> None:
@@ -59,12 +59,12 @@ def test_F164_a_drop_waits_for_a_silent_member_but_not_for_a_newcomer() -> None:
 
 
 def test_F165_a_drop_goes_on_if_most_members_have_withdrawn_the_database() -> None:
-    trial = withdrawn().take(expires("withdrawn"))
-    assert trial.due("withdrawn")
+    trial = withdrawn().take(expires("prepared"))
+    assert trial.due("prepared")
     trial.take(promises("p3", "withdrawn", slept=trial.replica.drop.epoch))
     ask = trial.first(ms.PrepareDrop)
     assert (
-        trial.take(comes("p3", ms.DropPrepared(ask.incarnation, ask.epoch))).due("withdrawn")
+        trial.take(comes("p3", ms.DropPrepared(ask.incarnation, ask.epoch))).due("prepared")
         == limits.LEASE
     )
 
@@ -80,7 +80,7 @@ def test_F165_a_drop_goes_on_if_most_members_have_withdrawn_the_database() -> No
 def test_F165_a_spared_database_stays_as_it_was_unless_a_member_has_woken(
     phase: str, state: str, expected: tuple[str, Seal | None]
 ) -> None:
-    trial = withdrawn(recorded(phase=phase, seal=Seal(1, 7))).take(expires("withdrawn"))
+    trial = withdrawn(recorded(phase=phase, seal=Seal(1, 7))).take(expires("prepared"))
     trial.take(promises("p1", state)).take(promises("p3", "hibernating"))
     record = trial.first(ms.RecordUpdate).record
     assert (record.phase, record.seal) == expected
@@ -89,7 +89,7 @@ def test_F165_a_spared_database_stays_as_it_was_unless_a_member_has_woken(
 
 def test_F165_nothing_is_left_of_a_drop_that_came_to_nothing() -> None:
     trial = withdrawn().take(news(), database(drop__round=DropRound(2, set()), error="dropped?"))
-    assert (rows(trial)["withdrawn"], trial.due("withdrawn")) == (None, None)
+    assert (rows(trial)["withdrawn"], trial.due("prepared")) == (None, None)
     assert (trial.replica.drop.epoch, trial.replica.drop.round, trial.replica.error) == (
         0,
         None,
@@ -140,8 +140,8 @@ def test_F164_a_newcomer_is_no_part_of_the_majority_that_has_withdrawn() -> None
             given(sender="p4", now=plus(1)),
         )
 
-    assert with_newcomer().due("withdrawn") != limits.LEASE
-    assert "Dropped" not in with_newcomer().take(expires("withdrawn")).deeds
+    assert with_newcomer().due("prepared") != limits.LEASE
+    assert "Dropped" not in with_newcomer().take(expires("prepared")).deeds
     most = with_newcomer().take(given(sender="p2"))
-    assert most.due("withdrawn") == limits.LEASE
-    assert most.take(expires("withdrawn")).deeds & {"Dropped", "PromiseRequest"} == {"Dropped"}
+    assert most.due("prepared") == limits.LEASE
+    assert most.take(expires("prepared")).deeds & {"Dropped", "PromiseRequest"} == {"Dropped"}

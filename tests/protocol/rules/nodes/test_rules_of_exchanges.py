@@ -74,7 +74,7 @@ def test_P61_a_node_listens_to_a_majority_in_which_only_a_whole_store_counts_its
         assert bench.state.syncing
         bench.merges(one)
     assert bench.first(fx.Keys).complete
-    assert (bench.due("listen"), bench.due("listened")) == (None, 0)
+    assert (bench.due("sync"), bench.due("synced")) == (None, 0)
     beat = bench.waits(0).first(ms.Heartbeat)
     assert (beat.whole, beat.syncing) == (True, False)
 

@@ -127,7 +127,7 @@ def test_R68_a_node_believes_the_goodbye_of_another_that_it_has_never_heard() ->
 
 
 def test_R68_a_node_tells_the_others_at_once_that_it_drains() -> None:
-    is_decommissioning = Moment(stories.leader_drained, "p1", "node drains")
+    is_decommissioning = Moment(stories.leader_drained, "p1", "decommission started")
     is_decommissioning.unless(DRAINS, given(begin=False))
     assert is_decommissioning.when().due("heartbeat") == 0
     assert "is a member of 1 database;" in is_decommissioning.when().first(fx.Answer).detail

@@ -184,7 +184,7 @@ def test_F129_a_start_that_waits_for_its_turn_ends_with_its_reason() -> None:
     dropped = starts.when(crowded).take(comes("p1", ms.Dropped(record.incarnation)))
     assert not dropped.state.queued_starts | dropped.state.awake
     other = starts.when(crowded).take(database(runs_as=7), comes("p1", ms.RecordUpdate(record)))
-    assert other.deeds == {"joined in vain"}
+    assert other.deeds == {"join superseded"}
     assert other.due("backoff")
     late = starts.when(crowded, database(waiters=[7])).take(passes("wake"))
     assert late.first(fx.Answer).problem == "busy"

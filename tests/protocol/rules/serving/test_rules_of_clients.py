@@ -227,7 +227,7 @@ def test_F93_a_client_is_sent_only_to_members_that_were_heard_and_serve() -> Non
 
 
 def test_P61_what_had_to_wait_while_the_node_listened_is_done_when_that_ends() -> None:
-    listened = both(passes("listened"), node(syncing=False))
+    listened = both(passes("synced"), node(syncing=False))
     assert "CreateRequest" in outside(asks(name="new"), LISTENS).take(listened).deeds
     found = gets(ip.DataFound, (("myapp_old", "0000000000000000-1-00000000"),))
     assert outside(found, LISTENS).take(listened).told(ms.SyncWant)

@@ -25,7 +25,7 @@ from tests.protocol.rules.moments import Moment, database, said
 def test_F268_copies_may_differ_until_they_are_found_alike(
     before: str, thorough: bool, index: int, warns: bool
 ) -> None:
-    stops = Moment(stories.falls_asleep, "p2", "falling asleep")
+    stops = Moment(stories.falls_asleep, "p2", "sleep committed")
     trial = stops.when(database(conflict=before, thorough=thorough), said(index=index))
     assert ("may differ" in str(advice.local(trial.state, 0))) == warns
     assert not trial.replica.sleep.thorough

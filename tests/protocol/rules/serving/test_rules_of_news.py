@@ -219,12 +219,12 @@ def test_F28_P61_a_node_takes_up_a_membership_as_soon_as_it_does_not_listen() ->
     assert outside(named).replica.state == "waking"
     trial = outside(named, LISTENS)
     assert not trial.state.replicas
-    assert trial.take(passes("listened"), node(syncing=False)).replica.state == "waking"
+    assert trial.take(passes("synced"), node(syncing=False)).replica.state == "waking"
 
 
 def test_P62_a_record_that_this_store_has_written_and_forgotten_makes_it_listen() -> None:
     own = but(version=lambda trial, old: old._replace(writer=trial.state.store))
-    assert active(news("active", 9), said(record=own)).due("listen")
+    assert active(news("active", 9), said(record=own)).due("sync")
 
 
 def test_R8_a_record_of_a_later_epoch_calls_a_drop_off() -> None:

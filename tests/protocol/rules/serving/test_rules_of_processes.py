@@ -137,7 +137,7 @@ def test_P41_a_wake_spends_one_epoch_a_restart_the_next_and_a_birth_none() -> No
 
 
 def test_P42_newcomers_do_not_count_when_a_member_needs_another_address() -> None:
-    assert reserving(ports(7999), member("p3", raft=0)).deeds == {"start put off"}
+    assert reserving(ports(7999), member("p3", raft=0)).deeds == {"start postponed"}
     trial = reserving(ports(7999), ONLY_VOTER, AWAITED)
     start, written = trial.first(fx.Start), trial.first(ms.RecordUpdate).record
     assert (start.peers, start.join) == (((start.node_id, "hp2:7999"),), ())
@@ -342,7 +342,7 @@ def test_F60_the_first_strong_read_tells_who_leads_and_begins_the_life_of_a_proc
 @pytest.mark.parametrize("cause", ["killed", "port_taken", "key_missing", "disk", "crashed"])
 def test_F46_what_may_pass_is_tried_again_while_the_client_waits(cause: str) -> None:
     trial = starting(exits(cause), ALONE, AWAITED)
-    assert trial.deeds == {"instance failed"}
+    assert trial.deeds == {"rqlited failed"}
     assert trial.due("backoff")
 
 

@@ -127,13 +127,13 @@ def test_F49_room_is_asked_of_the_longest_idle_and_then_of_another(
     oldest: str, younger: str
 ) -> None:
     trial = crowd(CALLED).take(ports(), NO_PLACE, other(oldest, last_used=ago(60 * SECOND)))
-    assert chosen(trial, "room wanted") == [oldest]
+    assert chosen(trial, "eviction requested") == [oldest]
     assert trial.told(ms.SleepRequest) == ["p1", "p2"]
     assert trial.first(ms.SleepRequest).idle == limits.LEAST_AWAKE
     assert not trial.take(passes("room")).deeds
     assert not trial.take(given(now=plus(1)), other(oldest, wished=ago(1))).deeds
     assert trial.due("room") == limits.ROOM_POLL - 1
-    assert chosen(trial.take(passes("room")), "room wanted") == [younger]
+    assert chosen(trial.take(passes("room")), "eviction requested") == [younger]
 
 
 def test_F49_no_more_room_is_made_than_clients_need() -> None:
@@ -143,7 +143,9 @@ def test_F49_no_more_room_is_made_than_clients_need() -> None:
     for places, needed in ((2, 2), (3, 1)):
         trial = second_start(crowd(CALLED, settings(starts=0)).take(ports()))
         trial.take(passes("room"), settings(starts=4, max_databases=places))
-        assert len(chosen(trial, "room wanted")) == needed == 2 - len(actions(trial, fx.Start))
+        assert (
+            len(chosen(trial, "eviction requested")) == needed == 2 - len(actions(trial, fx.Start))
+        )
 
 
 @pytest.mark.parametrize(

@@ -182,7 +182,7 @@ def test_P34_a_sleep_is_committed_when_the_copies_are_alike() -> None:
 
 
 def test_P32_a_member_stops_only_for_its_own_vote() -> None:
-    stops = moment("p2", "falling asleep")
+    stops = moment("p2", "sleep committed")
     stops.unless(*OTHER_EPOCHS, UNKNOWN, NO_VOTE, OUTBID)
     for why in (
         database(lost="missing"),
@@ -280,7 +280,7 @@ def test_P32_a_member_whose_vote_is_void_does_nothing_for_the_seal() -> None:
     void = database(sleep__stage="closing")
     moment("p1", "SealRequest", ip.Probed).unless(void)
     moment("p2", "Probe", ms.SealRequest).unless(void)
-    for deed in ("Contents", "SealResponse", "falling asleep"):
+    for deed in ("Contents", "SealResponse", "sleep committed"):
         moment("p2", deed).unless(void)
 
 

@@ -167,7 +167,7 @@ def test_P33_neither_the_record_nor_the_doubt_of_an_earlier_sleep_counts() -> No
 def test_P33_a_member_that_still_runs_ends_a_sleep_only_once_it_is_doubted() -> None:
     runs = says("p3", ms.ReplicaStatus, SLEEP, "idle")
     assert not stopped(runs).deeds
-    for doubt in ("asked", "shared"):
+    for doubt in ("queried", "shared"):
         assert "ReservePorts" in stopped(runs, database(doubt=doubt)).deeds
         assert not own_report(runs, database(doubt=doubt)).deeds
     assert "ReservePorts" in asleep(runs, said(promised=SLEEP + 1), OUTBID).deeds
@@ -191,8 +191,8 @@ def test_F130_after_a_restart_a_sleep_is_recorded_only_if_no_member_runs() -> No
 
 
 def test_F130_a_member_rests_and_asks_the_others_until_it_starts() -> None:
-    assert stopped(passes("listened"), RESTING).told(ms.ReplicaStatusRequest) == ["p1", "p3"]
-    assert not stopped(passes("listened")).deeds
+    assert stopped(passes("synced"), RESTING).told(ms.ReplicaStatusRequest) == ["p1", "p3"]
+    assert not stopped(passes("synced")).deeds
     assert stopped(news("hibernating", SLEEP), RESTING).replica.sleep.resting
     assert not stopped(asks(), RESTING).replica.sleep.resting
 
@@ -226,4 +226,4 @@ def test_P33_nobody_is_called_twice_or_when_the_sleep_is_over() -> None:
     trial = idle(news("hibernating", SLEEP), OUTBID)
     assert trial.due("activate")
     assert not trial.take().deeds
-    assert following(news("active", 4)).deeds == {"Gate", "does not follow"}
+    assert following(news("active", 4)).deeds == {"Gate", "sleep not followed"}

@@ -255,7 +255,7 @@ def test_P38_a_copy_is_set_aside_only_if_it_is_outvoted_again(
     replayed: bool, odd: tuple[str, ...], set_aside: bool
 ) -> None:
     trial = voted(ABORTED, said(odd=odd), database(replayed=replayed))
-    assert trial.deeds - {"log applied again"} == {"Terminate"}
+    assert trial.deeds - {"log replayed"} == {"Terminate"}
     assert (spent(trial), trial.due("drain"), trial.replica.sleep.replayed) == (SLEEP, None, True)
     assert not trial.take(uses()).replica.gate.open
     assert ("Trash" in trial.take(exits("stopped")).deeds) == set_aside

@@ -72,7 +72,7 @@ def test_P42_a_member_starts_at_once_only_where_its_group_knows_it() -> None:
     assert "PromiseRequest" in starts.when(given(raft=7999)).deeds
     for fixed in (without("p3"), recorded(phase="creating")):
         put_off = starts.when(given(raft=7999), fixed)
-        assert put_off.deeds == {"start put off"}
+        assert put_off.deeds == {"start postponed"}
         assert put_off.due("backoff") == 2 * limits.RESTART_BACKOFF
     assert starts.when(recorded(creation=but(founder="p3"))).first(fx.Start).sources == ("p3", "p1")
 
@@ -92,7 +92,7 @@ def test_P42_P6_a_member_moves_when_the_others_serve_and_have_stored_it() -> Non
     assert "RecordUpdate" in starts.when().deeds
     assert len(starts.when().first(fx.Start).join) == 2
     assert not starts.when(database(moving=but(back=True))).first(fx.Start).join
-    assert starts.when(passes("members")).deeds == {"start put off"}
+    assert starts.when(passes("members")).deeds == {"start postponed"}
 
 
 def test_P33_only_a_member_that_runs_asks_why_it_has_no_quorum() -> None:
@@ -181,7 +181,7 @@ def test_P33_of_two_members_the_one_that_is_behind_follows() -> None:
         said(state="hibernating"),
         given(sender="p4"),
         database(wake_pending=True),
-        both(said(promised=plus(-1)), database(doubt="asked")),
+        both(said(promised=plus(-1)), database(doubt="queried")),
     ):
         assert not asleep.when(runs, other).deeds
     starting = Moment(stories.woken, "p2", on=ip.ProcessReady)
