@@ -124,7 +124,7 @@ def test_R8_who_missed_the_drop_learns_of_it() -> None:
     assert drop(world, "p1") == ""
     world.lose = nothing
     world.run(30 * SECOND)
-    assert not world.state("p3").replica
+    assert not world.state("p3").replicas
     agreed(world)
 
 
@@ -154,14 +154,14 @@ def test_F165_a_drop_of_which_most_members_never_heard_comes_to_nothing() -> Non
     world.lose = only(PrepareDrop)
     request = order(world, "p1")
     world.run(SECOND)
-    assert world.states()["p1"] == "withdrawn"
+    assert world.states()["p1"] == "dropping"
     world.partition("p1")
     world.lose = nothing
     world.crash("p1")
     world.boot("p1")
     world.run(30 * SECOND)
     assert request not in world.answers
-    assert world.states()["p1"] == "withdrawn", "it cannot know what became of it"
+    assert world.states()["p1"] == "dropping", "it cannot know what became of it"
     assert not world.events("database dropped")
     world.cut.clear()
     client = world.ask("p1")
@@ -216,7 +216,7 @@ def test_F165_what_a_silent_member_may_know_is_waited_for_or_ordered_again() -> 
     only_p1_withdraws(world)
     world.run(20 * SECOND)
     assert len(world.incarnations()) == 1
-    assert world.states()["p1"] == "withdrawn"
+    assert world.states()["p1"] == "dropping"
     assert "drop it again" in said(world, "p1")
     assert drop(world, "p2") == ""
     world.run(SECOND)
@@ -229,7 +229,7 @@ def test_R8_R1_who_waits_for_a_database_that_is_dropped_gets_a_new_one() -> None
     world.lose = only(DropPrepared)
     order(world, "p1")
     world.run(SECOND // 10)
-    assert world.states()["p3"] == "withdrawn"
+    assert world.states()["p3"] == "dropping"
     client = world.ask("p3")
     world.lose = nothing
     world.run(5 * SECOND)
@@ -241,11 +241,11 @@ def test_R8_R1_who_waits_for_a_database_that_is_dropped_gets_a_new_one() -> None
 def test_F335_F179_a_drop_that_has_begun_ends_although_messages_are_slow() -> None:
     world = created()
     order(world, "p1")
-    while world.states()["p1"] != "withdrawn":
+    while world.states()["p1"] != "dropping":
         world.run(limits.MILLISECOND // 2)
     world.delays = lambda: (1400 * limits.MILLISECOND,)
     world.run(60 * SECOND)
-    assert "withdrawn" not in world.states().values()
+    assert "dropping" not in world.states().values()
 
 
 def test_F328_a_newcomer_beside_an_only_member_without_its_store_holds_no_drop_up() -> None:

@@ -64,7 +64,7 @@ def test_F340_no_drop_begins_while_the_silent_members_could_serve() -> None:
     world.cut.clear()
     world.run(30 * SECOND)
     assert len(world.incarnations()) == 1
-    assert "withdrawn" not in world.states().values()
+    assert "dropping" not in world.states().values()
 
 
 def test_F340_a_drop_that_has_begun_is_not_called_done_while_others_could_serve() -> None:
@@ -74,7 +74,7 @@ def test_F340_a_drop_that_has_begun_is_not_called_done_while_others_could_serve(
         to in ("p1", "p2") and isinstance(message, DropRequest | PrepareDrop)
     )
     order(world, "p3")
-    run_until(world, lambda: world.states()["p5"] == "withdrawn")
+    run_until(world, lambda: world.states()["p5"] == "dropping")
     world.partition("p1", "p2")
     world.run(30 * SECOND)
     assert not world.events("database dropped")
@@ -127,7 +127,7 @@ def test_F346_a_member_that_runs_without_a_vote_is_not_relied_on_when_a_voter_le
 
 def p1_withdraws(world: Several) -> None:
     order(world, "p1")
-    run_until(world, lambda: world.states()["p1"] == "withdrawn")
+    run_until(world, lambda: world.states()["p1"] == "dropping")
 
 
 def is_ended_while_p2_serves(world: Several) -> bool:

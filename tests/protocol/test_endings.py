@@ -34,7 +34,7 @@ def test_F111_a_vote_that_the_death_of_a_process_ended_leaves_no_deadline() -> N
     world = created()
     world.lose = lambda _sender, to, message: to == "p1" and isinstance(message, SleepVote)
     while (
-        world.state("p1").replica
+        world.state("p1").replicas
         and not next(iter(world.state("p1").replicas.values())).sleep.round
     ):
         world.run(SECOND // 100)

@@ -45,7 +45,7 @@ def looks(databases: int) -> int:
         world.ask("p1", f"d{number}")
         world.run(2 * SECOND)
     world.run(15 * SECOND)
-    assert len(world.state("p1").replica) == databases
+    assert len(world.state("p1").replicas) == databases
     assert set(world.states().values()) == {"hibernating"}
     curable = schedule._repairable
     with patch.object(schedule, "_repairable", side_effect=curable) as look:

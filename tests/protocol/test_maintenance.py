@@ -110,7 +110,7 @@ def test_R68_nothing_new_comes_to_a_node_that_drains_and_what_is_born_lacks_a_co
     request = world.ask("p1")
     world.run(3 * SECOND)
     assert world.problem(request) is None
-    assert not world.state("p2").replica
+    assert not world.state("p2").replicas
     assert [one.peer for one in record(world).joined] == ["p1", "p3"]
     drain(world, "p1", "p2", begin=False)
     until(world, "copy complete")

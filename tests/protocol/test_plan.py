@@ -9,7 +9,7 @@ from typing import Any, get_args, get_type_hints
 
 import pytest
 
-from protocol.membership.plan import Group, Step, plan
+from protocol.membership.plan import Group, Step, plan, staying
 from protocol.wire.records import Member, Preference, enough
 from tests.protocol.rules.nodes.bench import ID, peers, record
 
@@ -57,7 +57,12 @@ def digits(step: Step) -> str:
         ("1+4", {"decommissioning": "1", "wanted": 1}, "14"),
         ("1234", {"dead": "2"}, "134"),
         ("1234", {"dead": "4", "voteless": "4"}, "1234"),
-        ("1234+5", {"dead": "2", "wanted": 4}, "12345"),
+        ("12346+5", {"dead": "2", "wanted": 5}, "123465"),
+        ("123+4", {"dead": "2", "wanted": 4}, "143"),
+        ("123+4", {}, "123"),
+        ("123+4", {"wanted": 2}, "123"),
+        ("1234", {"dead": "2", "voteless": "2", "wanted": 4}, "1234"),
+        ("12+45", {"wanted": 4}, "1245"),
     ],
 )
 def test_R44_a_joiner_gets_the_place_of_a_dead_member_or_a_free_one(
@@ -94,6 +99,44 @@ def test_R9_a_dead_member_leaves_first_the_leader_last_and_no_candidate_counts(
     step = plan(group(members, **facts))
     assert step is not None
     assert (step.kind, step.leaver) == ("remove" if expected else "nominate", expected)
+
+
+@pytest.mark.parametrize(
+    ("members", "down", "expected"),
+    [
+        ("1", "", 0),
+        ("12", "", 1),
+        ("12", "2", 2),
+        ("123", "", 2),
+        ("123", "3", 3),
+        ("1234", "4", 3),
+        ("1234", "34", 4),
+        ("12345", "5", 4),
+        ("12345", "45", 5),
+    ],
+)
+def test_R68_F153_a_decommissioned_member_stays_until_one_more_could_join(
+    members: str, down: str, expected: int
+) -> None:
+    assert staying(group(members, down=down, decommissioning="1"), ()) == expected
+
+
+@pytest.mark.parametrize(
+    ("members", "dead", "offer", "expected"),
+    [
+        ("12+3", "", "", None),
+        ("12+3", "", "4", "124"),
+        ("123+4", "", "", "123"),
+        ("123+4", "3", "5", "1235"),
+        ("1+23", "", "4", "142"),
+    ],
+)
+def test_R44_a_list_is_never_shorter_than_it_should_be(
+    members: str, dead: str, offer: str, expected: str | None
+) -> None:
+    offers = tuple(Member(peer, "host", 0) for peer in peers(offer))
+    step = plan(group(members, dead=dead, offers=offers))
+    assert (step and digits(step)) == expected
 
 
 def all_groups() -> Iterator[Group]:

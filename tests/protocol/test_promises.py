@@ -69,7 +69,7 @@ def test_P1_an_epoch_is_promised_to_the_first_that_asks() -> None:
     status = refused.status
     assert (status.promised, status.state, status.record is not None) == (
         5,
-        "active",
+        "replacing",  # it has more members than its replication factor
         True,
     ), "P4: what it rests on"
 
@@ -322,7 +322,7 @@ def test_P33_P41_a_member_that_is_used_does_not_follow_a_sleep_and_calls_the_oth
     slept_without_it(solo)
     request = solo.ask()
     assert solo.answers[request].problem is None
-    assert solo.db.state == "active"
+    assert solo.db.state == "replacing", "it serves, with more members than its replication factor"
     assert not solo.actions(fx.Terminate)
     assert solo.db.promised > 7
     assert solo.held[-1].open

@@ -2,6 +2,7 @@
 first; the other is stopped, kept, and said aloud (F11, P15)."""
 
 from __future__ import annotations
+from copy import deepcopy
 
 import random
 
@@ -183,12 +184,8 @@ def test_P15_a_node_that_has_both_opens_the_door_of_the_chosen_one_again() -> No
     world.carry_out = watch
     world.groups[older.incarnation] = Group()
     replica = state.replicas[first]
-    copy = evolve(
-        replica,
-        record=older,
-        ticket=99,
-        promise=evolve(replica.epochs.promise, incarnation=older.incarnation),
-    )
+    copy = evolve(deepcopy(replica), record=older, ticket=99)
+    copy.epochs.promise = evolve(replica.epochs.promise, incarnation=older.incarnation)
     state.add_replica(copy)
     state.by_ticket[99] = older.incarnation
     world.machines["p1"].rows |= {

@@ -13,7 +13,7 @@ from protocol import effects as fx
 from protocol import inputs as ip
 from protocol import limits
 from protocol.limits import SECOND
-from protocol.membership import join
+from protocol.membership import change, join
 from protocol.turn import Turn
 from protocol.wire.messages import JoinOrder, JoinRequest, RecordUpdate, SealRequest, StoreMembers
 from protocol.wire.records import Stamp
@@ -200,7 +200,7 @@ def test_F70_voters_that_left_after_their_round_are_no_reason_to_take_anybody_in
     world.step(
         "p1", ip.VotersRemoved, incarnation=replica.incarnation, run=replica.process.run, **late
     )
-    assert replica.membership.rebuilding is None
+    assert replica.membership.change is None
     assert not world.events("copy begun")
 
 
@@ -211,14 +211,14 @@ def test_F70_a_node_that_lost_many_copies_makes_two_at_a_time() -> None:
     for name in ("one", "two", "three", "four"):
         world.ask("p1", name)
         world.run(2 * SECOND)
-    replica = world.state("p3").replica
+    replica = world.state("p3").replicas
     assert len(replica) == 4
     world.crash("p3")
     world.wiped.add("p3")
     world.boot("p3")
     most = 0
     for _ in range(60_000):
-        replica = world.state("p3").replica
+        replica = world.state("p3").replicas
         copying = [one for one in replica.values() if one.lost and one.process in COPYING]
         most = max(most, len(copying))
         if len(world.events("copy complete")) == 4:
@@ -228,7 +228,7 @@ def test_F70_a_node_that_lost_many_copies_makes_two_at_a_time() -> None:
     assert most == limits.REBUILDS
 
 
-@pytest.mark.parametrize("stage", ["staying", "closing", "voted", "following"])
+@pytest.mark.parametrize("stage", ["awake", "closing", "voted", "following"])
 def test_F70_P30_nobody_is_taken_in_while_a_sleep_is_being_prepared(stage: str) -> None:
     """The member asks again. To look at the voters now would replace the look at the counters
     without which there is no vote."""
@@ -238,8 +238,8 @@ def test_F70_P30_nobody_is_taken_in_while_a_sleep_is_being_prepared(stage: str) 
     own = replica.record.member("p3")
     assert own is not None
     turn = Turn(world.state("p1"), world.now)
-    intake.on_ask(turn, "p3", JoinRequest(replica.incarnation, "once", own))
-    assert (replica.membership.rebuilding is not None) == (stage == "staying")
+    change.on_request(turn, "p3", JoinRequest(replica.incarnation, "once", own))
+    assert (replica.membership.change is not None) == (stage == "awake")
 
 
 def test_P7_a_member_that_has_joined_in_vain_keeps_no_deadline_of_its_vote() -> None:

@@ -160,7 +160,7 @@ def test_P53_who_comes_back_after_it_was_replaced_sets_its_copy_aside() -> None:
     world.run(10 * SECOND)
     incarnation = record(world).incarnation
     assert ("p3", incarnation) in world.trash
-    assert not world.state("p3").replica
+    assert not world.state("p3").replicas
     assert request in world.answers
     agreed(world)
 
@@ -337,7 +337,7 @@ def test_R44_a_newcomer_goes_when_the_machine_is_back() -> None:
     assert record(world).peers == ("p1", "p2", "p3")
     world.boot("p4")
     world.run(5 * SECOND)
-    assert not world.state("p4").replica
+    assert not world.state("p4").replicas
     agreed(world)
 
 
@@ -368,7 +368,7 @@ def test_F187_two_members_that_want_the_same_epoch_do_not_wait_for_a_dead_third(
     assert sorted(world.events("epoch lost")) == ["p1", "p2"], world.story()
     world.step("p1", ip.Received, sender="p2", message=DropRequest(incarnation, world.now + SECOND))
     world.run(SECOND // 10)
-    assert world.states() == {"p1": "withdrawn", "p2": "withdrawn"}
+    assert world.states() == {"p1": "dropping", "p2": "dropping"}
 
 
 def test_F189_a_database_does_not_fall_asleep_while_its_new_copy_is_due() -> None:

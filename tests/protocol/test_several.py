@@ -105,7 +105,7 @@ def test_F28_F7_a_chosen_member_that_an_answer_tells_of_its_birth_takes_part() -
     for peer in ("p1", "p2"):
         world.deliver("p3", peer, CreateRequest(Attempt(2, "p2"), "myapp", "users", 2))
     world.run(5 * MILLISECOND)
-    assert creation.incarnation in world.state("p2").replica, world.story()
+    assert creation.incarnation in world.state("p2").replicas, world.story()
 
 
 def test_F7_a_lost_report_is_asked_for_again() -> None:

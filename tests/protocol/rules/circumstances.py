@@ -7,10 +7,12 @@ from typing import Any
 from attrs import evolve
 
 from protocol import inputs as ip
+from protocol.hibernate import machine
 from protocol.limits import SECOND
 from protocol.membership.plan import Step
 from protocol.state import rounds
 from protocol.state.rounds import PromiseRound, SleepRound
+from protocol.turn import Turn
 from protocol.wire.messages import PrepareDrop
 from protocol.wire.records import Member, Preference
 from tests.protocol.rules.moments import Change, Trial, ago, but, database, node, peer, plus, said
@@ -39,7 +41,19 @@ TAKES_IN = database(
     change=rounds.Change(Member("p2", "hp2", 1), "another", step=Step("admit", ()), epoch=98),
 )
 NO_CHANGE = database(membership__stage="stable", change=None)
+DISCARDED = database(state="dropped", process__state="stopping")
 FULL = node(config=but(max_databases=0))
+
+
+def hibernation(*events: str, epoch: int = 0) -> Change:
+    """The hibernation chart takes these transitions, perhaps for another epoch."""
+
+    def change(trial: Trial) -> None:
+        for event in events:
+            machine.fire(Turn(trial.state, trial.now), trial.replica, event)
+        trial.replica.sleep.epoch = epoch or trial.replica.sleep.epoch
+
+    return change
 
 
 def silent(name: str) -> Change:

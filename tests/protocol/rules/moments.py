@@ -170,19 +170,26 @@ def node(**fields: Any) -> Change:
     return _set(lambda trial: trial.state, fields)
 
 
+def locate(replica: Replica, name: str) -> tuple[Any, str]:
+    """The replica or the part that has this field, and the field's name. Where several parts have
+    it, the name is ``part__field``."""
+    part, _, field = name.rpartition("__")
+    if part:
+        return getattr(replica, part), field
+    parts = [getattr(replica, one.name) for one in attrs.fields(Replica)]
+    parts = [one for one in parts if type(one).__name__.endswith("State")]
+    if field in attrs.fields_dict(Replica):
+        return replica, field
+    (owner,) = (one for one in parts if hasattr(one, field))
+    return owner, field
+
+
 def update(trial: Trial, replica: Replica, **fields: Any) -> None:
-    """Set fields of a replica or of its parts. A name that several have is ``part__field``."""
-    parts = {one.name: getattr(replica, one.name) for one in attrs.fields(Replica)}
-    parts = {name: part for name, part in parts.items() if type(part).__name__.endswith("State")}
     for name, value in fields.items():
-        part, _, field = name.rpartition("__")
-        if part:
-            owner = parts[part]
-        elif field in attrs.fields_dict(Replica):
-            owner = replica
-        else:
-            (owner,) = (one for one in parts.values() if hasattr(one, field))
-        setattr(owner, field, _values(trial, owner, {field: value})[field])
+        owner, field = locate(replica, name)
+        new = _values(trial, owner, {field: value})[field]
+        assert not isinstance(new, str) or not attrs.has(type(getattr(owner, field))), name
+        setattr(owner, field, new)
 
 
 def database(**fields: Any) -> Change:

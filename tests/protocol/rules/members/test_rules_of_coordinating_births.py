@@ -82,7 +82,7 @@ def test_F3_a_request_joins_the_creation_under_way_unless_its_attempt_is_higher(
 def test_F105_a_coordinator_uses_no_attempt_that_it_may_have_used_before() -> None:
     def asked(*changes: Change) -> list[tuple[Attempt, int]]:
         trial = moment("p1", "CreateRequest").when(*changes, requests("p4", replicas=5))
-        return [(one.creation.attempt, one.replication_factor) for one in trial.effects.broadcasts]
+        return [(one.attempt, one.replication_factor) for one in trial.effects.broadcasts]
 
     assert asked(promised(FIRST)) == [((2, "p1"), 5)]
     assert asked(promised(LATER), STILLBORN) == [((6, "p1"), 5)]
@@ -203,7 +203,7 @@ def test_P11_the_birth_that_was_stored_last_is_carried_on_under_this_attempt() -
 
 def test_P14_a_birth_has_a_durable_number_and_differs_from_that_of_a_cloned_store() -> None:
     mints = moment("p1", "StoreCreation")
-    assert rows(mints.when(node(births=7), promised(RIVAL)))["identity"].births == 8
+    assert rows(mints.when(node(created=7), promised(RIVAL)))["identity"].created == 8
     clone = mints.when(node(entropy=bytes(32)))
     assert clone.first(ms.StoreCreation) != mints.when().first(ms.StoreCreation)
 

@@ -207,7 +207,7 @@ def test_P53_a_replaced_member_sends_its_clients_on_and_ends_its_work_once() -> 
     replaced = news(members=lambda _, old: old[1:])
     trial = at(stories.rebuilt, "p1", "JoinOrder").when(replaced, database(waiters=[7]))
     assert trial.deeds >= {"Route", "Terminate"}
-    assert (answers(trial), trial.replica.waiters, trial.replica.membership.rebuilding) == (
+    assert (answers(trial), trial.replica.waiters, trial.replica.membership.change) == (
         {},
         [],
         None,

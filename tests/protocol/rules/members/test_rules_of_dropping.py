@@ -8,6 +8,7 @@ from protocol import limits
 from protocol.wire import messages as ms
 from tests.protocol.rules import stories
 from tests.protocol.rules.circumstances import (
+    DISCARDED,
     LISTENS,
     OTHER_EPOCHS,
     OUTBID,
@@ -32,7 +33,7 @@ from tests.protocol.rules.moments import (
     said,
 )
 
-NOT_TO_BE_DROPPED = (LISTENS, UNKNOWN, database(discard=True), recorded(phase="creating"))
+NOT_TO_BE_DROPPED = (LISTENS, UNKNOWN, DISCARDED, recorded(phase="creating"))
 
 
 def test_F322_a_birth_is_dropped_when_most_of_its_members_are_retired() -> None:
@@ -58,7 +59,7 @@ def test_R8_one_member_after_the_other_is_asked() -> None:
 def test_R8_a_member_seeks_an_epoch_and_then_asks_those_that_have_not_answered() -> None:
     seeks = Moment(stories.dropped, "p1", "PromiseRequest")
     seeks.unless(*NOT_TO_BE_DROPPED)
-    assert seeks.when(node(replica={})).told(ms.ReplicaStatus) == ["p4"]
+    assert seeks.when(node(replicas={})).told(ms.ReplicaStatus) == ["p4"]
     assert Moment(stories.dropped, "p1", "PrepareDrop", ms.PromiseResponse).when().told(
         ms.PrepareDrop
     ) == [
@@ -77,7 +78,7 @@ def test_F165_a_member_withdraws_only_for_the_newest_epoch() -> None:
     done = stops.when(SEEKS_EPOCH, REPLACES, database(failures=3))
     assert (
         done.replica.epochs.round,
-        done.replica.membership.replacement,
+        done.replica.membership.change,
         done.replica.process.failures,
     ) == (None, None, 0)
     assert (
@@ -108,7 +109,7 @@ def test_F164_a_drop_is_known_when_all_have_stopped_or_most_have_for_long() -> N
 
 def test_F165_clients_are_refused_when_a_second_look_at_a_drop_is_needed() -> None:
     stopped = Moment(stories.dropped, "p2", "DropPrepared")
-    for other in (LISTENS, database(discard=True)):
+    for other in (LISTENS, DISCARDED):
         assert not stopped.when().take(passes("prepared"), other).deeds
     trial = stopped.when(database(waiters=[7]))
     assert trial.take(passes("prepared")).deeds == {"PromiseRequest"}
@@ -120,7 +121,7 @@ def test_F165_a_record_of_a_later_epoch_ends_a_drop() -> None:
     later = recorded(version=lambda _, old: old._replace(epoch=99))
     same = recorded(version=lambda trial, old: old._replace(epoch=trial.replica.drop.epoch))
     asleep = both(later, recorded(phase="hibernating"))
-    assert stopped.when(same).replica.state == "withdrawn"
+    assert stopped.when(same).replica.state == "dropping"
     assert stopped.when(later).replica.state == "waking"
     spared = stopped.when(asleep, database(failures=2)).replica
     assert (spared.state, spared.process.failures) == ("hibernating", 0)

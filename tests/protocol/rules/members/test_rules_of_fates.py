@@ -192,7 +192,7 @@ OUTBORN = comes("p5", ms.RecordUpdate(evolve(EXISTING, creation=evolve(OTHER, at
 def test_P15_a_quarantine_ends_all_work_on_the_replica_once() -> None:
     trial = at(stories.rebuilt, "p1", "JoinOrder").when(OUTBORN, CLOSING, database(waiters=[7]))
     assert trial.deeds >= {"Terminate", "Forget", "Route"}
-    assert (trial.replica.membership.rebuilding, trial.replica.closing, trial.due("idle")) == (
+    assert (trial.replica.membership.change, trial.replica.closing, trial.due("idle")) == (
         None,
         0,
         None,

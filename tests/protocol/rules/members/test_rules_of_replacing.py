@@ -160,7 +160,7 @@ def test_P53_without_room_a_member_that_lost_its_vote_is_taken_back() -> None:
 def test_F354_a_member_that_comes_back_ends_the_pause_once() -> None:
     seeks = Moment(stories.replaced, "p1", "PromiseRequest", ms.ReplacementOffer)
     back = both(reachable("p3"), voteless("p3", HOUR))
-    assert seeks.when(said(room=0)).take(LOOKS, back).deeds == {"Probe"}
+    assert seeks.when(said(room=0)).take(LOOKS, back).deeds == {"Probe", "replacing ended"}
     assert not seeks.when(said(room=0), back).take(LOOKS, NO_CHANGE).deeds
 
 
@@ -333,7 +333,7 @@ def test_R68_a_leader_that_has_to_leave_gives_up_the_lead_but_not_again_at_once(
 
 def test_P53_P6_a_member_has_left_when_its_voter_has_and_most_have_stored_that() -> None:
     gone = Moment(stories.shrunk, "p1", "RemoveVoters").when(without("p5"))
-    assert (gone.deeds, gone.replica.membership.change) == (set(), None)
+    assert (gone.deeds, gone.replica.membership.change) == ({"replacing ended"}, None)
     stores = Moment(stories.shrunk, "p1", "StoreMembers")
     for failure in (given(ok=False), OUTBID, without("p5"), NO_CHANGE):
         failed = stores.when(failure)

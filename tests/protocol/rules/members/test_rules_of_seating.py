@@ -219,7 +219,7 @@ def test_P52_all_stray_voters_are_removed_under_an_epoch_within_a_deadline() -> 
 
 def test_R44_a_newcomer_that_is_not_needed_any_more_is_struck_from_the_list() -> None:
     trial = leading(candidate("p4")).take(LOOKS).take(sampled())
-    assert trial.deeds == {"PromiseRequest"}, "it waits for no offers"
+    assert trial.deeds == {"PromiseRequest", "replacing"}, "it waits for no offers"
     trial.take(serves("p2"))
     assert trial.first(ms.RecordUpdate).record.peers == ("p1", "p2", "p3")
 
@@ -250,7 +250,7 @@ def test_P50_a_member_asks_who_leads_when_the_members_have_to_change() -> None:
     assert leading(gone("p3")).take(LOOKS).due("repairs") == limits.REPAIR_POLL
     assert len(actions(leading(follows, gone("p3"), twin).take(LOOKS), fx.Probe)) == 2
     for why in (AS_IT_IS, both(gone("p3"), CLOSING), both(gone("p3"), TAKES_IN)):
-        assert not leading(follows, why).take(LOOKS).deeds
+        assert leading(follows, why).take(LOOKS).deeds <= {"replacing"}
     assert not leading(gone("p3"), silent("p4"), silent("p5")).take(LOOKS).deeds
 
 

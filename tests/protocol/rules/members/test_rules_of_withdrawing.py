@@ -12,7 +12,7 @@ from protocol.state.rounds import DropRound
 from protocol.wire import messages as ms
 from protocol.wire.records import Seal
 from tests.protocol.rules import stories
-from tests.protocol.rules.circumstances import comes, exits, recorded, silent, withdrawal
+from tests.protocol.rules.circumstances import DISCARDED, comes, exits, recorded, silent, withdrawal
 from tests.protocol.rules.members.births import NAME, OTHER, OTHER_DROPPED
 from tests.protocol.rules.members.steps import (
     answers,
@@ -95,7 +95,7 @@ def test_F165_nothing_is_left_of_a_drop_that_came_to_nothing() -> None:
         None,
         "",
     )
-    for why in (database(process__state="stopping"), database(discard=True)):
+    for why in (database(process__state="stopping"), DISCARDED):
         assert withdrawn().take(news(), why).replica.drop.epoch
 
 

@@ -33,6 +33,7 @@ KEYS = {
     rows.NamePromise: "name/{0.internal}",
     rows.Seen: "seen/{0.store}",
     rows.EpochPromise: "promise/{0.incarnation}",
+    rows.ReplicaPorts: "instance/{0.incarnation}",
     rows.PreparedDrop: "withdrawn/{0.incarnation}",
     ApiKey: "key/{0.digest}",
 }

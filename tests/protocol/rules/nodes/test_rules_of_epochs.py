@@ -9,6 +9,7 @@ from attrs import evolve
 
 from protocol import limits
 from protocol.cluster import epochs, promises
+from protocol.drop import quorum
 from protocol.state import rounds
 from protocol.wire import messages as ms
 from protocol.wire import rows
@@ -164,7 +165,7 @@ def test_R8_F165_F336_F343_an_interrupted_drop_is_settled_first_and_only_when_it
     bench = token(digits, "wake").having(change)
     asked = bench.replica.epochs.round
     assert outcome(bench, answers) == result
-    assert epochs.spared(bench.replica, asked) == spared
+    assert quorum.spared(bench.replica, asked) == spared
     assert bench.replica.epochs.promise.holder == ("" if result == "lost" else "p1")
 
 
@@ -348,7 +349,7 @@ def test_P2_a_member_that_is_to_leave_still_counts_for_the_majority_of_promises(
 
 def test_F165_the_promise_of_a_member_that_has_left_since_spares_no_database() -> None:
     asked = rounds.PromiseRound(NEXT, "wake", granted={"p1", "p4"})
-    assert not epochs.spared(Bench(*replica_rows()).replica, asked)
+    assert not quorum.spared(Bench(*replica_rows()).replica, asked)
 
 
 @pytest.mark.parametrize("purpose", get_args(ms.Purpose))

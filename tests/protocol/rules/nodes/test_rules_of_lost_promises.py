@@ -23,6 +23,7 @@ from tests.protocol.rules.circumstances import (
 )
 from tests.protocol.rules.moments import (
     database,
+    locate,
 )
 from tests.protocol.rules.nodes.bench import (
     ALL,
@@ -32,7 +33,6 @@ from tests.protocol.rules.nodes.bench import (
     IDENTITY,
     Bench,
     known,
-    members,
     peers,
     promise_ask,
     record,
@@ -212,21 +212,20 @@ def test_P62_a_member_with_an_empty_store_asks_at_once_and_promises_when_it_has_
 
 def test_P62_F111_F157_nothing_that_a_node_coordinates_outlives_its_store() -> None:
     under_way = {
-        "round": rounds.PromiseRound(6, "wake"),
-        "sleep": rounds.SleepRound(6),
+        "epochs__round": rounds.PromiseRound(6, "wake"),
+        "sleep__round": rounds.SleepRound(6),
         "moving": rounds.MembersRound(record()),
-        "drop": rounds.DropRound(6, set()),
+        "drop__round": rounds.DropRound(6, set()),
         "deciding": rounds.OutcomeRound(rows.Outcome(ID, 6, True), ""),
-        "rebuilding": rounds.RebuildRound(*members("2"), ""),
-        "replacement": rounds.ReplacementRound(),
+        "change": rounds.Change(offers={}),
         "idle": {"p2"},
     }
     bench = Bench(*replica_rows()).listened().does(ip.DatabaseRequest, 1, "myapp", "new")
     timers = {"stops": ID} | dict.fromkeys(("offers", "creation", "retry"), "myapp_new")
     for kind, key in timers.items():
         bench.turn.after(kind, key, SECOND)
-    bench.having(database(**under_way)).gets(ECHO)
-    assert not [name for name in under_way if getattr(bench.replica, name)]
+    bench.having(database(**under_way, membership__stage="recruiting")).gets(ECHO)
+    assert not [name for name in under_way if getattr(*locate(bench.replica, name))]
     assert not [kind for kind in timers if bench.due(kind)]
 
 

@@ -43,8 +43,8 @@ def test_F111_a_store_that_went_back_ends_every_round_with_its_deadline() -> Non
     echo = comes("p4", ms.RollbackNotice("elsewhere", 2, "", 0))
     for story, who, deed, timer in (
         (stories.moved, "p3", "StoreMembers", "members"),
-        (stories.rebuilt, "p1", "StoreMembers", "rebuild"),
-        (stories.shrunk, "p1", "StoreMembers", "replace"),
+        (stories.rebuilt, "p1", "StoreMembers", "change"),
+        (stories.shrunk, "p1", "StoreMembers", "change"),
         (stories.dropped, "p1", "PromiseRequest", "promise"),
         (stories.falls_asleep, "p1", "SleepProposal", "votes"),
         (stories.born, "p1", "CreateConfirm", "confirm"),
@@ -59,7 +59,7 @@ def test_F111_a_store_that_went_back_ends_every_round_with_its_deadline() -> Non
 def test_P62_a_member_reports_only_promises_that_it_knows_and_only_to_members() -> None:
     reports = Moment(stories.rolled_back, "p1", "LostPromisesResponse")
     forgot = node(forgotten=lambda trial, _: {trial.replica.incarnation: {}})
-    reports.unless(forgot, given(sender="p4"), node(replica={}))
+    reports.unless(forgot, given(sender="p4"), node(replicas={}))
     for higher in (
         database(promise=but(epoch=9)),
         recorded(version=lambda _, old: old._replace(epoch=9)),
@@ -112,7 +112,7 @@ def test_P1_F187_a_leader_that_has_lost_an_epoch_asks_once_more() -> None:
     trial = answered.when(refused)
     assert trial.first(ms.PromiseRequest).epoch == 21
     assert trial.take(said(epoch=21)).deeds == {"epoch lost"}
-    assert trial.replica.membership.replacement is None
+    assert trial.replica.membership.change is None
 
 
 def test_R68_a_node_believes_the_goodbye_of_another_that_it_has_never_heard() -> None:
@@ -158,7 +158,7 @@ def test_P21_a_node_sends_what_is_wanted_and_wants_what_it_lacks() -> None:
 def test_P62_only_members_report_promises_and_only_those_that_were_asked_for() -> None:
     is_live = Moment(stories.rolled_back, "p2", on=ms.LostPromisesResponse)
     assert any(is_live.when().state.forgotten.values())
-    for other in (given(sender="p4"), node(forgotten={}), node(replica={})):
+    for other in (given(sender="p4"), node(forgotten={}), node(replicas={})):
         assert not any(is_live.when(other).state.forgotten.values())
 
 

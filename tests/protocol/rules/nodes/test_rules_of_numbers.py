@@ -10,18 +10,13 @@ import pytest
 from protocol import effects as fx
 from protocol import inputs as ip
 from protocol import limits
-from protocol.membership import observe
 from protocol.turn import Turn
 from protocol.wire import messages as ms
 from tests.protocol.rules import stories
 from tests.protocol.rules.circumstances import (
-    DRAINS,
-    HOUR,
     comes,
     passes,
     recorded,
-    silent,
-    voteless,
     wanted,
 )
 from tests.protocol.rules.moments import (
@@ -50,63 +45,6 @@ def leader_of(digits: str, replicas: int, *changes: Change) -> tuple[Turn, Trial
 
 def count(trial: Trial, kind: type) -> int:
     return sum(isinstance(one, kind) for one in (*trial.effects.actions, *trial.effects.broadcasts))
-
-
-@pytest.mark.parametrize(
-    ("digits", "unheard", "stay"),
-    [
-        ("1", "", 0),
-        ("12", "", 1),
-        ("12", "2", 2),
-        ("123", "", 2),
-        ("123", "3", 3),
-        ("1234", "4", 3),
-        ("1234", "34", 4),
-        ("12345", "5", 4),
-        ("12345", "45", 5),
-    ],
-)
-def test_R68_F153_a_member_that_drains_stays_until_one_more_could_join(
-    digits: str, unheard: str, stay: int
-) -> None:
-    turn, trial = leader_of(digits, 3, DRAINS, *(silent(f"p{n}") for n in unheard))
-    assert observe.staying(turn, trial.replica.record, ()) == stay
-
-
-@pytest.mark.parametrize(
-    ("digits", "replicas", "lost", "after"),
-    [
-        ("123+4", 3, "p2", "143"),
-        ("123+4", 4, "p2", "143"),
-        ("123+4", 3, "", "123"),
-        ("123+4", 2, "", "123"),
-        ("123+4", 4, "", "1234"),
-        ("1234", 3, "p2", "134"),
-        ("1234", 4, "p2", "1234"),
-        ("1234", 3, "p4", "1234"),
-        ("12+45", 4, "", "124+5"),
-    ],
-)
-def test_R44_which_place_a_member_gets_when_it_joins(
-    digits: str, replicas: int, lost: str, after: str
-) -> None:
-    turn, trial = leader_of(digits, replicas, voteless(lost or "nobody", HOUR))
-    assert observe.seated(turn, trial.replica, *members("4")) == members(after)
-
-
-@pytest.mark.parametrize(
-    ("before", "new", "after"),
-    [
-        ("12+3", "", "12+3"),
-        ("12+3", "+4", "12+4"),
-        ("123+4", "", "123"),
-        ("123+4", "+5", "123+5"),
-        ("1+23", "+4", "1+42"),
-    ],
-)
-def test_R44_a_list_is_never_shorter_than_it_should_be(before: str, new: str, after: str) -> None:
-    record = leader_of(before, 3)[1].replica.record
-    assert observe.members_with(record, [*members(new)]) == members(after)
 
 
 @pytest.mark.parametrize(

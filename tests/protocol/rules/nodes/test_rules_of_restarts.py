@@ -133,7 +133,7 @@ def test_F130_what_was_awake_rests_unless_it_never_sleeps(
 
 @pytest.mark.parametrize(
     ("phase", "state"),
-    [("active", "withdrawn"), ("hibernating", "withdrawn"), ("quarantined", "quarantined")],
+    [("active", "dropping"), ("hibernating", "dropping"), ("quarantined", "quarantined")],
 )
 def test_R8_what_was_withdrawn_starts_nothing_and_is_looked_after(phase: str, state: str) -> None:
     bench = Bench(*replica_rows(phase=phase), rows.PreparedDrop(ID, 6))

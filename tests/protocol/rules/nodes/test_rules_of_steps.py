@@ -77,15 +77,11 @@ def test_P54_F111_a_member_goes_on_asking_for_its_copy_when_its_rounds_end() -> 
     assert trial.take(comes("p4", ms.RollbackNotice("later", 2, "", 0))).due("rebuild")
 
 
-@pytest.mark.parametrize(
-    ("story", "work"), [(stories.rebuilt, "rebuilding"), (stories.replaced, "replacement")]
-)
-def test_P2_a_repair_ends_if_its_epoch_is_not_granted_in_time(
-    story: stories.Story, work: str
-) -> None:
+@pytest.mark.parametrize("story", [stories.rebuilt, stories.replaced])
+def test_P2_a_repair_ends_if_its_epoch_is_not_granted_in_time(story: stories.Story) -> None:
     trial = Moment(story, "p1", "PromiseRequest").when()
-    assert getattr(trial.replica, work)
-    assert not getattr(trial.take(passes("promise")).replica, work)
+    assert trial.replica.membership.stage == "promising"
+    assert trial.take(passes("promise")).replica.membership.stage == "stable"
 
 
 def test_P35_a_proof_that_fails_is_answered_to_all_who_asked_before_or_meanwhile() -> None:

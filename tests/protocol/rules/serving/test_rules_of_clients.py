@@ -67,7 +67,7 @@ NOBODY_HEARD = both(silent("p1"), silent("p3"))
 UNHEARD = both(NOBODY_HEARD, silent("p2"))
 
 
-@pytest.mark.parametrize("state", ["active", "idle", "waking", "withdrawn"])
+@pytest.mark.parametrize("state", ["active", "idle", "replacing", "waking", "dropping"])
 def test_F12_a_client_waits_while_the_process_does_not_serve(state: str) -> None:
     trial = active(asks(), database(state=state, process__state="stopping"))
     assert (trial.deeds, trial.replica.waiters) == (set(), [CLIENT])
@@ -107,7 +107,7 @@ def test_F93_a_forwarded_query_waits_for_a_birth_only_at_a_member() -> None:
 
 def test_R1_R23_after_a_drop_only_a_writer_of_this_node_creates_the_name_again() -> None:
     drop = says("p1", ms.Dropped)
-    withdrawn = database(state="withdrawn", drop__epoch=3)
+    withdrawn = database(state="dropping", drop__epoch=3)
     for client, deed in ((asks(), "CreateRequest"), (asks(creates=False), "LookupRequest")):
         for trial in (asleep(client, withdrawn), outside(client)):
             assert trial.take(drop).deeds & {"CreateRequest", "LookupRequest"} == {deed}

@@ -164,7 +164,7 @@ def test_F178_a_node_is_late_only_after_a_long_delay_and_only_for_a_while() -> N
 def test_F189_a_database_stays_awake_for_a_missing_copy_unless_its_sleep_is_wanted() -> None:
     lacks = both(UNUSED, wanted(4))
     trial = look(woken(), lacks)
-    assert (trial.replica.state, trial.due("idle")) == ("active", stories.TIMEOUT // 4)
+    assert (trial.replica.state, trial.due("idle")) == ("replacing", stories.TIMEOUT // 4)
     assert look(trial, database(requested_until=ago(-SECOND))).replica.state == "idle"
 
 
@@ -195,5 +195,5 @@ def test_F176_a_member_says_at_each_look_that_it_is_idle_until_a_sleep_is_under_
 
 def test_F189_the_time_for_a_missing_copy_counts_from_the_last_start() -> None:
     trial = asleep(asks()).take(ports()).take(ready())
-    assert look(trial, UNUSED, wanted(4)).replica.state == "active"
+    assert look(trial, UNUSED, wanted(4)).replica.state == "replacing"
     assert look(trial, database(woken_at=ago(HOUR))).replica.state == "idle"

@@ -40,8 +40,6 @@ def test_F270_an_only_member_that_has_to_move_wakes_for_another_node() -> None:
 
 def test_F273_a_node_that_gives_its_copy_up_sends_one_intent_for_its_clients() -> None:
     asks = Moment(stories.woken, "p1", "WakeIntent")
-    trial = asks.when(
-        without("p1"), database(discard=True, state="dropped", process__state="stopping")
-    )
+    trial = asks.when(without("p1"), database(state="dropped", process__state="stopping"))
     assert "WakeIntent" in trial.deeds
     assert "WakeIntent" not in trial.take(comes("p2", ms.RecordUpdate(trial.replica.record))).deeds

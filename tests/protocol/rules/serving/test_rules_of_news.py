@@ -172,7 +172,7 @@ def test_R44_a_missing_copy_is_looked_for_as_soon_as_member_and_record_are_awake
     lacks = both(wanted(4), database(leader=True))
     assert not woken(lacks, news("active", 4)).first(fx.Probe).strong
     assert "Probe" in starting(ready(leader=True), lacks, AWAKE_BY_RECORD).deeds
-    assert not active(lacks, news("active", 4)).deeds
+    assert active(lacks, news("active", 4)).deeds == {"replacing"}
 
 
 def test_P33_a_start_is_given_up_for_the_sleep_whose_epoch_it_has_promised() -> None:
@@ -210,8 +210,8 @@ def test_F28_a_record_starts_a_member_as_the_lost_confirm_would_have() -> None:
 def test_P52_only_the_joiners_own_promise_shows_that_it_has_obeyed_the_order() -> None:
     trial = step(stories.rebuilt, "p1", "JoinOrder").when(database(reported=99))
     epoch = trial.first(ms.JoinOrder).record.version.epoch
-    assert trial.take(says("p3", ms.ReplicaStatus, epoch - 1, "active")).due("rebuild")
-    assert trial.take(said(promised=epoch)).due("rebuild") is None
+    assert trial.take(says("p3", ms.ReplicaStatus, epoch - 1, "active")).due("change")
+    assert trial.take(said(promised=epoch)).due("change") is None
 
 
 def test_F28_P61_a_node_takes_up_a_membership_as_soon_as_it_does_not_listen() -> None:

@@ -33,6 +33,7 @@ from tests.protocol.rules.moments import (
     node,
     plus,
     said,
+    update,
 )
 from tests.protocol.rules.serving.situations import (
     SLEEP,
@@ -71,7 +72,11 @@ def named(trial: Trial, name: str) -> Any:
 
 
 def other(name: str, **fields: Any) -> Change:
-    return lambda trial: trial.state.add_replica(but(**fields)(trial, named(trial, name)))
+    def change(trial: Trial) -> None:
+        update(trial, named(trial, name), **fields)
+        trial.state.add_replica(named(trial, name))
+
+    return change
 
 
 def chosen(trial: Trial, event: str) -> list[str]:
@@ -93,13 +98,13 @@ def second_start(trial: Trial) -> Trial:
     [
         ({}, True),
         ({"state": "idle"}, True),
-        ({"wished": ago(SECOND)}, True),
-        ({"wished": ago(-SECOND)}, True),
-        ({"state": "hibernating", "process": "stopping"}, True),
-        ({"state": "hibernating", "process": "stopping", "wanted": True}, False),
+        ({"requested_until": ago(SECOND)}, True),
+        ({"requested_until": ago(-SECOND)}, True),
+        ({"state": "hibernating", "process__state": "stopping"}, True),
+        ({"state": "hibernating", "process__state": "stopping", "wake_pending": True}, False),
         ({"state": "waking"}, False),
-        ({"process": "stopping"}, False),
-        ({"in_flight": {1: 0, 2: 1}, "wished": ago(SECOND)}, False),
+        ({"process__state": "stopping"}, False),
+        ({"in_flight": {1: 0, 2: 1}, "requested_until": ago(SECOND)}, False),
         ({"last_used": ago(limits.LEAST_AWAKE // 2)}, False),
         ({"record": but(preference=Preference(1, "", 0))}, False),
     ],
@@ -131,14 +136,14 @@ def test_F49_room_is_asked_of_the_longest_idle_and_then_of_another(
     assert trial.told(ms.SleepRequest) == ["p1", "p2"]
     assert trial.first(ms.SleepRequest).idle == limits.LEAST_AWAKE
     assert not trial.take(passes("room")).deeds
-    assert not trial.take(given(now=plus(1)), other(oldest, wished=ago(1))).deeds
+    assert not trial.take(given(now=plus(1)), other(oldest, requested_until=ago(1))).deeds
     assert trial.due("room") == limits.ROOM_POLL - 1
     assert chosen(trial.take(passes("room")), "eviction requested") == [younger]
 
 
 def test_F49_no_more_room_is_made_than_clients_need() -> None:
     assert not crowd(CALLED).take(ports(), NO_PLACE, database(requested=False)).deeds
-    stops = other("more0", process="stopping")
+    stops = other("more0", process__state="stopping")
     assert not crowd(CALLED).take(ports(), NO_PLACE, stops, database(requested=False)).deeds
     for places, needed in ((2, 2), (3, 1)):
         trial = second_start(crowd(CALLED, settings(starts=0)).take(ports()))
@@ -168,17 +173,18 @@ def test_F129_a_start_that_has_had_its_time_frees_only_its_own_turn() -> None:
 
 def test_F129_only_starts_that_clients_wait_for_fill_the_queue() -> None:
     queue = [
-        other(f"more{n}", state="waking", process="reserving", requested=True) for n in range(3)
+        other(f"more{n}", state="waking", process__state="reserving", requested=True)
+        for n in range(3)
     ]
     crowded = both(asks(), *queue, settings(starts=1), node(starting={"another"}))
     assert crowd(crowded).first(fx.Answer).problem == "busy"
-    held = other("more0", process="starting", held=starting().first(fx.Start))
+    held = other("more0", process__state="starting", queued=starting().first(fx.Start))
     assert crowd(crowded, held).first(fx.Answer).problem == "busy"
     for relief in (
         node(starting=set()),
         other("more0", requested=False),
         other("more0", lost="missing"),
-        other("more0", process="starting"),
+        other("more0", process__state="starting"),
     ):
         assert "WakeIntent" in crowd(crowded, relief).deeds
 

@@ -18,6 +18,7 @@ from tests.protocol.rules.circumstances import (
     OUTBID,
     UNKNOWN,
     comes,
+    hibernation,
     instead,
     passes,
     recorded,
@@ -42,7 +43,7 @@ def moment(member: str, deed: str = "", on: type = object) -> Moment:
 
 NO_SUCH_ROUND = (*OTHER_EPOCHS, UNKNOWN, database(sleep__round=None), given(sender="p4"))
 COMMITTED = database(sleep__round=but(committed=True))
-NO_VOTE = database(sleep__stage="awake")
+NO_VOTE = hibernation("reset")
 
 
 def test_P30_a_database_is_idle_when_nobody_has_used_it_for_its_time() -> None:
@@ -277,7 +278,7 @@ def test_R4_a_database_that_shall_never_sleep_sleeps_for_an_operator_alone() -> 
 
 
 def test_P32_a_member_whose_vote_is_void_does_nothing_for_the_seal() -> None:
-    void = database(sleep__stage="closing")
+    void = hibernation("void")
     moment("p1", "SealRequest", ip.Probed).unless(void)
     moment("p2", "Probe", ms.SealRequest).unless(void)
     for deed in ("Contents", "SealResponse", "sleep committed"):

@@ -14,6 +14,7 @@ from tests.protocol.rules.circumstances import (
     UNKNOWN,
     comes,
     exits,
+    hibernation,
     member,
     passes,
     recorded,
@@ -194,7 +195,7 @@ def test_P34_a_member_reports_the_index_at_which_it_has_really_read_its_copy() -
 
 
 def test_F334_what_was_begun_for_an_earlier_sleep_ends_with_it() -> None:
-    next_vote = database(sleep__stage="voted", sleep__epoch=SLEEP + 1)
+    next_vote = hibernation("reset", "propose", "vote", epoch=SLEEP + 1)
     asked = says("p1", ms.SealRequest, SLEEP, 6)
     assert not voted(asked).take(sample(applied=7), next_vote).deeds
     assert not voted(asked).take(sample(applied=5)).take(passes("reach"), next_vote).deeds
