@@ -2,9 +2,9 @@
 first; the other is stopped, kept, and said aloud (F11, P15)."""
 
 from __future__ import annotations
-from copy import deepcopy
 
 import random
+from copy import deepcopy
 
 from attrs import evolve
 from hypothesis import given

@@ -75,11 +75,11 @@ def test_F165_a_member_withdraws_only_for_the_newest_epoch() -> None:
     over = recorded(version=lambda trial, old: old._replace(epoch=trial.given.message.epoch))
     stops.unless(*NOT_TO_BE_DROPPED, OUTBID, over, both(given(sender="p4"), said(epoch=99)))
     assert stops.when(OUTBID).told(ms.ReplicaStatus) == ["p1"]
-    done = stops.when(SEEKS_EPOCH, REPLACES, database(failures=3))
+    done = stops.when(SEEKS_EPOCH, REPLACES, database(timeouts=3))
     assert (
         done.replica.epochs.round,
         done.replica.membership.change,
-        done.replica.process.failures,
+        done.replica.drop.timeouts,
     ) == (None, None, 0)
     assert (
         fx.Terminate(done.replica.incarnation, done.replica.process.run, limits.HURRY)
