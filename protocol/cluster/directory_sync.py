@@ -77,7 +77,7 @@ def on_heartbeat(turn: Turn, sender: Peer, beat: messages.Heartbeat) -> None:
 def begin(turn: Turn, peer: Peer) -> None:
     """Begin an exchange with one peer, unless one is under way that may still end."""
     current = turn.state.exchanges.get(peer)
-    if current is None or turn.now - current.requested_at > limits.SYNC_TIMEOUT:
+    if current is None or turn.now - current.begun > limits.SYNC_TIMEOUT:
         request_round(turn, peer)
 
 

@@ -86,7 +86,7 @@ class Exchange:
     but ``cursor`` and ``advanced`` are about the current round."""
 
     number: int
-    requested_at: int
+    begun: int
     pages: set[int] = Factory(set[int])
     total: int | None = None
     batches: set[int] = Factory(set[int])

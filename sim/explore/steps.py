@@ -37,7 +37,6 @@ TIMES: Final = frozenset(
         "woken_at",
         "begun",
         "last_seen",
-        "requested_at",
         "deadline",
         "set_aside_at",
         "until",
