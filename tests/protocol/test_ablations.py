@@ -468,7 +468,7 @@ PROOFS: Final[dict[str, Callable[[], None]]] = {
 
 
 @pytest.mark.parametrize(
-    "safeguard", [one for one in (*ABLATIONS, *BENEATH) if str(one) in PROOFS], ids=str
+    "ablation", [one for one in (*ABLATIONS, *BENEATH) if str(one) in PROOFS], ids=str
 )
 def test_a_safeguard_switched_off_is_caught(ablation: Ablation) -> None:
     proof = PROOFS[str(ablation)]

@@ -21,7 +21,7 @@ from protocol.wire import codec, rows
 from protocol.wire import messages as ms
 from protocol.wire.records import Attempt, Record
 from runtime.monitoring import health
-from tests.protocol.rules.nodes.bench import JOINING, Bench, record, replica
+from tests.protocol.rules.nodes.bench import JOINING, Bench, record, replica_rows
 from tests.protocol.several import Several
 
 MANY = 120
@@ -65,7 +65,7 @@ def test_F159_heartbeats_status_and_metrics_cost_the_same_with_many_databases(
         stored = [
             row
             for n in range(databases)
-            for row in replica(members, f"s9-{n + 1}-00", name=f"d{n}")
+            for row in replica_rows(members, f"s9-{n + 1}-00", name=f"d{n}")
         ]
         others = "02345" if "0" in members else "2345"
         bench = Bench(*stored, others=others, replace_after=SECOND).listened()

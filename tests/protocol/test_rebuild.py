@@ -218,8 +218,8 @@ def test_F70_a_node_that_lost_many_copies_makes_two_at_a_time() -> None:
     world.boot("p3")
     most = 0
     for _ in range(60_000):
-        replica = world.state("p3").replicas
-        copying = [one for one in replica.values() if one.lost and one.process in COPYING]
+        replicas = world.state("p3").replicas.values()
+        copying = [one for one in replicas if one.membership.lost and one.process.state in COPYING]
         most = max(most, len(copying))
         if len(world.events("copy complete")) == 4:
             break

@@ -134,7 +134,7 @@ def test_F73_P50_a_machine_that_the_others_hear_is_not_replaced() -> None:
     world = created()
     world.cut = {("p1", "p3"), ("p3", "p1")}
     world.run(PATIENCE + 10 * SECOND)
-    assert world.now - world.state("p1").silent["p3"] > PATIENCE
+    assert world.now - world.state("p1").down_since["p3"] > PATIENCE
     assert not world.events("candidate nominated")
     assert record(world).peers == ("p1", "p2", "p3")
 

@@ -152,11 +152,11 @@ def test_F33_most_nodes_are_gone_for_good_and_an_operator_says_so_to_one_that_li
 def test_P64_proof_retirements_that_do_not_spread_are_caught(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    take_in = known_nodes.admit
+    admit = known_nodes.admit
     monkeypatch.setattr(
         known_nodes,
-        "take_in",
-        lambda turn, sender, beat: take_in(turn, sender, evolve(beat, retired=())),
+        "admit",
+        lambda turn, sender, beat: admit(turn, sender, evolve(beat, retired=())),
     )
     for proof in (
         test_P64_a_retired_node_counts_no_more_and_all_learn_of_it,

@@ -270,7 +270,7 @@ def test_F27_a_wiped_node_returns_and_its_clock_does_not_run_backwards() -> None
         world.ask("p1", name)
         world.run(SECOND)
     before = identity(world, "p1")
-    assert before.births >= 3
+    assert before.created >= 3
     world.crash("p1")
     world.machines["p1"].rows.clear()
     world.run(SECOND)

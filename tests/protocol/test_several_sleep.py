@@ -181,7 +181,7 @@ def test_P4_whatever_is_stale_is_answered_with_how_things_stand(stale: str) -> N
 
     def watch(sender: str, to: str, m: Any) -> bool:
         if (sender, to) == ("p2", "p3"):
-            statuses.append(m if isinstance(m, ReplicaStatus) else getattr(m, "standing", None))
+            statuses.append(m if isinstance(m, ReplicaStatus) else getattr(m, "status", None))
         return False
 
     world.lose = watch
