@@ -13,7 +13,7 @@ from click.testing import CliRunner
 from runtime.cli.torpor import main
 from runtime.spawned_cluster import node_rpc
 from tests.cli.command import answer, torpor
-from tests.cluster.cluster_world import cluster, die, lose_disk, until_unheard
+from tests.cluster.cluster_world import cluster, die, lose_disk, until_down
 from tests.gateway.gateway_world import kind_of
 from tests.node.filling import INSERT, TABLE, until
 from tests.node.node_world import APP, ELSE, LOOK, World, until_asleep, world
@@ -111,7 +111,7 @@ async def test_R69_limits_reach_a_node_that_was_away_and_one_that_lost_its_disk(
     async with cluster(tmp_path) as (first, second, away):
         await node_rpc(second.node, "app set", app=APP, rate="500")
         await die(away)
-        await until_unheard(first, away)
+        await until_down(first, away)
         said = await node_rpc(first.node, "app set", app=APP, databases="1")
         assert "to apply them once they are back" in said["detail"]
         await first.execute("users", TABLE)
