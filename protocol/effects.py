@@ -156,11 +156,13 @@ class Probe:
 @frozen
 class Campaign:
     """Send Raft's ``TimeoutNow`` to this rqlited, so that it starts an election. Nothing is sent
-    after ``deadline`` (µs, the clock of the inputs), or once it has learnt of a new leader."""
+    after ``deadline`` (µs, the clock of the inputs), or if it knows a leader on another node
+    than ``leader``: the engine may have decided on an outdated view."""
 
     incarnation: str
     run: int
     deadline: int
+    leader: str
 
 
 @frozen

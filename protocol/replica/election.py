@@ -80,7 +80,7 @@ def _running(replica: Replica) -> Election | None:
     """The state of the election, if this member could vote now."""
     election = replica.process.election
     runs = (
-        replica.process.state in ("starting", "ready")
+        replica.process.state in ("starting", "ready", "snapshotting")
         and election is not None
         and election.raft_running
     )
@@ -204,4 +204,5 @@ def _campaign(turn: Turn, replica: Replica, election: Election, because: str) ->
     supporters, and it is free to respond when one of them asks."""
     election.campaigned, election.mode = True, "restart"
     turn.decide("election started", replica, because, "F361")
-    turn.act(Campaign(replica.incarnation, replica.process.run, turn.now + limits.PRE_VOTE_WINDOW))
+    deadline = turn.now + limits.PRE_VOTE_WINDOW
+    turn.act(Campaign(replica.incarnation, replica.process.run, deadline, election.leader))

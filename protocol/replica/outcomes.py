@@ -69,13 +69,9 @@ def _current(
     outcome: ProcessReady | ProcessExited | Probed | Snapshotted | ContentsRead | VotersRemoved,
 ) -> Replica | None:
     replica = turn.state.replicas.get(outcome.incarnation)
-    return (
-        replica
-        if replica is not None
-        and replica.process.run == outcome.run
-        and replica.process.state != "none"
-        else None
-    )
+    if replica is None or replica.process.state in ("none", "reserving"):  # that run has exited
+        return None
+    return replica if replica.process.run == outcome.run else None
 
 
 def on_ready(turn: Turn, ready: ProcessReady) -> None:

@@ -351,7 +351,7 @@ class Executor:
     def _campaign(self, action: effects.Campaign) -> None:
         within = (action.deadline - monotonic()) / 1e6
         self._processes.start_soon(
-            self._supervisor.campaign, action.incarnation, action.run, within
+            self._supervisor.campaign, action.incarnation, action.run, within, action.leader
         )
 
     def _check_leader(self, action: effects.CheckLeader) -> None:

@@ -102,17 +102,16 @@ _TIMEOUT: Final = 1.0
 _STEPS: Final = 8
 
 
-async def campaign(run: Run, deadline: float) -> bool:
-    """Make this rqlited start an election, unless it learns of a new leader first, or ``deadline``
-    (trio's clock) passes. Returns whether it has taken the request."""
-    known = run.leader
+async def campaign(run: Run, deadline: float, leader: str) -> bool:
+    """Make this rqlited start an election, unless its leader is not the peer ``leader``, or
+    ``deadline`` (trio's clock) passes. Returns whether it has taken the request."""
     with trio.move_on_at(deadline) as scope, suppress(OSError, trio.BrokenResourceError):
         context, name = client_context(run.files.tls), server_name(run.spec.incarnation)
         plain = await trio.open_tcp_stream(*run.spec.raft_bind)
         async with plain:
             stream = trio.SSLStream(plain, context, server_hostname=name, https_compatible=True)
             await stream.do_handshake()
-            if run.leader in (known, "") and trio.current_time() < deadline:
+            if run.leader.partition(".")[0] in (leader, "") and trio.current_time() < deadline:
                 scope.deadline = trio.current_time() + _TIMEOUT
                 await stream.send_all(TIMEOUT_NOW)
                 return bool(await stream.receive_some())

@@ -147,14 +147,14 @@ class Supervisor:
             return Probe(ok=False, error="not running, or not probed yet")
         return Probe(ok=True, applied_index=one.applied)
 
-    async def campaign(self, incarnation: str, run: int, within: float) -> bool:
+    async def campaign(self, incarnation: str, run: int, within: float, leader: str) -> bool:
         """Have this run start a Raft election, if that can be done in ``within`` seconds. Returns
         whether it has taken the request. This deposes any leader, so see
         :mod:`protocol.replica.election` first."""
         one = self._runs.get(incarnation)
         if one is None or one.spec.run != run or one.process is None:
             return False
-        return await raft.campaign(one, trio.current_time() + within)
+        return await raft.campaign(one, trio.current_time() + within, leader)
 
     async def reaches(self, incarnation: str, address: str) -> bool:
         """False if the member at this Raft address does not answer for as long as a leader's lease

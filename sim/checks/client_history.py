@@ -208,8 +208,8 @@ class History(Answers):
         self._exists = False
         if not done:
             former.failed_at = now
-        elif former.dropped_at is None:
-            former.dropped_at = now
+        elif former.dropped_at is None:  # another operator's drop may have failed meanwhile
+            former.dropped_at, former.failed_at = now, None
 
     def acknowledge(self, value: int, now: int, source: str = "", begun: int = 0) -> None:
         self.acknowledged += 1

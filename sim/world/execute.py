@@ -127,11 +127,11 @@ class Executor:
     def campaign(self, action: effects.Campaign) -> None:
         if (rqlited := self._run(action.incarnation, action.run)) is not None:
             deadline = self._schedule.now + action.deadline - self.machine.clock()
-            rqlited.after(timings.HANDSHAKE, self._call, rqlited, rqlited.known_leader, deadline)
+            rqlited.after(timings.HANDSHAKE, self._call, rqlited, action.leader, deadline)
 
-    def _call(self, rqlited: Rqlited, known: str | None, deadline: int) -> None:
+    def _call(self, rqlited: Rqlited, leader: str, deadline: int) -> None:
         if self._node.alive and self._schedule.now < deadline:
-            if rqlited.known_leader in (known, ""):
+            if (rqlited.known_leader or "").partition(".")[0] in (leader, ""):
                 rqlited.timeout_now()
 
     def check_leader(self, action: effects.CheckLeader) -> None:

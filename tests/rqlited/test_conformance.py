@@ -196,7 +196,8 @@ class RealGroup:
 
     async def _call(self, name: str) -> str:
         run = self.group.runs[NAMES.index(name)]
-        assert await run.supervisor.campaign(run.spec.incarnation, run.spec.run, SECONDS)
+        leader = run.supervisor._runs[run.spec.incarnation].leader.partition(".")[0]
+        assert await run.supervisor.campaign(run.spec.incarnation, run.spec.run, SECONDS, leader)
         return ""
 
     def _followed(self) -> str:
