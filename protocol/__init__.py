@@ -1,5 +1,20 @@
-"""The pure protocol engine: it turns each input of a node into effects.
+"""The engine: a pure state machine that makes all decisions of a node.
 
-``node.step(input) -> effects`` is the only way in. The engine reads no clock, socket, file or
-random number.
+``Node.step(input) -> effects`` is the only entry point. It reads no clock, socket, file or random
+number, so ``runtime`` and ``sim`` run the same code, and any run can be replayed. Begin with
+``node`` (which handler gets what), ``inputs`` and ``effects``. Then read ``charts`` and ``state``.
+
+- ``charts``: the declared state machines of a replica
+- ``state``: what a node holds in memory
+- ``wire``: messages, durable rows, and their encoding
+- ``cluster``: liveness, epochs, the directory of databases, API keys, placement
+- ``create``: the creation of a database
+- ``serve``: gates, routing, and reads of hibernating databases
+- ``hibernate``: the vote, the seal, the stop and the wake
+- ``membership``: the replacement of lost replicas, rebuilds, decommissioning and resizing
+- ``replica``: one rqlited process, its ports, admission and elections
+- ``drop``: the drop of a database, and quarantine
+- ``report``: status, recordings and generated pages
+
+Numbers such as P5 (invariant), F41 (failure) and R44 (requirement) refer to ``specs/design/``.
 """

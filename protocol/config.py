@@ -1,4 +1,4 @@
-"""What an operator decides about a node: the engine's share of its settings."""
+"""The settings that the engine needs. The runtime derives them from the node's settings file."""
 
 from __future__ import annotations
 
@@ -11,15 +11,16 @@ from protocol.wire.records import Record
 
 @frozen
 class Config:
-    """It is fixed for the life of a process. Times are in microseconds."""
+    """Fixed for the life of a process. Times are in µs. Raises ValueError if ``replication_factor``
+    is out of range, or ``known`` omits ``peer``."""
 
     peer: Peer
     """This node's own id."""
     host: str = "127.0.0.1"
     """The host that is advertised with the Raft ports."""
     known: tuple[Peer, ...] = ()
-    """The peer ids that majorities count from the start, this node's own among them. The node
-    learns more later. It believes nothing about a peer before it hears that peer (P61)."""
+    """Peers that count for majorities from the start, including this one. More are learned later.
+    Nothing else is assumed about a peer before its first heartbeat (P61)."""
     cluster: str = ""
     """The cluster's id (P60)."""
     health_interval: int = 10 * limits.SECOND
@@ -29,15 +30,13 @@ class Config:
     """0 means that databases never sleep (R4)."""
     max_databases: int = 100
     starts: int = 4
-    """How many databases may start at one time (F129)."""
+    """How many databases may start concurrently (F129)."""
     replace_after: int = 0
-    """A member whose node was not heard for this long is replaced (R44). 0: only if an operator has
-    retired the node."""
+    """A member is replaced once its node has been down this long (R44). 0: only when retired."""
     maintenance: int = 0
-    """So long the others wait for this node once it was told to stop (R68)."""
+    """How long the others wait for this node after a planned stop (R68)."""
     wake_behind: int = 0
-    """So long after a read that was answered from the sealed copy the database is woken. 0: such
-    reads do not wake it (R39)."""
+    """The delay from a read of the sealed copy to a background wake. 0: no wake (R39)."""
     stop_timeout: int = 5 * limits.SECOND
     """The time from SIGTERM to SIGKILL."""
     wake_deadline: int = limits.WAKE_DEADLINE
@@ -62,4 +61,4 @@ class Config:
                 f"{limits.MEMBERS}"
             )
         if self.known and self.peer not in self.known:
-            raise ValueError("a node knows itself: `known` must hold `peer`")
+            raise ValueError("`known` must contain `peer`")

@@ -1,17 +1,16 @@
-"""All effects of the engine: everything that it wants done, as values.
+"""The engine's outputs: values that describe what the driver must do.
 
-One step returns one :class:`Effects`. **The order is part of the contract** (after etcd raft's
-``Ready``):
+One step returns one :class:`Effects`. **The order is part of the contract**, as with etcd raft's
+``Ready``:
 
-1. ``writes`` are made durable, all of one step in one transaction. When that fails, the process
-   stops and does nothing of the rest: whatever is sent must have been made durable first (P1, P3).
-2. Then come the ``actions``, in their order. None waits for the outcome of the one before it.
-3. Then come ``sends`` and ``broadcasts``. The runtime does not retry them: the protocol handles a
-   lost message.
-4. ``decisions`` are shown in logs and timelines. They change nothing.
+1. Commit ``writes`` in one transaction. If that fails, stop the process and do nothing else: no
+   message may rely on a write that is not durable (P1, P3).
+2. Begin the ``actions`` in order. None waits for the outcome of an earlier one. "→" in a docstring
+   names the input that reports the outcome.
+3. Send ``sends`` and ``broadcasts``, without retries: the protocol tolerates lost messages.
+4. Log the ``decisions``. They change nothing.
 
-A driver may join several steps. It then makes all their writes durable first, in order and in one
-transaction, and carries out the rest after that, in order.
+A driver may batch steps: all their writes in order in one transaction, then the rest in order.
 """
 
 from __future__ import annotations
@@ -39,8 +38,7 @@ Problem = Literal[
     "members-unheard",
     "no-such-database",
 ]
-"""The reasons for which a client's request is refused. Each comes with a detail that names its
-cause (R61)."""
+"""Why a request is rejected. Each comes with a detail that names the cause (R61)."""
 
 Mode = Literal["found", "join", "restart"]
 
@@ -58,9 +56,9 @@ class ReservePorts:
     """Reserve an HTTP port and a Raft port for ``ticket``. → PortsReserved | PortsRefused, with the
     same ``reservation``.
 
-    The runtime takes the preferred ports if they can be bound now (0: none is preferred), and
-    otherwise random ones from the configured ranges (R47). If the ticket has ports already, it
-    keeps those that it gets again, and gives the others back."""
+    The runtime takes the preferred ports if it can bind them (0: no preference), and otherwise
+    random ones from the configured ranges (R47). It releases the ticket's other ports.
+    """
 
     ticket: int
     http: int = 0
@@ -95,34 +93,33 @@ class Start:
     incarnation: str
     run: int
     mode: Mode
-    """``found`` makes the directory and its marker, and founds the Raft group. ``join`` makes them
-    too, and joins the members in ``join``. ``restart`` needs the marker and the Raft state intact,
-    and otherwise ends at once with the cause ``data_missing`` (P54); the members in ``join`` then
-    learn its changed address (P42)."""
+    """``found`` creates the directory and its marker, and bootstraps the Raft group. ``join``
+    creates them too, and joins the members in ``join``. ``restart`` needs the marker and the Raft
+    state, or exits at once with ``data_missing`` (P54); the members in ``join`` learn its new
+    address (P42)."""
     node_id: str
     http: int
     raft: int
     join: tuple[str, ...] = ()
     peers: tuple[tuple[str, str], ...] | None = None
-    """(node id, Raft address) pairs for a ``peers.json`` that is written under a promised epoch.
-    None: a ``peers.json`` that is found is removed first (P42, F55)."""
+    """(node id, Raft address) pairs for a ``peers.json``, under a promised epoch. None: remove any
+    existing ``peers.json`` first (P42, F55)."""
     sources: tuple[str, ...] = ()
-    """The other members, which may have the database's TLS identity. A member without it asks them
-    for it before it starts."""
+    """The other members, from which to fetch the database's TLS identity if it is missing here."""
     yields: bool = False
-    """It stands for election later than the others, so it leads only if they cannot (R68)."""
+    """Its election timeout is longer, so it leads only if the others cannot (R68)."""
     votes: bool = True
-    """False: it only copies what the others have, and nobody waits for its vote (F185)."""
+    """False: it joins as a non-voter (F185)."""
     incomplete: bool = False
-    """Its copy was only begun, so its log may be blank. Without ``join``, it waits for a leader
-    that knows it (F305). Any other ``restart`` on a blank log ends with ``data_missing`` (F306)."""
+    """It has not caught up yet, so its log may be blank. Without ``join``, it waits for a leader
+    that knows it (F305). Any other ``restart`` on a blank log exits with ``data_missing``
+    (F306)."""
 
 
 @frozen
 class CheckRestore:
-    """Find out whether the starting rqlited has yet to finish restoring the snapshot of ``seal``.
-    It takes no part in Raft before that. In doubt the answer is no. → RestoreChecked with the same
-    ``requester`` and ``number``, always (F392)."""
+    """Check whether a starting rqlited is still restoring the snapshot of ``seal``, and so takes no
+    part in Raft yet. In doubt the result is no. → RestoreChecked, always (F392)."""
 
     internal: str
     incarnation: str
@@ -133,8 +130,7 @@ class CheckRestore:
 
 @frozen
 class ExtendWake:
-    """Tell all workers that the start of this database makes progress, so that their queries go on
-    waiting for it (F391)."""
+    """Notify all workers that a start is making progress, so that queries keep waiting (F391)."""
 
     app: str
     name: str
@@ -142,8 +138,8 @@ class ExtendWake:
 
 @frozen
 class Probe:
-    """Ask a ready rqlited for its counters and indexes, after a strong read if ``strong``. → Probed
-    with the same ``token``, always. ``reads`` may limit it to the request counter, or to the status
+    """Read a ready rqlited's counters and indexes, after a strong read if ``strong``. → Probed with
+    the same ``token``, always. ``reads`` may limit it to the request counter, or to the status
     (index, leader, voters and sizes); the other fields of the outcome are then zero."""
 
     incarnation: str
@@ -178,11 +174,9 @@ class CheckLeader:
 
 @frozen
 class RemoveVoters:
-    """Take these node ids out of the Raft configuration, then make a strong read. → VotersRemoved
-    with the same ``epoch``, always. A member that copies there without a vote leaves it under all
-    its node ids.
-
-    Only the Raft leader does this, and only while a majority of the remaining voters listens."""
+    """Remove these node ids from the Raft configuration, then make a strong read. A non-voter is
+    removed under all its node ids. Only the leader does this, and only while a majority of the
+    remaining voters is reachable. → VotersRemoved with the same ``epoch``, always."""
 
     incarnation: str
     run: int
@@ -192,8 +186,8 @@ class RemoveVoters:
 
 @frozen
 class Snapshot:
-    """Move the contents of the WAL into the database file and read the applied index. →
-    Snapshotted, always."""
+    """Checkpoint the WAL into the database file and read the applied index. → Snapshotted,
+    always."""
 
     incarnation: str
     run: int
@@ -201,15 +195,13 @@ class Snapshot:
 
 @frozen
 class Contents:
-    """Compute a digest of the copy. Members with equal copies get equal digests. → ContentsRead,
-    always."""
+    """Compute a digest of the replica's data. Equal data, equal digest. → ContentsRead, always."""
 
     internal: str
     incarnation: str
     run: int
     thorough: bool
-    """Compute it from the rows, whatever the file looks like; otherwise from the bytes of the
-    file."""
+    """Hash the rows, whatever the file's layout. Otherwise hash the bytes of the file."""
 
 
 @frozen
@@ -225,22 +217,18 @@ class Terminate:
 
 @frozen
 class Trash:
-    """Move the incarnation's directory to the trash: its birth was never acknowledged, or it was
-    dropped."""
+    """Move the directory of an aborted or dropped incarnation to the trash."""
 
     internal: str
     incarnation: str
     members: tuple[str, ...] = ()
-    """If this node was a member to the end: all that were. Most of them have each write (F263)."""
+    """All members, if this node was one to the end. A majority of them has each write (F263)."""
 
 
 @frozen
 class Gate:
-    """Open or close the door of this database at ``worker`` (None: at all workers). → GateAck from
-    each of them.
-
-    An open door leads to the rqlited at HTTP port ``http``. Within a process, generations only
-    grow."""
+    """Open or close the database's gate at ``worker`` (None: all). An open gate admits queries to
+    the rqlited at port ``http``. Generations only grow within a process. → GateAck from each."""
 
     worker: int | None
     app: str
@@ -253,19 +241,18 @@ class Gate:
 
 @frozen
 class Forget:
-    """Tell all workers that this node has no door for this database any more, because it sleeps or
-    was dropped."""
+    """Make all workers discard the gate of a database that hibernates or was dropped."""
 
     incarnation: str
 
 
 @frozen
 class Answer:
-    """Answer an :class:`protocol.inputs.DatabaseRequest` or an operator's command.
+    """The response to a :class:`protocol.inputs.DatabaseRequest` or an operator's command.
 
-    To an ``DatabaseRequest``, ``problem`` None means that the door is open: a :class:`Gate` effect
-    came before. To a command (``request`` is negative), it means that the command is carried out,
-    and ``detail`` describes the result."""
+    ``problem`` None means success. For a query, an earlier :class:`Gate` has opened the gate. For a
+    command (``request`` is negative), ``detail`` describes the result.
+    """
 
     request: int
     problem: Problem | None = None
@@ -274,17 +261,16 @@ class Answer:
 
 @frozen
 class Halt:
-    """End this process as SIGTERM would, once all effects of this step are carried out. Report
-    ``reason``, one line, as the cause. Nothing may start the process again automatically."""
+    """Shut down as on SIGTERM after this step's effects, and report ``reason`` (one line). Nothing
+    may restart the process automatically."""
 
     reason: str
 
 
 @frozen
 class Hop:
-    """A member's gateway: the address where it takes queries from other nodes' gateways
-    (``host:port``), and the SHA-256 of its certificate. Both come from its signed heartbeats
-    (F93)."""
+    """A member's gateway: the ``host:port`` for forwarded queries, and the SHA-256 of its
+    certificate. Both come from its signed heartbeats (F93)."""
 
     peer: str
     gateway: str
@@ -293,8 +279,8 @@ class Hop:
 
 @frozen
 class Route:
-    """Answer an :class:`protocol.inputs.DatabaseRequest`: other nodes serve this database. ``hops``
-    are their gateways, the best first, and at least one."""
+    """The response to a :class:`protocol.inputs.DatabaseRequest` if other nodes serve the database.
+    ``hops`` are their gateways, best first, and never empty."""
 
     request: int
     incarnation: str
@@ -305,9 +291,8 @@ class Route:
 
 @frozen
 class TrustGateways:
-    """Tell ``worker`` (None: all workers) from which other gateways it takes queries: only from
-    those whose certificate has one of these fingerprints (F93). The list replaces the earlier
-    one."""
+    """Make ``worker`` (None: all) accept forwarded queries only from gateways with one of these
+    certificate fingerprints (F93). Replaces the previous list."""
 
     worker: int | None
     fingerprints: tuple[bytes, ...]
@@ -315,14 +300,12 @@ class TrustGateways:
 
 @frozen
 class Keys:
-    """Send these API keys to ``worker`` (None: to all workers), because they are new or have
-    changed. A worker that has just joined receives all keys, in parts."""
+    """Send new or changed API keys to ``worker`` (None: all). A new worker gets all, in pages."""
 
     worker: int | None
     keys: tuple[ApiKey, ...]
     complete: bool
-    """This node has merged the keys of the other nodes, so a worker can refuse a key that it never
-    received. False: the node still listens, and may not know that key yet (P61)."""
+    """Whether a worker may reject an unknown key. False while the node is syncing (P61)."""
 
 
 @frozen
@@ -335,8 +318,8 @@ class Limits:
 @frozen
 class KeepCopy:
     """A clean stop has left the database file with the contents that ``seal`` names. The runtime
-    notes which file that is. It then syncs the file and stores the note beside it, so that a later
-    process of this node can recognize the file (F390). There is no outcome."""
+    records the file's identity, syncs the file, and then stores the record beside it, so that a
+    later process can recognize the file (F390). There is no outcome."""
 
     internal: str
     incarnation: str
@@ -345,11 +328,8 @@ class KeepCopy:
 
 @frozen
 class SealedCopy:
-    """Tell ``worker`` whether it may read the copy that this sleeping database left at its clean
-    stop.
-
-    ``open`` permits it, in answer to a :class:`protocol.inputs.ReadSealed`. Otherwise the worker
-    must stop reading, whatever was permitted before. → SealedAck"""
+    """Grant (``open``) or revoke the permission of ``worker`` to read the file that a clean stop
+    has left. A grant responds to :class:`protocol.inputs.ReadSealed`. → SealedAck"""
 
     worker: int
     app: str
@@ -361,18 +341,16 @@ class SealedCopy:
     """Within a process, generations only grow."""
     open: bool = False
     current_at: int = 0
-    """The copy contains everything that was acknowledged until then (µs, the clock of the
-    inputs)."""
+    """It has every write that was acknowledged until then (µs, the clock of the inputs)."""
     hops: tuple[Hop, ...] = ()
     """Gateways that may have a copy, the best first, when this node has none."""
     proven: bool = False
-    """The copy was current when the worker asked (P35)."""
+    """The copy was current at the time of the worker's request (P35)."""
     seal: Seal | None = None
     """With ``open``: the runtime passes the permission on only if the file is still the one that a
     :class:`KeepCopy` named with this seal. Otherwise it reports that there is no copy (F390)."""
     retry: bool = False
-    """Without ``open``: a start is about to begin, and the copy can be read again once it has. The
-    worker may ask again in a moment (F392)."""
+    """Without ``open``: the copy is readable again once an imminent start has begun (F392)."""
 
 
 Action = (
@@ -422,7 +400,7 @@ class Decision:
     because: str = ""
     """The reason, in plain words."""
     invariant: str = ""
-    """The P-number of the law that it follows, or empty."""
+    """The number of the invariant that it follows, or empty."""
     fields: tuple[tuple[str, str | int | float], ...] = ()
     """Structured fields for the log."""
 

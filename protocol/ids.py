@@ -1,12 +1,11 @@
-"""Names and identities of databases, births and members.
+"""Names and identities of databases, incarnations and members.
 
-No two (application, name) pairs ever have the same internal name. No name can leave its directory,
-or become SQL or shell text (R3, F82).
+No two (application, name) pairs have the same internal name, and no name can escape its directory
+or inject SQL or shell text (R3, F82).
 
-The internal name is ``<app>_<name>``: ``users`` of ``myapp`` is ``myapp_users``. Every underscore
-of the application is doubled, so that different pairs stay different: (``a_b``, ``c``) is
-``a__b_c`` and (``a``, ``b_c``) is ``a_b_c``. A name begins with a letter or digit. So the separator
-is the end of the first run with an *odd* number of underscores.
+The internal name is ``<app>_<name>``, with every underscore of the application doubled: (``a_b``,
+``c``) is ``a__b_c`` and (``a``, ``b_c``) is ``a_b_c``. A name begins with a letter or digit, so the
+separator is the end of the first run with an *odd* number of underscores.
 """
 
 from __future__ import annotations
@@ -28,8 +27,7 @@ _INTERNAL = re.compile(r"((?:[a-z0-9-]|__)+)_([a-z0-9][a-z0-9_-]*)")
 
 
 class InvalidName(ValueError):
-    """The name of an application or a database breaks the rules (R3). The text of the error may be
-    shown to a client."""
+    """An application's or a database's name is invalid (R3). The text may be shown to a client."""
 
 
 def _valid(kind: str, text: object) -> str:
@@ -58,21 +56,18 @@ class DatabaseName:
 
     @property
     def internal(self) -> str:
-        """The internal name, different for each pair. It is also the name of the directory
-        (R50)."""
+        """Unique for each pair. It is also the name of the data directory (R50)."""
         return f"{self.app.replace('_', '__')}_{self.name}"
 
     @staticmethod
     @lru_cache(maxsize=limits.NAMES_CACHED)
     def internal_of(app: str, name: str) -> str:
-        """The internal name of valid parts. Results are remembered, because the same names are
-        needed again and again."""
+        """:attr:`internal`, cached. Raises :class:`InvalidName`."""
         return DatabaseName(app, name).internal
 
     @classmethod
     def of_internal(cls, internal: str) -> DatabaseName:
-        """The inverse of :attr:`internal`. Raises :class:`InvalidName` for text that is no internal
-        name."""
+        """The inverse of :attr:`internal`. Raises :class:`InvalidName`."""
         match = _INTERNAL.fullmatch(internal)
         if match is None:
             raise InvalidName(f"{internal[:64]!r} is no internal database name")
@@ -80,7 +75,7 @@ class DatabaseName:
 
 
 class Dot(NamedTuple):
-    """The n-th birth made under one store id. A causal context is a set of these (P14, P20)."""
+    """The n-th creation by one store. A causal context is a set of these (P14, P20)."""
 
     store: str
     n: int
@@ -99,22 +94,19 @@ def dot_of(incarnation: str) -> Dot:
 
 
 def node_id(peer: Peer, incarnation: str, join: int) -> str:
-    """The Raft server id of a member: its peer id, the incarnation and its join stamp. A member
-    that lost its directory gets a new stamp, so it never comes back with its old vote (P54). The id
-    does not contain the address: a new port is not a new identity."""
+    """A member's Raft server id. A member that lost its data gets a new ``join`` stamp, so it never
+    returns with its old vote (P54). The id omits the address: a new port is not a new identity."""
     return f"{peer}.{incarnation}.{join}"
 
 
 def derived(seed: bytes, *parts: object, size: int = 8) -> str:
-    """Hex text of ``size`` bytes, derived from entropy that arrived as an input. The engine has no
-    random source of its own."""
+    """``size`` bytes in hex, derived from input entropy: the engine has no random source."""
     text = "\x1f".join(str(part) for part in parts).encode()
     return hashlib.blake2b(text, key=seed[:64], digest_size=size).hexdigest()
 
 
 def check_pattern(pattern: str) -> None:
-    """Raises :class:`InvalidName` unless this is the name of a database, with ``*`` in the place of
-    any of its parts."""
+    """Raise :class:`InvalidName` unless this is a database name, in which ``*`` is a wildcard."""
     try:
         DatabaseName("a", pattern.replace("*", "a"))
     except InvalidName:

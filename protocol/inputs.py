@@ -1,9 +1,11 @@
-"""All inputs of the engine. Nothing but an input to ``Node.step`` changes a node's state.
+"""The engine's inputs. Only an input to ``Node.step`` changes a node's state.
 
-Each input carries ``now``: integer microseconds on the node's own monotonic clock, which never goes
-back within one process. The outcome of an effect comes back as an input too. It carries the ids of
-that effect (``ticket``, ``incarnation`` and ``run``), so that the engine recognises the late
-outcome of an older run and ignores it.
+Each carries ``now``: integer µs on the node's monotonic clock, which never goes back within a
+process. The outcome of an effect is an input too. It repeats the effect's ids (``ticket``,
+``incarnation``, ``run``), so that the engine can ignore the late outcome of an older run.
+
+``request`` is unique within a process, positive for gateways and negative for operators' commands.
+Each gets exactly one :class:`protocol.effects.Answer` or :class:`protocol.effects.Route`.
 """
 
 from __future__ import annotations
@@ -27,27 +29,23 @@ Cause = Literal[
     "disk",
     "crashed",
 ]
-"""Why an rqlited ended. ``stopped``: exit 0 after our SIGTERM. ``data_missing``: it was never
-started, because its data was not there (P54). ``data_foreign``: it was never started, because
-another major version of rqlite wrote the data (F110). ``key_missing``: it was never started,
-because no other member gave the database's TLS identity."""
+"""Why an rqlited ended. ``stopped``: exit 0 after our SIGTERM. It never started if its data is
+absent (``data_missing``, P54) or from another major version of rqlite (``data_foreign``, F110), or
+if no member supplied the database's TLS identity (``key_missing``)."""
 
 
 @frozen
 class Boot:
-    """The first input of every process, sent once.
-
-    No rqlited of this node is running any more: before the runtime boots the engine, it stops what
-    an earlier process left behind (F61)."""
+    """The first input of every process. The runtime has already stopped every rqlited that an
+    earlier process left behind (F61)."""
 
     now: int
     entropy: bytes
     """32 fresh random bytes."""
     rows: tuple[tuple[str, bytes], ...] = ()
-    """The durable store as it is: every (key, value) that :class:`protocol.effects.Write` left
-    there."""
+    """Every (key, value) that :class:`protocol.effects.Write` has left in the store."""
     found: bool = False
-    """This process founds the cluster (P60). Any other process with an empty store listens first
+    """This process bootstraps the cluster (P60). Any other with an empty store syncs first
     (P61)."""
 
 
@@ -70,8 +68,7 @@ class Received:
 
 @frozen
 class PeerConnected:
-    """There is now a connection to a node that holds the cluster's secret. This does not say that
-    the node is alive: only heartbeats do."""
+    """A node with the cluster's secret has connected. Only heartbeats make it count as live."""
 
     now: int
     peer: str
@@ -79,33 +76,26 @@ class PeerConnected:
 
 @frozen
 class DatabaseRequest:
-    """A gateway wants to query a database. The engine creates or wakes the database if
-    necessary."""
+    """A gateway wants to query a database. The engine creates or wakes it if necessary."""
 
     now: int
     request: int
-    """Unique within this process. It is answered exactly once, by an
-    :class:`protocol.effects.Answer` or a :class:`protocol.effects.Route`."""
     app: str
     name: str
     forwarded: bool = False
-    """The query came from another node's gateway, so this node answers it and does not forward it
-    again (F93)."""
+    """The query came from another node's gateway, and must not be forwarded again (F93)."""
     elsewhere: bool = False
-    """The rqlited of this node stands still, so other members answer the query if they are heard
-    (F160)."""
+    """The local rqlited has stalled, so route the query to other live members, if any (F160)."""
     creates: bool = True
-    """False: if there is no such database, the client is told so (R23)."""
+    """False: an unknown name fails with ``no-such-database`` (R23)."""
 
 
 @frozen
 class Retire:
-    """An operator declares that ``peer`` is gone for good (P64)."""
+    """An operator declares ``peer`` permanently dead (P64)."""
 
     now: int
     request: int
-    """Negative, because the numbers of gateways are positive. Unique within this process. It is
-    answered exactly once, by an :class:`protocol.effects.Answer`."""
     peer: str
     force: Literal["", "running", "lose-writes"] = ""
     """Retire it although it runs; or even if it has writes that no other node has."""
@@ -125,7 +115,7 @@ class Recovering:
 
 @frozen
 class SetLimits:
-    """An operator changes limits of an application (R69). ``request`` is as in :class:`Retire`."""
+    """An operator changes limits of an application (R69)."""
 
     now: int
     request: int
@@ -135,8 +125,7 @@ class SetLimits:
 
 @frozen
 class Decommission:
-    """An operator takes ``peer`` out of service, or wants it to stay (R68). ``request`` is as in
-    :class:`Retire`."""
+    """An operator begins or cancels the decommissioning of ``peer`` (R68)."""
 
     now: int
     request: int
@@ -146,9 +135,8 @@ class Decommission:
 
 @frozen
 class DiskChanged:
-    """The disk has less room than the node wants to keep free, or has enough again (P37). Or
-    ``spare``, the bytes that are free beyond that, has changed by much (F329). Or ``stored``, the
-    bytes of all replicas here, has."""
+    """The disk's usage has changed. ``short``: free space is below the reserve (P37). ``spare``:
+    free bytes above the reserve (F329). ``stored``: the bytes of all replicas here."""
 
     now: int
     short: bool
@@ -158,16 +146,14 @@ class DiskChanged:
 
 @frozen
 class Stopping:
-    """This process was told to end, and will do so as soon as its last requests are answered
-    (R68)."""
+    """This process is shutting down, and exits once its last requests are answered (R68)."""
 
     now: int
 
 
 @frozen
 class PutToSleep:
-    """An operator wants a database to sleep now, or all databases. ``request`` is as in
-    :class:`Retire`."""
+    """An operator wants one database, or all, to hibernate now."""
 
     now: int
     request: int
@@ -177,9 +163,7 @@ class PutToSleep:
 
 @frozen
 class SetPreference:
-    """An operator says what one database should do in place of what the nodes' settings say.
-    ``sleep_after`` and ``replicas`` are as in :class:`protocol.wire.records.Preference`,
-    ``request`` is as in :class:`Retire`."""
+    """An operator overrides the settings for one database. See ``records.Preference``."""
 
     now: int
     request: int
@@ -190,8 +174,8 @@ class SetPreference:
 
 @frozen
 class DropDatabase:
-    """An operator drops a database (R8). ``request`` is as in :class:`Retire`. ``without_data``:
-    for a recovery, the members that have just said that they have no copy (F298)."""
+    """An operator drops a database (R8). ``without_data``: in a recovery, the members that have
+    just reported that they have no replica (F298)."""
 
     now: int
     request: int
@@ -204,8 +188,7 @@ class DropDatabase:
 
 @frozen
 class DataFound:
-    """The databases that have data in this node's data directory, each with its internal name and
-    its incarnation. This comes after the start, and then every hour (R51)."""
+    """The (internal name, incarnation) pairs in the data directory. At start, then hourly (R51)."""
 
     now: int
     places: tuple[tuple[str, str], ...]
@@ -213,15 +196,12 @@ class DataFound:
 
 @frozen
 class CreateKey:
-    """An operator creates an API key (R36). The engine receives only the digest of its text, which
-    was made elsewhere."""
+    """An operator creates an API key (R36). The engine gets only the SHA-256 of its text."""
 
     now: int
     request: int
-    """As in :class:`Retire`."""
     id: str
     sha256: bytes
-    """The digest of the key's text."""
     app: str
     scope: Scope
     expires: int = 0
@@ -233,8 +213,7 @@ class CreateKey:
 
 @frozen
 class RevokeKey:
-    """An operator revokes the key with this id. From now on it lets nobody in, on any node, for
-    good (F87). ``request`` is as in :class:`Retire`."""
+    """An operator revokes the key with this id, on all nodes and permanently (F87)."""
 
     now: int
     request: int
@@ -243,7 +222,7 @@ class RevokeKey:
 
 @frozen
 class WorkerJoined:
-    """A gateway worker has started to serve. The engine sends it the doors that are open."""
+    """A gateway worker has started. The engine sends it the open gates."""
 
     now: int
     worker: int
@@ -251,8 +230,7 @@ class WorkerJoined:
 
 @frozen
 class WorkerLeft:
-    """The process of a gateway worker has ended. Its queries in flight and its acknowledgements do
-    not count any more."""
+    """A gateway worker has exited. Its queries in flight and its acknowledgements are void."""
 
     now: int
     worker: int
@@ -260,9 +238,8 @@ class WorkerLeft:
 
 @frozen
 class GateAck:
-    """A worker has applied the door of ``generation``, and has ``in_flight`` queries that are not
-    finished. A worker sends this as soon as it receives a door, and again when its last query
-    behind a closed door has ended (P30)."""
+    """A worker has applied the gate of ``generation``, and has ``in_flight`` unfinished queries. It
+    sends this at once, and again when its last query behind a closed gate has ended (P30)."""
 
     now: int
     worker: int
@@ -273,8 +250,7 @@ class GateAck:
 
 @frozen
 class Used:
-    """Queries passed a worker's door: ``count`` since its last report. ``in_flight`` are not
-    finished."""
+    """``count`` queries passed a worker's gate since its last report; ``in_flight`` still run."""
 
     now: int
     worker: int
@@ -285,22 +261,20 @@ class Used:
 
 @frozen
 class ReadSealed:
-    """May this worker read the sealed copy? The engine always answers, with a
-    :class:`protocol.effects.SealedCopy` for that worker. The question wakes nothing."""
+    """A worker requests to read the sealed copy. It always gets a
+    :class:`protocol.effects.SealedCopy`, and nothing wakes."""
 
     now: int
     worker: int
     app: str
     name: str
     current: bool = False
-    """The client wants the newest rows, so ask the other members first whether the copy has them
-    (P35). Otherwise it accepts an old answer."""
+    """The client rejects stale rows, so confirm with the members that the copy is current (P35)."""
 
 
 @frozen
 class SealedReadServed:
-    """A worker has answered a client with the newest rows of a database that sleeps on. It says so
-    only once for each sleep (R39)."""
+    """A worker has served a current read without a wake. Sent once for each sleep (R39)."""
 
     now: int
     incarnation: str
@@ -308,9 +282,8 @@ class SealedReadServed:
 
 @frozen
 class SealedAck:
-    """A worker has closed the sealed copy, as ``generation`` ordered, and has ``in_flight`` readers
-    that are still in it. A worker sends this at once, and again when its last reader has ended
-    (P34)."""
+    """A worker has closed the sealed copy for ``generation``, and has ``in_flight`` readers left.
+    It sends this at once, and again when its last reader has ended (P34)."""
 
     now: int
     worker: int
@@ -342,8 +315,7 @@ class PortsRefused:
 
 @frozen
 class ProcessReady:
-    """A strong read has passed for the first time on this run of an rqlited. This comes at most
-    once for a run, before its exit."""
+    """The first strong read on this run has succeeded. At most once, and before the run's exit."""
 
     now: int
     incarnation: str
@@ -358,8 +330,8 @@ class ProcessReady:
 
 @frozen
 class LeaderChanged:
-    """An rqlited has reported the node id of its leader. Empty: it knows none. That also comes when
-    Raft has just started in it."""
+    """An rqlited reports its leader's node id. Empty: it knows none, as when Raft has just
+    started."""
 
     now: int
     incarnation: str
@@ -408,9 +380,7 @@ class RestoreChecked:
 
 @frozen
 class ProcessExited:
-    """The runtime has observed the end of a run. Exactly one comes for each
-    :class:`protocol.effects.Start`, whatever happened, even when the process could not be
-    started."""
+    """A run has ended. Exactly one for each :class:`protocol.effects.Start`, even a failed one."""
 
     now: int
     incarnation: str
@@ -432,15 +402,14 @@ class Probed:
     token: int
     ok: bool
     counter: int = 0
-    """How many requests rqlited has counted on its HTTP interface, without the runtime's own
-    probes. The number goes back when the process restarts; the engine treats that as activity
-    (F40)."""
+    """The HTTP requests that rqlited has counted, without our probes. A restart resets it, which
+    the engine treats as activity (F40)."""
     applied: int = 0
     leader: bool = False
     voters: tuple[str, ...] = ()
     detail: str = ""
     size: int = 0
-    """Bytes of the disk that another member needs while it makes a copy of this one."""
+    """Bytes of disk that a new replica needs while it catches up."""
     file_bytes: int = 0
     """Bytes of the database file and its WAL."""
 
@@ -469,7 +438,7 @@ class ContentsRead:
     applied: int = 0
     """The applied index, which was the same before and after the reading."""
     digest: bytes = b""
-    """Empty when the copy could not be read, or when something was written meanwhile."""
+    """Empty if the data could not be read, or was written to meanwhile."""
     detail: str = ""
 
 

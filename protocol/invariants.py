@@ -1,9 +1,7 @@
-"""What must be true of every node after every step.
+"""The invariants of one node's state, which hold after every step.
 
-The simulator checks this while it runs, and the explorer checks it in every state. The checks are
-cheap enough to run always. Each names the law that it checks, and a violation is a sentence. Checks
-that need more than one node's state (processes, acknowledged writes) are in
-``sim.checks.invariants``.
+They are cheap enough for the simulator and the explorer to check throughout. Those that span nodes
+(processes, acknowledged writes) are in ``sim.checks.invariants``.
 """
 
 from __future__ import annotations
@@ -17,7 +15,7 @@ from protocol.state.replica import Replica
 
 
 def violations(state: NodeState) -> Iterator[str]:
-    """All violations in one node's state. There are none when the state is sound."""
+    """One sentence for each violation, with the number of the invariant."""
     for replica in state.replicas.values():
         for invariant in _of_replica(state, replica):
             yield f"{replica.internal} ({replica.state}): {invariant}"
@@ -28,14 +26,14 @@ def violations(state: NodeState) -> Iterator[str]:
                 "nothing will come of it (R38)"
             )
     if back := state.retired & {*state.nodes, *state.peers, *state.exchanges}:
-        yield f"{', '.join(sorted(back))} was retired, and is dealt with again (P64)"
+        yield f"{', '.join(sorted(back))} was retired, and is known again (P64)"
     if state.forwarded:
         waiting = [one.waiters for one in state.replicas.values()]
         waiting += [one.waiters for one in (*state.pending.values(), *state.seeking.values())]
         if answered := state.forwarded.difference(*waiting):
-            yield f"requests {sorted(answered)} are answered, and still held to be forwarded (F93)"
+            yield f"requests {sorted(answered)} are answered, and still marked as forwarded (F93)"
     if not state.awake <= state.replicas.keys():
-        yield "a database that is not hosted counts against max_databases (F49)"
+        yield "a database without a replica here counts against max_databases (F49)"
     for internal, living in state.by_name.items():
         if (
             len(living) > 1
@@ -50,8 +48,7 @@ def violations(state: NodeState) -> Iterator[str]:
 
 
 def of_database(state: NodeState, incarnation: str) -> Iterator[str]:
-    """The same for one database only. A simulator checks this after each step that concerned the
-    database."""
+    """The same for one database. The simulator checks it after each step that concerns it."""
     replica = state.replicas.get(incarnation)
     if replica is not None:
         for invariant in _of_replica(state, replica):
@@ -68,16 +65,16 @@ def _reads_retained_copy(replica: Replica) -> bool:
 
 def _of_replica(state: NodeState, replica: Replica) -> Iterator[str]:
     if replica.gate.open and (not replica.serving or replica.process.state != "ready"):
-        yield f"its door is open although its process is {replica.process.state} (F12)"
+        yield f"its gate is open although its process is {replica.process.state} (F12)"
     if replica.vote and (replica.gate.open or replica.vote != replica.epochs.promise.epoch):
         yield (
-            f"voted for {replica.vote} with the door open or {replica.epochs.promise.epoch} "
+            f"voted for {replica.vote} with the gate open or {replica.epochs.promise.epoch} "
             "promised (P30, P32)"
         )
     if replica.process.state in ("snapshotting", "stopping") and replica.gate.open:
-        yield "stopping with an open door (P30)"
+        yield "stopping with an open gate (P30)"
     version = replica.record.version
-    # A listening node may be about to find that its store was rolled back (P62).
+    # A syncing node may be about to find that its store was rolled back (P62).
     if (
         version.epoch > replica.epochs.promise.epoch
         and version.writer == state.store
@@ -96,13 +93,13 @@ def _of_replica(state: NodeState, replica: Replica) -> Iterator[str]:
     ):
         yield f"{len(replica.waiters)} clients wait, and no wake is under way (F51)"
     if replica.creation.deciding is not None and replica.record.phase != "creating":
-        yield "the fate of a birth is being decided that is over (P12)"
+        yield "the outcome of a finished creation is being decided (P12)"
     if replica.drop.epoch and (
         replica.gate.open or replica.process.state not in ("none", "stopping")
     ):
         yield f"an operator drops it, and its process is {replica.process.state} (R8)"
     if replica.state == "idle" and replica.closing and replica.gate.open:
-        yield "a sleep is being prepared behind an open door (P30)"
+        yield "a sleep is being prepared behind an open gate (P30)"
     incarnation = replica.record.creation.incarnation
     if (
         replica.gate.readers.workers
@@ -115,21 +112,21 @@ def _of_replica(state: NodeState, replica: Replica) -> Iterator[str]:
             f"{replica.process.state} (P34)"
         )
     if (replica.process.queued is not None) != (incarnation in state.queued_starts):
-        yield "its start is held back, and nobody will begin it, or the other way round (F129)"
+        yield "the replica and the node disagree on whether its start is queued (F129)"
     full = len(state.starting) >= state.config.starts
     full = full or admission.running(state) >= state.config.max_databases
     if replica.process.queued is not None and not replica.gate.readers.workers and not full:
         if not admission.has_its_share(state, replica.record.creation.app):
-            yield "a start is held back that nothing stands against (P34, F129)"
+            yield "its start is queued although nothing blocks it (P34, F129)"
     if replica.awake != (incarnation in state.awake):
         yield (
             f"counted as {'asleep' if replica.awake else 'awake'} against max_databases, "
             "wrongly (F49)"
         )
     if (replica.membership.lost != "") != (incarnation in state.incomplete):
-        yield "it is counted wrongly whether its copy can be used (F159)"
+        yield "the index of incomplete replicas is wrong about it (F159)"
     if replica.troubled and not replica.awake and incarnation not in state.troubled:
-        yield "something is wrong with it, and the status would not look at it (F159)"
+        yield "it has a problem that the status would miss (F159)"
     if incarnation not in state.alike.get(replica.record.membership, ()):
         yield "it is not found among the databases with its members (F159)"
     if state.records.get(incarnation) not in (replica.record, None):

@@ -1,8 +1,7 @@
-"""All bounds and deadlines of the protocol, checked against each other at import.
+"""The protocol's bounds and timeouts, in one place so that they are checked against each other.
 
-Times are integer microseconds on the node's own monotonic clock (F43). Deadlines that an operator
-sets (hibernation timeout, stop timeout, …) are in :class:`protocol.node.Config`. The constants here
-should need no change.
+Times are integer µs on the node's monotonic clock (F43). Those that an operator sets are in
+:class:`protocol.config.Config`.
 """
 
 from __future__ import annotations
@@ -14,10 +13,9 @@ SECOND: Final = 1_000_000
 
 # Sizes.
 NAME_LENGTH: Final = 63
-"""Characters in the name of an application or a database. Two such names and an incarnation
-together stay below NAME_MAX (255)."""
+"""Characters in an application's or a database's name. Keeps paths below NAME_MAX (255)."""
 NAMES_CACHED: Final = 10_000
-"""Internal names that are remembered, so that a name is looked up instead of checked again."""
+"""Internal names that are cached instead of validated again."""
 MEMBERS: Final = 9
 """Replicas of one database. More voters would only slow Raft down."""
 KNOWN_NODES: Final = 250
@@ -25,8 +23,8 @@ KNOWN_NODES: Final = 250
 RETIRED: Final = 250
 """Nodes that operators may retire in a cluster's life. Every heartbeat names them all."""
 KEYS: Final = 10_000
-"""API keys that a cluster may ever have, including revoked and expired ones: none is forgotten, so
-that none comes back. Nodes that do not hear each other may together create a few more."""
+"""API keys in a cluster's life. Revoked and expired ones are kept, so that none comes back.
+Partitioned nodes may together create a few more."""
 QUOTAS: Final = 30_000
 """Limits of applications that a cluster may ever have. Like keys, none is forgotten."""
 KEY_NAME: Final = 63
@@ -36,8 +34,7 @@ KEYS_PAGE: Final = 100
 PEER_BYTES: Final = 56
 """A peer id on the wire: 52 characters and its length."""
 WAITERS: Final = 10_000
-"""Requests that the engine may keep waiting for one sleeping database. A gateway worker sends one
-request for all its queries."""
+"""Requests that may wait for one sleeping database. A worker sends one for all its queries."""
 MESSAGE_BYTES: Final = 60_000
 """The size of an encoded message: below 64 KiB, which gossip carries well."""
 DETAIL: Final = 500
@@ -49,69 +46,63 @@ DECISIONS_KEPT: Final = 20
 OFFER_WINDOW: Final = 2 * SECOND
 OFFER_GRACE: Final = 50 * MILLISECOND
 ABSENT_GRACE: Final = 500 * MILLISECOND
-"""For a node that is not heard. Then the database is born without it (R44)."""
+"""How long a creation waits for a node that is down, before it proceeds without it (R44)."""
 ROOMLESS: Final = 60 * SECOND
-"""When no node had room for a replacement, the next look for one comes so much later."""
+"""The pause before the next search, when no node had room for a replacement."""
 REPAIR_POLL: Final = 1 * SECOND
-"""The time between two looks for databases to repair, while there are some."""
+"""The interval between scans for databases to repair, while there are some."""
 REPAIR_SCAN: Final = 500
-"""How many databases without a copy here are examined in one look."""
+"""How many databases without a replica here one scan examines."""
 REPAIR_PACE: Final = 200 * MILLISECOND
 """The time between two wakes for a repair, on one node."""
 REPAIR_REPEAT: Final = 10 * SECOND
-"""A database that was woken for a repair is not woken again before that. The time doubles with each
-wake that brought no copy."""
+"""The backoff between wakes of one database for a repair. It doubles with each failure."""
 REPAIR_REPEAT_MAX: Final = 3600 * SECOND
 CANDIDATE_TIMEOUT: Final = 60 * SECOND
-"""A newcomer that has not asked to be taken in for so long loses its place to another node."""
+"""A candidate that sends no join request for this long loses its place to another node."""
 STORE_CREATION_WINDOW: Final = 2 * SECOND
 CREATION_DEADLINE: Final = 9 * SECOND
 """From the coordinator's first answer to the acknowledged database."""
 INQUIRIES: Final = 64
-"""So many unknown names of one application are looked up at one time (R23)."""
+"""Concurrent lookups of unknown names for one application (R23)."""
 INQUIRY_AGAIN: Final = 500 * MILLISECOND
-"""A node that has not said whether it knows a name is asked again after this time."""
+"""The interval at which an unanswered lookup is resent."""
 REQUEST_DEADLINE: Final = 10 * SECOND
-"""How long the clients of a creation wait at the node that they asked."""
+"""How long the clients of a creation wait."""
 OFFER_LEASE: Final = 15 * SECOND
 """A reservation ends after this if no confirm has reached it (F2)."""
 CREATION_ATTEMPTS: Final = 3
-"""How many births are tried for one request when a port was taken or a lease has expired (F9)."""
+"""Attempts for one request, when a port was taken or a lease has expired (F9)."""
 CREATION_RETRY: Final = 500 * MILLISECOND
-"""Nodes that could not answer because they still listen are asked again, this long after the others
-have answered (P10)."""
+"""The delay, after the others have responded, before syncing nodes get the request again (P10)."""
 REPROBE: Final = 50 * MILLISECOND
 REPROBES: Final = 4
-"""After so many looks each next one comes after twice the time, up to four times
-:data:`REPROBE`."""
+"""After this many probes the interval doubles each time, up to four times :data:`REPROBE`."""
 
 CONFIRM_REPEAT: Final = 1 * SECOND
 """A confirm is repeated until all chosen members have reported (F7)."""
 COORDINATOR_TIMEOUT: Final = 3 * SECOND
 """A requester that has received no confirm by then tries the next coordinator (F8)."""
 TAKEOVER: Final = 6 * SECOND
-"""If a birth is not acknowledged by then, a member looks after it itself (F8)."""
+"""If a creation is not acknowledged by then, a member takes it over (F8)."""
 
 # Heartbeats and directories.
 HEALTH_MISSES: Final = 3
-"""After this many missed heartbeats a node is not heard any more (R44, R45)."""
+"""After this many missed heartbeats a node is down (R44, R45)."""
 TRAIL: Final = 16
-"""Earlier processes that a store remembers. A peer that missed more of them than that compares only
-the counts."""
+"""Earlier processes that a store remembers. A peer that missed more compares only the counts."""
 LOST_PROMISES_BATCH: Final = 500
-"""Incarnations in one question for promises."""
+"""Incarnations in one request for lost promises."""
 BUCKETS: Final = 256
-"""Leaves of the digest tree. Two nodes whose directories are equal compare one root. Others compare
-the leaves, and then only what differs."""
+"""Leaves of the digest tree. They are compared only if the roots differ."""
 SYNC_PAGE: Final = 500
 """Records listed in one page of anti-entropy."""
 SYNC_BATCH: Final = 10
-"""Records that are asked for at once. Their answer fits into one message, however long their names
-and however many their members."""
+"""Records in one request. The response fits one message, whatever their names and members."""
 NAMES_PAGE: Final = 10
 """Promises of names in one message."""
 SYNC_ROUND: Final = 500
-"""Records, and promises of names, after which an answer stops. The asker requests the rest."""
+"""Records, and promises of names, in one round of anti-entropy."""
 SYNC_TIMEOUT: Final = 5 * SECOND
 
 # Epochs.
@@ -123,145 +114,135 @@ PROMISE_DOUBLES: Final = 2
 PRE_VOTE_WINDOW: Final = 300 * MILLISECOND
 """How long a member supports one candidate. The election itself has to fit in too."""
 PRE_VOTE_ROUNDS: Final = 4
-"""How often a member without a leader asks. By then Raft's timer has made it a candidate, and a
+"""Pre-votes by a member without a leader. By then Raft's timer has made it a candidate, and a
 candidate ignores ``TimeoutNow``."""
 
 # Reads of sleeping databases.
 CURRENT_TIMEOUT: Final = 500 * MILLISECOND
-"""A client that wants the newest rows waits so long for the members' answers, before its database
-is woken (P35). They usually come within a millisecond or two. If they do not, the nodes are busy,
-and a wake would take much longer."""
+"""How long a current read waits for the members before it wakes the database (P35). They usually
+respond within 2 ms. If not, the nodes are busy, and a wake would take much longer."""
 
 # Sleep.
 DRAIN_WINDOW: Final = 10 * SECOND
 VOTE_WINDOW: Final = DRAIN_WINDOW + 2 * SECOND
 SEAL_WINDOW: Final = 2 * SECOND
-"""For the leader's strong read, when it is asked for late."""
+"""For the leader's strong read, when it is requested late."""
 COMPARE_WINDOW: Final = 9 * SECOND
-"""For all members to read their copies."""
+"""For all members to compute their digests."""
 SNAPSHOT_WINDOW: Final = 10 * SECOND
 SLOWEST_COPY: Final = 20
 """Bytes per µs, or MB/s. The time for a comparison and for a snapshot grows with the size of the
 database at this rate (F393). It allows for a thorough comparison on a busy disk."""
 IDLE_STEP: Final = 100 << 20
-"""For each so many bytes, a database stays awake for one more hibernation timeout (F394)."""
+"""Each this many bytes keep a database awake for one more hibernation timeout (F394)."""
 IDLE_STEPS: Final = 30
-"""It stays awake for at most so many timeouts."""
+"""The most timeouts that it stays awake."""
 PROBE_RETRY: Final = 1 * SECOND
 STOP_MARGIN: Final = 2 * SECOND
-"""Added to the stop timeout (SIGTERM to SIGKILL). A member that has not reported its stop by then
-counts as not stopped."""
+"""Added to the stop timeout. A member that has not reported by then counts as not stopped."""
 DROP_REPEAT: Final = 500 * MILLISECOND
 DROP_DEADLINE: Final = 10 * SECOND
-"""How long an operator's drop is asked for, and how often."""
+"""How long an operator's drop is retried, every ``DROP_REPEAT``."""
 DROP_FRESH: Final = 3 * SECOND
-"""A member begins a drop only if the operator has waited for it at most so long ago."""
+"""A member begins a drop only if the operator was still waiting at most this long ago."""
 DROP_STALE: Final = 4 * SECOND
-"""A node ignores a request to drop that has waited so long: its sender may have given up (F264)."""
+"""An older request to drop is ignored: its sender may have given up (F264)."""
 TRASH_GRACE: Final = 3600 * SECOND
 """For so long after an application's size limit has changed, its trash is not bounded (F308)."""
 DROP_TRIES: Final = 6
-"""How often one member is asked for it before the next one is."""
+"""Requests to one member before the next one is tried."""
 LEASE: Final = 2 * SECOND
 """The least time that a drop waits for a Raft leader without a majority to step down. It waits
 longer if ``Config.leader_lease`` requires that."""
 ORPHAN_GRACE: Final = 1800 * SECOND
-"""Data that belongs to no replica of its node is looked at a second time, so much later, before it
-is moved to the trash."""
+"""Data that belongs to no replica is checked again after this time, before it goes to the trash."""
 HURRY: Final = 500 * MILLISECOND
 """The time from SIGTERM to SIGKILL once a client waits for the next start."""
 
 DOUBT: Final = 5 * SECOND
-"""For a member that stopped for a sleep, but knows no record of it. This long after the stops
-should be over it asks the other members, and after as long again it starts."""
+"""A member stopped for a sleep, but knows no record of it. This long after the stops should be over
+it queries the other members, and after as long again it starts."""
 
 # Wake (R43: under 8 s).
 WAKE_DEADLINE: Final = 8 * SECOND
 HUNG: Final = 10
-"""How often the time of a start that hangs may double. With the deadline above, that makes more
-than two hours."""
+"""How often the timeout of a hanging start may double: to over two hours by default."""
 QUORUM_POLL: Final = 2 * SECOND
-"""A member that wakes and has no quorum by then asks the others how they stand, because they may
-sleep."""
+"""A waking member without a quorum then requests the others' status, because they may be asleep."""
 WAKE_REPEAT: Final = 2 * SECOND
-"""The time after which a node that is not a member repeats its wake intent, so that one lost intent
-does not cost the whole deadline."""
+"""A non-member repeats its wake intent this often, so that a lost one does not cost the
+deadline."""
 RANK_DELAY: Final = 1 * SECOND
 """How much longer each further member waits for those with lower peer ids to write that the
 database is awake (P2)."""
 START_SHARE: Final = 2 * SECOND
-"""For so long a start that is not ready keeps others waiting. It may need members whose starts wait
-on other nodes, so it must not keep its place until it is ready."""
+"""How long a start holds its admission slot. It may need members whose starts are queued on other
+nodes, so it must not hold the slot until it is ready."""
 STARTS_WAITING: Final = 3
-"""How many starts may wait on a node for each one that may be under way. What comes then is refused
-at once, since it would wait for longer than its clients."""
+"""Queued starts for each slot. More are rejected at once: they would outwait their clients."""
 CREATIONS_WAITING: Final = 8
 """The same for new databases, for each one that is being created."""
 KEPT_PART: Final = 10
-"""One of so many places for awake databases is kept for other applications."""
+"""One in this many slots for awake databases is reserved for other applications."""
 ROOM_POLL: Final = 250 * MILLISECOND
-"""The time between two looks whether there is room for the starts that wait."""
+"""The interval at which queued starts are reconsidered."""
 LEAST_AWAKE: Final = 1 * SECOND
 """A database is not put to sleep for another one if it was used in this time."""
 WISH: Final = 3 * SECOND
-"""How long the wish counts that a database sleeps early. Then another database is asked."""
+"""How long a request to sleep early is valid. Then another database is chosen."""
 LATE: Final = 500 * MILLISECOND
-"""A node that acts on a deadline so much later has too little of the processor."""
+"""A node that handles a deadline this late is short of CPU."""
 LATE_FOR: Final = 10 * SECOND
 """How long it counts as overloaded after that."""
 LAG: Final = 25 * MILLISECOND
-"""A node that acts on its deadlines so much later on average is strained (F274)."""
+"""A node that handles its deadlines this late on average is strained (F274)."""
 OVERLOADED: Final = 55 * MILLISECOND
 """From this average on it begins nothing more, until it is no longer strained (F284)."""
 LAG_OF: Final = 16
-"""That average is over about so many deadlines."""
+"""That average is over about this many deadlines."""
 LAG_COUNTED: Final = 150 * MILLISECOND
 """No more of one delay counts for it, so one pause of the machine is no strain."""
 LIGHT: Final = 3
-"""So many awake databases for each start that may be under way are never the cause of strain."""
+"""This many awake databases for each start slot are never the cause of strain."""
 CREATION_WAIT: Final = 6 * SECOND
-"""A creation that has waited for so long is not begun: it would end after its clients have left."""
+"""A creation that was queued this long is not begun: it would end after its clients have left."""
 RESTART_BACKOFF: Final = 200 * MILLISECOND
 RESTART_BACKOFF_MAX: Final = 10 * SECOND
 YOUNG: Final = 5 * SECOND
 """If an rqlited dies before this age, its start counts as failed for the backoff (F60)."""
 
-# A member whose copy is gone.
+# Rebuilding a replica.
 REBUILD_REPEAT: Final = 500 * MILLISECOND
-"""The time until the member asks the others again. It doubles each time."""
+"""The backoff between join requests. It doubles each time."""
 REBUILD_REPEAT_MAX: Final = 10 * SECOND
 REBUILD_WINDOW: Final = 10 * SECOND
-"""From the member's question to the order to join. This covers an epoch, the members' answers and
-the change of the Raft configuration."""
+"""From join request to join order: an epoch, the members' responses and Raft's reconfiguration."""
 JOIN_LEASE: Final = 15 * SECOND
-"""A member that was ordered to join has joined by then, or stops trying. Only then is the next one
-taken in (P52)."""
+"""A member joins within this time of its order, or gives up. Only then may the next one (P52)."""
 COPY_WINDOW: Final = 600 * SECOND
-"""For a whole copy. If it is not complete by then, what is there is kept, and the copy goes on from
-that point."""
+"""For a new replica to catch up. After that it starts again, from what it has received."""
 COPY_HOLD: Final = 30 * SECOND
-"""How long the others stay awake for a copy that is being made. Without this, a database that is
-only used for moments would never have all its copies again. After this time it sleeps without the
-new copy."""
+"""How long a database stays awake for a replica that is catching up. Otherwise one that is only
+used for moments would stay under-replicated."""
 SET_ASIDE_PAUSE: Final = 3600 * SECOND
-"""When two copies in a row have come to differ from the others' (P38), the next one is only made
-after this time. Otherwise a machine with bad memory would copy for ever."""
+"""The pause before a rebuild, after a replica has diverged twice in a row (P38). Otherwise a
+machine with bad memory would rebuild for ever."""
 BOUNDLESS: Final = 1 << 62
-"""Bytes of room on a disk at which nobody has looked yet."""
+"""Free bytes of a disk that has not been measured yet."""
 DAMAGED: Final = 5
-"""After this many deaths of an rqlited in a row, the last one before it was ready, its data counts
-as damaged."""
+"""After this many crashes in a row, the last one before it was ready, a replica counts as
+damaged."""
 REBUILD_TRIES: Final = 3
-"""How often the member asks in vain before it starts once more on a damaged copy."""
+"""Failed join requests before the member starts once more on damaged data."""
 REBUILD_UNANSWERED: Final = 5
-"""How often it asks in vain before it starts by itself on an incomplete copy. That takes longer
-than ``REBUILD_WINDOW``, or a slow leader's order would always come too late."""
+"""Failed join requests before it starts alone on incomplete data. They take longer than
+``REBUILD_WINDOW``, or a slow leader's order would always come too late."""
 REBUILDS: Final = 2
-"""Copies that may be made on one node at the same time."""
+"""Replicas that may catch up concurrently on one node."""
 
 assert OFFER_WINDOW + STORE_CREATION_WINDOW < CREATION_DEADLINE < REQUEST_DEADLINE < OFFER_LEASE
 assert (3 * KNOWN_NODES + RETIRED) * PEER_BYTES < MESSAGE_BYTES - 3_000, (
-    "a heartbeat names known, heard, joining, retired"
+    "a heartbeat names known, reachable, joining, retired"
 )
 assert KNOWN_NODES * (PEER_BYTES + 30) < MESSAGE_BYTES / 2, (
     "an answer to a creation names them, with their stores"

@@ -1,11 +1,8 @@
-"""Named timers, kept in a table (after quinn-proto).
+"""A table of named timers, after quinn-proto. The engine reads no clock: each input carries the
+time, and the driver polls the next deadline.
 
-The engine reads no clock. Each input carries the time, and the driver asks the engine for its next
-deadline.
-
-A timer is (kind, key): ``kind`` names the handler in ``protocol.node``, and ``key`` what the timer
-is about (an incarnation, an internal name, a ticket). Setting a timer again moves it. Timers that
-are due at the same time expire in the order in which they were set.
+A timer is (kind, key). ``kind`` names the handler in ``protocol.node``, and ``key`` its subject (an
+incarnation, an internal name, a ticket). Simultaneous timers expire in the order they were set.
 """
 
 from __future__ import annotations
@@ -23,8 +20,7 @@ class Timers:
     """When each expires, and the order in which it was set."""
     _order: int = 0
     _heap: list[tuple[int, int, Name]] = field(init=False, eq=False, repr=False)
-    """The same timers, soonest first. It still contains entries of timers that were moved or
-    cleared since."""
+    """The same timers, soonest first. Entries of moved or cleared timers are removed lazily."""
 
     def __attrs_post_init__(self) -> None:
         self._heap = sorted((at, order, name) for name, (at, order) in self._due.items())

@@ -1,9 +1,7 @@
-"""One turn: what handlers work with during one step, and the collector of its effects.
+"""The context of one step: handlers reach the state through it, and it collects their effects.
 
-All rows that a handler writes are in the same batch as the messages that it sends, and the batch is
-made durable before anything is sent. A message from a node to itself goes to ``inbox`` and is
-handled within the same step. That is safe, because nothing of the step is visible outside before
-all of its writes are durable.
+A step's rows are durable before any of its messages is sent. So a message from a node to itself can
+go to ``inbox`` and be handled in the same step: nothing is visible outside before the commit.
 """
 
 from __future__ import annotations
@@ -22,9 +20,8 @@ from protocol.wire.messages import Message, RecordUpdate
 from protocol.wire.records import Record
 
 PROMISES = ("promise/", "name/", "withdrawn/")
-"""Rows on which other nodes rely. A step that writes one of them raises the store's count of
-promises. If the store is rolled back, that count goes back too, and the other nodes notice it
-(P62)."""
+"""Rows on which other nodes rely. A step that writes one raises the store's count of promises, by
+which peers notice a rollback (P62)."""
 
 
 class Turn:
@@ -84,8 +81,8 @@ class Turn:
         return data
 
     def write_identity(self) -> None:
-        """Write what other nodes learn about this store (P62), in the same transaction as
-        everything that it counts."""
+        """Write the store's identity in the same transaction as the promises that it counts
+        (P62)."""
         self.write("identity", self.state.identity)
 
     def erase(self, key: str) -> None:
@@ -120,8 +117,7 @@ class Turn:
             self.broadcasts.append(message)
 
     def learn(self, record: Record) -> None:
-        """Take in a record that came inside another message, in the same way as a
-        :class:`RecordUpdate` (F28)."""
+        """Merge a record that came inside another message, as a :class:`RecordUpdate` (F28)."""
         self.inbox.append(RecordUpdate(record))
 
     def decide(
@@ -133,8 +129,8 @@ class Turn:
         /,
         **fields: str | int | float,
     ) -> None:
-        """Note a decision with its reason. The database keeps it too, so that an operator can ask
-        *why* later."""
+        """Log a decision with its reason. The replica keeps it too, for operators who inspect
+        it."""
         name = replica.internal if replica is not None else str(fields.pop("database", ""))
         decision = Decision(event, name, because, invariant, tuple(fields.items()))
         self.decisions.append(decision)

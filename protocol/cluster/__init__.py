@@ -1,6 +1,8 @@
-"""What all nodes agree on, whatever databases there are.
+"""What nodes agree on, apart from the life of any one database. Begin with ``liveness``.
 
-Which nodes there are, which one coordinates, which epochs are promised to whom, and one directory
-of all databases. Read ``membership`` first, then ``suspicion``, ``coordination``, ``promises`` and
-``directory_sync``.
+- Nodes: ``liveness`` (heartbeats), ``known_nodes`` (who counts for majorities), ``maintenance``,
+  ``twins`` (duplicate peer ids), ``rollback`` (restored stores), ``placement``.
+- Epochs: ``promises`` (the member's side), ``epochs`` (the coordinator's), ``replica_status``.
+- The directory: ``directory``, ``keys``, ``quotas``; ``digest`` and ``directory_sync`` replicate
+  it.
 """

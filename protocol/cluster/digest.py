@@ -1,12 +1,9 @@
-"""The digest tree of the directory, by which nodes notice that their directories differ.
+"""A two-level Merkle tree of the directory, by which nodes find where their directories differ.
 
-Each heartbeat carries its root. Nodes whose roots differ compare its 256 leaves. Only records and
-API keys are hashed: nothing that changes with every query, and nothing that one node has seen and
-another need not have (P21).
-
-A leaf is the sum (xor) of its records' hashes, so that one change costs one hash, whatever the
-number of databases. API keys have leaves of their own under the same root, so that a node that
-missed a key, or its revocation, notices it in the same way (P23).
+Each heartbeat carries the root. Nodes whose roots differ compare the 256 leaves. Nothing is hashed
+that changes with every query, or that only one node need have seen (P21). A leaf is the xor of its
+records' hashes, so one change costs one hash. API keys have their own leaves under the same root,
+so a node notices a missed key or revocation in the same way (P23).
 """
 
 from __future__ import annotations
@@ -21,8 +18,7 @@ from protocol.wire.records import ApiKey, AppLimit
 SIZE = 16
 """Bytes of a hash, of a leaf and of the root."""
 SHORT = 8
-"""Bytes of a record's hash in a list of one leaf. That is enough to distinguish two versions of one
-incarnation."""
+"""Bytes of a record's hash in a page: enough to distinguish two versions of one incarnation."""
 
 
 def leaf_of(incarnation: str) -> int:
@@ -31,8 +27,7 @@ def leaf_of(incarnation: str) -> int:
 
 
 def replace(state: NodeState, incarnation: str, row: bytes | None) -> None:
-    """Update the tree with a record's new value, as it is stored, or with None when the record is
-    gone."""
+    """Update the tree with a record's new stored bytes, or with None when it is dropped."""
     new = 0 if row is None else _hash(row)
     leaf = leaf_of(incarnation)
     _change(state.leaves, leaf, state.hashes.pop(incarnation, 0) ^ new)
@@ -74,8 +69,7 @@ def short(state: NodeState, incarnation: str) -> bytes:
 
 
 def leaves(state: NodeState) -> bytes:
-    """All leaves that are not empty, each as one byte for its number and ``SIZE`` bytes for the
-    leaf. So few databases make a short list."""
+    """The non-empty leaves, each as one byte for its number and ``SIZE`` bytes for its hash."""
     return _joined(state.leaves)
 
 
@@ -85,8 +79,7 @@ def key_leaves(state: NodeState) -> bytes:
 
 
 def _change(leaves: dict[int, int], leaf: int, by: int) -> None:
-    # A leaf that is empty again must look as if it had never been used: nodes that agree have the
-    # same root.
+    # An emptied leaf is removed, so that equal directories have equal roots.
     changed = leaves.pop(leaf, 0) ^ by
     if changed:
         leaves[leaf] = changed
@@ -99,8 +92,7 @@ def _joined(leaves: dict[int, int]) -> bytes:
 
 
 def _parted(joined: bytes) -> dict[int, int]:
-    """The inverse of :func:`_joined`. For other bytes the result has no meaning, but it is never
-    larger than a full tree."""
+    """The inverse of :func:`_joined`. Whatever the bytes, the result is at most a full tree."""
     width = 1 + SIZE
     upto = min(len(joined), limits.BUCKETS * width)
     return {
@@ -120,8 +112,7 @@ def root(state: NodeState) -> bytes:
 
 
 def differing(state: NodeState, theirs: bytes) -> list[int]:
-    """Leaves, ascending, in which this node's directory differs from one whose leaves are
-    ``theirs``."""
+    """The leaves, ascending, in which this node's directory differs from ``theirs``."""
     return _differing(state.leaves, theirs)
 
 

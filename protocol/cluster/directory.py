@@ -1,9 +1,8 @@
-"""The records of all living databases, and which ones were ever seen.
+"""The replicated directory: the records of all living databases, and which ones were ever seen.
 
-An *incarnation* is one life of a name, from its birth to its drop. Merging two directories is a
-join, so the order of messages does not matter (F20). An incarnation that this node has seen but
-does not have was dropped, and nothing brings it back (F26, F31). If one name has two databases,
-facts of their births choose one of them (P15).
+An *incarnation* is one life of a name, from creation to drop. A merge is a join, so the order of
+messages does not matter (F20). An incarnation that was seen but is absent was dropped, and nothing
+brings it back (F26, F31). If a name has two databases, the facts of their creations decide (P15).
 """
 
 from __future__ import annotations
@@ -17,16 +16,14 @@ from protocol.wire.rows import NamePromise
 
 
 def dropped(state: NodeState, incarnation: str) -> bool:
-    """Whether the incarnation was dropped: it was seen, and is absent. A cloned store may have used
-    one number for two births. Then the number is seen because of the incarnation that lives, which
-    says nothing about the other one (P14, F32)."""
+    """Whether the incarnation was seen and is absent. A cloned store may have used one dot twice:
+    the dot of a living incarnation says nothing about the other one (P14, F32)."""
     dot = dot_of(incarnation)
     return dot in state.context and dot not in state.dots and incarnation not in state.records
 
 
 def merge(turn: Turn, record: Record) -> Record | None:
-    """Take in a record. Returns the merged record, or None when the incarnation was dropped here
-    before."""
+    """Merge a record durably. Returns the result, or None if the incarnation was dropped."""
     state = turn.state
     incarnation = record.incarnation
     known = state.records.get(incarnation)
@@ -57,19 +54,16 @@ def _store(turn: Turn, record: Record) -> None:
 
 
 def _quarantine_duplicates(turn: Turn, internal: str) -> None:
-    """Quarantine all databases of a name but one, if several were acknowledged. Every node chooses
-    the same one, whatever the order of messages (P15). A database that is not acknowledged holds
-    nothing yet; its birth ends by other rules."""
+    """Quarantine all acknowledged databases of a name but one. Every node keeps the same one, in
+    any order of messages (P15). An unacknowledged one has no data yet, and is aborted by other
+    rules."""
     created = [record for record in turn.state.living(internal) if record.phase != "creating"]
     if len(created) < 2:
         return
     chosen = max(created, key=by_creation)
     for record in created:
         if record is not chosen and record.phase != "quarantined":
-            because = (
-                f"{record.incarnation} and {chosen.incarnation} are both {internal}; the "
-                "second is, by facts of birth"
-            )
+            because = f"{record.incarnation} loses the name {internal} to {chosen.incarnation}"
             turn.decide(
                 "conflict", None, because, "P15", database=internal, quarantined=record.incarnation
             )
@@ -78,16 +72,15 @@ def _quarantine_duplicates(turn: Turn, internal: str) -> None:
 
 
 def chosen(state: NodeState, internal: str) -> Record | None:
-    """The record that a name stands for, or None when all its databases are quarantined. Among
-    several it is the one with the latest birth: this node has only not learned yet that the older
-    one was dropped."""
+    """The record that a name resolves to, or None. Among several that are not quarantined it is the
+    latest: this node has not learned yet that the older one was dropped."""
     free = [record for record in state.living(internal) if record.phase != "quarantined"]
     return max(free, key=by_creation, default=None)
 
 
 def drop(turn: Turn, incarnation: str) -> Record | None:
-    """Delete a record but keep its dot: from now on the incarnation is seen and absent. Returns the
-    record, or None when there was none."""
+    """Delete a record but keep its dot, so that it is seen and absent. Returns it, if it
+    existed."""
     state = turn.state
     turn.see(dot_of(incarnation))
     record = state.records.pop(incarnation, None)

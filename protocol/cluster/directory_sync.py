@@ -1,39 +1,33 @@
-"""Exchanges directories between nodes, and decides when a node has listened enough.
+"""Anti-entropy between directories, and the rule for when a starting node has synced enough.
 
-The exchange is an anti-entropy: two nodes whose roots differ compare the leaves of their digest
-trees, then lists of what is in the leaves that differ, and send only the records that differ (F25,
-R7).
+Two nodes whose roots differ compare the leaves of their digest trees, then the lists of the leaves
+that differ, and send only the records that differ (F25, R7).
 
-**Rounds.** An answer lists a bounded part of the difference and names a cursor. The asker requests
-the next round once it has merged this one, so no queue overflows, and a lost message costs one
-round. Only one exchange at a time goes past its first round. The others wait, and then find that
-the leaves no longer differ. So a new node fetches each record once, not from every peer.
+**Rounds.** A response lists a bounded part of the difference and names a cursor. The requester
+merges it before it requests the next, so no queue overflows, and a lost message costs one round.
+Only one exchange at a time goes past its first round. The others wait, and then find that the
+leaves are equal. So a new node fetches each record once, not from every peer.
 
-**Dropped or never seen (P20).** That a record is absent from a list says nothing by itself. So a
-node that lacks a record is asked whether it has *seen* it. If it has, the record was dropped, and
-the node says so by name (F26, F31). If it has not, it asks for the record.
+**Dropped or never seen (P20).** Absence from a list proves nothing. A node that lacks a record
+reports it as dropped if it has *seen* it (F26, F31), and otherwise requests it.
 
-**Listening (P61).** After every start a node listens: it promises nothing until it has merged the
-directories of a majority of the *joined* nodes, which are those that may have taken part in
-decisions. A node whose store is whole counts itself in that majority: it remembers all that it ever
-promised, and only needs what it missed. A node with an empty or rolled-back store counts the others
-alone, because it may have given promises that it no longer knows. Of n others it needs a majority,
-so that this majority meets every majority of n + 1 to which the node itself may have belonged. It
-asks for promises of names too, not only for records: the coordinator that received a denial which
-this node forgot has others' denials as well.
+**Syncing (P61).** After every start a node promises nothing until it has merged the directories of
+a majority of the *joined* nodes: those that may have taken part in decisions. A node whose store is
+*whole* remembers all its promises, so it counts itself. One with an empty or rolled-back store may
+have lost promises. It needs a majority of the n others, which intersects every majority of n + 1 to
+which it may have belonged. It fetches promises of names too: a coordinator that got a promise which
+this node has lost got the others' as well.
 
-Each directory names the nodes that its sender counts, and the receiver counts them too before it
-counts the directory. The node that answers treats the asking one as joined from then on, because
-this answer may make its store whole, and the message that says so may be lost. So two nodes that
-join at the same time learn of each other. If one answers that it has not joined either, and that
-this is its first store, the asking node leaves it out of the majority. The node that is left out
-counts the asking one from then on.
+Each directory names the nodes that its sender counts, and the receiver adds them before it counts
+the directory. The responder treats the requester as joined from then on, because the response may
+make its store whole, and the heartbeat that says so may be lost. So two nodes that join
+concurrently learn of each other. A responder that has not joined either, and is on its first store,
+is left out of the requester's majority, but counts the requester from then on.
 
-Only the directory of a whole store counts. So fresh nodes cannot form a majority of stores that
-know nothing. Nodes that all restart at once do count each other, because each remembers what it had
-(F33). A peer answers only nodes that it knows, durably. So a majority already counts a joining node
-that has merged its directories, before that node says anything of its own. A node that founded the
-cluster alone, and knows no other node that has joined, needs nobody.
+Only the directory of a whole store counts, so new nodes cannot form a majority that knows nothing.
+Nodes that all restart at once do count each other (F33). A peer responds only to nodes that it
+durably knows, so a majority counts a joining node before that node promises anything. A node that
+bootstrapped the cluster, and knows no other joined node, needs nobody.
 """
 
 from __future__ import annotations
@@ -58,9 +52,8 @@ from protocol.wire.rows import NamePromise
 
 
 def on_heartbeat(turn: Turn, sender: Peer, beat: messages.Heartbeat) -> None:
-    """Begin an exchange if the sender's directory differs, or if this process has not merged it
-    yet. There is one exchange at a time with each peer. A sender whose store is not whole asks by
-    itself."""
+    """Begin an exchange if the sender's directory differs, or this process has not merged it yet. A
+    sender whose store is not whole begins one itself."""
     state = turn.state
     before = state.peers.get(sender)
     if not note_heartbeat(turn, sender, beat):
@@ -82,8 +75,7 @@ def begin(turn: Turn, peer: Peer) -> None:
 
 
 def request_round(turn: Turn, peer: Peer) -> None:
-    """Request a round from one peer. A round that is under way with it is given up, and begins
-    again."""
+    """Request a round from one peer. It replaces any round in progress with that peer."""
     state = turn.state
     before = state.exchanges.get(peer, Exchange(0, 0))
     state.sync_rounds += 1
@@ -95,9 +87,7 @@ def request_round(turn: Turn, peer: Peer) -> None:
         exchange.queued, exchange.advanced = True, 0
         return
     if state.syncing:
-        turn.send(
-            peer, heartbeat(turn)
-        )  # it answers only nodes that it knows, and may not have heard this one yet
+        turn.send(peer, heartbeat(turn))  # it responds only to nodes that it knows
     store = (state.store, state.life, state.process, state.promised, state.trail, state.whole)
     leaves = digest.leaves(state), digest.key_leaves(state)
     turn.send(peer, messages.SyncRequest(state.sync_rounds, *leaves, *store, exchange.cursor))
@@ -109,21 +99,19 @@ def _advancing(turn: Turn, exchange: Exchange) -> bool:
 
 
 def on_rollback_notice(turn: Turn, sender: Peer, notice: messages.RollbackNotice) -> None:
-    """If this store was rolled back, ask all peers that are heard for what it lost, at once."""
     if rollback.on_rollback_notice(turn, sender, notice):
         begin_syncing(turn)
 
 
 def begin_syncing(turn: Turn) -> None:
-    """The store was rolled back. Tell the gateway workers that this node may lack API keys until it
-    has listened again, and ask the other nodes."""
+    """Sync again after a rollback. Notify the workers that API keys may be missing until then."""
     keys.notify_workers(turn, ())
     on_sync_timer(turn)
 
 
 def on_sync_timer(turn: Turn, _key: str = "") -> None:
-    """While this node listens, ask again, because a question or its answer may be lost. Log which
-    nodes it waits for whenever that changes, so that an operator can act (F33)."""
+    """While syncing, repeat the requests, because messages may be lost. Log which nodes are missing
+    whenever that changes, so that an operator can act (F33)."""
     state = turn.state
     turn.after("sync", "", limits.SYNC_TIMEOUT)
     missing = tuple(sorted(known_nodes.joined(turn) - state.synced))
@@ -149,17 +137,14 @@ def on_retire(turn: Turn, order: Retire) -> None:
     consider(turn)
 
 
-# --- as the one that is asked ---------------------------------------------------------------------
+# --- the responder --------------------------------------------------------------------------------
 
 
 def on_sync_request(turn: Turn, sender: Peer, request: messages.SyncRequest) -> None:
-    """List what differs. If the asking node's store was rolled back, tell it that, and nothing else
-    (P62)."""
+    """List what differs. A requester whose store was rolled back is only notified of that (P62)."""
     if not rollback.note(turn, sender, request):
         return
-    known_nodes.may_join(
-        turn, sender
-    )  # this may be the last answer that it needs, and its message that it has joined may be lost
+    known_nodes.may_join(turn, sender)
     state, pages = turn.state, count()
     leaves, next_leaf = _leaves_of_round(state, request)
     for leaf in leaves:
@@ -209,8 +194,8 @@ def _listed(state: NodeState, leaf: int) -> Iterator[tuple[str, str, tuple[messa
 
 
 def on_sync_want(turn: Turn, sender: Peer, message: messages.SyncWant) -> None:
-    """Send the records that the peer wants. Of those that this node lacks, say which were dropped,
-    and ask for the others."""
+    """Send the wanted records. Of those that are missing here, name the dropped and want the
+    rest."""
     state = turn.state
     _drop(turn, message.dropped)
     records = tuple(state.records[one] for one in message.want if one in state.records)
@@ -221,13 +206,13 @@ def on_sync_want(turn: Turn, sender: Peer, message: messages.SyncWant) -> None:
 
 
 def _drop(turn: Turn, incarnations: tuple[str, ...]) -> None:
-    """Of other databases this node need not know that they were dropped."""
+    """Drop those of which this node has a record or data. The others do not concern it."""
     for incarnation in incarnations:
         if incarnation in turn.state.records or incarnation in turn.state.orphans:
             turn.inbox.append(messages.Dropped(incarnation))
 
 
-# --- as the one that asked ------------------------------------------------------------------------
+# --- the requester --------------------------------------------------------------------------------
 
 
 def _current(turn: Turn, sender: Peer, number: int) -> Exchange | None:
@@ -271,8 +256,8 @@ def on_sync_page(turn: Turn, sender: Peer, page: messages.SyncPage) -> None:
 
 
 def on_sync_names(turn: Turn, sender: Peer, message: messages.SyncNames) -> None:
-    """Take over promises of names, because this node may once have given them itself: for each name
-    the highest attempt (P10), and the birth that was stored last (P11)."""
+    """Adopt promises of names, which this node may once have given itself: for each name the
+    highest attempt (P10), and the creation that was stored last (P11)."""
     exchange, state = _current(turn, sender, message.number), turn.state
     if exchange is None:
         return
@@ -293,8 +278,7 @@ def on_sync_names(turn: Turn, sender: Peer, message: messages.SyncNames) -> None
 def on_sync_keys(
     turn: Turn, sender: Peer, message: messages.SyncKeys | messages.SyncLimits
 ) -> None:
-    """Take in the peer's keys. The peer learns the keys that it lacks when it asks itself, because
-    its root differs too (P23)."""
+    """Merge the peer's keys or limits. The peer gets ours by its own exchange (P23)."""
     if isinstance(message, messages.SyncKeys):
         keys.merge(turn, sender, message.keys)
     else:
@@ -353,9 +337,7 @@ def _conclude(turn: Turn, sender: Peer, exchange: Exchange) -> None:
     for peer in sorted(peer for peer, other in state.exchanges.items() if other.queued):
         state.exchanges[peer].advanced = turn.now if is_live(turn, peer) else 0
         request_round(turn, peer)
-    if (
-        state.syncing and not state.whole
-    ):  # this exchange may have named further nodes that may have joined
+    if state.syncing and not state.whole:  # this exchange may have named further joined nodes
         for peer in sorted(
             known_nodes.joined(turn) - state.synced - state.unjoined.keys() - state.exchanges.keys()
         ):
@@ -363,8 +345,7 @@ def _conclude(turn: Turn, sender: Peer, exchange: Exchange) -> None:
 
 
 def consider(turn: Turn) -> None:
-    """End listening as soon as the directories of a majority are merged (P61). A heartbeat at once
-    lets all nodes know."""
+    """End syncing once a majority's directories are merged (P61), and send a heartbeat at once."""
     state = turn.state
     if not state.syncing or not enough(turn):
         return

@@ -1,9 +1,9 @@
-"""Which member coordinates an operation, and how it obtains an epoch for it.
+"""Chooses the coordinator of an operation, and obtains an epoch for it, as in Paxos's first phase.
 
-The coordinator is computed again each time and stored nowhere (R46). It asks for one epoch more
-than the highest that members reported, and acts only when a majority of them has promised it. The
-lowest eligible peer id tries first (P2). A member refuses when it knows newer members than the
-question names (P1). Each answer contains how its sender stands (P4).
+The coordinator is computed each time and never stored (R46): the lowest eligible peer id tries
+first (P2). It requests the epoch after the highest that members reported, and acts once a majority
+has promised it. A member that knows a newer list of members rejects the request (P1). Each response
+carries its sender's status (P4).
 """
 
 from __future__ import annotations
@@ -22,34 +22,32 @@ from protocol.wire.messages import PromiseRequest, PromiseResponse, Purpose
 from protocol.wire.records import Record, enough
 
 REPAIR: Final = ("rebuild", "replace")
-"""Purposes of the Raft leader's node. If another member has asked for the same epoch, this node
-asks for the next one at once, and the other one waits. So they do not meet again (F187)."""
+"""Purposes of the Raft leader's node. If another member requested the same epoch, this node takes
+the next one at once while the other waits, so that they do not collide again (F187)."""
 
 
 def live(turn: Turn, peers: Iterable[Peer]) -> tuple[Peer, ...]:
-    """Those of ``peers`` that this node hears now. It always hears itself, and the others by their
-    heartbeats."""
+    """The live ones among ``peers``, sorted. This node is always live."""
     return tuple(sorted([peer for peer in peers if liveness.is_live(turn, peer)]))
 
 
 def candidates(turn: Turn, peers: Iterable[Peer]) -> tuple[Peer, ...]:
-    """The peers that may coordinate, in the order in which they try (P2): the eligible ones, or all
-    that are heard if none is eligible."""
+    """Who may coordinate, in order (P2): the eligible peers, or else all live ones."""
     known = live(turn, peers)
     return tuple(peer for peer in known if liveness.eligible(turn, peer)) or known
 
 
 def present(replica: Replica) -> tuple[Peer, ...]:
-    """The members, without those that have nothing of the database: they have not joined yet, or
-    have reported it. If one of them were waited for, nobody would coordinate (F156)."""
+    """The joined members that have not reported a missing replica. If the others were waited for,
+    nobody would coordinate (F156)."""
     return tuple(
         one.peer for one in replica.record.joined if one.peer not in replica.membership.absent
     )
 
 
 def coordinator(turn: Turn, replica: Replica) -> Peer:
-    """The first candidate among the members, or this node when it hears none of them. The search
-    stops at the first one, because every sample of an idle database asks for the coordinator."""
+    """The first candidate among the members, or this node if none is live. The search stops at the
+    first, because every sample of an idle database calls this."""
     known = live(turn, present(replica))
     return next(
         (peer for peer in known if liveness.eligible(turn, peer)), next(iter(known), turn.me)
@@ -63,10 +61,9 @@ def rank(turn: Turn, replica: Replica) -> int:
 
 
 def timeout(replica: Replica, usual: int = limits.PROMISE_WINDOW) -> int:
-    """How long to wait for the members of this database, instead of the usual time: that in which
-    they have to promise an epoch. Where messages take longer than that, each answer comes for an
-    epoch that was given up. Then the questions would go on for ever, and make all messages later
-    still. So the time doubles each time that members who are heard answer too late (F179)."""
+    """How long to wait for the members (µs). It doubles each time that live members respond too
+    late. Otherwise, on a slow network, every response would be for an abandoned epoch, and the
+    retries would slow it further (F179)."""
     return usual << min(replica.epochs.late_answers, limits.PROMISE_DOUBLES)
 
 
@@ -78,8 +75,8 @@ def request_epoch(
     *,
     again: bool = False,
 ) -> None:
-    """Ask every member for the next epoch, for one purpose. If a round is under way, it goes on and
-    nothing is asked. ``left`` and ``again``: as in :class:`protocol.state.rounds.PromiseRound`."""
+    """Request the next epoch from every member, unless a round is in progress. ``left`` and
+    ``again`` are as in :class:`protocol.state.rounds.PromiseRound`."""
     if replica.epochs.round is not None:
         return
     epoch = max(replica.epochs.promise.epoch, replica.epochs.reported) + 1
@@ -93,8 +90,8 @@ def request_epoch(
 
 
 def on_promise_request(turn: Turn, sender: Peer, message: PromiseRequest) -> None:
-    """Only members mint epochs (P8). A listening node promises nothing (P61), and a node without a
-    replica has nothing to promise (P54)."""
+    """Only members may hold epochs (P8). A syncing node promises nothing (P61), nor does one
+    without a replica (P54)."""
     replica = turn.state.replicas.get(message.incarnation)
     if turn.state.syncing:
         return
@@ -129,8 +126,7 @@ def on_promise_response(
     won: dict[Purpose, Callable[[Turn, Replica, PromiseRound], None]],
     lost: dict[Purpose, Callable[[Turn, Replica], None]],
 ) -> None:
-    """Count one answer. With a majority, go on with the purpose of the epoch, unless the epoch was
-    lost meanwhile (P5)."""
+    """Count a response. With a majority, run the epoch's purpose, unless it was lost since (P5)."""
     replica = turn.state.replicas.get(message.incarnation)
     if replica is None or not replica.record.counts(sender):
         return
@@ -157,7 +153,8 @@ def on_promise_response(
     elif _lost(turn, replica, ballot):
         promises.end_round(turn, replica)
         members = len(replica.record.joined)
-        because = f"{len(ballot.granted)} of {members} promised it, one knows of {replica.epochs.reported}"
+        highest = replica.epochs.reported
+        because = f"{len(ballot.granted)} of {members} promised it, one knows of {highest}"
         turn.decide("epoch lost", replica, because, "P1", epoch=ballot.epoch)
         if ballot.purpose in REPAIR and not ballot.again:
             promises.fence(turn, replica, ballot.epoch)
@@ -167,9 +164,9 @@ def on_promise_response(
 
 
 def _lost(turn: Turn, replica: Replica, ballot: PromiseRound) -> bool:
-    """Whether no further answer can bring this epoch. If a machine is gone and the two other
-    members ask for the same epoch, each refuses the other one. If they waited for the third answer,
-    both would do so until the deadline, again and again (F187)."""
+    """Whether no further response can win this epoch. If one node is dead and the other two request
+    the same epoch, they reject each other. Waiting for the third would time out both, repeatedly
+    (F187)."""
     members = {one.peer for one in replica.record.joined}
     missing = members - ballot.statuses.keys()
     few = len(ballot.rejected) > len(members) - replica.record.quorum
@@ -178,14 +175,14 @@ def _lost(turn: Turn, replica: Replica, ballot: PromiseRound) -> bool:
 
 def _others_serve(replica: Replica, ballot: PromiseRound) -> bool:
     """Whether the other members can make the change that the epoch is for. Most purposes need only
-    promises. A changed Raft configuration also needs Raft's agreement, so the others must be a
-    quorum without the member in question (P42, P51), and without one that leaves (F153). A member
-    that returns to the address where the group knows it changes nothing."""
+    promises. A reconfiguration also needs a Raft quorum without the member in question (P42, P51),
+    and without one that leaves (F153). A return to the address that the group knows changes
+    nothing."""
     if ballot.purpose not in ("address", "rebuild", "replace"):
         return True
     if len(replica.record.joined) == 1 or replica.process.raft == replica.process.moved_from:
         return True
-    # The member in question is not ready: it has no process, or no copy.
+    # The member in question is not ready: it has no process, or no data.
     ready = {peer for peer in ballot.granted if ballot.statuses[peer].ready}
     if ballot.left is not None:  # one whose voter has left runs on until a list omits it (F346)
         ready.difference_update(voteless(replica))
@@ -193,7 +190,7 @@ def _others_serve(replica: Replica, ballot: PromiseRound) -> bool:
 
 
 def voteless(replica: Replica) -> list[Peer]:
-    """The members that have a place in the list, and no vote in the Raft group."""
+    """The joined members that are not voters in the Raft configuration."""
     voters, incarnation = replica.process.voters, replica.incarnation
     return [one.peer for one in replica.record.joined if one.node_id(incarnation) not in voters]
 
@@ -204,8 +201,7 @@ def _lose(
     ballot: PromiseRound,
     lost: dict[Purpose, Callable[[Turn, Replica], None]],
 ) -> None:
-    """Spend an epoch that was lost (P3): this node promised it to itself for the round, and nobody
-    can use it now."""
+    """Fence a lost epoch (P3). This node has promised it to itself, and nobody can use it now."""
     promises.fence(turn, replica, ballot.epoch)
     _give_up(turn, replica, ballot, lost)
 
@@ -216,7 +212,7 @@ def _give_up(
     ballot: PromiseRound,
     lost: dict[Purpose, Callable[[Turn, Replica], None]],
 ) -> None:
-    """What the epoch was asked for does not happen now."""
+    """Abandon the operation for which the epoch was requested."""
     if ballot.purpose in lost:
         lost[ballot.purpose](turn, replica)
 

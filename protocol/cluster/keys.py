@@ -1,17 +1,12 @@
-"""API keys, which operators create and revoke, and which every node knows.
+"""API keys, replicated to every node as part of the directory.
 
-Keys are a part of the directory. A key's facts are fixed at birth. Its revocation is never undone,
-and reaches every node that is heard. No key is ever forgotten, so a revoked one cannot come back
-(P23, R36, F87).
+A key is immutable except for its revocation, which is final. No key is ever deleted, so a revoked
+one cannot come back (P23, R36, F87). Such values merge in any order (F20), so even a partitioned
+node can create and revoke keys, without a coordinator. Changes are broadcast, and anti-entropy
+repairs a lost broadcast (:mod:`protocol.cluster.directory_sync`).
 
-Such facts can be merged in any order (F20). So creation and revocation need no coordinator and no
-promise: a node that hears nobody can do both, and its keys are merged as soon as it is heard again.
-The operator's own program makes and shows the text of a key; the engine knows only its digest.
-Nothing here looks at a clock: the gateway that receives a key decides whether it has expired (F21).
-
-Changes are broadcast. A node that missed one has another root in its digest tree than the others.
-So it asks them when it hears the next heartbeat (:mod:`protocol.cluster.directory_sync`). Expired
-keys are kept as well: to forget one safely, all nodes would have to agree on the time.
+The engine knows only a key's digest; the CLI generates its text. Gateways check expiry (F21).
+Expired keys are kept too: to delete one safely, all nodes would have to agree on the time.
 """
 
 from __future__ import annotations
@@ -38,8 +33,8 @@ T = TypeVar("T")
 
 
 def on_create(turn: Turn, order: CreateKey) -> None:
-    """Create a key. It is refused when there are too many keys, when its id is taken (the
-    operator's program then draws another one), and when its values are not valid."""
+    """Create a key. Rejected if it is invalid, there are too many, or its id is taken (the CLI then
+    generates another)."""
     state = turn.state
     try:
         key = ApiKey(
@@ -65,11 +60,8 @@ def on_create(turn: Turn, order: CreateKey) -> None:
         )
     else:
         turn.broadcast(KeyUpdate(key))
-        turn.answer(
-            order.request,
-            None,
-            f"key {key.id} of {key.app} is created, scope {key.scope}{_unreachable(turn, 'learn of')}",
-        )
+        detail = f"key {key.id} of {key.app} is created, scope {key.scope}"
+        turn.answer(order.request, None, detail + _unreachable(turn, "learn of"))
 
 
 def on_revoke(turn: Turn, order: RevokeKey) -> None:
@@ -89,8 +81,7 @@ def on_revoke(turn: Turn, order: RevokeKey) -> None:
 
 
 def _unreachable(turn: Turn, will: str) -> str:
-    """The nodes that the news cannot reach now. An operator who revokes a key needs to know them
-    (R61)."""
+    """Names the nodes that are down. An operator who revokes a key needs to know them (R61)."""
     down = [peer for peer in turn.state.known if not is_live(turn, peer)]
     return f"; not heard now, and to {will} it once they are: {', '.join(down)}" if down else ""
 
@@ -162,7 +153,7 @@ def notify_worker(turn: Turn, worker: int) -> None:
 
 
 def load(state: NodeState, rows: list[ApiKey]) -> None:
-    """Take over the keys that an earlier process stored."""
+    """Load the keys that an earlier process stored."""
     for key in rows:
         digest.replace_key(state, key)
         state.keys[key.digest] = key

@@ -1,18 +1,14 @@
-"""Which nodes are known, and so count for majorities.
+"""The set of nodes over which majorities are counted.
 
-Only heartbeats of this cluster are looked at, so two clusters never become one (P60). The number of
-known nodes falls only when an operator retires one, which is final (P64).
+A node is *known* once its own heartbeat, or a node whose store is whole, names it. It has *joined*
+once its store was whole, because only then can it have taken part in a decision (P61). A node whose
+store is not whole cannot make others known, so a new node's configuration never spreads. Only this
+cluster's heartbeats count, so two clusters never merge (P60).
 
-A node is *known* as soon as its own heartbeat, or a node whose store is whole, names it. From then
-on majorities count it. It has *joined* once its store was whole, because only then can it have
-taken part in any decision (P61). A node whose own store is not whole cannot make others known. So
-what a fresh node was configured with, or learned from another fresh node, never spreads.
-
-The set of retired nodes only grows. So two operators who retire nodes on two nodes at once, in any
-order, end with the same set. Retirement does not wait for a majority, because the nodes that are
-gone may have been one (F33). For the same reason an operator who retires a node that still runs,
-out of reach, splits the cluster by hand. A node that learns that it was retired stops; no other
-node hears it any more anyway. If two nodes retire each other, at most one goes on.
+The set shrinks only when an operator retires a node (P64). Retired nodes form a grow-only set, so
+concurrent retirements converge. Retirement needs no majority, because the dead nodes may have been
+one (F33). So retiring a node that is only partitioned splits the cluster. A retired node is
+ignored, and stops when it learns of it. If two nodes retire each other, at most one goes on.
 """
 
 from __future__ import annotations
@@ -36,8 +32,7 @@ def majority(of: int) -> int:
 
 
 def count(turn: Turn) -> None:
-    """Compute the nodes that majorities count: this node, those in the configuration and all that
-    became known, without the retired ones."""
+    """Recompute ``state.known``: this node, the configured and the learned, without the retired."""
     state = turn.state
     state.known = tuple(sorted({turn.me, *state.config.known, *state.nodes} - state.retired))
 
@@ -48,9 +43,8 @@ def joined(turn: Turn) -> set[Peer]:
 
 
 def may_have_voted(turn: Turn) -> set[Peer]:
-    """Those joined nodes that count for a node that is joining. A node is left out if it answered
-    that it was joining itself, and nobody knows an earlier store of it. It knows this node since
-    then, and counts it (P61)."""
+    """The joined nodes that count for a syncing node. One is left out if it responded that it is
+    joining too, and no earlier store of it is known. It has counted this node since then (P61)."""
     nodes, unjoined = turn.state.nodes, turn.state.unjoined
     never = {
         peer
@@ -65,13 +59,11 @@ def may_have_voted(turn: Turn) -> set[Peer]:
 
 
 def admit(turn: Turn, sender: Peer, beat: Heartbeat) -> bool:
-    """Make the sender known, and the nodes that it knows, durably. Returns whether the sender is to
-    be heard."""
+    """Durably add the sender and the nodes that it knows. Returns whether to accept its
+    heartbeat."""
     because = f"{sender} knows that an operator retired it"
     if turn.me in beat.retired:
-        retire(
-            turn, turn.me, because=because
-        )  # it does not matter which node says so: the others do not hear this one any more
+        retire(turn, turn.me, because=because)  # whoever reports it: the others now ignore us
     if sender in turn.state.retired:
         return False
     if beat.retired:
@@ -107,8 +99,8 @@ def _note(turn: Turn, peer: Peer, has_joined: bool) -> bool:
 
 
 def counted(turn: Turn) -> tuple[KnownNode, ...]:
-    """The other nodes that this one counts, as a part of its answer: a separate message could be
-    lost (P11, P61)."""
+    """The other known nodes, for use inside a response: a separate message could be lost (P11,
+    P61)."""
     nodes = turn.state.nodes
     return tuple(
         [
@@ -119,14 +111,13 @@ def counted(turn: Turn) -> tuple[KnownNode, ...]:
 
 
 def may_join(turn: Turn, peer: Peer) -> None:
-    """Treat a known peer as joined, because this node answers it. The answer may make its store
-    whole, whether or not anybody hears the peer say so."""
+    """Treat a peer as joined because this node responds to it. The response may make its store
+    whole, and the heartbeat that says so may be lost."""
     _note(turn, peer, True)
 
 
 def add_known(turn: Turn, named: tuple[KnownNode, ...]) -> tuple[Peer, ...]:
-    """Count from now on the nodes that the sender of an answer counts. Returns those that were not
-    known here."""
+    """Add the nodes that a response names. Returns those that are new here."""
     state = turn.state
     new: list[Peer] = []
     for one in named:
@@ -146,8 +137,8 @@ def add_known(turn: Turn, named: tuple[KnownNode, ...]) -> tuple[Peer, ...]:
 
 
 def counts(turn: Turn, peer: Peer, life: int) -> bool:
-    """Whether a majority counts an answer that the peer gave with this store. It does not once the
-    peer was retired, or has lost that store and the promises in it (P62)."""
+    """Whether a response from this life of the peer's store counts for a majority. It does not once
+    the peer is retired, or has lost that store and its promises (P62)."""
     row = turn.state.nodes.get(peer)
     return peer in turn.state.known and (row is None or life >= row.life)
 
@@ -155,21 +146,20 @@ def counts(turn: Turn, peer: Peer, life: int) -> bool:
 def write(turn: Turn, row: Known) -> None:
     before = turn.state.nodes.get(row.peer)
     if before is not None and 0 < before.life < row.life:
-        # The peer lost its store, and has forgotten that this node asked it. So it would not name
-        # this node to the next one that asks.
+        # The peer has lost its store, so it would no longer name this node to the next requester.
         turn.state.synced.discard(row.peer)
     turn.state.nodes[row.peer] = row
     turn.write(f"known/{row.peer}", row)
 
 
 def quorum_lost(state: NodeState, record: Record, without_data: tuple[Peer, ...] = ()) -> bool:
-    """Whether so many members of a database are retired, or are ``without_data`` a copy, that the
-    others are no majority. Then it can never serve or change again (F67, F298)."""
+    """Whether the members that are neither retired nor ``without_data`` are too few for a quorum.
+    Then the database can never serve or change again (F67, F298)."""
     return not enough({*record.peers}.difference(state.retired, without_data), record)
 
 
 def trusted_gateways(turn: Turn) -> tuple[bytes, ...]:
-    """The certificates of the other nodes' gateways, from those nodes' signed heartbeats."""
+    """The fingerprints of the other nodes' gateways, from their signed heartbeats."""
     views = turn.state.peers
     return tuple(
         sorted({views[peer].fingerprint for peer in turn.state.known if peer in views} - {b""})
@@ -177,8 +167,7 @@ def trusted_gateways(turn: Turn) -> tuple[bytes, ...]:
 
 
 def retire(turn: Turn, *peers: Peer, because: str) -> None:
-    """Remove these nodes from everything that is counted, for good. This node stops if it is one of
-    them."""
+    """Remove these nodes permanently. This node stops if it is one of them."""
     state = turn.state
     new = [peer for peer in sorted(set(peers)) if peer not in state.retired]
     for peer in new:
@@ -197,20 +186,14 @@ def retire(turn: Turn, *peers: Peer, because: str) -> None:
 
 
 def halt_if_retired(turn: Turn) -> None:
-    """Also at each later start: a supervisor starts a node again that has ended."""
+    """Also called at boot, because a supervisor may restart a retired node."""
     if turn.me in turn.state.retired:
-        turn.act(
-            Halt(
-                "an operator retired this node: its peer id is never heard again in "
-                "this cluster (P64)"
-            )
-        )
+        turn.act(Halt("an operator retired this node: its peer id cannot rejoin the cluster (P64)"))
 
 
 def on_retire(turn: Turn, order: Retire) -> None:
-    """An operator's command to retire a node. It is refused for this very node, which could not
-    spread the news. It is also refused for an unknown peer, because otherwise nobody would notice a
-    mistyped id."""
+    """An operator retires a node. Rejected for this node itself, which could not announce it, and
+    for an unknown peer, so that a mistyped id is noticed."""
     state, peer = turn.state, order.peer
     if peer == turn.me:
         turn.answer(

@@ -1,10 +1,9 @@
-"""Which nodes are alive, as this node hears them.
+"""The failure detector: heartbeats, and who may coordinate.
 
-Only heartbeats say that a node lives, never the state of a connection. Each peer has a last-seen
-time, and after three missed heartbeats it is not heard any more (R45). A coordinator must hear a
-majority and be heard by one, so nobody waits for a node that is deaf (F75). A gateway is believed
-only with the certificate that its node has signed for (F93). Heartbeats of another cluster are
-refused (P60).
+Only heartbeats show that a node is live, never the state of a connection. After three missed ones
+it is down (R45). A coordinator must reach a majority in both directions, so nobody waits for a node
+behind a one-way partition (F75). A gateway is trusted only with the certificate in its node's
+signed heartbeat (F93). Heartbeats of another cluster are rejected (P60).
 """
 
 from __future__ import annotations
@@ -20,7 +19,7 @@ from protocol.wire.messages import AwayNode, Heartbeat
 
 
 def is_live(turn: Turn, peer: Peer) -> bool:
-    """Whether this node has heard ``peer`` within the health threshold. It always hears itself."""
+    """Whether ``peer`` is this node, or its last heartbeat is recent enough."""
     state = turn.state
     config = state.config
     if peer == config.peer:
@@ -33,8 +32,8 @@ def is_live(turn: Turn, peer: Peer) -> bool:
 
 
 def eligible(turn: Turn, peer: Peer) -> bool:
-    """Whether ``peer`` may coordinate: it may promise, hears a majority of the known nodes, and is
-    heard by a majority, as far as this node knows."""
+    """Whether ``peer`` may coordinate, as far as this node knows: it may promise, a majority of the
+    known nodes is live for it, and it is live for a majority."""
     known, peers, me = turn.state.known, turn.state.peers, turn.me
     if not is_live(turn, peer) or (turn.state.syncing if peer == me else peers[peer].syncing):
         return False
@@ -43,7 +42,7 @@ def eligible(turn: Turn, peer: Peer) -> bool:
     its_view = peers[peer].reachable if peer != me else live
     if sum([one == peer or one in its_view for one in known]) < needed:
         return False
-    # ``peer`` itself is heard; so it counts as heard by this node, and by itself.
+    # ``peer`` itself is live, so both this node and ``peer`` count as reaching it.
     return sum([one in (peer, me) or peer in peers[one].reachable for one in live]) >= needed
 
 
@@ -85,9 +84,8 @@ def _awaited(turn: Turn) -> tuple[AwayNode, ...]:
 
 
 def _note_away(turn: Turn, sender: Peer, beat: Heartbeat) -> None:
-    """Remember until when the sender is away, and others of which it knows. A node that was
-    restarted has forgotten who said goodbye to it. So it believes the others, as long as it has not
-    heard that node itself (R68)."""
+    """Record the planned stops of the sender and of others. A restarted node has forgotten them, so
+    it trusts its peers' reports until it gets a heartbeat from the node itself (R68)."""
     away = turn.state.away
     if not beat.away:
         away.pop(sender, None)
@@ -110,9 +108,8 @@ def beat(turn: Turn, _key: str = "") -> None:
 
 
 def introduce(turn: Turn, coordinator: Peer) -> None:
-    """A coordinator ignores answers from nodes that it does not know. So send it a heartbeat first,
-    on the same stream. If the heartbeat is lost, only this node's vote is lost: the nodes to count
-    are in the answer itself (P11)."""
+    """A coordinator ignores unknown nodes, so send it a heartbeat first, on the same stream. If
+    that is lost, only this node's vote is: the nodes to count are in the response itself (P11)."""
     view = turn.state.peers.get(coordinator)
     if coordinator != turn.me and (view is None or not view.known.issuperset(turn.state.nodes)):
         turn.send(coordinator, heartbeat(turn))
@@ -124,12 +121,11 @@ def on_connected(turn: Turn, peer: Peer) -> None:
 
 
 def on_heartbeat(turn: Turn, sender: Peer, beat: Heartbeat) -> bool:
-    """Note what the sender reports. Returns whether the sender is to be heard: it is of this
-    cluster and not retired."""
+    """Record a heartbeat. Returns False if the sender is of another cluster, or is not admitted."""
     if beat.cluster != turn.state.config.cluster:
         rejected = turn.state.rejected_peers
         if sender not in rejected and len(rejected) < limits.KNOWN_NODES:
-            rejected.add(sender)  # logged once: a stranger's heartbeats must not fill the log
+            rejected.add(sender)  # logged once: foreign heartbeats must not fill the log
             turn.decide(
                 "heartbeat refused", None, f"it is of cluster {beat.cluster!r}", "P60", peer=sender
             )
@@ -157,7 +153,7 @@ def on_heartbeat(turn: Turn, sender: Peer, beat: Heartbeat) -> bool:
         turn.state.retired & (before.reachable - set(beat.reachable))
         or beat.decommissioning > before.decommissioning
     ):
-        # The sender is out of service, or one node more knows that a machine is gone (P50).
+        # The sender is decommissioning, or one more node agrees that a machine is dead (P50).
         turn.after("repairs", "", 0)
     if beat.fingerprint != (before.fingerprint if before is not None else b""):
         turn.act(TrustGateways(None, known_nodes.trusted_gateways(turn)))

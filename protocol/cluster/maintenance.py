@@ -1,13 +1,9 @@
-"""How an operator takes a machine out of service (R68).
+"""Planned stops and decommissioning (R68).
 
-*For a while*: a node that is told to stop says goodbye. The others wait for it, and do not replace
-it before ``maintenance`` is over.
-
-*For good*: the node drains. It becomes a member of no further database, and other nodes take its
-place in those that it has (:mod:`protocol.membership.observe`). It goes on serving its clients, so
-nobody notices. Once it is a member of nothing, it can be stopped and retired.
-
-Both are said by the node itself, in its heartbeats. So no two nodes can disagree on it.
+A node that shuts down announces it, and is not replaced before ``maintenance`` is over. A node that
+is being decommissioned gets no new replicas, and others take over those that it has
+(:mod:`protocol.membership.observe`). It keeps serving clients, and can be retired once it is empty.
+Only the node itself declares either, in its heartbeats, so no two nodes can disagree.
 """
 
 from __future__ import annotations
@@ -25,12 +21,11 @@ def on_stopping(turn: Turn, _stopping: Stopping) -> None:
 
 
 def expected(turn: Turn, peer: Peer) -> bool:
-    """Whether this peer has said goodbye, and may still be back in time."""
+    """Whether this peer is in a planned stop, and may still be back in time."""
     return turn.now < turn.state.away.get(peer, 0)
 
 
 def is_decommissioning(turn: Turn, peer: Peer) -> bool:
-    """Whether an operator takes this node out of service."""
     if peer == turn.me:
         return turn.state.decommissioning
     view = turn.state.peers.get(peer)
@@ -54,7 +49,7 @@ def on_decommission(turn: Turn, order: Decommission) -> None:
 
 
 def on_order(turn: Turn, message: DecommissionOrder) -> None:
-    """What an operator has said on another node, or on this one."""
+    """Apply an operator's command, from this or another node."""
     if message.begin == turn.state.decommissioning:
         return
     turn.state.decommissioning = message.begin

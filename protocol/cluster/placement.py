@@ -1,4 +1,4 @@
-"""Ranks nodes for a replica: at a creation, a replacement, a drain or a resize.
+"""Ranks nodes for a replica: at a creation, a replacement, a decommission or a resize.
 
 :func:`rank` is the only ranking (decision 0050). It uses what the deciding node knows already:
 replica counts from its directory, zones and bytes from heartbeats, and ``room`` from the offers.

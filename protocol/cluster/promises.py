@@ -1,8 +1,7 @@
-"""Promises: which epoch of a database this member has given away, and to which coordinator.
+"""A member's side of epochs: which one it has promised, and to which coordinator.
 
-A member promises an epoch durably, to the *first* coordinator that asks (P1). It *spends* an epoch
-by promising it to nobody (P3). So each epoch has at most one writer, and a spent epoch has none
-(P5).
+A member durably promises an epoch to the *first* coordinator that requests it (P1). It *fences* an
+epoch by promising it to nobody (P3). So an epoch has at most one writer, a fenced one none (P5).
 """
 
 from __future__ import annotations
@@ -25,8 +24,7 @@ def _raise(turn: Turn, replica: Replica, epoch: int, holder: Peer) -> None:
 
 
 def promise(turn: Turn, replica: Replica, epoch: int, to: Peer) -> bool:
-    """Promise ``epoch`` to ``to``, unless this epoch or a higher one is promised already. The same
-    question gets the same answer again (P1)."""
+    """Promise ``epoch`` to ``to``, unless it or a higher one is taken. Idempotent (P1)."""
     if epoch == replica.epochs.promise.epoch:
         return replica.epochs.promise.holder == to
     if epoch < replica.epochs.promise.epoch:
@@ -36,8 +34,7 @@ def promise(turn: Turn, replica: Replica, epoch: int, to: Peer) -> bool:
 
 
 def fence(turn: Turn, replica: Replica, epoch: int) -> None:
-    """Raise this member's promise to ``epoch`` in nobody's favour. If the epoch was promised to a
-    coordinator, that coordinator can no longer write in it (P3)."""
+    """Promise ``epoch`` to nobody. A coordinator that held it can no longer write in it (P3)."""
     if epoch > replica.epochs.promise.epoch or (
         epoch == replica.epochs.promise.epoch and replica.epochs.promise.holder != NOBODY
     ):
@@ -45,15 +42,12 @@ def fence(turn: Turn, replica: Replica, epoch: int) -> None:
 
 
 def next_version(turn: Turn, replica: Replica, epoch: int) -> Version | None:
-    """The version under which this node may write the record in ``epoch``, or None when the epoch
-    no longer belongs to it (P5).
+    """The version under which this node may write the record in ``epoch``. None if the epoch is
+    lost: it is fenced, a higher one is promised here, or the record was written in one (P5).
 
-    It loses the epoch when it was spent, when a higher one is promised here, or when others
-    promised a higher one and the record has been written in that one since.
-
-    An only member whose store was rolled back may have promised itself epochs that it no longer
-    knows. So it writes in a new generation for each life of its store. That is above all that it
-    may have written before (P62)."""
+    A sole member whose store was rolled back may have forgotten epochs that it promised to itself.
+    So it writes in a new generation for each life of its store, above all its earlier writes (P62).
+    """
     if replica.epochs.promise != EpochPromise(replica.incarnation, epoch, turn.me):
         return None
     current = replica.record.version

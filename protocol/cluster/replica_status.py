@@ -1,8 +1,8 @@
-"""How a member stands with a database, as it reports it to nodes that are behind.
+"""Reports a replica's status to nodes that are behind.
 
-Every refusal contains the promised epoch, the instance's state and the newest record (P4). So does
-the answer to anything stale: a commit, proposal, abort, intent, report or record of an epoch that
-is over. So a node that acts on old knowledge learns the new state at once.
+Every rejection carries the promised epoch, the replica's state and the newest record (P4). So does
+the response to any message of a past epoch. A node that acts on stale state thus catches up at
+once.
 """
 
 from __future__ import annotations
@@ -14,10 +14,9 @@ from protocol.turn import Turn
 from protocol.wire.messages import Dropped, ReplicaStatus
 
 ABSENT = "absent"
-"""Stands in place of a state: the record names this node as a member, but nothing of the database
-is or can be started there (P54)."""
+"""In place of a state: this node is a member, but has no replica and can start none (P54)."""
 DROP_PREPARED = "withdrawn"
-"""An operator drops the database, and this member has ended its rqlited for that (R8)."""
+"""In place of a state: this member has stopped its rqlited for a drop (R8)."""
 RUNNING = ("active", "idle", "waking", "replacing")
 
 
@@ -41,7 +40,7 @@ def of(replica: Replica) -> ReplicaStatus:
 
 
 def known(turn: Turn, incarnation: str) -> ReplicaStatus | None:
-    """How this node stands with a database, also if it has only its record."""
+    """This node's status for a database, even if it has only the record."""
     replica = turn.state.replicas.get(incarnation)
     if replica is not None:
         return of(replica)
@@ -52,8 +51,8 @@ def known(turn: Turn, incarnation: str) -> ReplicaStatus | None:
 
 
 def send(turn: Turn, to: Peer, incarnation: str) -> None:
-    """Answer ``to``, whose message is out of date. A node does not answer itself, nor about a
-    database of which it knows nothing. If it knows that the database was dropped, it says so."""
+    """Respond to a stale message of another node with the status or ``Dropped``, if either is
+    known."""
     if to == turn.me:
         return
     if (own := known(turn, incarnation)) is not None:

@@ -1,22 +1,17 @@
-"""Recognises a store that was rolled back, and regains the promises that it lost.
+"""Detects that this node's store was rolled back (restored, cloned or lost), and recovers from it.
 
-A store goes back when it is restored from an older copy, cloned or lost. Peers durably remember the
-newest state of each other's stores, and report it (*echo*) to a node whose store is behind. That
-node takes a new store id. It promises again for a database only after *every* other member has
-reported what it promised (P62, F27, F32).
+Peers durably remember the newest state of each other's stores, and notify a node whose store is
+behind. That node takes a new store id. It promises again for a database only after *every* other
+member has reported its own promises (P62, F27, F32). A coordinator promises an epoch to itself
+first, so the holder of a lost promise reports an epoch at least as high. Promises of names come
+with the directories (:mod:`protocol.cluster.directory_sync`).
 
-What is compared is how far a store has come: which store of its peer it is (its *life*) and, for
-each process on it, in how many steps it promised anything, births included. One count alone would
-not be enough: a restored copy counts on from its old value, and soon reaches the same count with
-other promises. So a store durably remembers its last processes and how far each came, and every
-heartbeat contains that. If a peer remembers more of one of these processes than the store itself
-does, the store was rolled back, however far it has come since. Only promises made after the last
+A store's state is its *life* (it is the n-th store of its peer) and, for each process on it, the
+number of steps that promised or created anything. One counter would not do: a restored store counts
+on from its old value, and soon reaches the same count with other promises. So every heartbeat
+carries the counts of the last processes. If a peer remembers a higher count for one of them, the
+store was rolled back, however far it has advanced since. Only promises made after the last
 heartbeat that reached any peer can be lost unnoticed.
-
-*Every* other member must report, for this reason: a coordinator promises an epoch to itself before
-it asks anybody. So the coordinator that holds a forgotten promise reports an epoch that is at least
-as high. Promises of names come with the directories, to every node whose store is not whole
-(:mod:`protocol.cluster.directory_sync`).
 """
 
 from __future__ import annotations
@@ -43,8 +38,7 @@ from protocol.wire.rows import Forgotten, Known, ProcessMark
 
 
 def behind(report: Heartbeat | SyncRequest | NodeState, newest: Known | RollbackNotice) -> bool:
-    """Whether a store that describes itself as ``report`` was once further, as ``newest`` remembers
-    it."""
+    """Whether the store of this ``report`` is behind the ``newest`` state known of it."""
     if report.life != newest.life:
         return report.life < newest.life
     if newest.store not in ("", report.store):
@@ -72,8 +66,7 @@ def note(turn: Turn, sender: Peer, report: Heartbeat | SyncRequest) -> bool:
 
 
 def on_rollback_notice(turn: Turn, sender: Peer, notice: RollbackNotice) -> bool:
-    """Returns whether this store was rolled back. If so, nothing that it promised, made or knew is
-    relied upon any more (P62)."""
+    """Returns whether this store was rolled back. If so, none of its state is trusted (P62)."""
     state = turn.state
     if not behind(state, notice):
         return False
@@ -121,8 +114,8 @@ def _on_rollback(turn: Turn, life: int, because: str) -> None:
         endings.end_creation(turn, creation)
     for replica in state.replicas.values():
         # Everything that rests on the promises of this store ends: rounds, votes, and the sleeps
-        # that this node coordinates. By this old copy some coordinator, perhaps this node itself,
-        # holds the highest promise, but it may have lost it since. So that epoch is spent.
+        # that this node coordinates. By this old state some coordinator, perhaps this node itself,
+        # holds the highest promise, but it may have lost it since. So that epoch is fenced.
         endings.end_all(turn, replica)
         promises.fence(turn, replica, replica.epochs.promise.epoch)
         forget(turn, replica)
@@ -130,8 +123,7 @@ def _on_rollback(turn: Turn, life: int, because: str) -> None:
 
 
 def forget(turn: Turn, replica: Replica) -> None:
-    """The store was rolled back or lost, so this node no longer knows what it promised for this
-    database."""
+    """Mark this node's promises for the database as lost."""
     turn.state.forgotten[replica.incarnation] = {}
     replica.gate.readers.pristine = None  # it may have run since, and forgotten that too
     turn.write(f"forgotten/{replica.incarnation}", Forgotten(replica.incarnation))
@@ -139,21 +131,19 @@ def forget(turn: Turn, replica: Replica) -> None:
 
 
 def rejoined(turn: Turn, replica: Replica) -> None:
-    """This node has joined the database again, under a newer stamp of the members. It refuses
-    everyone who asks under an older stamp, so its lost promises do not matter any more (P1,
-    P62)."""
+    """This node has rejoined under a newer stamp of the members. It rejects requests with an older
+    stamp, so its lost promises no longer matter (P1, P62)."""
     if replica.incarnation in turn.state.forgotten:
         _unmark(turn, replica.incarnation)
 
 
 def may_promise(turn: Turn, incarnation: str) -> bool:
-    """Whether this node may promise anything for this database. It may not while it does not know
-    its own earlier promises."""
+    """False while this node's earlier promises for the database are lost."""
     return incarnation not in turn.state.forgotten
 
 
 def request_lost_promises(turn: Turn, _key: str = "") -> None:
-    """Ask all other members for the lost promises, until each has answered."""
+    """Request the other members' highest promises, until each has responded."""
     state = turn.state
     missing: dict[Peer, list[str]] = {}
     for incarnation in list(state.forgotten):
@@ -174,8 +164,7 @@ def request_lost_promises(turn: Turn, _key: str = "") -> None:
 
 
 def on_lost_promises_request(turn: Turn, sender: Peer, message: LostPromisesRequest) -> None:
-    """Report the epochs that this member has promised or seen in use. It leaves out databases for
-    which it has lost its own promises."""
+    """Report the highest epochs promised or seen in use, except where our own promises are lost."""
     highest: list[HighestPromise] = []
     for incarnation in message.incarnations:
         replica = turn.state.replicas.get(incarnation)
@@ -206,9 +195,8 @@ def on_lost_promises_response(turn: Turn, sender: Peer, message: LostPromisesRes
 
 
 def _complete(turn: Turn, replica: Replica) -> bool:
-    """Promise again, once every other member that has a say has reported, and this node no longer
-    listens. Everything up to the highest reported epoch is spent, so a new promise is above all
-    that were ever given (P3)."""
+    """Resume promising once every other joined member has reported, and syncing is over. The
+    highest reported epoch is fenced, so a new promise is above all that were ever given (P3)."""
     epochs = turn.state.forgotten[replica.incarnation]
     own = replica.record.member(turn.me)
     if turn.state.syncing or own is None:
@@ -217,7 +205,7 @@ def _complete(turn: Turn, replica: Replica) -> bool:
         if {one.peer for one in replica.record.joined} - {turn.me} - epochs.keys():
             return False
         if replica.needs_copy and (not own.raft or own.join != replica.membership.joining):
-            return False  # a newcomer has no say before it is ordered to join (P6)
+            return False  # a candidate does not count before it is ordered to join (P6)
     epoch = (
         max(replica.record.version.epoch, *epochs.values())
         if epochs
@@ -237,9 +225,8 @@ def _complete(turn: Turn, replica: Replica) -> bool:
 
 def _half(record: Record, own: Member, reported: Collection[Peer]) -> bool:
     """Whether the number of members is even, and half of them have reported. Any two majorities of
-    an even number have two members in common, so one of them may forget what it has promised. The
-    number is even while a member joins beside the others, and if one of those fails just then, the
-    database needs the new one's say (F170)."""
+    an even number share two members, so one may forget its promises. The number is even while a
+    member joins, and if another fails just then, the database needs the new one's vote (F170)."""
     joined = [one.peer for one in record.joined]
     others = sum([peer in reported for peer in joined])
     return own.raft != 0 and len(joined) % 2 == 0 and 2 * others >= len(joined)

@@ -1,19 +1,16 @@
 """Stops two processes that run under one peer id (P63).
 
-Each process draws a name of its own, and its heartbeats carry it. Neither of the two receives the
-other's heartbeats, because the network drops messages with one's own signature. So their peers
-report it: a peer that hears one process, then another one, then the first again, broadcasts that.
-The node concerned takes the other process for its *twin*, and names it in its heartbeats from then
-on.
+Each process puts a random id in its heartbeats. Neither receives the other's, because the network
+drops messages with one's own signature. So a peer that sees one process, another, and the first
+again broadcasts that. The node concerned then names the other as its *twin* in its heartbeats.
 
-A heartbeat of a dead predecessor may arrive at any time, however late. So a report of another
-process proves nothing. But a process that *names this very one* as its twin was alive after this
-one had begun to speak. No delay, repetition or reordering can produce that, and no fast restart
-looks like it. The first of the two that learns that it is named sends one more heartbeat, which
-names the other, and stops. So the other one is named too, and stops.
+A report alone proves nothing, because a dead predecessor's heartbeat may arrive arbitrarily late.
+But a process that *names this one* as its twin was alive after this one started. No delay,
+duplication, reordering or fast restart can produce that. The first process to learn that it is
+named sends one more heartbeat, which names the other, and stops. So the other stops too.
 
-A peer that lies can stop a node in this way. It could also stop the node by retiring it: every node
-that holds the cluster's secret is trusted that far.
+A lying peer can stop a node this way. It could also retire it: every holder of the cluster's secret
+is trusted that far.
 """
 
 from __future__ import annotations
@@ -27,9 +24,8 @@ from protocol.wire.messages import Heartbeat, Twin
 
 
 def monitor(turn: Turn, sender: Peer, beat: Heartbeat, before: PeerView | None) -> None:
-    """Broadcast a report if an earlier process of this peer speaks again, or if its process now
-    names another twin. Remember the peer's last two processes. ``before`` is what was known of the
-    peer."""
+    """Track the peer's last two processes. Broadcast a report if the former one reappears, or the
+    current one names a new twin. ``before`` is the peer's previous heartbeat."""
     if before is None:
         return
     goes_on = before.process == beat.process

@@ -56,8 +56,7 @@ class Header:
     version: str
     """The name of that program's version, for people."""
     wall: int
-    """The moment of recording, as Unix time (µs). ``clock`` is the same moment on the clock of the
-    inputs (µs)."""
+    """When it was recorded, in Unix µs. ``clock`` is the same moment on the inputs' clock."""
     clock: int
     follows: int
     """The number of the segment before this one, or 0 when a new process began."""
@@ -88,13 +87,11 @@ _encode_effects: Final = cast("Encode", encoder(Effects))
 SHAPE: Final = hashlib.blake2b(
     "\n".join(spelled(kind) for kind in (Checkpoint, Step, Effects)).encode(), digest_size=8
 ).digest()
-"""A digest of every class that a recording may contain, down to the last field. This program cannot
-read a recording of another shape."""
+"""A digest of every class and field that a recording may contain. Other shapes are unreadable."""
 
 
 def _decoded(kind: type, data: bytes, what: str) -> Any:
-    """A value of this class. Its decoder is made for the first one: a node that only records needs
-    none, and starts faster."""
+    """Decode a value. The decoder is built lazily, so a node that only records starts faster."""
     try:
         return decoder(kind)(loads(data))
     except (ValueError, AssertionError, TypeError) as error:
@@ -110,8 +107,7 @@ def checkpoint(node: Node) -> bytes:
 
 
 def restored(data: bytes) -> Node:
-    """An engine that continues exactly as the one would have from which :func:`checkpoint` was
-    taken. Raises :class:`RecordingError`."""
+    """The engine of a :func:`checkpoint`, ready to continue. Raises :class:`RecordingError`."""
     found: Checkpoint = _decoded(Checkpoint, data, "the checkpoint")
     return Node.resumed(found.state, found.now)
 
@@ -186,8 +182,7 @@ def _check(chain: bytes, payload: bytes) -> bytes:
 
 @frozen
 class Segment:
-    """A segment that was read and checked. ``torn`` is the number of bytes of a last frame that a
-    crash cut off."""
+    """A validated segment. ``torn``: the bytes of a last frame that a crash cut off."""
 
     header: Header
     state: bytes
@@ -204,8 +199,7 @@ class Segment:
 
 
 def read(data: bytes) -> Segment:
-    """The segment in these bytes. All of them are checked before anything is replayed. Raises
-    :class:`RecordingError`."""
+    """Parse a segment, and validate all its checksums. Raises :class:`RecordingError`."""
     if not data.startswith(MAGIC):
         if MAGIC.startswith(data):
             raise EmptySegment("a crash came before its first step")

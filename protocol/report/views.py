@@ -1,7 +1,6 @@
-"""What an operator sees of a node.
+"""Immutable snapshots of a node's state, for the status, the CLI and the console.
 
-These are copies, never the state itself. What is wrong is put into words by
-:mod:`protocol.report.advice`.
+:mod:`protocol.report.advice` puts problems into words.
 """
 
 from __future__ import annotations
@@ -24,10 +23,9 @@ from protocol.wire.records import ApiKey, Member, Record, Scope, Seal, enough
 
 @frozen
 class PeerStatus:
-    """One known node, as this node sees it. ``last_seen``: µs since its last heartbeat, or None if
-    this process has received none. ``databases``: of how many it is a
-    member. ``decommissioning``: an operator takes it out of service. ``maintenance``: it was
-    stopped on purpose, and nobody replaces it for so many microseconds."""
+    """One known node. ``last_seen``: µs since its last heartbeat, or None if this process has had
+    none. ``databases``: of how many it is a member. ``maintenance``: µs left of its planned
+    stop."""
 
     peer: Peer
     me: bool
@@ -43,9 +41,8 @@ class PeerStatus:
 
 @frozen
 class NodeView:
-    """One node. ``awake`` is the number of databases that count against ``max_databases`` (F49).
-    ``lacking``: of so many it is a member without a complete copy. ``advice`` lists what is wrong,
-    each with what to do about it (R61, F33)."""
+    """One node. ``awake``: the databases that count against ``max_databases`` (F49). ``lacking``:
+    its missing or incomplete replicas. ``advice``: what is wrong, and what to do (R61, F33)."""
 
     peer: Peer
     cluster: str
@@ -94,8 +91,7 @@ class DatabaseView:
 
 @frozen
 class KeyView:
-    """One API key. ``expires`` is in Unix seconds, 0 for never. ``store`` is that of the node that
-    created the key."""
+    """One API key. ``expires``: Unix seconds, 0 for never. ``store``: where it was created."""
 
     id: str
     name: str
@@ -159,8 +155,8 @@ def _peer(turn: Turn, peer: Peer, databases: int) -> PeerStatus:
 
 
 def scarce(state: NodeState, now: int) -> frozenset[str]:
-    """The databases of which no majority of the members is heard. An old copy in the trash may be
-    all that is left of them, so it is not deleted yet (F80)."""
+    """The databases without a live quorum. Their data in the trash may be all that is left of them,
+    so it is not deleted yet (F80)."""
     turn = Turn(state, now)
     without = (
         group.records
@@ -171,7 +167,7 @@ def scarce(state: NodeState, now: int) -> frozenset[str]:
 
 
 def replicas(state: NodeState) -> tuple[DatabaseView, ...]:
-    """The databases that this node hosts, sorted by internal name."""
+    """The databases with a replica on this node, sorted by internal name."""
     views = [_database(one.record, one) for one in state.replicas.values()]
     return tuple(sorted(views, key=lambda view: view.internal))
 
@@ -204,6 +200,7 @@ def directory(state: NodeState, records: Iterable[Record]) -> tuple[DatabaseView
 
 
 def _database(record: Record, here: Replica | None) -> DatabaseView:
+    conflict = record.phase == "quarantined"
     return DatabaseView(
         app=record.creation.app,
         name=record.creation.name,
@@ -224,10 +221,6 @@ def _database(record: Record, here: Replica | None) -> DatabaseView:
         open=here.gate.open if here else False,
         waiting=len(here.waiters) if here else 0,
         sleep_after=record.preference.sleep_after,
-        error=here.error
-        if here
-        else str(advice.quarantined(record))
-        if record.phase == "quarantined"
-        else "",
+        error=here.error if here else str(advice.quarantined(record)) if conflict else "",
         decisions=tuple(here.decisions) if here else (),
     )

@@ -1,1 +1,5 @@
-"""The state of one node, as plain values."""
+"""What a node holds in memory, as plain values. Begin with ``node`` and ``replica``.
+
+``rounds`` has the requests in flight, ``catalog`` the directory's indexes, ``clocks`` its causal
+context. ``durable`` lists what must be on disk.
+"""

@@ -1,8 +1,7 @@
-"""The causal context of the directory: which births this node has seen.
+"""The causal context of the directory: which creations this node has seen.
 
-A context covers exactly the births that were seen, as a vector clock plus the exceptions above a
-gap (P20). So a node can tell a dropped database from one that it has never seen: *seen but absent
-means dropped*.
+It is a version vector with exceptions (P20). It distinguishes a dropped database from an unknown
+one without tombstones: *seen but absent means dropped*.
 """
 
 from __future__ import annotations
@@ -19,9 +18,8 @@ from protocol.wire.rows import Seen
 
 @define
 class Context:
-    """A compact set of dots. For each store id it keeps the runs of births that were seen, in
-    order, with a gap between each two. A birth that came to nothing leaves a gap for ever. Runs
-    keep the cost of a gap constant, however many births follow it."""
+    """A set of dots, as ordered runs for each store id. An aborted creation leaves a gap for ever.
+    With runs, a gap has a constant cost, however many creations follow it."""
 
     _runs: dict[str, list[tuple[int, int]]] = Factory(dict[str, list[tuple[int, int]]])
 
@@ -56,8 +54,7 @@ class Context:
         return Seen(store, 0, tuple(chain.from_iterable(runs)))
 
     def load(self, row: Seen) -> None:
-        """Take over what an earlier process had seen of one store id. Raises ValueError when the
-        runs are not in order."""
+        """Load one store's row. Raises ValueError if its runs are not in order."""
         ends = (*((1, row.upto) if row.upto else ()), *row.beyond)
         runs = list(zip(ends[::2], ends[1::2], strict=True))
         if any(last < first for first, last in runs) or any(

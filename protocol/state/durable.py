@@ -1,8 +1,7 @@
-"""Which rows a node must have on its disk, computed from its state.
+"""Computes from a node's state the rows that must be on its disk (F24).
 
-A restarted node continues with what it knew before (F24). Handlers write each row where they change
-what it contains. This file lists all rows at once. So the simulator can compare them with the disk,
-and notices a change that a handler forgot to write.
+Handlers write each row where they change it. The simulator compares this independent list with the
+disk, and so finds a write that a handler forgot.
 """
 
 from __future__ import annotations
@@ -18,18 +17,16 @@ from protocol.wire.rows import Forgotten, Joining, Moved, PreparedDrop, ReplicaP
 def violations(
     state: NodeState, stored: Mapping[str, bytes], decode: Callable[[bytes], Any]
 ) -> Iterator[str]:
-    """Rows that a restart would miss, and rows on the disk that have no reason. The result is
-    meaningful only while no commit is under way."""
+    """Missing, outdated and surplus rows. Only meaningful while no commit is in progress."""
     wanted = dict(_rows(state))
     for key, row in wanted.items():
         if key not in stored:
             yield f"{key} is not on the disk (F24)"
-        elif (
-            not isinstance(row, ReplicaPorts) and decode(stored[key]) != row
-        ):  # ports are written when they are used
+        # Ports are only written when they are used.
+        elif not isinstance(row, ReplicaPorts) and decode(stored[key]) != row:
             yield f"{key} is {row}, and on the disk {decode(stored[key])} (F24)"
     for key in stored.keys() - wanted.keys():
-        if not key.startswith("seen/"):  # the causal context, whose rows cover many births each
+        if not key.startswith("seen/"):  # the causal context, whose rows cover many dots each
             yield f"{key} is on the disk, and stands for nothing (F24)"
 
 

@@ -1,8 +1,8 @@
-"""All the state of one node, as plain mutable values.
+"""The state of one node, as plain mutable values that only ``Node.step`` changes.
 
-Only ``Node.step`` changes them. Some values are durable: a node rebuilds them at boot from the rows
-in its store. The others end with the process, and laws depend on that: a vote, for example, must
-not outlive its process (P32). Each class says which of its values are durable."""
+Durable values are rebuilt from the store at boot. Invariants depend on the others ending with the
+process: a vote, for example, must not outlive it (P32). Times are in µs on the node's clock.
+"""
 
 from __future__ import annotations
 
@@ -16,12 +16,7 @@ from protocol.ids import Dot, Peer
 from protocol.state.catalog import Catalog, SortedSet
 from protocol.state.clocks import Context
 from protocol.state.replica import Replica
-from protocol.state.rounds import (
-    Backoff,
-    CreationRound,
-    Dropping,
-    Lease,
-)
+from protocol.state.rounds import Backoff, CreationRound, Dropping, Lease
 from protocol.timers import Timers
 from protocol.wire.messages import SYNC_START, SyncCursor
 from protocol.wire.records import ApiKey, AppLimit, Attempt, Membership, Record
@@ -30,8 +25,7 @@ from protocol.wire.rows import Identity, Known, NamePromise, ProcessMark
 
 @frozen
 class OrphanedData:
-    """Data in this node's data directory that belongs to none of its replicas. ``since``: when it
-    was noticed (µs on the node's clock)."""
+    """Data on this node's disk that belongs to none of its replicas, and when that was noticed."""
 
     internal: str
     since: int
@@ -45,10 +39,10 @@ class Pending:
     name: str
     attempt: Attempt
     begun: int = -1
-    """When this node asked for the creation. -1: it waits for its turn (F129)."""
+    """When this node requested the creation. -1: it is queued (F129)."""
     waiters: list[int] = Factory(list[int])
     queued_at: int = 0
-    """When it began to wait for its turn. 0: its node still listens."""
+    """0: the node is still syncing."""
 
     @property
     def waits(self) -> bool:
@@ -57,8 +51,7 @@ class Pending:
 
 @define
 class Seeking:
-    """A database of other nodes for which clients of this node wait, because it sleeps or because
-    no member of it is heard. Volatile."""
+    """A remote database for which local clients wait: it sleeps, or no member is live. Volatile."""
 
     deadline: int
     epoch: int = 0
@@ -68,7 +61,7 @@ class Seeking:
 
 @define
 class Inquiry:
-    """A name that this node does not know, and about which it asks the others for one client."""
+    """The lookup of an unknown name at the other nodes, for one client."""
 
     request: int
     app: str
@@ -81,16 +74,15 @@ class Inquiry:
 
 @define
 class Exchange:
-    """An exchange of directories (anti-entropy) that this node has asked of one peer. It lasts
-    until everything that the peer listed is compared. A large one has several rounds; all fields
-    but ``cursor`` and ``advanced`` are about the current round."""
+    """Anti-entropy with one peer, until everything that it listed is compared. A large exchange has
+    several rounds. All fields but ``cursor`` and ``advanced`` describe the current one."""
 
     number: int
     begun: int
     pages: set[int] = Factory(set[int])
     total: int | None = None
     batches: set[int] = Factory(set[int])
-    """Numbers of the batches that this node asked for and has not received yet."""
+    """The numbers of the batches whose responses are outstanding."""
     sent: int = 0
     whole: bool = False
     """The peer says that its store is whole."""
@@ -105,7 +97,7 @@ class Exchange:
 
 @define
 class PeerView:
-    """What another node last reported, and when it was heard."""
+    """Another node's last heartbeat, and when it arrived."""
 
     last_seen: int
     reachable: frozenset[Peer]
@@ -115,15 +107,14 @@ class PeerView:
     """It does not promise anything yet (P61)."""
     known: frozenset[Peer] = frozenset()
     process: str = ""
-    """The process that was heard last under this peer id (P63)."""
+    """The process that sent it (P63)."""
     twin: str = ""
     """The process that this one named as another under the same peer id (P63)."""
     former: str = ""
-    """The process that was heard under this peer id before this one (P63)."""
+    """The previous process under this peer id (P63)."""
     whole: bool = True
     """Its store has all that the cluster knew: it is not new, and was not lost (P61)."""
     decommissioning: bool = False
-    """An operator takes it out of service for good (R68)."""
     zone: str = ""
     stored: int = 0
     """Bytes of all its replicas."""
@@ -146,7 +137,7 @@ class NodeState:
     process: str = ""
     """Each process draws a new one (P63)."""
     twin: str = ""
-    """Another process that peers have heard under this node's own peer id, or empty (P63)."""
+    """Another process that peers have reported under this node's peer id, or empty (P63)."""
     workers: set[int] = Factory(set[int])
     records: dict[str, Record] = Factory(dict[str, Record])
     by_name: dict[str, list[str]] = Factory(dict[str, list[str]])
@@ -162,8 +153,7 @@ class NodeState:
     orphans: dict[str, OrphanedData] = Factory(dict[str, OrphanedData])
     """By incarnation (F80)."""
     forwarded: set[int] = Factory(set[int])
-    """Unanswered requests that came from another node's gateway. They are never forwarded again
-    (F93)."""
+    """Open requests from other nodes' gateways. They are never forwarded again (F93)."""
     lookups: set[int] = Factory(set[int])
     """Unanswered requests for which no database is created (R23)."""
     inquiries: dict[str, Inquiry] = Factory(dict[str, Inquiry])
@@ -173,14 +163,14 @@ class NodeState:
     by_ticket: dict[int, str] = Factory(dict[int, str])
     """Port ticket → the incarnation that holds it."""
     known: tuple[Peer, ...] = ()
-    """All known nodes, sorted. Majorities of births are counted over them. All are durable, except
-    those that come from the configuration."""
+    """The nodes over which a creation's majority is counted, sorted. Durable, or from
+    ``config``."""
     nodes: dict[Peer, Known] = Factory(dict[Peer, Known])
-    """The rows of the other known nodes: those that this node heard, or that a heard node named."""
+    """The rows of the other known nodes: those that sent a heartbeat, or were named in one."""
     retired: set[Peer] = Factory(set[Peer])
     """Durable (P64)."""
     decommissioning: bool = False
-    """An operator takes this node out of service (R68). Durable."""
+    """Durable (R68)."""
     stopping: bool = False
     """This process is about to end (R68)."""
     forgotten: dict[str, dict[Peer, int]] = Factory(dict[str, dict[Peer, int]])
@@ -188,43 +178,39 @@ class NodeState:
     other members have reported (P62). The keys are durable."""
     peers: dict[Peer, PeerView] = Factory(dict[Peer, PeerView])
     away: dict[Peer, int] = Factory(dict[Peer, int])
-    """Nodes that have said goodbye → when they want to be back (R68)."""
+    """Nodes in a planned stop → when they expect to be back (R68)."""
     down_since: dict[Peer, int] = Factory(dict[Peer, int])
-    """Known nodes that this one does not hear → when it noticed that."""
+    """Known nodes that are down → when this node noticed it."""
     repairs: set[str] = Factory(set[str])
-    """Databases that this node woke because a member is gone (R44)."""
+    """Databases that this node woke to replace a member (R44)."""
     unreplicated: dict[str, Backoff] = Factory(dict[str, Backoff])
-    """Sleeping databases of which this node is a member without a copy → when it has them woken."""
+    """Sleeping databases of which this node is a member without data → when it next wakes them."""
     vanished: set[str] = Factory(set[str])
-    """Databases that sleep here, and whose data the last look at the disk has not found (F300)."""
+    """Databases that sleep here, and whose data the last scan of the disk did not find (F300)."""
     disk_short: bool = False
     """There is no room for more data here (F303)."""
     disk_spare: int = limits.BOUNDLESS
     disk_stored: int = 0
     rejected_peers: set[Peer] = Factory(set[Peer])
-    """Nodes of other clusters that were heard. Each is logged once."""
+    """Nodes of other clusters, or above the limit. Each is logged once."""
     syncing: bool = False
     sync_reason: str = ""
-    """Why this node still listens, as an operator was last told."""
+    """Why this node is still syncing, as last logged."""
     synced: set[Peer] = Factory(set[Peer])
     """Nodes whose directories this process has merged (P61)."""
     unjoined: dict[Peer, str] = Factory(dict[Peer, str])
-    """Nodes that have answered that they have not joined the cluster yet → their store. Empty: that
-    store is not the node's first one (P61)."""
+    """Nodes that responded that they have not joined → their store, if it is their first (P61)."""
     exchanges: dict[Peer, Exchange] = Factory(dict[Peer, Exchange])
-    """Exchanges of directories under way, by the peer that was asked."""
     sync_rounds: int = 0
     dots: dict[Dot, list[str]] = Factory(dict[Dot, list[str]])
-    """Birth number → living incarnations. There is more than one only where a store was cloned
-    (P14, F32)."""
+    """Dot → living incarnations. There is more than one only if a store was cloned (P14, F32)."""
     hashes: dict[str, int] = Factory(dict[str, int])
     in_leaf: dict[int, set[str]] = Factory(dict[int, set[str]])
     """Leaf → the incarnations in it."""
     leaves: dict[int, int] = Factory(dict[int, int])
     """The leaves of the digest tree that are not empty."""
     keys: dict[str, ApiKey] = Factory(dict[str, ApiKey])
-    """By SHA-256 in hex: every API key that was ever known, including revoked and expired ones.
-    Durable (P23)."""
+    """Every API key ever known, even if revoked or expired, by SHA-256 in hex. Durable (P23)."""
     quotas: dict[str, AppLimit] = Factory(dict[str, AppLimit])
     """The limits of applications, by ``app/kind``. Durable (R69)."""
     trash_grace: dict[str, int] = Factory(dict[str, int])
@@ -241,7 +227,7 @@ class NodeState:
     proofs: int = 0
     reserves: int = 0
     queued_starts: set[str] = Factory(set[str])
-    """The databases whose start waits (``Hosted.queued_starts``)."""
+    """The replicas with ``process.queued``."""
     late_at: int = 0
     """When this node was last late with its own work, or 0 (F178)."""
     lag: int = 0
@@ -249,21 +235,21 @@ class NodeState:
     overloaded: bool = False
     """That average has been very high, and not yet low again (F284)."""
     starting: set[str] = Factory(set[str])
-    """The databases whose start keeps others waiting."""
+    """The replicas whose start holds an admission slot."""
     awake: set[str] = field(init=False, eq=False, repr=False, factory=set[str])
-    """The hosted databases that count against ``max_databases`` (see :meth:`load`)."""
+    """The replicas that count against ``max_databases`` (see :meth:`load`)."""
     incomplete: set[str] = field(init=False, eq=False, repr=False, factory=set[str])
-    """The hosted databases that cannot be served from here (``Hosted.lost``)."""
+    """The replicas that cannot serve (``membership.lost``)."""
     of_app: Counter[str] = field(init=False, eq=False, repr=False, factory=Counter[str])
-    """How many databases of each application are hosted."""
+    """The number of replicas of each application."""
     alike: dict[Membership, SortedSet] = field(
         init=False, eq=False, repr=False, factory=dict[Membership, SortedSet]
     )
-    """The hosted databases by their members. Most have the same few members, so a node that looks
-    for a missing one need not go through all databases (F159)."""
+    """The replicas by their members, so that a search for missing members need not walk all
+    (F159)."""
     troubled: set[str] = field(init=False, eq=False, repr=False, factory=set[str])
-    """With ``awake``, it contains every hosted database that is ``Hosted.troubled``. Whoever makes
-    a hibernating one so adds it here; the next change of its state removes it if it is well."""
+    """With ``awake``, it covers every ``Replica.troubled``. Code that makes a hibernating replica
+    troubled adds it here. Its next transition removes it if it is healthy."""
     catalog: Catalog = field(init=False, eq=False, repr=False, factory=Catalog)
 
     def __attrs_post_init__(self) -> None:
@@ -274,7 +260,7 @@ class NodeState:
 
     @property
     def identity(self) -> Identity:
-        """What this store says of itself, as its row has it."""
+        """The store's ``identity`` row."""
         return Identity(
             self.config.peer,
             self.store,
@@ -305,7 +291,7 @@ class NodeState:
         self.starting.discard(incarnation)
 
     def renew(self, replica: Replica, record: Record) -> None:
-        """There is a newer record of a hosted database."""
+        """Replace a replica's record with a newer one."""
         self._unindex(replica)
         replica.record = record
         self.alike.setdefault(record.membership, SortedSet()).add(replica.incarnation)
@@ -317,8 +303,7 @@ class NodeState:
             del self.alike[replica.record.membership]
 
     def reindex(self, replica: Replica) -> None:
-        """Update the sets of replicas after a change to this one, so that no task has to walk all
-        replicas."""
+        """Update the indexes after a change to this replica, so that nothing has to walk all."""
         incarnation = replica.incarnation
         (self.awake.add if replica.awake else self.awake.discard)(incarnation)
         (self.incomplete.add if replica.membership.lost else self.incomplete.discard)(incarnation)
@@ -328,7 +313,7 @@ class NodeState:
         return [self.records[incarnation] for incarnation in self.by_name.get(internal, ())]
 
     def load(self) -> int:
-        """How many databases count against ``max_databases``: those that have a process or are
-        about to have one, and offers in flight (F6). Sleeping ones cost nothing but disk and do not
-        count (F49). Each heartbeat carries this number, so it must be cheap to compute."""
+        """What counts against ``max_databases``: replicas that run or are about to, and open offers
+        (F6). Sleeping ones cost only disk (F49). Every heartbeat needs this, so it must be
+        cheap."""
         return len(self.awake) + len(self.leases)

@@ -1,9 +1,8 @@
-"""What a coordinator has asked other nodes, and what each has answered.
+"""A coordinator's requests in flight, and the responses so far.
 
-A decision counts, and other nodes learn of it, only after a majority has stored it durably: a
-majority of the members under a promised epoch (P6, P12), or a majority of the known nodes under an
-attempt (P11). The rounds themselves are volatile. A successor asks for an epoch, or an attempt, of
-its own.
+A decision takes effect, and is announced, only after a majority has stored it durably: of the
+members under a promised epoch (P6, P12), or of the known nodes under an attempt (P11). So all
+rounds can be volatile: a successor takes a higher epoch or attempt.
 """
 
 from __future__ import annotations
@@ -22,8 +21,7 @@ from protocol.wire.rows import Outcome
 
 @define
 class Lease:
-    """Ports that are reserved for an offer. The lease ends with the confirm, with a failure, or
-    when it expires (F2)."""
+    """Ports that are reserved for an offer, until the confirm, a failure, or a timeout (F2)."""
 
     ticket: int
     attempt: Attempt
@@ -36,13 +34,11 @@ class Lease:
 
 @define
 class Election:
-    """What one run of an rqlited knows of its leader, and the pre-vote that it takes part in
-    (:mod:`protocol.replica.election`)."""
+    """What one run knows of its leader, and its pre-vote (:mod:`protocol.replica.election`)."""
 
     mode: Mode = "restart"
     """How it has started, until it has campaigned or known a leader."""
     raft_running: bool = False
-    """Raft is running in it."""
     leader: Peer = ""
     """The member that it follows, or itself. Empty: it knows no leader."""
     candidate: Peer = ""
@@ -53,53 +49,51 @@ class Election:
     """The token of the last :class:`protocol.effects.CheckLeader`."""
     responses: dict[Peer, messages.PreVoteResponse] = Factory(dict[Peer, messages.PreVoteResponse])
     rounds: int = 0
-    """How often it has asked since it last knew a leader."""
+    """Its pre-votes since it last knew a leader."""
     campaigned: bool = False
 
 
 @define
 class PromiseRound:
-    """A coordinator asks the members for an epoch (P2). Volatile."""
+    """A coordinator's request for an epoch, like Paxos's prepare phase (P2)."""
 
     epoch: int
     purpose: messages.Purpose
     left: Record | None = None
-    """The record with those members only that are left while the epoch is used, if a member has to
-    leave for it."""
+    """If a member has to leave in this epoch: the record with only the remaining members."""
     again: bool = False
     """The epoch before it was lost for the same purpose."""
     granted: set[Peer] = Factory(set[Peer])
     rejected: set[Peer] = Factory(set[Peer])
     statuses: dict[Peer, messages.ReplicaStatus] = Factory(dict[Peer, messages.ReplicaStatus])
-    """How each of these stands."""
     abstaining: dict[Peer, messages.ReplicaStatus] = Factory(dict[Peer, messages.ReplicaStatus])
-    """The same of members that have answered this very question that their store is lost."""
+    """Members that responded in this round that their store is lost. They are not in
+    ``statuses``."""
 
 
 @define
 class SleepRound:
-    """A coordinator prepares one sleep under one promised epoch (P30–P34). Volatile: a successor
-    asks for an epoch of its own."""
+    """One hibernation, under one promised epoch (P30–P34)."""
 
     epoch: int
     votes: dict[Peer, bool] = Factory(dict[Peer, bool])
-    """Voter → whether its instance leads the Raft group."""
+    """Voter → whether it is the Raft leader."""
     absent: set[Peer] = Factory(set[Peer])
-    """Members that answered this very proposal that nothing of the database is or can be there."""
+    """Members that responded in this round that they have no replica, and can have none."""
     sealing: bool = False
-    """The leader has been asked for the seal's index."""
+    """The seal's index has been requested from the leader."""
     committed: bool = False
     index: int = -1
     contents: dict[Peer, bytes] = Factory(dict[Peer, bytes])
-    """Voters that have applied everything up to ``index`` → the digest of their copy (P34)."""
+    """Voters that have applied everything up to ``index`` → the digest of their data (P34)."""
     thorough: bool = False
-    """The copies differ in their bytes, so their rows are compared too."""
+    """The files differ in their bytes, so their rows are compared too."""
     reports: dict[Peer, messages.SleepReport] = Factory(dict[Peer, messages.SleepReport])
 
 
 @define
 class MembersRound:
-    """A record with changed members. A majority of the former members is asked to store it (P6)."""
+    """A new list of members, until a majority of the former members has stored it (P6)."""
 
     record: Record
     back: bool = False
@@ -128,24 +122,22 @@ class Change:
 
 @define
 class CurrentRound:
-    """This node asks the members whether the database has slept on, for clients that want its
-    newest rows (P35)."""
+    """Confirms with the members that the database is still asleep, for current reads (P35)."""
 
     number: int
     begun: int
-    """If enough of them say so, the copy is current as of this moment."""
+    """If a quorum confirms, the sealed copy is current as of this time."""
     workers: set[int]
-    """Those that asked before this moment."""
+    """Those whose request came before that time."""
     later: set[int] = Factory(set[int])
-    """Those that have asked since. They need another round."""
+    """Those whose request came since. They need another round."""
     asleep: set[Peer] = Factory(set[Peer])
     awake: set[Peer] = Factory(set[Peer])
 
 
 @define
 class Backoff:
-    """A repair brought no copy. It is not tried again before this time, unless this node hears
-    others than those (F68)."""
+    """After a failed repair: no retry before ``until``, unless the ``live`` nodes change (F68)."""
 
     until: int = 0
     live: tuple[Peer, ...] = ()
@@ -154,18 +146,16 @@ class Backoff:
 
 @define
 class Dropping:
-    """A database that operators of this node want to drop (R8). Volatile."""
+    """A drop that operators have requested at this node (R8)."""
 
     deadline: int
     attempts: int = 0
-    """How often a member was asked for it."""
     waiters: list[int] = Factory(list[int])
 
 
 @define
 class DropRound:
-    """A member asks all members to withdraw a database that an operator drops (R8). Volatile: a
-    successor asks for an epoch of its own."""
+    """The prepare phase of a drop, at the member that coordinates it (R8)."""
 
     epoch: int
     excluded: set[Peer]
@@ -176,8 +166,7 @@ class DropRound:
 
 @define
 class OutcomeRound:
-    """What becomes of a birth, and ``because``, the reason. A majority of the birth's members is
-    asked to store the outcome (P12)."""
+    """A creation's outcome and its reason, until a majority of the members has stored it (P12)."""
 
     outcome: Outcome
     because: str
@@ -186,8 +175,7 @@ class OutcomeRound:
 
 @define
 class CreationRound:
-    """A coordinator makes one attempt to create a name. Volatile: a successor takes a higher
-    attempt (P10)."""
+    """A coordinator's attempt to create a name (P10)."""
 
     app: str
     name: str
@@ -201,11 +189,10 @@ class CreationRound:
     answers: dict[Peer, messages.CreateResponse] = Factory(dict[Peer, messages.CreateResponse])
     creation: Creation | None = None
     named: set[Peer] = Factory(set[Peer])
-    """Nodes that this one has learned of from these answers, and has asked too (P11)."""
+    """Nodes that the responses have made known, and that got the request too (P11)."""
     stored: dict[Peer, int] = Factory(dict[Peer, int])
-    """Who has stored the birth → the life of that store."""
+    """Who has stored the creation → the life of that store."""
     reports: dict[Peer, messages.Report] = Factory(dict[Peer, messages.Report])
     failure: messages.Report | None = None
     short: tuple[Problem, str] | None = None
-    """What was missing when the nodes were last asked, while some of them still listened. They are
-    asked again."""
+    """The shortage of the last try, which is repeated because some nodes were still syncing."""

@@ -1,4 +1,2 @@
-"""What nodes send each other and what they store, as values and as bytes.
-
-Read ``records`` first, then ``messages``. ``structure`` and ``codec`` turn both into bytes.
-"""
+"""What nodes send and store. Read ``records`` (the directory's values) first, then ``messages`` and
+``rows`` (the store). ``structure`` and ``codec`` turn them into bytes."""

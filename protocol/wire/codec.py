@@ -1,11 +1,9 @@
-"""Messages and durable rows as bytes: versioned CBOR.
+"""Encodes messages and durable rows as versioned CBOR: ``[VERSION, tag, [field, …]]``.
 
-On the wire a message is ``[VERSION, tag, [field, …]]``. Nested values are arrays of their fields,
-and an absent value is null. Positional arrays take two thirds of the bytes and time of maps
-(specs/design/decisions). Decoding trusts nothing: it checks every length, type and literal, and
-raises :class:`CodecError` for everything that is not a message, whatever the bytes (F82, F92).
-``specs/reference/messages.cddl`` is generated from the same classes that are encoded here, and a
-test validates one against the other.
+Positional arrays take two thirds of the bytes and time of maps (specs/design/decisions). Decoding
+validates every length, type and literal, and raises only :class:`CodecError`, whatever the bytes
+(F82, F92). ``specs/reference/messages.cddl`` is generated from the same classes, and a test
+validates one against the other.
 """
 
 from __future__ import annotations
@@ -105,7 +103,7 @@ TAGS: Final[dict[int, type]] = {
 
 WIRE: Final = frozenset(tag for tag in TAGS if not 64 <= tag < 128)
 GROWN: Final = {74: (83, ["*"])}
-"""Rows that an earlier version has stored: their tag of today, and the fields added since."""
+"""Old tags that existing stores may contain → the current tag, and the fields added since."""
 ROWS: Final = (TAGS.keys() - WIRE) | GROWN.keys()
 
 
@@ -113,8 +111,7 @@ ROWS: Final = (TAGS.keys() - WIRE) | GROWN.keys()
 
 
 def _head(tag: int) -> bytes:
-    """The start of an encoded array of three, without its last item. All values of one tag begin
-    with it."""
+    """The bytes with which every value of this tag begins."""
     return cbor2.dumps([VERSION, tag, None])[:-1]
 
 
@@ -124,8 +121,7 @@ _ENCODERS: Final = {
 
 
 def encode(value: Any) -> bytes:
-    """The bytes of a message or row. Raises CodecError for a message above
-    ``limits.MESSAGE_BYTES``."""
+    """Encode a message or row. Raises CodecError for a message above ``limits.MESSAGE_BYTES``."""
     tag, head, plain = _ENCODERS[type(value)]
     data = head + cbor2.dumps(plain(value))
     if len(data) > limits.MESSAGE_BYTES and tag in WIRE:

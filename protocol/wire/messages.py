@@ -1,10 +1,8 @@
-"""All messages between nodes, one frozen class for each.
+"""All messages between nodes, one frozen class for each. Fields are positional on the wire.
 
-Fields are positional on the wire (``protocol.wire.codec``). Each message names what it belongs to
-(attempt, incarnation, epoch). So a receiver recognises a late or repeated message, and it does
-nothing (F22). The sender is never a field: it is the peer that signed (F81). *Broadcast* messages
-are for every node, *direct* ones for one node. A node's messages to itself go to the same handlers,
-within the same step.
+Each message names its attempt, incarnation or epoch, so a late, repeated or reordered one has no
+effect (F22). The sender is never a field: it is the peer that signed (F81). A *broadcast* goes to
+every node, a *direct* message to one. A node handles its messages to itself within the same step.
 """
 
 from __future__ import annotations
@@ -24,9 +22,8 @@ Purpose = Literal["create", "sleep", "wake", "address", "rebuild", "replace", "r
 
 
 class KnownNode(NamedTuple):
-    """A known node, as the sender counts it. ``store`` and ``life``: its newest store that the
-    sender knows, if any (P62). ``joined``: its store may be whole, so it may take part in decisions
-    (P61)."""
+    """A node that the sender counts. ``store`` and ``life``: its newest known store, if any (P62).
+    ``joined``: its store may be whole, so it may take part in decisions (P61)."""
 
     peer: str
     store: str
@@ -35,7 +32,7 @@ class KnownNode(NamedTuple):
 
 
 class AwayNode(NamedTuple):
-    """A node that said goodbye, and in how many µs it wants to be back (R68)."""
+    """A node that announced a planned stop, and in how many µs it expects to be back (R68)."""
 
     peer: str
     left: int
@@ -43,24 +40,22 @@ class AwayNode(NamedTuple):
 
 @frozen
 class Heartbeat:
-    """Broadcast by every node in every health interval, and sent directly to a peer that has just
-    connected. Its size depends on the number of nodes, never on the number of databases.
+    """Broadcast in every health interval, and sent directly to a peer that has just connected. Its
+    size depends on the number of nodes, never on the number of databases.
 
-    ``store``, ``created``, ``life``, ``promised``, ``trail`` and ``whole`` describe the sender's
-    store, as its row does (P62). ``room``: how many more databases it could take. ``root``: the
-    digest of its directory. ``syncing``: it promises nothing yet (P61). ``joining``: the nodes of
-    ``known`` whose store was never whole. ``retired``: the nodes that operators retired (P64).
-
-    ``process``: each process draws a new one. ``twin``: another process under the same peer id,
-    which peers have reported to the sender (P63). ``addresses``: the multiaddrs at which it can be
-    dialled. ``gateway``: where its gateway takes queries from other gateways (``host:port``, or
-    empty). ``fingerprint``: the SHA-256 of the certificate that this gateway shows, also when it
-    forwards a query.
-
-    ``away``: the sender was told to stop, and wants to be back within so many µs. ``awaited``: the
-    others that have said so to it, and are not back. ``decommissioning``: an operator takes it out
-    of service (R68). ``zone`` and ``stored``: its ``node.zone``, and the bytes of all its replicas,
-    for placement."""
+    - ``store``, ``created``, ``life``, ``promised``, ``trail``, ``whole``: its store's identity
+      (P62).
+    - ``known``: the nodes that it counts. ``reachable``: those that are live for it. ``joining``:
+      those whose store was never whole. ``retired``: those that operators retired (P64).
+    - ``root``: the digest of its directory. ``syncing``: it promises nothing yet (P61).
+    - ``process``: a random id of this process. ``twin``: another one under the same peer id (P63).
+    - ``addresses``: its multiaddrs. ``gateway``: ``host:port`` for forwarded queries, or empty.
+      ``fingerprint``: the SHA-256 of that gateway's certificate, as a server and as a client.
+    - ``away``: it is stopping, and expects to be back within this many µs. ``awaited``: others that
+      have announced the same, and are not back. ``decommissioning``: it is leaving for good (R68).
+    - ``room``: free slots for databases. ``zone``: its ``node.zone``. ``stored``: bytes of
+      replicas.
+    """
 
     cluster: str
     store: str
@@ -90,15 +85,15 @@ class Heartbeat:
 
 @frozen
 class DecommissionOrder:
-    """Direct: an operator takes the receiver out of service, or wants it to stay (R68)."""
+    """Direct: an operator begins or cancels the decommissioning of the receiver (R68)."""
 
     begin: bool
 
 
 @frozen
 class Twin:
-    """Broadcast, meant for ``peer``: the process ``process`` under your peer id speaks again,
-    although another one had spoken since. That process names ``twin`` as the other one (P63)."""
+    """Broadcast, meant for ``peer``: ``process`` has sent a heartbeat under its id again, after
+    another process had. ``twin`` is the other process, as ``process`` names it (P63)."""
 
     peer: str
     process: str
@@ -125,15 +120,15 @@ class HighestPromise(NamedTuple):
 
 @frozen
 class LostPromisesRequest:
-    """Direct, to another member: what have you promised for these? The sender lost its own promises
-    when its store was rolled back (P62)."""
+    """Direct, to the other members: the sender's store was rolled back, so it requests their
+    highest promises for these incarnations (P62)."""
 
     incarnations: tuple[str, ...]
 
 
 @frozen
 class LostPromisesResponse:
-    """Direct: the answer, for those incarnations of which both nodes are members."""
+    """Direct: the highest promises, for the incarnations of which both nodes are members."""
 
     promises: tuple[HighestPromise, ...]
 
@@ -157,12 +152,13 @@ SYNC_START: Final = SyncCursor()
 
 @frozen
 class SyncRequest:
-    """Direct: these are the leaves of my digest tree; list what differs in yours.
+    """Direct: begins a round of anti-entropy. The receiver lists the leaves in which it differs.
 
-    ``leaves``: those that are not empty, ascending, each as one byte for its number and 16 for the
-    leaf. ``keys``: the same for the API keys. ``number``: the sender's count of rounds; all
-    messages of this round carry it. The other fields describe the sender's store, as in a
-    heartbeat. A sender whose store is not whole also receives the promises of names (P61)."""
+    ``leaves``: the non-empty leaves of the digest tree, ascending, each as one byte for its number
+    and 16 for its hash. ``keys``: the same for API keys. ``number``: identifies the round in all
+    its messages. The other fields describe the sender's store, as in a heartbeat. A sender whose
+    store is not whole also receives the promises of names (P61).
+    """
 
     number: int
     leaves: bytes
@@ -178,10 +174,9 @@ class SyncRequest:
 
 @frozen
 class SyncPage:
-    """Direct: everything that the sender has in one leaf, with incarnations in (``after``,
-    ``upto``]. An empty ``upto`` means to the end. The sender does not have what is missing from
-    this range: it was dropped there, or never seen. The sender says which of the two when it is
-    asked (P20)."""
+    """Direct: the sender's records in one leaf, with incarnations in (``after``, ``upto``]. An
+    empty ``upto`` means to the end. A missing one was dropped there, or never seen; the response to
+    a `SyncWant` says which (P20)."""
 
     number: int
     page: int
@@ -193,8 +188,8 @@ class SyncPage:
 
 @frozen
 class SyncNames:
-    """Direct, to a node whose store is not whole: promises of names. The receiver may once have
-    given them itself (P10, P61)."""
+    """Direct, to a node whose store is not whole: promises of names that it may have lost (P10,
+    P61)."""
 
     number: int
     page: int
@@ -220,9 +215,9 @@ class SyncDone:
 
 @frozen
 class SyncWant:
-    """Direct, the result of comparing a page, in batches. ``want``: send me these. ``have``: I have
-    these, and you did not list them. ``dropped``: you listed these, and I have seen them and hold
-    them no more, so they are dropped (P20, F26)."""
+    """Direct: one batch of the differences in a page. ``want``: records to send. ``have``: records
+    that only the sender has. ``dropped``: listed ones that it has seen and no longer has (P20,
+    F26)."""
 
     number: int
     batch: int
@@ -233,9 +228,9 @@ class SyncWant:
 
 @frozen
 class SyncRecords:
-    """Direct, in answer to one batch: the records, which of the others the sender wants in return,
-    and which are dropped. With number 0: records that the receiver asked for, or of which the
-    sender knows a newer version."""
+    """Direct, in response to one batch: the records, those that the sender wants in return, and
+    those that are dropped. With ``number`` 0: records that the receiver wanted, or has in an older
+    version."""
 
     number: int
     batch: int
@@ -286,20 +281,17 @@ class CreateRequest:
 
 @frozen
 class CreateResponse:
-    """Direct, to the coordinator: what the sender knows about the name (P10), and its offer or
-    refusal.
+    """Direct, to the coordinator: what the sender knows about the name (P10), and its offer.
 
-    ``stance``: *known*: ``record`` is a living incarnation. *denied*: the sender durably promises
-    the name to this attempt. *unsure*: it still listens. *superseded*: it has promised the name to
-    an attempt with the number ``higher``.
-
-    ``creation``: a birth that is already stored for the name; ``stored``: the attempt under which
-    it was last stored. ``room``: how many databases the sender could take; 0 beside an offer means
-    that its disk is nearly full (F303). ``shortage`` is what a node that refuses is short of, and
-    ``error`` says it in words.
-
-    ``life``: which store of the sender gives this answer, as a number; ``known``: the other nodes
-    that the sender counts. The coordinator counts them too before it counts the answer (P11)."""
+    - ``stance``: *known*: ``record`` is a living incarnation. *denied*: it knows none, and durably
+      promises the name to this attempt. *unsure*: it is syncing. *superseded*: it has promised the
+      name to attempt number ``higher``.
+    - ``creation``: one that is already stored for the name, last under the attempt ``stored``.
+    - ``room``: its free slots; 0 beside an offer means that its disk is nearly full (F303). Without
+      an offer, ``shortage`` and ``error`` give the reason.
+    - ``life``: the number of the sender's store. ``known``: the other nodes that it counts. The
+      coordinator adds them to its own before it counts the response (P11).
+    """
 
     attempt: Attempt
     app: str
@@ -340,8 +332,7 @@ class CreateConfirm:
 
 @frozen
 class CreateFailed:
-    """Direct, to the requesters: this attempt created no database, for this cause. The name is free
-    again (F9)."""
+    """Direct, to the requesters: this attempt has failed, and the name is free again (F9)."""
 
     attempt: Attempt
     app: str
@@ -352,9 +343,9 @@ class CreateFailed:
 
 @frozen
 class StoreCreation:
-    """Direct, to every known node: store this birth under this attempt, durably, before the founder
-    starts (P11). ``attempt`` is the birth's own, unless another coordinator carries the birth
-    on."""
+    """Direct, to every known node: store this creation durably. A majority does before the founder
+    starts (P11). ``attempt`` is the creation's own, unless another coordinator has taken it
+    over."""
 
     creation: Creation
     attempt: Attempt
@@ -362,9 +353,8 @@ class StoreCreation:
 
 @frozen
 class CreationStored:
-    """Direct: the birth is stored under this attempt. Or it is refused, because the name is
-    promised to an attempt with the number ``higher``. ``life`` and ``known`` are as in a
-    :class:`CreateResponse`."""
+    """Direct: the creation is stored, or rejected because the name is promised to attempt number
+    ``higher``. ``life`` and ``known`` are as in `CreateResponse`."""
 
     incarnation: str
     attempt: Attempt
@@ -376,16 +366,16 @@ class CreationStored:
 
 @frozen
 class StoreOutcome:
-    """Direct, to each member, from the holder of the outcome's epoch: promise that epoch and store
-    this outcome, durably, unless you have promised a newer epoch (P12)."""
+    """Direct, to each member, from the one that takes over a creation: promise the outcome's epoch
+    and store the outcome, unless a newer epoch is promised. No other node learns of it before a
+    majority has (P12)."""
 
     outcome: Outcome
 
 
 @frozen
 class OutcomeStored:
-    """Direct: the outcome is stored. A member that refuses answers with how it stands instead
-    (P4)."""
+    """Direct: the outcome is stored. A member that rejects it sends its `ReplicaStatus` (P4)."""
 
     incarnation: str
     epoch: int
@@ -393,8 +383,8 @@ class OutcomeStored:
 
 @frozen
 class LookupRequest:
-    """Direct, to every known node: is there a database of this name? The answer is its record, or
-    :class:`LookupMiss`. Nothing is promised (R23)."""
+    """Direct, to every known node: is there a database of this name? The response is its record, or
+    `LookupMiss`. Nothing is promised (R23)."""
 
     token: str
     internal: str
@@ -402,8 +392,8 @@ class LookupRequest:
 
 @frozen
 class LookupMiss:
-    """Direct: this node has no record of the name. It is not ``sure`` if it has stored a birth of
-    it, which may have been finished elsewhere (F203)."""
+    """Direct: the sender has no record of the name. It is not ``sure`` if it has stored a creation
+    of it, which may have been committed elsewhere (F203)."""
 
     token: str
     sure: bool
@@ -414,7 +404,7 @@ class LookupMiss:
 
 @frozen
 class DropRequest:
-    """Direct, to a member: an operator drops this database. See to it (R8)."""
+    """Direct, to a member: coordinate an operator's drop of this database (R8)."""
 
     incarnation: str
     until: int = 0
@@ -423,17 +413,16 @@ class DropRequest:
 
 @frozen
 class DropCheck:
-    """Direct, to the node that asked for a drop: does the operator still wait for it? (F264)"""
+    """Direct, to the node that requested a drop: is the operator still waiting? (F264)"""
 
     incarnation: str
     until: int
-    """By the sender's own clock, the answer counts until then."""
+    """The response is valid until then (µs, the sender's clock)."""
 
 
 @frozen
 class PrepareDrop:
-    """Direct, to each member, under a promised epoch: an operator drops this database. End its
-    rqlited, and start it no more (R8)."""
+    """Direct, to each member, under a promised epoch: stop rqlited and do not restart it (R8)."""
 
     incarnation: str
     epoch: int
@@ -443,18 +432,17 @@ class PrepareDrop:
 
 @frozen
 class PrepareDropCheck:
-    """Direct, in answer to a :class:`PrepareDrop`: is this drop still under way? (F335)"""
+    """Direct, in response to a `PrepareDrop`: is this drop still under way? (F335)"""
 
     incarnation: str
     epoch: int
     until: int
-    """By the sender's own clock, the answer counts until then."""
+    """The response is valid until then (µs, the sender's clock)."""
 
 
 @frozen
 class DropPrepared:
-    """Direct: the sender has durably withdrawn the database, and has observed the exit of its
-    rqlited (R8)."""
+    """Direct: the sender's rqlited has exited, and the drop is durably prepared there (R8)."""
 
     incarnation: str
     epoch: int
@@ -473,7 +461,7 @@ class Dropped:
 
 @frozen
 class Report:
-    """Direct, to the coordinator: the state of the sender's own instance. No other node reports it
+    """Direct, to the coordinator: the state of the sender's replica. No other node reports it
     (F23)."""
 
     incarnation: str
@@ -497,15 +485,15 @@ class RecordUpdate:
 
 @frozen
 class ReplicaStatus:
-    """Direct: how the sender stands with this database. It answers a question or a stale message,
-    and is part of every refusal (P4).
+    """Direct: the state of the sender's replica. It is the response to a request or a stale
+    message, and part of every rejection (P4).
 
-    ``promised``: the highest epoch that the sender has promised. ``state``: the state of its own
-    instance, or ``absent`` when it has none and can have none. ``slept``: the epoch of the sleep
-    that it is in, or in which it has withdrawn the database (R8); 0 when awake. ``ready``: its
-    instance has passed a strong read. ``complete``: its instance has seen all chosen voters once,
-    or may have. ``record``: the newest that it has. ``outcome``: the outcome of the birth that it
-    has stored, as long as no record contains it (P12)."""
+    - ``promised``: its highest promised epoch. ``record``: the newest that it has.
+    - ``state``: its lifecycle state, or ``absent`` if it has no replica and can have none.
+    - ``slept``: the epoch of its current sleep or prepared drop (R8); 0 when awake.
+    - ``ready``: it has passed a strong read. ``complete``: it may have seen all chosen voters.
+    - ``outcome``: the stored outcome of the creation, until a record contains it (P12).
+    """
 
     incarnation: str
     promised: int
@@ -519,24 +507,23 @@ class ReplicaStatus:
 
 @frozen
 class ReplicaStatusRequest:
-    """Direct, to members: how do you stand? A member asks this when it stopped for a sleep that no
-    record confirms, or when it runs alone (P33)."""
+    """Direct, to members: requests their `ReplicaStatus`. A member sends it when it has stopped for
+    a sleep that no record confirms, or when it runs alone (P33)."""
 
     incarnation: str
 
 
 @frozen
 class StoreMembers:
-    """Direct, to each member: store this record, whose members have changed, unless you have
-    promised a newer epoch (P6)."""
+    """Direct, to each member: store this new list of members, unless a newer epoch is promised
+    (P6)."""
 
     record: Record
 
 
 @frozen
 class MembersStored:
-    """Direct: the changed members are stored durably. Or they are refused, with how the sender
-    stands (P4, P6)."""
+    """Direct: the new list is stored durably, or rejected with the sender's status (P4, P6)."""
 
     incarnation: str
     epoch: int
@@ -546,12 +533,11 @@ class MembersStored:
 
 @frozen
 class JoinRequest:
-    """Direct, to each other member: the sender has no copy any more and asks to be taken in again
-    (P54).
+    """Direct, to each other member: the sender has no usable data, and requests to join (P54).
 
-    ``token``: identifies this request and the ports that are reserved for it. ``offer``: the
-    address of the sender's next rqlited. Its ``join`` is the join stamp of a copy that was begun
-    and is not complete, or else 0."""
+    ``token`` identifies the request and its reserved ports. ``offer``: the address of the sender's
+    next rqlited. Its ``join`` is the join stamp of an incomplete replica, or 0.
+    """
 
     incarnation: str
     token: str
@@ -562,12 +548,11 @@ class JoinRequest:
 
 @frozen
 class JoinOrder:
-    """Direct, in answer to a :class:`JoinRequest`: join as the member that this record names (P51,
-    P53).
+    """Direct, in response to a `JoinRequest`: join as the member that this record names (P51, P53).
 
-    It is sent only after the receiver's former node id has left the Raft configuration. ``index``:
-    what the Raft leader had applied by then. The copy is complete once it has applied that much.
-    ``size``: bytes of the disk that the copy needs."""
+    It is sent only after the receiver's former node id has left the Raft configuration. The replica
+    has caught up once it has applied ``index``, as the leader had then. It needs ``size`` bytes.
+    """
 
     record: Record
     token: str
@@ -577,8 +562,8 @@ class JoinOrder:
 
 @frozen
 class CurrentRequest:
-    """Direct, to each member: does the database sleep on, under the seal of this epoch? ``stamp``:
-    the newest members that the sender knows (P35)."""
+    """Direct, to each member: is the database still asleep under the seal of this epoch? ``stamp``:
+    that of the newest members that the sender knows (P35)."""
 
     incarnation: str
     number: int
@@ -588,7 +573,7 @@ class CurrentRequest:
 
 @frozen
 class CurrentResponse:
-    """Direct, in answer to a :class:`CurrentRequest` of that ``number``."""
+    """Direct, in response to a `CurrentRequest` of that ``number``."""
 
     incarnation: str
     number: int
@@ -597,16 +582,16 @@ class CurrentResponse:
 
 @frozen
 class WakeProgress:
-    """Broadcast by a member whose start takes long and makes progress. Whoever waits for this
-    database starts its wake deadline anew (F391)."""
+    """Broadcast by a member whose slow start makes progress. It restarts all wake deadlines
+    (F391)."""
 
     incarnation: str
 
 
 @frozen
 class ReplacementNeeded:
-    """Broadcast by the Raft leader's node: a member of this database is gone. Which node takes its
-    place (R44)? ``size``: bytes of the disk that a new copy needs."""
+    """Broadcast by the Raft leader's node: requests offers to replace a member (R44). ``size``:
+    bytes of disk that a new replica needs."""
 
     incarnation: str
     size: int = 0
@@ -614,7 +599,7 @@ class ReplacementNeeded:
 
 @frozen
 class ReplacementOffer:
-    """Direct, in answer to a :class:`ReplacementNeeded`. ``host``: where the sender's Raft ports
+    """Direct, in response to a `ReplacementNeeded`. ``host``: where the sender's Raft ports
     are; ``room``: how many databases it could take, or 0."""
 
     incarnation: str
@@ -634,7 +619,7 @@ class PreVoteRequest:
 
 @frozen
 class PreVoteResponse:
-    """Direct, in answer to a :class:`PreVoteRequest`: the sender does not lead. ``votes``: its
+    """Direct, in response to a `PreVoteRequest`: the sender does not lead. ``votes``: its
     rqlited is running. ``leader``: the member that it follows, or empty if it knows none or cannot
     reach it. With ``token`` 0 it answers no request: the sender leaves the lead to others."""
 
@@ -649,8 +634,8 @@ class PreVoteResponse:
 
 @frozen
 class PromiseRequest:
-    """Direct, to each member: promise this epoch to me, durably. ``stamp`` belongs to the members
-    that the sender knows: a member that knows newer ones refuses (P1)."""
+    """Direct, to each member: durably promise this epoch to the sender. ``stamp``: that of the
+    members that the sender knows. A member that knows newer ones rejects the request (P1)."""
 
     incarnation: str
     epoch: int
@@ -660,15 +645,14 @@ class PromiseRequest:
 
 @frozen
 class PromiseResponse:
-    """Direct: the epoch is promised or refused. Either way the answer contains how the sender
-    stands (P4)."""
+    """Direct: the epoch is granted or rejected, in both cases with the sender's status (P4)."""
 
     incarnation: str
     epoch: int
     granted: bool
     status: ReplicaStatus
     abstains: bool = False
-    """The sender has neither a copy nor its earlier promises, so it cannot promise or refuse."""
+    """The sender has lost its data and its promises, so it can neither grant nor reject."""
 
 
 # --- sleep ----------------------------------------------------------------------------------------
@@ -676,8 +660,8 @@ class PromiseResponse:
 
 @frozen
 class IdleUpdate:
-    """Direct, to the lowest eligible member: whether the database is idle at the sender. Idle means
-    that no query has passed its doors or reached rqlite directly for long enough."""
+    """Direct, to the lowest eligible member: whether the database is idle at the sender, that is,
+    no query has passed its gates or reached rqlite directly for long enough."""
 
     incarnation: str
     epoch: int
@@ -686,8 +670,7 @@ class IdleUpdate:
 
 @frozen
 class SleepProposal:
-    """Direct, to each member: close the doors, wait until no query is in flight, then vote
-    (P30)."""
+    """Direct, to each member: close the gates, drain the queries in flight, then vote (P30)."""
 
     incarnation: str
     epoch: int
@@ -695,11 +678,9 @@ class SleepProposal:
 
 @frozen
 class SleepVote:
-    """Direct, to the coordinator: the sender's doors are closed and no query is in flight; or a
-    veto with its reason. One veto forbids the sleep (P31).
-
-    ``absent``: neither a vote nor a veto. Nothing of the database is or can be at the sender, so no
-    client uses it there. A refusal contains how the sender stands."""
+    """Direct, to the coordinator: the sender's gates are closed and drained; or a veto, with its
+    reason and the sender's status. One veto forbids the sleep (P31). ``absent``: neither, because
+    the sender has no replica that a client could use."""
 
     incarnation: str
     epoch: int
@@ -712,10 +693,9 @@ class SleepVote:
 
 @frozen
 class SealRequest:
-    """Direct, once all have voted. With ``index`` -1, to the Raft leader's node: make a strong read
-    and answer with the applied index. Then with that index, to all: as soon as you have applied
-    that much, answer with the digest of your copy (P34). ``thorough``: compute it from the rows,
-    not from the bytes of the file."""
+    """Direct, once all have voted. First with ``index`` -1, to the Raft leader's node: make a
+    strong read and return the applied index. Then with that index, to all: return a digest of the
+    data once it is applied (P34). ``thorough``: hash the rows, not the bytes of the file."""
 
     incarnation: str
     epoch: int
@@ -725,8 +705,8 @@ class SealRequest:
 
 @frozen
 class SealResponse:
-    """Direct, to the coordinator: the applied index, or -1 when it is not known. ``digest``: of the
-    copy; empty in answer to the strong read (P34)."""
+    """Direct, to the coordinator: the applied index (-1: unknown) and the digest of the data, which
+    is empty in response to the strong read (P34)."""
 
     incarnation: str
     epoch: int
@@ -737,9 +717,9 @@ class SealResponse:
 
 @frozen
 class SleepCommit:
-    """Direct, to each member: stop, if this very process voted for this epoch and has promised no
-    higher one (P32). ``index``: the seal's applied index, or -1 when the sleep cannot have a seal.
-    ``conflict``: it cannot, because no majority of the copies is alike (P38)."""
+    """Direct, to each member: stop, if this process voted for this epoch and has promised no higher
+    one (P32). ``index``: the seal's applied index, or -1 for a sleep without a seal. ``conflict``:
+    there is none because no majority of the replicas has equal data (P38)."""
 
     incarnation: str
     epoch: int
@@ -749,8 +729,8 @@ class SleepCommit:
 
 @frozen
 class SleepAbort:
-    """Direct, to each member: the sleep of this epoch does not happen. The members reopen their
-    doors and spend the epoch (P3). ``odd``: members whose copies differ from the others' (P38)."""
+    """Direct, to each member: the sleep is aborted, so reopen the gates and fence its epoch (P3).
+    ``odd``: members whose data has diverged (P38)."""
 
     incarnation: str
     epoch: int
@@ -760,7 +740,7 @@ class SleepAbort:
 
 @frozen
 class SleepReport:
-    """Direct, to the coordinator: the sender has observed the exit of its instance (P33, P34)."""
+    """Direct, to the coordinator: the sender has observed the exit of its rqlited (P33, P34)."""
 
     incarnation: str
     epoch: int
@@ -782,8 +762,7 @@ class SleepRequest:
 
 @frozen
 class WakeIntent:
-    """Broadcast, by any node: end the sleep of this epoch. It has no effect on any other sleep
-    (P40)."""
+    """Broadcast by any node: end the sleep of this epoch, and no other (P40)."""
 
     incarnation: str
     epoch: int

@@ -1,14 +1,14 @@
-"""The record of a database, and how two nodes' views of it become one.
+"""The values of the directory (database records, API keys, limits), and how replicas of them merge.
 
-Only one node may write in each epoch, so the versions of a record are totally ordered (P5). Two
-views are merged as a join: the result is the same in any order and after any repetition, and no
-wall clock decides (F20, F21).
+Only one node may write in each epoch, so the versions of a record are totally ordered (P5). A merge
+is a semilattice join: order and repetition do not matter, and no wall clock decides (F20, F21).
 """
 
 from __future__ import annotations
 
 import re
 from collections.abc import Iterable
+from operator import attrgetter
 from typing import Final, Literal, NamedTuple, get_args
 
 from attrs import evolve, frozen
@@ -28,8 +28,8 @@ _KEY_ID: Final = re.compile(r"[0-9a-f]{8}")
 
 
 class Version(NamedTuple):
-    """(recovery generation, epoch, sequence within the epoch, writer's store id), compared in this
-    order (P5)."""
+    """A record's version, compared field by field (P5). ``generation`` counts recoveries,
+    ``sequence`` the writes within an epoch. ``writer`` is a store id."""
 
     generation: int
     epoch: int
@@ -38,15 +38,14 @@ class Version(NamedTuple):
 
 
 class Attempt(NamedTuple):
-    """The n-th attempt to create a name, and its coordinator. A higher attempt supersedes a lower
-    one (P10)."""
+    """The n-th attempt to create a name. A higher attempt supersedes a lower one (P10)."""
 
     n: int
     coordinator: Peer
 
 
 Membership = tuple[int, tuple[tuple[Peer, bool], ...]]
-"""With how many members a database was born, which ones it has, and whether each has joined."""
+"""The wanted number of members, and each member with whether it has joined."""
 
 
 class Stamp(NamedTuple):
@@ -67,16 +66,15 @@ class Seal(NamedTuple):
 
 
 class Preference(NamedTuple):
-    """What an operator wants for one database, in place of the nodes' settings. Of two changes, the
-    one with the higher number is valid, and among equals that of the higher store id. So all nodes
-    agree on it without a coordinator, even if they were apart (F20)."""
+    """An operator's override of the settings for one database. It is a last-writer-wins register,
+    ordered by (``change``, ``store``), so nodes converge without a coordinator (F20)."""
 
     change: int = 0
     store: str = ""
     sleep_after: int = -1
-    """It falls asleep after so many µs without a query; 0: never; -1: as the settings say."""
+    """The idle time before it hibernates (µs). 0: never. -1: as in the settings."""
     replicas: int = 0
-    """It has so many members; 0: as many as at its birth."""
+    """The wanted number of members. 0: as at its creation."""
 
 
 NO_PREFERENCE: Final = Preference()
@@ -84,8 +82,8 @@ NO_PREFERENCE: Final = Preference()
 
 @frozen
 class Member:
-    """A replica. ``raft`` is its Raft port at ``host``. ``join`` is its join stamp, a part of its
-    node id (P54)."""
+    """A replica's entry in the record: its Raft address, and the join stamp in its node id
+    (P54)."""
 
     peer: Peer
     host: str
@@ -101,16 +99,14 @@ class Member:
 
 
 def voters(incarnation: str, members: tuple[Member, ...]) -> tuple[str, ...]:
-    """The node ids that the Raft configuration has. A member without a Raft port has not joined
-    yet (R44)."""
+    """The node ids of the Raft configuration. A member without a Raft port has not joined (R44)."""
     return tuple(sorted(one.node_id(incarnation) for one in members if one.raft))
 
 
 @frozen
 class Creation:
-    """The facts of an incarnation's birth, which never change. The founder is one of them (P12).
-    ``attempt`` is the attempt that made the birth; a later attempt that carries it on changes
-    nothing (P11)."""
+    """The immutable facts of an incarnation, including its founder (P12). ``attempt`` is the one
+    that began it, even if a later attempt takes it over (P11)."""
 
     incarnation: str
     app: str
@@ -131,8 +127,7 @@ class Creation:
 
 @frozen
 class Record:
-    """The database record of one incarnation. ``members`` is a register of its own, with its own
-    stamp (P22)."""
+    """The directory's entry for one incarnation. ``members`` is versioned by ``stamp`` (P22)."""
 
     creation: Creation
     version: Version
@@ -150,34 +145,33 @@ class Record:
         return next((member for member in self.members if member.peer == peer), None)
 
     def counts(self, peer: Peer) -> bool:
-        """Whether this peer has a say. A member without a Raft port is a newcomer: it has not
-        joined yet (R44)."""
+        """Whether the peer counts for quorums. A candidate, with no Raft port yet, does not
+        (R44)."""
         member = self.member(peer)
         return member is not None and member.raft != 0
 
     def only(self, peer: Peer) -> bool:
-        """Whether nobody but this peer has a say. There may be a newcomer beside it."""
+        """Whether this peer is the only joined member. There may be a candidate beside it."""
         return [one.peer for one in self.joined] == [peer]
 
     @property
     def joined(self) -> tuple[Member, ...]:
-        """The members that have a say."""
+        """The members that count for quorums."""
         return tuple([one for one in self.members if one.raft])
 
     @property
     def wanted(self) -> int:
-        """So many members it should have."""
+        """How many members it should have."""
         return self.preference.replicas or len(self.creation.members)
 
     @property
     def membership(self) -> Membership:
-        """Whether the database lacks a member depends on this, and on nothing else in its
-        record."""
+        """The only part of the record that determines whether a member is missing."""
         return self.wanted, tuple([(one.peer, one.raft != 0) for one in self.members])
 
     @property
     def quorum(self) -> int:
-        """So many members decide for all: a majority of those that have a say."""
+        """A majority of the joined members."""
         return len(self.joined) // 2 + 1
 
     @property
@@ -185,14 +179,12 @@ class Record:
         return tuple(member.peer for member in self.members)
 
     def at(self, version: Version, phase: Phase, seal: Seal | None = None) -> Record:
-        """The same database in another phase, under a later version. A change of phase removes the
-        seal unless it names a new one."""
+        """The record in another phase, under a later version. Any earlier seal is removed."""
         assert version > self.version, (version, self.version)
         return evolve(self, version=version, phase=phase, seal=seal)
 
     def of(self, members: tuple[Member, ...]) -> Record:
-        """The same version of the database, with other members. Its epoch has to be promised to
-        the caller."""
+        """The same version with other members. The caller must hold the promise of its epoch."""
         generation, epoch, _, _ = self.version
         again = self.stamp[:2] == (generation, epoch)
         stamp = Stamp(generation, epoch, self.stamp.sequence + 1 if again else 0)
@@ -200,34 +192,32 @@ class Record:
 
 
 def enough(peers: Iterable[Peer], record: Record) -> bool:
-    """Whether these peers decide for the database."""
+    """Whether these peers are a quorum of the database."""
     return sum([record.counts(peer) for peer in peers]) >= record.quorum
 
 
 def initial_record(creation: Creation) -> Record:
-    """The first record of a birth. In epoch 1 the birth itself is the writer, so every node that
-    carries the birth on writes exactly this record (P5)."""
+    """The first record. The writer of epoch 1 is the creation itself, so every node that takes the
+    creation over writes exactly this record (P5)."""
     return Record(
         creation, Version(0, 1, 0, creation.dot.store), "creating", creation.members, Stamp(0, 0, 0)
     )
 
 
 def acknowledged(record: Record) -> Record:
-    """The other record of epoch 1: the birth is finished (P13). It too is the same, whichever node
-    writes it (P5)."""
+    """The second record of epoch 1: the creation is committed (P13). Equal on all nodes too
+    (P5)."""
     return record.at(Version(0, 1, 1, record.creation.dot.store), "active")
 
 
 def quarantined(record: Record) -> Record:
-    """The same record, marked as a database that does not own its name (P15). It no longer says how
-    the database slept."""
+    """The record of a database that has lost its name to another (P15). It has no seal."""
     return evolve(record, phase="quarantined", seal=None)
 
 
 def by_creation(record: Record) -> tuple[Attempt, str]:
-    """The key that chooses between two databases of one name. It consists of facts of their births,
-    which never change (P15). If one was made after the other was dropped, the newer one has the
-    higher attempt (P10)."""
+    """The sort key that chooses between two databases of one name, from immutable facts (P15). One
+    that was created after the other was dropped has the higher attempt (P10)."""
     return record.creation.attempt, record.incarnation
 
 
@@ -251,9 +241,8 @@ def join(left: Record, right: Record) -> Record:
 
 @frozen
 class ApiKey:
-    """An API key, known by the SHA-256 of its text; no node ever has the text itself. All fields
-    except ``revoked`` are facts of its birth, and a revocation is never undone (P23). Raises
-    ValueError (InvalidName) for values that no node would have created."""
+    """An API key, known by the SHA-256 of its text, which no node has. Only ``revoked`` changes,
+    and only once (P23). Raises ValueError for invalid values."""
 
     id: str
     """The hex digits by which people name the key."""
@@ -261,7 +250,7 @@ class ApiKey:
     app: str
     scope: Scope
     expires: int
-    """Unix seconds, 0 for never. Only gateways look at it."""
+    """Unix seconds, 0 for never. Only gateways check it."""
     name: str
     store: str
     """The store of the node that created the key."""
@@ -288,23 +277,11 @@ class ApiKey:
 
 
 def join_keys(left: ApiKey, right: ApiKey) -> ApiKey:
-    """The join of two views of one key: revoked in either is revoked (P23). The facts of birth are
-    normally the same in both. If two stores ever created one key differently, every node chooses
-    the same one."""
+    """Merge two views of one key: revoked in either is revoked (P23). Should the other fields
+    differ, every node chooses the same view."""
     assert left.sha256 == right.sha256
-    chosen = max(
-        left,
-        right,
-        key=lambda one: (
-            one.store,
-            one.id,
-            one.app,
-            one.scope,
-            one.expires,
-            one.name,
-            one.databases,
-        ),
-    )
+    facts = attrgetter("store", "id", "app", "scope", "expires", "name", "databases")
+    chosen = max(left, right, key=facts)
     return evolve(chosen, revoked=left.revoked or right.revoked)
 
 

@@ -18,8 +18,7 @@ from protocol.wire.records import Attempt, Creation
 
 
 class ProcessMark(NamedTuple):
-    """How far a store came under one process. ``promised`` counts the steps in which the store
-    promised anything."""
+    """In how many steps a store has promised anything, up to the end of one process."""
 
     process: str
     promised: int
@@ -27,46 +26,40 @@ class ProcessMark(NamedTuple):
 
 @frozen
 class Identity:
-    """Whose store this is, and how far it has come. Other nodes compare this with what they
-    remember, and notice a store that was rolled back (P62)."""
+    """Whose store this is, and how far it has advanced. Peers detect a rollback by it (P62)."""
 
     peer: str
     store: str
     created: int
-    """How many births this store has made. Neither the store's id nor a birth's number ever repeats
-    (P14, F32)."""
+    """How many creations it has begun. No (store id, number) is ever used twice (P14, F32)."""
     life: int
     """This is the n-th store of its peer."""
     process: str
-    """The last process on this store. ``promised`` is how far it came."""
+    """The last process on this store. ``promised`` is as in its :class:`ProcessMark`."""
     promised: int
     trail: tuple[ProcessMark, ...]
     """The processes before it, oldest first."""
     whole: bool
-    """The store holds all that its peer ever promised. This is true from the founding of the
-    cluster, or from the end of the first listening (P61)."""
+    """It has all that its peer ever promised: since the bootstrap, or since its first sync
+    (P61)."""
     decommissioning: bool
-    """An operator takes the node out of service (R68)."""
+    """An operator is decommissioning the node (R68)."""
 
 
 @frozen
 class NamePromise:
-    """The name is promised to this attempt: this node answered its coordinator that it knows no
-    such name (P10)."""
+    """This node has responded that it knows no such name, and promised it to this attempt (P10)."""
 
     internal: str
     attempt: Attempt
     creation: Creation | None = None
-    """The birth that is stored for the name."""
     stored: Attempt | None = None
-    """The attempt under which that birth was last stored. It is not the birth's own if another
-    coordinator carried the birth on (P11)."""
+    """The attempt under which ``creation`` was last stored. It is higher after a takeover (P11)."""
 
 
 @frozen
 class EpochPromise:
-    """The highest epoch that is promised, and to which peer. An empty ``holder`` means that the
-    epoch is spent: it belongs to nobody (P1, P3)."""
+    """The highest promised epoch. An empty ``holder`` means that it is fenced (P1, P3)."""
 
     incarnation: str
     epoch: int
@@ -95,8 +88,8 @@ class Moved:
 
 @frozen
 class Joining:
-    """This node's copy was begun from nothing under this join stamp, and is not complete yet. Its
-    log may be blank, so a start on it must join the others, or wait for them (P53, P54, F306)."""
+    """This replica began empty under this join stamp, and has not caught up. Its log may be blank,
+    so a start must join the others, or wait for them (P53, P54, F306)."""
 
     incarnation: str
     join: int
@@ -104,9 +97,8 @@ class Joining:
 
 @frozen
 class Outcome:
-    """What becomes of a birth, as the holder of this epoch decided: it is finished, or else
-    dropped. Among several outcomes, the one with the highest epoch is valid. The row is kept until
-    the record says that the birth is finished, or until the birth is gone (P12)."""
+    """Whether the holder of this epoch committed or aborted a creation. The highest epoch wins. The
+    row is kept until the record shows the commit, or is dropped (P12)."""
 
     incarnation: str
     epoch: int
@@ -115,9 +107,8 @@ class Outcome:
 
 @frozen
 class PreparedDrop:
-    """An operator drops this database, and this node's rqlited of it has ended for that, in this
-    epoch. It starts no more, unless the record is written in a later epoch: then the drop came to
-    nothing (R8)."""
+    """This replica has stopped for a drop in this epoch. It does not start again, unless a record
+    of a later epoch shows that the drop was aborted (R8)."""
 
     incarnation: str
     epoch: int
@@ -125,9 +116,8 @@ class PreparedDrop:
 
 @frozen
 class Known:
-    """A node that this one has heard, or of which it has learned. Majorities count it until an
-    operator retires it (P64). ``joined``: its store was whole once, so it may have taken part in
-    decisions (P61). The other fields are the newest that it reported about its store (P62)."""
+    """A node that majorities count until it is retired (P64). ``joined``: its store was whole once,
+    so it may have voted (P61). The other fields are the newest state of its store (P62)."""
 
     peer: str
     joined: bool = False
@@ -139,7 +129,8 @@ class Known:
 
 @frozen
 class Retired:
-    """A node that an operator retired. It never counts and is never heard again (P64)."""
+    """A node that an operator retired. It never counts again, and its messages are ignored
+    (P64)."""
 
     peer: str
 
@@ -155,10 +146,9 @@ class Forgotten:
 
 @frozen
 class Seen:
-    """One store id's part of the causal context: which of its births this node has seen (P20).
-    These are all births up to ``upto``, and further runs of births after gaps. ``beyond`` names the
-    first and the last birth of each such run, in turn. Its length depends only on how many births
-    came to nothing."""
+    """The creations of one store that this node has seen (P20): all up to ``upto``, and further
+    runs. ``beyond`` lists the first and last number of each run, so it grows only with aborted
+    creations."""
 
     store: str
     upto: int

@@ -27,7 +27,7 @@ _PLAIN = (int, str, bool, bytes, float)
 
 
 class CodecError(ValueError):
-    """Bytes that are not what they should be."""
+    """The bytes are not a valid encoding."""
 
 
 def _is_named_tuple(kind: Any) -> bool:
@@ -85,8 +85,7 @@ def spelled(kind: Any, done: dict[Any, str] | None = None) -> str:
 
 
 def encoder(kind: Any) -> Encode | None:
-    """A function that turns a value into what cbor2 encodes. None: cbor2 encodes the value as it
-    is."""
+    """A function that prepares a value for cbor2, or None if cbor2 encodes it as it is."""
     if attrs.has(kind):
         return _class_encoder(kind)
     if _is_named_tuple(kind):
@@ -176,8 +175,7 @@ def loads(data: bytes) -> Any:
 
 
 def decoder(kind: Any) -> Decode:
-    """The inverse of :func:`encoder`. The decoder raises :class:`CodecError`, or the error that a
-    class raises for a bad value."""
+    """The inverse of :func:`encoder`. It raises :class:`CodecError`, or a class's own error."""
     if _is_class(kind):
         return _class_decoder(kind)
     origin, arguments = get_origin(kind), get_args(kind)
@@ -226,9 +224,8 @@ def _class_decoder(kind: Any) -> Decode:
 
 def _union_decoder(alternatives: tuple[Any, ...]) -> Decode:
     if all(one in _PLAIN for one in alternatives):
-        allowed = (
-            {*alternatives, bool} if int in alternatives else set(alternatives)
-        )  # where a hint says int, Python also allows a bool
+        # Where a hint says int, Python also allows a bool.
+        allowed = {*alternatives, bool} if int in alternatives else set(alternatives)
         return lambda v: v if type(v) in allowed else _fail(f"one of {alternatives}", v)
     decoders = [decoder(one) for one in alternatives]
 

@@ -1,5 +1,6 @@
-"""The engine's safeguards, and what replaces each of them while it is switched off.
+"""Ablations: switches that each disable one safety rule of the engine.
 
-With a safeguard switched off, some scenario has to fail: this proves that the scenarios cover it.
-Read ``table`` first.
+With a rule disabled, some scenario must fail, which proves that the scenarios cover it. Begin with
+``table``; ``switches`` has the replacement functions. ``beneath`` lists rules that only tests
+reach.
 """

@@ -1,7 +1,4 @@
-"""Describes one safeguard of the engine, so that it can be switched off.
-
-The tables are in ``sim.ablations.table``.
-"""
+"""The type of an entry in ``sim.ablations.table``."""
 
 from __future__ import annotations
 
@@ -14,7 +11,7 @@ from sim.ablations.switches import Switch
 
 @frozen
 class Twin:
-    """A second safeguard of the same law. ``off`` and ``switch`` are as in :class:`Ablation`."""
+    """A second guard of the same invariant. ``off`` and ``switch`` are as in :class:`Ablation`."""
 
     off: str
     switch: Callable[[], Switch]
@@ -22,18 +19,18 @@ class Twin:
 
 @frozen
 class Ablation:
-    """One safeguard of the engine."""
+    """One guard of the engine, and how to disable it."""
 
     invariant: str
-    """The number of the law that it keeps."""
+    """The number of the invariant that it protects."""
     off: str
     """What happens once it is off, in words."""
     switch: Callable[[], Switch]
-    """Takes it away for as long as the context lasts."""
+    """Returns a context manager within which the guard is disabled."""
     scenarios: tuple[str, ...] = ()
-    """The scenarios that do not hold without it, the plainest first."""
+    """The scenarios that fail without it, the simplest first."""
     twin: Twin | None = None
-    """If there is one, the law is kept twice: the scenarios hold until the twin is off too."""
+    """A redundant guard: the scenarios fail only if it is disabled too."""
 
     def __str__(self) -> str:
         return f"{self.invariant} {self.off}"

@@ -1,10 +1,8 @@
-"""Second lines of defence in the engine, each with a switch.
+"""Ablations of the engine's second lines of defence, which no scenario reaches.
 
-No scenario gets to them. Some stand behind other safeguards (P3, P5, P15, P32, P62). Some guard
-against what the simulator does not model: there a disk is lost whole and never one replica alone
-(F54), and nobody retires a node (P12). Others need one message or disk to be lost at one very
-moment (P11, P61). A test of the engine alone notices each of them
-(``tests/protocol/test_ablations.py``).
+Some are behind other guards (P3, P5, P15, P32, P62). Some cover what the simulator does not model:
+the loss of one replica without its disk (F54), or a retirement (P12). Others need a message or disk
+to be lost at one exact moment (P11, P61). ``tests/protocol/test_ablations.py`` has a test for each.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Safeguards for the drop of a database, each with a switch."""
+"""Ablations of the drop of a database."""
 
 from __future__ import annotations
 

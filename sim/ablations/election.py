@@ -1,4 +1,4 @@
-"""Safeguards of the elections that nodes start themselves, each with a switch."""
+"""Ablations of the elections that nodes start themselves."""
 
 # pyright: reportPrivateUsage=false
 

@@ -1,4 +1,4 @@
-"""Safeguards of the gateway's query path, each with a switch.
+"""Ablations of the gateway's query path.
 
 These switches change the model of the gateway, not the engine. They show that the design needs each
 rule, and that the checks notice its absence. The real gateway's tests cover its own code.

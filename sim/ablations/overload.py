@@ -1,4 +1,4 @@
-"""Safeguards against overload, each with a switch."""
+"""Ablations of admission control."""
 
 from __future__ import annotations
 

@@ -1,7 +1,4 @@
-"""The safeguards of a member that is rebuilt, and their replacements while they are off.
-
-The table of all safeguards is ``sim.ablations.table``.
-"""
+"""Ablations of membership changes: rebuild, replacement, decommission and resize."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Safeguards of a seal, each with a switch."""
+"""Ablations of the seal, and of reads of hibernating databases."""
 
 from __future__ import annotations
 

@@ -1,7 +1,6 @@
-"""Functions that replace the engine's safeguards while these are switched off.
+"""The functions that replace the engine's guards during an ablation.
 
-A switch takes away exactly what keeps a law in the engine, and gives it back at the end.
-``sim.ablations.table`` says which law each of them belongs to.
+A switch is a context manager that removes exactly one guard, and restores it on exit.
 """
 
 from __future__ import annotations
@@ -114,7 +113,7 @@ def deny_without_promise(turn: Turn, sender: str, message: CreateRequest) -> Non
 
 
 def store_any_creation(turn: Turn, sender: str, message: StoreCreation) -> None:
-    """Store a birth for any attempt, whatever was promised to others."""
+    """Store a creation for any attempt, whatever was promised to others."""
     turn.state.names[message.creation.internal] = NamePromise(
         message.creation.internal, message.attempt
     )
@@ -297,7 +296,7 @@ def promise_lower() -> Switch:
 
 
 def promise_to_anybody() -> Switch:
-    """Promise the same epoch to every node that asks for it, but never a lower one."""
+    """Promise the same epoch to every node that requests it, but never a lower one."""
     promise = promises.promise
 
     def generous(turn: Turn, replica: Replica, epoch: int, to: str) -> bool:

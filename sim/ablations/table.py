@@ -1,11 +1,8 @@
-"""The table of the engine's safeguards, each with a switch.
+"""The table of the engine's guards, each with a switch and the scenarios that need it.
 
-Both the tests of ablations and ``explore --without`` use it to show that a safeguard matters, so
-both switch off the same thing. Production code has no switches: a switch here replaces a function
-of the engine for as long as its context lasts.
-
-A switch takes away only what keeps the law in the engine. A test, a scenario or the explorer has to
-find out what then goes wrong.
+The ablation tests and ``explore --without`` share it, so both disable the same thing. Production
+code has no switches: each one here patches the engine while its context lasts. It only removes the
+guard; a test, a scenario or the explorer has to find what then goes wrong.
 """
 
 from __future__ import annotations
@@ -60,10 +57,10 @@ from sim.world.execute import Executor
 
 
 @contextmanager
-def without(*safeguards: Ablation) -> Generator[None]:
-    """Run the engine without these safeguards. They are back afterwards."""
+def without(*ablations: Ablation) -> Generator[None]:
+    """Disable these guards within the context."""
     with ExitStack() as stack:
-        for ablation in safeguards:
+        for ablation in ablations:
             stack.enter_context(ablation.switch())
         yield
 
@@ -74,7 +71,7 @@ def forget_sleep(_turn: Turn, replica: Replica) -> None:
 
 
 def of(invariant: str) -> tuple[Ablation, ...]:
-    """All safeguards that keep this law."""
+    """The ablations of this invariant."""
     return tuple(one for one in ABLATIONS if one.invariant == invariant)
 
 
@@ -92,7 +89,7 @@ ABLATIONS: Final[tuple[Ablation, ...]] = (
         off.under_any_members,
         ("epoch_request_with_old_members",),
         # Members change only under an epoch that a majority has promised. So a coordinator that
-        # missed the change asks for an epoch that is spent.
+        # missed the change requests a fenced epoch.
         twin=Twin("a lower epoch is promised as well", off.promise_lower),
     ),
     Ablation(
