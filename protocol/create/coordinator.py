@@ -1,16 +1,15 @@
-"""How a coordinator creates a database, so that each name is born only once.
+"""The coordinator's side of a creation: one round of Paxos on the name, among all known nodes.
 
-Every known node answers *known*, *denied* or *unsure*, and a denial is a durable promise of the
-name (P10). A majority stores the birth before its founder starts (P11, P12). The creation succeeds
-when the Raft configuration equals the chosen voters and a strong read has passed (P13). Each birth
-has an incarnation of its own (P14). This file is the coordinator's side; ``offers`` is the side of
-every other node.
+Every node responds *known*, *denied* or *unsure*, and a denial is a durable promise of the name
+(P10). A majority stores the creation before its founder starts (P11, P12). It succeeds when the
+Raft configuration equals the chosen voters and a strong read has passed (P13). Each creation has
+its own incarnation (P14).
 
-Nodes may join meanwhile, and the coordinator may know too few of them. So each answer names the
-nodes that its sender counts, and the coordinator counts and asks them too before the answer counts.
-Then any two majorities have a node in common, or a node of one has learnt of the other, since a
-joining node takes over what a majority has promised (``specs/design/protocol.md``, P11). An answer
-that a store gave before it was lost does not count (P62)."""
+Nodes may join meanwhile, so the coordinator may know too few. Each response therefore lists the
+nodes that its sender knows, and the coordinator adds them to the round before the response counts.
+Then any two majorities intersect, or a node of one has learnt of the other, because a joining node
+takes over the promises of a majority (``specs/design/protocol.md``, P11). A response from a store
+that has since been lost does not count (P62)."""
 
 from __future__ import annotations
 
@@ -49,8 +48,8 @@ from protocol.wire.records import (
 
 
 def on_request(turn: Turn, sender: Peer, message: CreateRequest) -> None:
-    """As the coordinator that the request names: begin a creation, or add the sender to one that is
-    under way (F3)."""
+    """If this node is the coordinator, begin a creation, or add the sender to the running one
+    (F3)."""
     if message.attempt.coordinator == turn.me:
         _under_way(turn, message).requesters.add(sender)
 
@@ -71,15 +70,16 @@ def _under_way(turn: Turn, message: CreateRequest | CreateResponse) -> CreationR
 
 
 def _unused(turn: Turn, internal: str, attempt: Attempt) -> Attempt:
-    """The attempt itself, or the next one if this node may have used it. One attempt makes only one
-    birth, also if its coordinator has lost its store since. A coordinator promises the name to its
-    own attempt before it mints a birth, and a node that lost its store learns that promise again
-    while it listens (P61). So an attempt that is promised to this node may have been used."""
+    """The attempt itself, or the next one if this node may have used it, even with a lost store.
+
+    One attempt mints at most one creation. The coordinator promises the name to its attempt before
+    it mints, and relearns that promise when it syncs (P61). So any such attempt may have been
+    used."""
     held = turn.state.names.get(internal)
     if held is None or held.attempt < attempt or held.attempt.coordinator != turn.me:
         return attempt
     if orphaned.living(turn.state, internal):
-        return attempt  # this node's own answer ends the creation at once
+        return attempt  # this node's own response ends the creation at once
     return Attempt(held.attempt.n + 1, turn.me)
 
 
@@ -99,10 +99,10 @@ def _begin(turn: Turn, work: CreationRound) -> None:
 def on_response(turn: Turn, sender: Peer, message: CreateResponse) -> None:
     internal = DatabaseName.internal_of(message.app, message.name)
     held, work = turn.state.names.get(internal), turn.state.creations.get(internal)
-    unasked = held is None or held.attempt < message.attempt
-    unasked = unasked and (work is None or work.attempt < message.attempt)
-    if unasked and not orphaned.living(turn.state, internal) and not turn.state.syncing:
-        # The answer has overtaken the request, or the request was lost.
+    early = held is None or held.attempt < message.attempt
+    early = early and (work is None or work.attempt < message.attempt)
+    if early and not orphaned.living(turn.state, internal) and not turn.state.syncing:
+        # The response has overtaken the request, or the request was lost.
         turn.send(turn.me, _request(_under_way(turn, message)))
     work = turn.state.creations.get(internal)
     if work is None or work.attempt != message.attempt or work.phase != "gathering":
@@ -113,8 +113,7 @@ def on_response(turn: Turn, sender: Peer, message: CreateResponse) -> None:
         turn.send(peer, _request(work))
     if message.record is not None:
         if directory.dropped(turn.state, message.record.incarnation):
-            # The sender knows an incarnation that was dropped. Report that to it and ask again
-            # (P10, F9).
+            # The sender has missed a drop. Inform it, and repeat the request (P10, F9).
             del work.answers[sender]
             turn.send(sender, Dropped(message.record.incarnation))
             turn.send(sender, _request(work))
@@ -128,7 +127,7 @@ def on_response(turn: Turn, sender: Peer, message: CreateResponse) -> None:
     live, members = epochs.live(turn, turn.state.known), _members(turn, denials, work)
     if work.answers.keys() >= work.named.union(live):
         if len(members) < work.replication_factor <= len(_with_absent(turn, work, members)):
-            # A node may live although this one does not hear it: give it a moment to answer.
+            # A node that seems down may be up: give it a moment to respond.
             turn.after("offers", internal, limits.ABSENT_GRACE)
         else:
             _close(turn, work)
@@ -142,8 +141,7 @@ def on_response(turn: Turn, sender: Peer, message: CreateResponse) -> None:
 
 
 def _learn(turn: Turn, record: Record) -> Record:
-    """Treat the record in an answer like news of it: this node may be a chosen member that no
-    confirm has reached (F28, F7)."""
+    """Merge a response's record: this node may be a member that missed the confirm (F28, F7)."""
     turn.learn(record)
     known = turn.state.records.get(record.incarnation)
     return record if known is None else join(known, record)
@@ -157,7 +155,7 @@ def _exists(turn: Turn, work: CreationRound, record: Record) -> None:
 
 
 def living_other(turn: Turn, creation: Creation) -> Record | None:
-    """A living incarnation of the birth's name other than the birth itself."""
+    """A live incarnation of the same name, other than this creation."""
     return next(
         (
             one
@@ -169,8 +167,8 @@ def living_other(turn: Turn, creation: Creation) -> Record | None:
 
 
 def _superseded(turn: Turn, work: CreationRound, to: Peer, higher: int) -> None:
-    """The name is promised to a higher attempt, whose coordinator may be gone. So the requesters
-    learn that number, and can ask for a higher one."""
+    """A higher attempt holds the name, but its coordinator may be down. The requesters get its
+    number, so that they can outbid it."""
     because = f"{to} promised the name to attempt {higher}"
     turn.decide("creation superseded", None, because, "P10", database=work.internal)
     endings.end_creation(turn, work)
@@ -197,9 +195,8 @@ def _members(
 def _with_absent(
     turn: Turn, work: CreationRound, members: tuple[Member, ...]
 ) -> tuple[Member, ...]:
-    """If a majority of the members is there, the database need not wait for the others. Nodes that
-    did not answer, or that an operator takes out of service, are named as members without a copy.
-    They join when they come back, or others take their place (R44)."""
+    """Fill the list with members without data, if a majority has made offers. These are nodes that
+    did not respond or are being decommissioned. They join later, or are replaced (R44)."""
     missing = work.replication_factor - len(members)
     if len(members) < max(2, majority(work.replication_factor)):
         return members
@@ -218,8 +215,7 @@ def on_offers_deadline(turn: Turn, internal: str) -> None:
 
 
 def _close(turn: Turn, work: CreationRound) -> None:
-    """The window for offers is over. Carry on a birth that was stored before, or mint one from the
-    offers (P11)."""
+    """End the offers. Resume a creation that was stored earlier, or mint a new one (P11)."""
     turn.cancel("offers", work.internal)
     denials = _denials(turn, work)
     members = _members(turn, denials, work)
@@ -250,16 +246,14 @@ def _close(turn: Turn, work: CreationRound) -> None:
             database=work.internal,
         )
     elif len(members := _with_absent(turn, work, members)) < work.replication_factor:
-        refusals = {
+        errors = {
             one.error or "its disk is nearly full": peer
             for peer, one in sorted(work.answers.items())
             if one.error or (one.offer is not None and not one.room)
         }
         detail = f"insufficient nodes responded: got {len(members)}, need {work.replication_factor}"
-        if refusals:
-            detail += (
-                " (" + "; ".join(f"{peer}: {refusal}" for refusal, peer in refusals.items()) + ")"
-            )
+        if errors:
+            detail += " (" + "; ".join(f"{peer}: {error}" for error, peer in errors.items()) + ")"
         kind: Problem = "insufficient-nodes"
         if known >= work.replication_factor:
             short = {one.shortage for one in work.answers.values() if one.error}
@@ -275,9 +269,8 @@ def _close(turn: Turn, work: CreationRound) -> None:
 
 
 def _wait_or_fail(turn: Turn, work: CreationRound, problem: Problem, detail: str) -> None:
-    """There are not enough answers. Nodes that answered *unsure* still listen and may soon be done,
-    so they are asked again. If there are none, no further answer can come, and the creation
-    fails."""
+    """There are too few denials or offers. Nodes that responded *unsure* are syncing and may soon
+    be done, so retry. Without such nodes no further response can come, and the creation fails."""
     unsure = tuple(peer for peer, one in sorted(work.answers.items()) if one.stance == "unsure")
     if not unsure:
         _fail(turn, work, problem, detail)
@@ -285,7 +278,7 @@ def _wait_or_fail(turn: Turn, work: CreationRound, problem: Problem, detail: str
     turn.decide(
         "creation waits",
         None,
-        f"{', '.join(unsure)} still listen: {detail}",
+        f"{', '.join(unsure)} still sync: {detail}",
         "P10",
         database=work.internal,
     )
@@ -294,7 +287,7 @@ def _wait_or_fail(turn: Turn, work: CreationRound, problem: Problem, detail: str
 
 
 def on_retry(turn: Turn, internal: str) -> None:
-    """Ask all nodes again, unless the name exists by now or is promised to a higher attempt."""
+    """Begin a new attempt, unless the name exists by now or is promised to a higher one."""
     work, held = turn.state.creations[internal], turn.state.names.get(internal)
     if living := orphaned.living(turn.state, internal):
         _exists(turn, work, directory.chosen(turn.state, internal) or living[0])
@@ -323,8 +316,8 @@ def _next_attempt(turn: Turn, work: CreationRound) -> None:
 
 
 def _mint(turn: Turn, work: CreationRound, members: tuple[Member, ...]) -> Creation:
-    """A new incarnation: the next birth of this store, with a nonce, since a cloned store repeats
-    its numbers (F32)."""
+    """A new incarnation: this store's next number, and a nonce, as a clone repeats numbers
+    (F32)."""
     state = turn.state
     state.created += 1
     turn.write_identity()
@@ -366,9 +359,7 @@ def on_stored(turn: Turn, sender: Peer, message: CreationStored) -> None:
         work.phase = "founding"
         creation = work.creation
         assert creation is not None
-        because = (
-            f"{creation.founder} founds it, a majority of the known nodes has stored its birth"
-        )
+        because = f"{creation.founder} founds it, a majority of the known nodes has stored it"
         turn.decide("creation confirmed", None, because, "P11", database=work.internal)
         turn.broadcast(CreateConfirm(initial_record(creation), work.attempt))
         turn.after("confirm", work.internal, limits.CONFIRM_REPEAT)
@@ -380,7 +371,7 @@ def on_confirm_timer(turn: Turn, internal: str) -> None:
     assert work.creation is not None
     record = turn.state.records[work.creation.incarnation]
     if record.phase != "creating":
-        # Another coordinator, or a member, has finished this birth.
+        # Another coordinator, or a member, has finished this creation.
         endings.end_creation(turn, work)
         return
     for member in record.members:
@@ -400,14 +391,14 @@ def on_report(turn: Turn, sender: Peer, message: Report) -> None:
         return
     work.reports[sender] = message
     if message.state == "failed":
-        # The member itself ends the birth. What follows then depends on the cause.
+        # The member itself aborts the creation. What follows then depends on the cause.
         work.failure = message
         return
     chosen = voters(creation.incarnation, creation.members)
     ready = {peer for peer, report in work.reports.items() if report.voters == chosen}
     record = turn.state.records[creation.incarnation]
     if record.phase != "creating":
-        # By now a member looks after the birth, or another coordinator has finished it.
+        # A member has taken over, or another coordinator has finished it.
         endings.end_creation(turn, work)
     elif len(ready) >= majority(len(creation.members)):
         endings.end_creation(turn, work)
@@ -424,8 +415,8 @@ def on_report(turn: Turn, sender: Peer, message: Report) -> None:
 
 
 def on_aborted(turn: Turn, incarnation: str) -> None:
-    """The birth was dropped. Depending on the cause, create the database anew, on other nodes or
-    ports, or fail (F9, P12)."""
+    """The creation was aborted. Retry on other nodes or ports if that can help, or fail (F9,
+    P12)."""
     work = _of_incarnation(turn, incarnation)
     if work is None:
         return
@@ -460,8 +451,7 @@ def on_creation_deadline(turn: Turn, internal: str) -> None:
 
 
 def _fail(turn: Turn, work: CreationRound, problem: Problem, detail: str) -> None:
-    """Report the failure to all requesters, and to all nodes that made an offer, so that their
-    reservations end at once (F1, F2)."""
+    """Notify the requesters, and the nodes that made offers, so that they release them (F1, F2)."""
     endings.end_creation(turn, work)
     turn.decide("creation failed", None, detail, "", database=work.internal, problem=problem)
     for peer in sorted(work.requesters | work.answers.keys()):

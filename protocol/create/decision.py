@@ -1,14 +1,12 @@
-"""How members decide the outcome of a birth whose coordinator is silent.
+"""Makes the outcome of a creation final when its coordinator is down.
 
-The outcome is decided only once. A majority of the members stores it under the promised epoch
-before anybody learns of it. A member that is promised a later epoch carries on the newest outcome
-that it gets with the promises (P12). So nobody can contradict a member that finishes or drops the
-birth and is cut off before its news arrives.
+A majority of the members stores the outcome under a promised epoch before it is announced, and the
+holder of a later epoch adopts the newest outcome among its promises (P12). So nobody can contradict
+a member that has decided, and is cut off before it can announce that.
 
-None of this is needed while the coordinator is there. It acknowledges the birth on the reports of a
-majority. In each report a member states, under epoch 1 and under no later one, that it has seen all
-chosen voters. Any majority that promises a later epoch includes one of these members, and then the
-birth can only be finished, never dropped."""
+A live coordinator needs none of this. It acknowledges the creation when a majority has reported,
+under epoch 1 only, that it has seen all chosen voters. Any majority that promises a later epoch
+includes one of these members, so the creation can then only be finished, never aborted."""
 
 from __future__ import annotations
 
@@ -23,20 +21,18 @@ from protocol.wire.records import enough
 from protocol.wire.rows import Outcome
 
 
-def stored_before(asked: PromiseRound) -> Outcome | None:
-    """The newest outcome that the members know which promised this epoch. A majority may have
-    stored it, so others may already rely on it."""
-    known = [asked.statuses[peer].outcome for peer in asked.granted]
+def stored_before(ballot: PromiseRound) -> Outcome | None:
+    """The newest outcome among the promises. A majority may have stored it, so it is binding."""
+    known = [ballot.statuses[peer].outcome for peer in ballot.granted]
     return max((one for one in known if one is not None), key=lambda one: one.epoch, default=None)
 
 
 def decide(
-    turn: Turn, replica: Replica, asked: PromiseRound, *, finished: bool, because: str
+    turn: Turn, replica: Replica, ballot: PromiseRound, *, finished: bool, because: str
 ) -> None:
-    """Ask every member to store the outcome. If no majority does, the next member that looks after
-    the birth asks again under an epoch of its own."""
+    """Send the outcome to all members. If no majority stores it, the next takeover tries again."""
     replica.creation.deciding = OutcomeRound(
-        Outcome(replica.incarnation, asked.epoch, finished), because
+        Outcome(replica.incarnation, ballot.epoch, finished), because
     )
     for peer in replica.record.peers:
         turn.send(peer, StoreOutcome(replica.creation.deciding.outcome))
@@ -62,16 +58,11 @@ def on_store(turn: Turn, sender: Peer, message: StoreOutcome) -> None:
 
 
 def on_stored(turn: Turn, sender: Peer, message: OutcomeStored) -> None:
-    """Once a majority has stored the outcome it is final: announce it, unless this epoch was lost
-    meanwhile (P5)."""
+    """Announce the outcome once a majority has stored it, unless the epoch was lost (P5)."""
     replica = turn.state.replicas.get(message.incarnation)
-    if (
-        replica is None
-        or replica.creation.deciding is None
-        or replica.creation.deciding.outcome.epoch != message.epoch
-    ):
+    deciding = replica.creation.deciding if replica is not None else None
+    if replica is None or deciding is None or deciding.outcome.epoch != message.epoch:
         return
-    deciding = replica.creation.deciding
     if replica.record.member(sender) is None or not holds(replica, message.epoch, turn.me):
         return
     deciding.stored.add(sender)
@@ -89,7 +80,7 @@ def on_stored(turn: Turn, sender: Peer, message: OutcomeStored) -> None:
 
 
 def forget(turn: Turn, replica: Replica) -> None:
-    """The record contains the outcome by now, or the birth was dropped."""
+    """The record contains the outcome by now, or the creation was aborted."""
     end_round(replica)
     if replica.creation.outcome is not None:
         replica.creation.outcome = None

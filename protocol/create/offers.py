@@ -1,9 +1,9 @@
-"""How a node answers a creation, and starts its replica if it is chosen.
+"""Every node's side of a creation: it responds, and starts its replica if it is chosen.
 
-It makes a denial durable before it sends it (P10), and a stored birth too (P11). The ports that it
-offers are leased: the lease ends by the confirm, by a failure or by its expiry (F2). A late offer
-does not count in a later attempt (F5), offers count against ``max_databases`` (F6), and a node
-never makes one for a database that exists (F13)."""
+A denial (P10) and a stored creation (P11) are durable before the response is sent. Offered ports
+are leased until the confirm, a failure or a timeout (F2). A late offer does not count in a later
+attempt (F5), offers count against ``max_databases`` (F6), and an existing database gets none
+(F13)."""
 
 from __future__ import annotations
 
@@ -36,8 +36,8 @@ from protocol.wire.rows import EpochPromise, NamePromise, ReplicaPorts
 
 
 def on_request(turn: Turn, sender: Peer, message: CreateRequest) -> None:
-    """Answer directly to the coordinator: known, denied (with an offer or a refusal), unsure, or
-    superseded (P10)."""
+    """Respond to the coordinator: known, denied (with offer or error), unsure or superseded
+    (P10)."""
     state = turn.state
     internal = DatabaseName.internal_of(message.app, message.name)
     answer = CreateResponse(
@@ -71,11 +71,8 @@ def on_request(turn: Turn, sender: Peer, message: CreateRequest) -> None:
         return
     creation, stored = (held.creation, held.stored) if held is not None else (None, None)
     for record in state.living(internal) if creation is None else ():
-        # The birth is stillborn, and the coordinator will end it.
-        creation, stored = (
-            record.creation,
-            record.creation.attempt,
-        )
+        # This creation is orphaned, and the coordinator will abort it.
+        creation, stored = record.creation, record.creation.attempt
     answer = evolve(answer, stance="denied", creation=creation, stored=stored)
     for lease in [one for one in state.leases.values() if one.internal == internal]:
         if lease.attempt == message.attempt:
@@ -83,12 +80,12 @@ def on_request(turn: Turn, sender: Peer, message: CreateRequest) -> None:
                 # The request was repeated.
                 turn.send(to, evolve(lease.answer, creation=creation, stored=stored))
             return
-        _end_lease(turn, lease, "a newer attempt asks")
+        _end_lease(turn, lease, "a newer attempt has begun")
     if held is None or held.attempt != message.attempt:
         state.names[internal] = NamePromise(internal, message.attempt, creation, stored)
         turn.write(f"name/{internal}", state.names[internal])
-    if refusal := admission.placement_error(turn, message.app):
-        shortage, detail = refusal
+    if error := admission.placement_error(turn, message.app):
+        shortage, detail = error
         turn.send(to, evolve(answer, shortage=shortage, error=detail))
         return
     room = max(1, state.config.max_databases - state.load())
@@ -133,8 +130,7 @@ def on_store(turn: Turn, sender: Peer, message: StoreCreation) -> None:
     if state.syncing:
         return
     if other := coordinator.living_other(turn, creation):
-        # The name exists here. If the coordinator knows that this incarnation was dropped, it can
-        # say so (P10).
+        # The name exists here. The coordinator objects if it knows of a drop (P10).
         turn.send(sender, RecordUpdate(other))
         return
     stored = creation.dot not in state.context and _store(turn, creation, message.attempt)
@@ -148,8 +144,8 @@ def on_store(turn: Turn, sender: Peer, message: StoreCreation) -> None:
 
 
 def _store(turn: Turn, creation: Creation, attempt: Attempt) -> bool:
-    """Store a birth durably under an attempt (P11). Returns False if the name is promised to a
-    higher attempt, or another birth is stored under this one."""
+    """Store a creation durably (P11). False: a higher attempt, or another creation, has the
+    name."""
     held = turn.state.names.get(creation.internal)
     if held is not None and held.attempt > attempt:
         return False
@@ -161,8 +157,7 @@ def _store(turn: Turn, creation: Creation, attempt: Attempt) -> bool:
 
 
 def on_confirm(turn: Turn, _sender: Peer, message: CreateConfirm) -> None:
-    """The chosen members start: the founder founds the group, the others join it. For all other
-    nodes the lease ends (F2)."""
+    """The founder bootstraps the Raft group, and the other members join. Other leases end (F2)."""
     creation = message.record.creation
     here = turn.state.replicas.get(creation.incarnation)
     if here is not None:
@@ -176,11 +171,11 @@ def on_confirm(turn: Turn, _sender: Peer, message: CreateConfirm) -> None:
     lease = next((one for one in leases if one.attempt <= message.attempt), None)
     record = directory.merge(turn, message.record)
     member = record.member(turn.me) if record is not None else None
-    # If so, all its members host it by now, or have lost it (P54).
-    born = record is not None and record.phase != "creating"
-    hosts = creation.incarnation in turn.state.replicas
+    # If so, all its members have a replica by now, or have lost it (P54).
+    created = record is not None and record.phase != "creating"
+    exists = creation.incarnation in turn.state.replicas
     # A member without a Raft port joins later (R44).
-    if record is None or member is None or not member.raft or born or hosts:
+    if record is None or member is None or not member.raft or created or exists:
         if lease is not None:
             _end_lease(turn, lease, "others were chosen")
         return
@@ -219,8 +214,7 @@ def on_confirm(turn: Turn, _sender: Peer, message: CreateConfirm) -> None:
 
 
 def report_ready(turn: Turn, replica: Replica, to: Attempt) -> None:
-    """As a chosen member: report to a coordinator of the birth that this one is ready (P13). Do so
-    no more once a higher epoch is promised, since that ends the work of every coordinator."""
+    """Report that this member is ready (P13), unless a higher epoch has fenced the coordinators."""
     if holds(replica, 1, replica.record.creation.attempt.coordinator):
         turn.send(
             to.coordinator,
@@ -229,20 +223,17 @@ def report_ready(turn: Turn, replica: Replica, to: Attempt) -> None:
 
 
 UNSTARTED = ("port_taken", "binary_missing", "data_missing")
-"""Causes that mean that the start cannot have joined a group: it has not bound its ports, or had no
-Raft state to begin with."""
+"""Causes that show that a start has not joined a group: it bound no ports, or had no Raft state."""
 
 
 def report_failed(turn: Turn, replica: Replica, cause: str, detail: str) -> None:
-    """As a chosen member whose start failed: report the cause to the coordinator, and see to the
-    birth's end. The coordinator does not drop the birth itself, since others may have finished it.
-    That is only excluded if this member was never a voter, or if no majority has ever seen all
-    voters."""
+    """Report a failed start to the coordinator, and begin a takeover.
+
+    The coordinator never aborts by itself, because others may have finished the creation. That is
+    ruled out only if this member was never a voter, or no majority has ever seen all voters."""
     set_error(turn, replica, "instance-failed", f"{cause}: {detail}")
     if cause == "data_missing":
-        replica.creation.complete = replica.creation.joined = (
-            False  # without data it was never ready
-        )
+        replica.creation.complete = replica.creation.joined = False  # so it was never ready
     replica.creation.joined = replica.creation.joined or cause not in UNSTARTED
     turn.send(
         replica.creation.attempt.coordinator,
@@ -266,9 +257,8 @@ def adopt_waiters(turn: Turn, replica: Replica) -> None:
         replica.waiters += pending.waiters
 
 
-def on_failed(turn: Turn, sender: Peer, message: CreateFailed) -> None:
+def on_failed(turn: Turn, _sender: Peer, message: CreateFailed) -> None:
     """End the offers for this creation, and answer the clients that wait (F1, F2)."""
-    del sender
     internal = DatabaseName.internal_of(message.app, message.name)
     for lease in [one for one in turn.state.leases.values() if one.internal == internal]:
         if lease.attempt <= message.attempt:
@@ -282,14 +272,13 @@ def on_failed(turn: Turn, sender: Peer, message: CreateFailed) -> None:
             turn.answer(request, message.problem, message.detail)  # type: ignore[arg-type]
 
 
-def on_dropped(turn: Turn, sender: Peer, message: Dropped) -> None:
+def on_dropped(turn: Turn, _sender: Peer, message: Dropped) -> None:
     """This incarnation was dropped. From now on it is seen but absent (P20)."""
-    del sender
     directory.drop(turn, message.incarnation)
     replica = turn.state.replicas.get(message.incarnation)
     if replica is not None:
         if replica.record.phase == "creating":
-            because = replica.error or "its birth came to nothing"
+            because = replica.error or "its creation was aborted"
             turn.decide("database dropped", replica, because, "P12")
         else:
             turn.decide("replica dropped", replica, "the database was dropped", "R8")
@@ -297,9 +286,8 @@ def on_dropped(turn: Turn, sender: Peer, message: Dropped) -> None:
 
 
 def check_voters(turn: Turn, replica: Replica) -> None:
-    """Look again until the Raft configuration equals the chosen voters, then report it (P13). The
-    configuration only grows while a database is born. So as long as it differs from the chosen
-    voters, it has never been complete."""
+    """Poll until the Raft configuration equals the chosen voters, then report that (P13). During a
+    creation it only grows, so a configuration that differs has never been complete."""
     replica.creation.joined = True
     replica.creation.complete = Subject(turn, replica).voters_match
     if replica.creation.complete:

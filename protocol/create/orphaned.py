@@ -1,18 +1,13 @@
-"""How a name becomes free again when the members of its unfinished birth are retired.
+"""Frees a name whose unfinished creation has lost its members.
 
-A birth that was not acknowledged is dropped (P12), also if no member is left that could do it
-(F106).
+An unacknowledged creation must be aborted (P12), even if no member is left to do it (F106). It is
+*orphaned* once the members that are not retired are no majority, and so can decide nothing.
 
-A birth is *forsaken* once so many of its members are retired that the others are no majority: the
-members can neither finish nor drop it any more. For a node that knows of no success it is also
-*stillborn*.
-
-A birth succeeds only with the reports of a majority of the members, and with a Raft group of all of
-them (P13). So each member that is left can tell. If the retired members were no majority, its own
-report was needed; if they were one, its replica shows it. The node that acknowledged a birth
-remembers that, and perhaps no other node knows it. So the next creation of the name drops the birth
-only after *every* known node has denied the name: then each of them takes the birth for stillborn,
-or does not know it."""
+Success takes the reports of a majority, and a Raft group of all members (P13). So each remaining
+member can rule it out: if the retired ones were no majority, its own report was needed; if they
+were one, its replica shows it. But the node that acknowledged the creation may be the only one that
+knows. So the next creation of the name aborts it only after *every* known node has denied the name,
+which means that each considers it aborted, or does not know it."""
 
 from __future__ import annotations
 
@@ -34,7 +29,7 @@ def is_orphaned(state: NodeState, creation: Creation) -> bool:
 
 
 def aborted(state: NodeState, record: Record) -> bool:
-    """Whether a forsaken birth was never acknowledged, as far as this node can tell."""
+    """Whether an orphaned creation was never acknowledged, as far as this node knows."""
     if record.phase != "creating" or not is_orphaned(state, record.creation):
         return False
     replica = state.replicas.get(record.incarnation)
@@ -44,19 +39,17 @@ def aborted(state: NodeState, record: Record) -> bool:
     finished = replica.creation.complete or (
         replica.creation.outcome is not None and replica.creation.outcome.finished
     )
-    return not finished and sum(member.peer in state.retired for member in members) < majority(
-        len(members)
-    )
+    retired = sum(member.peer in state.retired for member in members)
+    return not finished and retired < majority(len(members))
 
 
 def living(state: NodeState, internal: str) -> list[Record]:
-    """The living incarnations of a name, without stillborn ones."""
+    """The live incarnations of a name, without aborted ones."""
     return [record for record in state.living(internal) if not aborted(state, record)]
 
 
 def end(turn: Turn, internal: str, denials: Mapping[Peer, CreateResponse]) -> str:
-    """As the coordinator of a creation: drop the forsaken births of its name. Returns why this is
-    not possible yet, or an empty text."""
+    """As a coordinator, abort the name's orphaned creations. Returns what prevents that, or ""."""
     state = turn.state
     creations = {one.creation.incarnation: one.creation for one in denials.values() if one.creation}
     creations |= {record.incarnation: record.creation for record in state.living(internal)}
@@ -65,12 +58,9 @@ def end(turn: Turn, internal: str, denials: Mapping[Peer, CreateResponse]) -> st
         for one in sorted(creations)
         if is_orphaned(state, creations[one]) and not directory.dropped(state, one)
     ]
-    silent = ", ".join(peer for peer in state.known if peer not in denials)
-    if found and silent:
-        return (
-            "the members of an earlier birth are retired, and whether it was finished "
-            f"{silent} may know"
-        )
+    missing = ", ".join(peer for peer in state.known if peer not in denials)
+    if found and missing:
+        return f"the members of an earlier creation are retired, and {missing} may know its outcome"
     for incarnation in found:
         because = "its members are retired, and nobody has seen it finished"
         turn.decide(

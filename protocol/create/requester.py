@@ -1,9 +1,7 @@
-"""How a node waits for the birth of a database that its clients have asked for.
+"""Requests the creation of a database for this node's clients, and queues them meanwhile.
 
-The first write to an unknown name creates the database: the node asks all nodes, and its clients
-wait (R1, R40). If an attempt comes to nothing, the next candidate is asked (F8). If a higher
-attempt has superseded it, the node learns that number, so that its next attempt is higher still
-(P10)."""
+The first write to an unknown name creates it (R1, R40). If an attempt times out, the next one names
+the next coordinator (F8). If it was superseded, the next one outbids the winner (P10)."""
 
 from __future__ import annotations
 
@@ -25,7 +23,7 @@ _BEHIND: Final = "has waited too long for the creation of other databases"
 
 
 def create(turn: Turn, app: str, name: str, request: int) -> None:
-    """A client of this node touched a name that nobody here knows: ask all nodes (R1, R40)."""
+    """A client has written to a name that this node does not know (R1, R40)."""
     internal = DatabaseName.internal_of(app, name)
     pending = turn.state.pending.get(internal)
     if pending is None:
@@ -46,16 +44,14 @@ def create(turn: Turn, app: str, name: str, request: int) -> None:
 
 
 def _concurrency(turn: Turn) -> int:
-    """How many creations this node may ask for at one time. Each one starts rqlited on several
-    nodes. Too many at once would all take too long, and would then be tried again, for ever
-    (F129)."""
+    """How many creations this node may request at once. Each starts rqlited on several nodes, so
+    too many would all time out, and be retried for ever (F129)."""
     return 1 if admission.strained(turn.state) else max(1, turn.state.config.starts // 2)
 
 
 def begin_next(turn: Turn, _key: str = "") -> None:
-    """Ask for the next creations, as many as there may be. One that takes long does not keep the
-    others waiting, unless the load is why (F274). A node that listens creates nothing (P61), and
-    may yet learn that the name exists."""
+    """Begin queued creations. A slow one does not block the queue, unless load is the cause (F274).
+    A syncing node creates nothing (P61): it may yet learn that the name exists."""
     if turn.state.syncing:
         return
     _expire_queued(turn)
@@ -73,7 +69,7 @@ def begin_next(turn: Turn, _key: str = "") -> None:
 
 
 def _expire_queued(turn: Turn) -> None:
-    """Refuse the creations that have waited behind others for too long (F274)."""
+    """Reject the creations that have been queued for too long (F274)."""
     pending = turn.state.pending
     for internal, one in list(pending.items()):
         one.queued_at = one.queued_at or turn.now
@@ -84,8 +80,8 @@ def _expire_queued(turn: Turn) -> None:
 
 
 def _no_room(turn: Turn, app: str, internal: str) -> str:
-    """Why this node cannot take part in a birth that needs every node, or empty. Then it asks
-    nobody, since each would have to keep its promise of the name for good (F128)."""
+    """Why this node cannot take part in a creation that needs every node, or "". It then sends no
+    request, because each node would have to keep its promise of the name for good (F128)."""
     state = turn.state
     if (
         len(state.known) > state.config.replication_factor
@@ -98,8 +94,7 @@ def _no_room(turn: Turn, app: str, internal: str) -> str:
 
 
 def wait(turn: Turn, record: Record, request: int) -> None:
-    """The database is being born. This client waits like the one that asked for it, also if the
-    birth needs another try."""
+    """Queue a client of a database that is being created, across retries of that creation."""
     creation = record.creation
     pending = turn.state.pending.get(creation.internal)
     if pending is None:
@@ -111,8 +106,7 @@ def wait(turn: Turn, record: Record, request: int) -> None:
 
 
 def end_wait(turn: Turn, internal: str) -> Pending | None:
-    """Stop waiting for this name's birth. The caller has to answer the clients that are
-    returned."""
+    """Stop waiting for this name. The caller must answer the returned clients."""
     turn.cancel("request", internal)
     turn.cancel("attempt", internal)
     ended = turn.state.pending.pop(internal, None)
@@ -132,9 +126,8 @@ def _enqueue(turn: Turn, pending: Pending, request: int) -> None:
 
 
 def _begin(turn: Turn, pending: Pending) -> None:
-    """Clients of another node may have asked a moment ago, and this node may have made its offer
-    already. In that case wait for that attempt too (F3). A higher attempt would only disturb it,
-    since it makes the offers for that birth void."""
+    """If this node has just made an offer for the name, join that attempt (F3). A higher one would
+    only void its offers."""
     internal = DatabaseName.internal_of(pending.app, pending.name)
     if creations := orphaned.living(turn.state, internal):  # it was confirmed while this one waited
         pending.attempt = max(record.creation.attempt for record in creations)
@@ -158,28 +151,27 @@ def _request(turn: Turn, pending: Pending) -> CreateRequest:
 
 
 def _attempt(turn: Turn, pending: Pending) -> None:
-    """Ask all nodes, and name the coordinator that is expected to act. Each further attempt names
-    the next candidate (F8)."""
+    """Broadcast the request. Each further attempt names the next candidate as coordinator (F8)."""
     internal = DatabaseName.internal_of(pending.app, pending.name)
     held = turn.state.names.get(internal)
     ranked = epochs.candidates(turn, turn.state.known)
     later = [peer for peer in ranked if peer > pending.attempt.coordinator]
     n = max(pending.attempt.n, held.attempt.n if held else 0) + 1
     pending.attempt = Attempt(n, (later or ranked)[0])
-    # Under strain the coordinator is more likely slow than gone, and another would undo its work.
+    # Under strain the coordinator is more likely slow than dead, and another would undo its work.
     slow = admission.strained(turn.state)
     turn.after("attempt", internal, limits.CREATION_WAIT if slow else limits.COORDINATOR_TIMEOUT)
     turn.broadcast(_request(turn, pending))
 
 
 def on_attempt_deadline(turn: Turn, internal: str) -> None:
-    """The attempt has not succeeded yet. Wait on while a birth is known or this node itself
-    coordinates one. Otherwise its coordinator is gone: ask the next one."""
+    """Keep waiting if a creation is known or coordinated here. Otherwise try another
+    coordinator."""
     pending = turn.state.pending[internal]
     if orphaned.living(turn.state, internal) or internal in turn.state.creations:
         turn.after("attempt", internal, limits.COORDINATOR_TIMEOUT)
     else:
-        because = f"nothing came of attempt {pending.attempt.n} of {pending.attempt.coordinator}"
+        because = f"attempt {pending.attempt.n} of {pending.attempt.coordinator} has timed out"
         turn.decide("creation requested again", None, because, "F8", database=internal)
         _attempt(turn, pending)
 
@@ -199,8 +191,7 @@ def on_request_deadline(turn: Turn, internal: str) -> None:
 
 
 def on_superseded(turn: Turn, _sender: Peer, message: CreateSuperseded) -> None:
-    """A higher attempt has superseded this node's. If nothing comes of that one, this node's next
-    attempt will be higher still."""
+    """Remember the higher attempt, so that this node's next one outbids it."""
     pending = turn.state.pending.get(DatabaseName.internal_of(message.app, message.name))
     if pending is not None and pending.attempt.n < message.higher:
         pending.attempt = Attempt(message.higher, pending.attempt.coordinator)

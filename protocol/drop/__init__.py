@@ -1,1 +1,7 @@
-"""Drops and quarantines databases."""
+"""Drops databases for an operator, and quarantines those whose name is taken.
+
+- ``guards`` rejects drops and retirements that would destroy data by accident.
+- ``dropping`` is the protocol: a majority prepares the drop, then all nodes learn of it.
+- ``quorum`` decides how an interrupted drop has ended.
+- ``quarantine`` stops the loser when two databases have one name.
+- ``newest`` compares Raft logs, for commands that keep only one replica."""

@@ -1,30 +1,25 @@
-"""How an operator drops a database (R8).
+"""Drops a database in two phases, so that nobody can use it once the drop is known (R8, F164).
 
-    the node that was asked   asks one member after the other, until the database is gone
-    that member               makes sure that the operator still waits (F264), gets an epoch,
-                              and asks all members to withdraw the database
-    every member              makes sure that this is not long over (F335), ends its rqlited,
-                              stores that, and starts it no more
-    the one that asked them   once a majority has: tells every node that it was dropped
-    every node                forgets the record; the members move their copy to the trash (F80)
+    the operator's node   sends the request to one member after the other, until it is dropped
+    that member           checks that the operator still waits (F264), gets an epoch,
+                          and sends a prepare to all members
+    every member          checks that the prepare is fresh (F335), stops its rqlited for good,
+                          and stores that it has prepared
+    the first member      once a majority has prepared, announces the drop to all nodes
+    every node            deletes the record; the members move their data to the trash (F80)
 
-So before anybody can know that the database was dropped, nobody can read or write it any more
-(F164). The name is free at once (F10). With five or more members that takes more than a majority,
-because some of them may have no vote in Raft (F340).
+The name is free at once (F10). With five or more members a majority is not enough, because some of
+them may have no vote in Raft (F340).
 
-The member that asks may be cut off half-way. Whoever is promised a later epoch then learns that
-members have withdrawn the database. If a majority may have, others may know already that it was
-dropped, so the drop goes on. If no majority can have, the record is written in this later epoch.
-That ends the drop: the members that had withdrawn the database start it again. So a drop that came
-to nothing never takes effect later, when clients have written again (F165). Members that go on
-serving write such a record soon, while they still know that they have not withdrawn it (F344).
+If the coordinator is cut off, the holder of a later epoch learns who has prepared. If a majority
+may have, the drop may be known already, so it continues. Otherwise a record of the later epoch
+aborts it, and the prepared members start again. So a failed drop never takes effect after new
+writes (F165). Members that still serve write that record soon, while they know that they have not
+prepared (F344).
 
-If operators have retired so many members that the others are no majority, nobody can ever agree or
-write again. Then the word of the operator is enough: what is left goes to the trash, from where
-``torpor recover`` brings it back (F67).
-
-An only member that has lost its store runs no rqlited, and nobody else has a say. So it announces
-the drop by itself, once it is sure that it has the newest record (F328)."""
+Two cases need no agreement. If so many members are retired that no majority is left, the operator's
+order suffices; ``torpor recover`` restores the data from the trash (F67). And an only member that
+has lost its store announces the drop itself, once it is sure to have the newest record (F328)."""
 
 from __future__ import annotations
 
@@ -57,7 +52,7 @@ DROPPED = (
     "it is dropped, and its name is free; its data stays in the trash of its nodes for up to 7 days"
 )
 
-# --- as the node that the operator asked ----------------------------------------------------------
+# --- as the operator's node -----------------------------------------------------------------------
 
 
 def on_order(turn: Turn, order: DropDatabase) -> None:
@@ -75,14 +70,13 @@ def on_order(turn: Turn, order: DropDatabase) -> None:
             turn.state.dropping[order.incarnation] = dropping
         dropping.waiters.append(order.request)
         if known_nodes.quorum_lost(turn.state, record, order.without_data):
-            _force_drop(turn, record, "an operator wants it, and most of its copies are lost")
+            _force_drop(turn, record, "an operator wants it, and most of its replicas are lost")
         else:
             _send_request(turn, record, dropping)
 
 
 def _send_request(turn: Turn, record: Record, dropping: Dropping) -> None:
-    """A member may be gone without anybody knowing it yet. So after some questions to one member,
-    ask the next one."""
+    """A member may be down without anybody knowing yet, so move to the next after a few tries."""
     joined = tuple(one.peer for one in record.joined)
     members = epochs.candidates(turn, joined) or joined
     member = members[dropping.attempts // limits.DROP_TRIES % len(members)]
@@ -92,35 +86,35 @@ def _send_request(turn: Turn, record: Record, dropping: Dropping) -> None:
 
 
 def on_check(turn: Turn, sender: Peer, message: DropCheck) -> None:
-    """Say yes only so early that the drop begins before the operator is told that it has not."""
+    """Confirm only while the drop can still begin before the operator gets a timeout."""
     dropping = turn.state.dropping.get(message.incarnation)
     if dropping is not None and turn.now + limits.DROP_FRESH <= dropping.deadline:
         turn.send(sender, DropRequest(message.incarnation, message.until))
 
 
 def on_timer(turn: Turn, incarnation: str) -> None:
-    """A message was lost, or the members had something else to agree on: ask again."""
+    """A message was lost, or the members were busy with another round: repeat the request."""
     record, dropping = turn.state.records.get(incarnation), turn.state.dropping[incarnation]
     if record is None:
         on_dropped_anywhere(turn, incarnation)
     elif turn.now < dropping.deadline:
         _send_request(turn, record, dropping)
     else:
-        heard = epochs.live(turn, record.peers)
+        live = epochs.live(turn, record.peers)
         detail = (
             f"{record.creation.internal} is not dropped yet: too few of its {len(record.peers)} "
-            f"members agreed; this node hears {', '.join(heard) or 'none of them'}; "
+            f"members agreed; this node reaches {', '.join(live) or 'none of them'}; "
             "only a drop that they have already begun may still be finished"
         )
-        silent = sorted({*turn.state.known} - {*epochs.live(turn, turn.state.known)})
-        if heard and silent and len(record.joined) == 1:
-            detail += f"; if that one has lost its store, start or retire {', '.join(silent)}"
+        down = sorted({*turn.state.known} - {*epochs.live(turn, turn.state.known)})
+        if live and down and len(record.joined) == 1:
+            detail += f"; if that one has lost its store, start or retire {', '.join(down)}"
         for request in turn.state.dropping.pop(incarnation).waiters:
             turn.answer(request, "members-unheard", detail)
 
 
 def on_dropped_anywhere(turn: Turn, incarnation: str) -> None:
-    """The database was dropped, whoever said so."""
+    """Answer the waiting operators, whichever node has announced the drop."""
     dropping = turn.state.dropping.pop(incarnation, None)
     if dropping is not None:
         turn.cancel("drop", incarnation)
@@ -128,11 +122,11 @@ def on_dropped_anywhere(turn: Turn, incarnation: str) -> None:
             turn.answer(request, None, DROPPED)
 
 
-# --- as the member that sees to it ----------------------------------------------------------------
+# --- as the coordinator ---------------------------------------------------------------------------
 
 
 def on_request(turn: Turn, sender: Peer, message: DropRequest) -> None:
-    """It needs no process for that, so the database may sleep."""
+    """A drop needs no rqlited, so the database may be hibernating."""
     replica = turn.state.replicas.get(message.incarnation)
     record = turn.state.records.get(message.incarnation) if replica is None else replica.record
     if record is None or (replica is None and not record.only(turn.me)):
@@ -152,7 +146,7 @@ def on_request(turn: Turn, sender: Peer, message: DropRequest) -> None:
 
 
 def _stale(turn: Turn, message: DropRequest | PrepareDrop) -> bool:
-    """The question may have waited for minutes, while this machine stood still (F264, F335)."""
+    """The message may have waited for minutes while this machine was stalled (F264, F335)."""
     return not turn.now < message.until <= turn.now + limits.DROP_FRESH
 
 
@@ -174,61 +168,54 @@ def _force_drop(turn: Turn, record: Record, because: str) -> None:
     turn.broadcast(Dropped(record.incarnation))
 
 
-def drop(turn: Turn, replica: Replica, asked: PromiseRound) -> None:
-    """Most members have promised the epoch, so nobody can record anything older any more. It was
-    asked for to drop the database, or for something else, and then members answered that they have
-    withdrawn it."""
-    if asked.purpose != "drop" and quorum.can_abort(replica, asked):
-        _abort(turn, replica, asked)
+def drop(turn: Turn, replica: Replica, ballot: PromiseRound) -> None:
+    """A majority has promised the epoch, so no older record can be written any more. The epoch was
+    requested for a drop, or the responses to another request have shown prepared members."""
+    if ballot.purpose != "drop" and quorum.can_abort(replica, ballot):
+        _abort(turn, replica, ballot)
         return
-    _prepare(turn, replica, asked.epoch)
-    replica.drop.round = DropRound(asked.epoch, quorum.excluded(turn, asked))
+    _prepare(turn, replica, ballot.epoch)
+    replica.drop.round = DropRound(ballot.epoch, quorum.excluded(turn, ballot))
     _send_prepares(turn, replica, replica.drop.round)
     _report(turn, replica)
 
 
-def _abort(turn: Turn, replica: Replica, asked: PromiseRound) -> None:
-    """No majority has withdrawn the database, and clients may have used it since. A record of this
-    epoch tells the others that it goes on."""
-    runs = any(one.state in replica_status.RUNNING for one in asked.statuses.values())
+def _abort(turn: Turn, replica: Replica, ballot: PromiseRound) -> None:
+    """No majority has prepared, and clients may have written since. A new record ends the drop."""
+    runs = any(one.state in replica_status.RUNNING for one in ballot.statuses.values())
     phase, seal = replica.record.phase, replica.record.seal
     if runs and phase == "hibernating":
         phase, seal = "active", None
-    record = promises.next_record(turn, replica, asked.epoch, phase, seal)
+    record = promises.next_record(turn, replica, ballot.epoch, phase, seal)
     if record is not None:
-        because = "most of its members have never withdrawn it"
-        turn.decide("drop aborted", replica, because, "F165", epoch=asked.epoch)
+        because = "most of its members have never prepared the drop"
+        turn.decide("drop aborted", replica, because, "F165", epoch=ballot.epoch)
         turn.broadcast(RecordUpdate(record))
 
 
-def _send_prepares(turn: Turn, replica: Replica, asked: DropRound) -> None:
+def _send_prepares(turn: Turn, replica: Replica, work: DropRound) -> None:
     for peer in replica.record.peers:
-        if peer != turn.me and peer not in asked.prepared:
-            turn.send(peer, PrepareDrop(replica.incarnation, asked.epoch))
+        if peer != turn.me and peer not in work.prepared:
+            turn.send(peer, PrepareDrop(replica.incarnation, work.epoch))
 
 
 def on_prepare_check(turn: Turn, sender: Peer, message: PrepareDropCheck) -> None:
     replica = turn.state.replicas.get(message.incarnation)
-    if (
-        replica is not None
-        and replica.drop.round is not None
-        and replica.drop.round.epoch == message.epoch
-    ):
+    if replica is not None and replica.drop.round and replica.drop.round.epoch == message.epoch:
         turn.send(sender, PrepareDrop(message.incarnation, message.epoch, message.until))
 
 
 def on_prepared(turn: Turn, sender: Peer, message: DropPrepared) -> None:
-    """If not all members have withdrawn the database, one of them may still lead its Raft group for
-    a moment, and answer reads."""
+    """Unless all have prepared, wait for a lease: another member may still lead and serve reads."""
     replica = turn.state.replicas.get(message.incarnation)
-    asked = replica.drop.round if replica is not None else None
-    if replica is None or asked is None or asked.epoch != message.epoch:
+    work = replica.drop.round if replica is not None else None
+    if replica is None or work is None or work.epoch != message.epoch:
         return
-    before = _stopped(replica, asked)
-    asked.prepared.add(sender)
-    if asked.prepared >= {one.peer for one in replica.record.joined}:
+    before = _stopped(replica, work)
+    work.prepared.add(sender)
+    if work.prepared >= {one.peer for one in replica.record.joined}:
         _announce(turn, replica)
-    elif not before and _stopped(replica, asked):
+    elif not before and _stopped(replica, work):
         turn.after("prepared", replica.incarnation, _lease_wait(turn))
 
 
@@ -237,14 +224,14 @@ def _lease_wait(turn: Turn) -> int:
     return max(limits.LEASE, turn.state.config.leader_lease * 3 // 2)
 
 
-def _stopped(replica: Replica, asked: DropRound) -> bool:
+def _stopped(replica: Replica, work: DropRound) -> bool:
     """Whether the drop is decided, and nobody can write to the database any more."""
-    decided = enough(asked.prepared, replica.record)
-    return decided and quorum.none_could_serve(replica.record, asked.prepared | asked.excluded)
+    decided = enough(work.prepared, replica.record)
+    return decided and quorum.none_could_serve(replica.record, work.prepared | work.excluded)
 
 
 def _announce(turn: Turn, replica: Replica) -> None:
-    because = "an operator wants it, and most of its members have withdrawn it"
+    because = "an operator wants it, and most of its members have prepared the drop"
     turn.decide("database dropped", replica, because, "R8", epoch=replica.drop.epoch)
     turn.broadcast(Dropped(replica.incarnation))
 
@@ -253,15 +240,15 @@ def _announce(turn: Turn, replica: Replica) -> None:
 
 
 def on_promised(turn: Turn, sender: Peer, message: PromiseRequest) -> None:
-    """Another member has asked for an epoch, and this one has answered."""
+    """This member has responded to another one's request for an epoch."""
     replica = turn.state.replicas.get(message.incarnation)
     if replica is not None and message.purpose == "drop" and sender != turn.me:
         note_promise(turn, replica)
 
 
 def note_promise(turn: Turn, replica: Replica) -> None:
-    """Whoever has got an epoch from this member may withdraw the database, and be cut off. Look at
-    that when the operator has stopped waiting."""
+    """The holder of this epoch may prepare a drop and be cut off. Check after the drop's
+    deadline."""
     replica.drop.unresolved = replica.epochs.promise.epoch
     resolve_later(turn, replica)
 
@@ -280,8 +267,8 @@ def resolve_later(turn: Turn, replica: Replica) -> None:
 
 
 def on_resolve_timer(turn: Turn, replica: Replica) -> None:
-    """Have a record written that ends the drop. Otherwise nobody could tell how it has ended, once
-    this member has lost its store. Then it would go on, however much was written since (F344)."""
+    """Have a record written that aborts the drop. If this member lost its store, nobody would know
+    the outcome otherwise, and the drop would continue, whatever was written since (F344)."""
     if _unresolved(replica):
         resolve_later(turn, replica)
         if replica.steady:
@@ -289,9 +276,9 @@ def on_resolve_timer(turn: Turn, replica: Replica) -> None:
 
 
 def on_prepare(turn: Turn, sender: Peer, message: PrepareDrop) -> None:
-    """Withdraw the database, unless a newer epoch is promised, or this one to another node. Ask
-    back first: the drop may have failed long ago, and clients may have written since (F335).
-    A member that has withdrawn it already need not: it has served nobody since."""
+    """Prepare, unless a newer epoch is promised, or this one to another node. First check that the
+    message is fresh: the drop may have failed long ago, and clients may have written since (F335).
+    A member that is prepared already skips the check, because it has served nobody since."""
     replica = turn.state.replicas.get(message.incarnation)
     if turn.state.syncing:
         return
@@ -313,8 +300,7 @@ def on_prepare(turn: Turn, sender: Peer, message: PrepareDrop) -> None:
 
 
 def _prepare(turn: Turn, replica: Replica, epoch: int) -> None:
-    """End the process soon, whatever it does: nothing that was acknowledged is lost by that. A
-    quarantined database has none."""
+    """Stop rqlited quickly, which loses no acknowledged write. A quarantined replica has none."""
     incarnation, before, replica.drop.epoch = replica.incarnation, replica.drop.epoch, epoch
     if fire(turn, replica, "prepare_drop"):
         for kind in process.TIMERS:
@@ -335,7 +321,7 @@ def _store(turn: Turn, replica: Replica) -> None:
 
 
 def _await(turn: Turn, replica: Replica) -> None:
-    """The drop should be over by then. The members look after it one after the other."""
+    """Set a deadline for the outcome. The members take over in the order of their rank."""
     rank = epochs.rank(turn, replica)
     pause = 2 * limits.PROMISE_WINDOW + rank * limits.RANK_DELAY
     turn.after("prepared", replica.incarnation, pause)
@@ -356,9 +342,8 @@ def on_exit(turn: Turn, replica: Replica) -> None:
 
 
 def on_prepared_timeout(turn: Turn, replica: Replica) -> None:
-    """As the member that sees to the drop: a majority has withdrawn the database, and so long ago
-    that no other member leads its Raft group any more. As another one: nobody has said how the drop
-    ended, so look after it. The answers to the question for an epoch show it."""
+    """On the coordinator: a majority has prepared, and any other leader's lease has expired. On
+    another member: the outcome is overdue, so request an epoch. The responses will show it."""
     if replica.drop.round is not None and _stopped(replica, replica.drop.round):
         _announce(turn, replica)
         return
@@ -368,10 +353,10 @@ def on_prepared_timeout(turn: Turn, replica: Replica) -> None:
         return
     replica.drop.timeouts += 1
     if replica.drop.timeouts > 1:
-        detail = "an operator drops it, and whether enough members have withdrawn it is not known"
-        then = "start or retire the silent ones"
-        heard = {*epochs.live(turn, replica.record.peers), *turn.state.retired}
-        if quorum.none_could_serve(replica.record, heard):
+        detail = "an operator drops it, and whether enough members have prepared that is not known"
+        then = "start or retire those that are down"
+        live = {*epochs.live(turn, replica.record.peers), *turn.state.retired}
+        if quorum.none_could_serve(replica.record, live):
             then += ", or drop it again"
         set_error(turn, replica, "members-unheard", f"{detail}: {then}")
         reject_waiters(turn, replica)
@@ -379,8 +364,7 @@ def on_prepared_timeout(turn: Turn, replica: Replica) -> None:
 
 
 def follow(turn: Turn, replica: Replica) -> None:
-    """A record of a later epoch says that the drop came to nothing: take the database up again, as
-    soon as the process has ended."""
+    """A record of a later epoch has aborted the drop. Resume as soon as rqlited has exited."""
     record, epoch = replica.record, replica.drop.epoch
     if (
         not epoch
@@ -397,14 +381,13 @@ def follow(turn: Turn, replica: Replica) -> None:
         return
     if record.phase == "active":
         hibernation.begin(turn, replica, "assume", epoch)
-        wake.follow(turn, replica, "it was not dropped after all")
+        wake.follow(turn, replica, "the drop was aborted")
     elif replica.waiters:
         wake.request(turn, replica)
 
 
 def dropped_here(turn: Turn, incarnation: str) -> list[int]:
-    """Clients of this node may wait for a database that was dropped. They want its name, so they
-    are not refused."""
+    """Take the waiting clients of a dropped database. They want the name, so they get no error."""
     replica = turn.state.replicas.get(incarnation)
     if replica is None or replica.record.phase == "creating":
         return []

@@ -1,12 +1,10 @@
-"""What a member does when two databases have the same name.
+"""Stops a replica whose database has the same name as another one.
 
-This can happen after a cluster was split by hand, or after its disks were restored from old copies.
-One of the two is the database. The other one is quarantined: its members close its door, stop its
-rqlited, and keep its directory and its Raft port (P15, F11).
+That can happen after a cluster was split by hand, or restored from old disks. The members of the
+loser close its gate and stop its rqlited, but keep its directory and its Raft port (P15, F11).
 
-``protocol.cluster.directory`` chooses by the facts of birth. The record stores the word
-*quarantined*, so the quarantine lasts even if the chosen database is dropped. Only an operator ends
-it. Clients asked for the name, so those of the quarantined database are sent to the chosen one."""
+``protocol.cluster.directory`` chooses the winner from the facts of their creations, and clients are
+sent to it. The quarantine is in the record, so it outlasts the winner. Only an operator ends it."""
 
 from __future__ import annotations
 
@@ -21,7 +19,7 @@ from protocol.turn import Turn
 
 def enter(turn: Turn, replica: Replica) -> list[int]:
     """Stop all work on this replica, once. Returns the requests that waited for it."""
-    waiters, replica.waiters = replica.waiters, []  # they are not refused: the name has a database
+    waiters, replica.waiters = replica.waiters, []  # they are sent to the winner
     if not fire(turn, replica, "conflict"):
         replica.waiters = waiters
         return []
@@ -36,7 +34,7 @@ def enter(turn: Turn, replica: Replica) -> list[int]:
     chosen = directory.chosen(turn.state, replica.internal)
     here = turn.state.replicas.get(chosen.incarnation) if chosen is not None else None
     if here is not None and here.gate.open:
-        gates.open(turn, here)  # of a name's doors a worker uses the last that opened
+        gates.open(turn, here)  # a worker uses the gate of a name that opened last
     turn.decide("quarantined", replica, replica.error, "P15", incarnation=replica.incarnation)
     return waiters
 
@@ -50,5 +48,5 @@ def explain(turn: Turn, replica: Replica) -> None:
         else "no other one lives by now"
     )
     where = f"{replica.internal}/{replica.incarnation}"
-    detail = f"quarantined by facts of birth: {of}; data kept in {where}"
+    detail = f"quarantined by a conflict of names: {of}; data kept in {where}"
     set_error(turn, replica, "instance-failed", detail)

@@ -10,63 +10,62 @@ from protocol.turn import Turn
 from protocol.wire.records import Record, enough
 
 
-def prepared(replica: Replica, asked: PromiseRound) -> set[Peer]:
-    """The members that have withdrawn the database, because an operator drops it (R8). A record of
-    a later epoch has ended that drop."""
-    epoch = _recorded(replica, asked)
+def prepared(replica: Replica, ballot: PromiseRound) -> set[Peer]:
+    """The members that have prepared a drop (R8) that no record of a later epoch has aborted."""
+    epoch = _recorded(replica, ballot)
     return {
         peer
-        for peer, one in asked.statuses.items()
+        for peer, one in ballot.statuses.items()
         if one.state == replica_status.DROP_PREPARED and one.slept > epoch
     }
 
 
-def _recorded(replica: Replica, asked: PromiseRound) -> int:
-    """The epoch of the newest record. One that came with an answer is not stored yet (F336)."""
+def _recorded(replica: Replica, ballot: PromiseRound) -> int:
+    """The epoch of the newest record. One that came with a response is not stored yet (F336)."""
     records = [
         replica.record,
-        *(one.record for one in (asked.statuses | asked.abstaining).values()),
+        *(one.record for one in (ballot.statuses | ballot.abstaining).values()),
     ]
     return max(record.version.epoch for record in records if record is not None)
 
 
-def _bound(asked: PromiseRound) -> set[Peer]:
-    """The members that will do nothing under an earlier epoch any more. So is one that has refused
-    because it has promised this epoch to another node, or a later one (F343)."""
-    return {peer for peer, one in asked.statuses.items() if one.promised >= asked.epoch}
+def _bound(ballot: PromiseRound) -> set[Peer]:
+    """The members that have fenced all earlier epochs. That includes one that has rejected this
+    epoch because it has promised it to another node, or has promised a later one (F343)."""
+    return {peer for peer, one in ballot.statuses.items() if one.promised >= ballot.epoch}
 
 
-def can_abort(replica: Replica, asked: PromiseRound) -> bool:
-    """Whether no majority has withdrawn the database, nor ever will under an earlier epoch."""
-    others, record = _bound(asked) - prepared(replica, asked), replica.record
+def can_abort(replica: Replica, ballot: PromiseRound) -> bool:
+    """Whether no majority has prepared the drop, nor ever will under an earlier epoch."""
+    others, record = _bound(ballot) - prepared(replica, ballot), replica.record
     if _just_changed(record):
         return enough(others, record)
     return sum(record.counts(peer) for peer in others) > len(record.joined) - record.quorum
 
 
 def _just_changed(record: Record) -> bool:
-    """Whether the list of members may never have counted (P6). Then a majority of the former list
-    may have withdrawn the database, and only a majority of this one surely meets it (F345)."""
+    """Whether the list of members may never have taken effect (P6). Then a majority of the former
+    list may have prepared, and only a majority of this one is sure to intersect it (F345)."""
     return record.stamp.epoch == record.version.epoch
 
 
-def outcome_known(turn: Turn, replica: Replica, asked: PromiseRound) -> bool:
-    """Whether the answers show how a drop has ended that was interrupted. If members are silent
-    that could know it, nothing is decided before they are heard again. But an operator may drop the
-    database once more. No drop begins or goes on while the silent ones could serve (F340)."""
-    withdrawn, ordered = prepared(replica, asked), asked.purpose == "drop"
-    if not ordered and (not withdrawn or can_abort(replica, asked)):
+def outcome_known(turn: Turn, replica: Replica, ballot: PromiseRound) -> bool:
+    """Whether the responses show how an interrupted drop has ended. If members that could know are
+    down, it stays undecided until they are back, or an operator repeats the drop. No drop begins or
+    continues while the unreachable members could serve (F340)."""
+    done, ordered = prepared(replica, ballot), ballot.purpose == "drop"
+    if not ordered and (not done or can_abort(replica, ballot)):
         return True
-    gone = excluded(turn, asked)
-    unknown = {one.peer for one in replica.record.joined} - _bound(asked) - withdrawn
-    goes_on = ordered or enough(withdrawn, replica.record) or unknown <= gone
-    return goes_on and none_could_serve(replica.record, asked.granted | gone)
+    out = excluded(turn, ballot)
+    unknown = {one.peer for one in replica.record.joined} - _bound(ballot) - done
+    goes_on = ordered or enough(done, replica.record) or unknown <= out
+    return goes_on and none_could_serve(replica.record, ballot.granted | out)
 
 
-def excluded(turn: Turn, asked: PromiseRound) -> set[Peer]:
-    """The nodes that run no rqlited, and will never say whether they have withdrawn the database.
-    One that once had no copy is none of them: it may have served ever since (F336)."""
-    return turn.state.retired | asked.abstaining.keys()
+def excluded(turn: Turn, ballot: PromiseRound) -> set[Peer]:
+    """The nodes that run no rqlited, and will never say whether they have prepared. One that merely
+    had no data at some earlier time does not count: it may have served since (F336)."""
+    return turn.state.retired | ballot.abstaining.keys()
 
 
 def none_could_serve(record: Record, without: set[Peer]) -> bool:

@@ -1,21 +1,16 @@
-"""How the copies are compared before a sleep is sealed.
+"""Compares the replicas before a sleep is sealed.
 
-A seal proves that all copies hold the same. For it, every member has applied what the leader's
-strong read saw, and the contents are alike (P34). A copy that differs from those of a majority is
-neither read nor may it lead: it applies its log again, and is set aside if that does not help
-(P38).
+A seal proves that every member has applied what the leader's strong read saw, and has the same
+contents (P34). Equal indexes are not enough: on a full disk a statement may have failed on one
+member only. A replica that differs from a majority must not be read or lead. It replays its log,
+and is set aside if that does not help (P38).
 
-    all have voted → strong read on the leader → its index → each member has applied that much,
-            and reports what its copy holds
-    alike   → the sleep is committed, with a seal
-    differ  → each copy is read again, thoroughly: files may differ in bytes that mean nothing
-            → a minority differs: it applies its log again, and the others serve meanwhile
-            → no majority is alike: all apply their logs again; if that changes nothing, the sleep
-              is committed without a seal, and the status says so
-
-Equal indexes prove only that each member has read the log as far as the others, not that each
-statement had the same result: on a full disk one may have been skipped. The comparison finds a
-difference whatever its cause is."""
+    all have voted → strong read on the leader → each member applies its index, and sends a digest
+    equal   → the sleep is committed, with a seal
+    differ  → the rows are compared, because files may differ in meaningless bytes
+            → a minority differs: it replays its log, and the others serve meanwhile
+            → no majority agrees: all replay their logs; if that changes nothing, the sleep is
+              committed without a seal, and the status says so"""
 
 from __future__ import annotations
 
@@ -53,7 +48,7 @@ def on_request(turn: Turn, sender: Peer, message: SealRequest) -> None:
     ):
         replica.sleep.index = message.index
         replica.sleep.thorough = message.thorough
-        # The coordinator is at work. Twice its allowance, since its copy may be larger.
+        # The coordinator is at work. Twice its allowance, since its file may be larger.
         turn.after("drain", replica.incarnation, limits.VOTE_WINDOW + 2 * _reading_time(replica))
         process.probe(turn, replica, "seal" if message.index < 0 else "reach")
     else:
@@ -72,20 +67,19 @@ def on_strong_read(turn: Turn, replica: Replica, read: Probed) -> None:
 
 
 def _check_voters(turn: Turn, replica: Replica) -> None:
-    """That read is the last look at the Raft group before the sleep. If a member has lost its vote
-    since the database became idle, this node takes back its own vote for the sleep (F304)."""
+    """This read is the last view of the Raft group before the sleep. If a member has lost its Raft
+    vote since the database became idle, veto the sleep (F304)."""
     if observe.outvoted(turn, replica):
         voting.used(turn, replica, "a member has no vote in the Raft group")
 
 
 def _compares(replica: Replica) -> bool:
-    """Whether this member was asked what its copy holds, since its last vote (F334)."""
+    """Whether this member's digest was requested since its last vote (F334)."""
     return replica.sleep.index >= 0
 
 
 def on_reach_sample(turn: Turn, replica: Replica, sample: Probed) -> None:
-    """A follower applies what the leader has read one commit timeout later. Look again until it
-    has."""
+    """A follower lags the leader by one commit timeout. Poll until it has applied the index."""
     if not _compares(replica):
         return
     if sample.ok and sample.applied >= replica.sleep.index:
@@ -116,17 +110,12 @@ def on_contents(turn: Turn, replica: Replica, read: ContentsRead) -> None:
 
 
 def on_response(turn: Turn, sender: Peer, message: SealResponse) -> None:
-    """Take the leader's index first, then what each copy holds at that index. If not all members
-    have voted, or the leader's index is missing, the sleep gets no seal."""
+    """Collect the leader's index, then each member's digest at that index. Without all votes, or
+    without that index, the sleep gets no seal."""
     replica = turn.state.replicas.get(message.incarnation)
-    if (
-        replica is None
-        or replica.sleep.round is None
-        or replica.sleep.round.epoch != message.epoch
-        or replica.sleep.round.committed
-    ):
+    attempt = replica.sleep.round if replica is not None else None
+    if replica is None or attempt is None or attempt.epoch != message.epoch or attempt.committed:
         return
-    attempt = replica.sleep.round
     if not _was_requested(attempt, sender):
         return
     everyone = len(attempt.votes) == len(replica.record.members)
@@ -144,7 +133,7 @@ def on_response(turn: Turn, sender: Peer, message: SealResponse) -> None:
             _request_digests(turn, replica, attempt)
     elif message.index != attempt.index:
         voting.abort(
-            turn, replica, f"{sender} has applied entry {message.index} since the leader was asked"
+            turn, replica, f"{sender} has applied entry {message.index} since the leader's read"
         )
     elif message.digest and message.thorough == attempt.thorough:
         attempt.contents[sender] = message.digest
@@ -153,8 +142,7 @@ def on_response(turn: Turn, sender: Peer, message: SealResponse) -> None:
 
 
 def _was_requested(attempt: SleepRound, member: Peer) -> bool:
-    """Whether this member may have been asked. Nobody is before the votes are enough, so an answer
-    that comes earlier must not commit the sleep (P31, F334)."""
+    """Nothing is requested before the votes suffice, so an early response is void (P31, F334)."""
     return attempt.sealing and member in attempt.votes
 
 
@@ -189,4 +177,4 @@ def _compare(turn: Turn, replica: Replica, attempt: SleepRound) -> None:
     if not known and replica.sleep.replayed:
         voting.commit(turn, replica, -1, conflict=True)
         return
-    voting.abort(turn, replica, f"the copies differ: {difference}", odd)
+    voting.abort(turn, replica, f"the replicas differ: {difference}", odd)

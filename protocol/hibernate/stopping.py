@@ -1,12 +1,10 @@
-"""How a sleep goes on from its commit to its record.
+"""Takes a sleep from its commit to its record.
 
-- A member stops only for the epoch that this very process voted for. If a wake comes after SIGTERM,
-  it starts again once the exit is observed (P32).
-- If a sleep stays incomplete, or nobody recorded it, its members start again. A member that
-  continues to serve calls the others back (P33).
-- A sleep is sealed only when all members stopped cleanly at one index (P34).
-
-``sleep`` has what comes before the commit."""
+- A member stops only for the epoch that this very process voted for. If a wake arrives after
+  SIGTERM, it restarts once the exit is observed (P32).
+- If a sleep stays incomplete or unrecorded, its members restart. A member that continues to serve
+  wakes the others (P33).
+- A sleep is sealed only if all members have stopped cleanly at the same index (P34)."""
 
 from __future__ import annotations
 
@@ -45,7 +43,7 @@ def commit(turn: Turn, replica: Replica, index: int, conflict: bool = False) -> 
 
 
 def _note_comparison(turn: Turn, replica: Replica, message: SleepCommit) -> None:
-    """A difference is forgotten only when the copies are found alike (F268)."""
+    """A difference is forgotten only when the replicas are found equal (F268)."""
     if message.index >= 0:
         replica.sleep.replayed, replica.sleep.conflict = False, ""
         observe.note_equal(replica)
@@ -59,8 +57,7 @@ def _note_comparison(turn: Turn, replica: Replica, message: SleepCommit) -> None
 
 
 def on_commit(turn: Turn, sender: Peer, message: SleepCommit) -> None:
-    """Stop only for the epoch that this very process voted for, and only while that is still its
-    highest promise (P32)."""
+    """Stop only if this very process voted for the epoch, and has promised no higher one (P32)."""
     replica = turn.state.replicas.get(message.incarnation)
     if replica is None or replica.membership.lost:
         replica_status.send(turn, sender, message.incarnation)
@@ -69,11 +66,7 @@ def on_commit(turn: Turn, sender: Peer, message: SleepCommit) -> None:
     if replica.process.state == "ready" and fire(turn, replica, "commit", message.epoch):
         machine.fire(turn, replica, "stop")
         _note_comparison(turn, replica, message)
-        because = (
-            "every member voted for it"
-            if message.index >= 0
-            else "every member that is heard voted for it"
-        )
+        because = f"every {'member' if message.index >= 0 else 'live member'} voted for it"
         turn.decide("sleep committed", replica, because, "P31", epoch=message.epoch)
         turn.after("doubt", replica.incarnation, _stops_window(turn, replica) + limits.DOUBT)
     else:
@@ -88,9 +81,8 @@ def on_commit(turn: Turn, sender: Peer, message: SleepCommit) -> None:
 
 
 def _serve_on(turn: Turn, replica: Replica, epoch: int) -> None:
-    """A client came after this member's vote and before the commit, so this member does not stop.
-    The others obey the commit, and without them nobody can serve that client: call them back
-    (F113)."""
+    """A client arrived between this member's vote and the commit. The others are stopping, and the
+    client needs them for a quorum, so wake them (F113)."""
     if replica.serving and replica.process.state == "ready":
         wake.call(turn, replica, epoch)
 
@@ -102,16 +94,14 @@ def _stops_window(turn: Turn, replica: Replica) -> int:
 
 
 def on_snapshot(turn: Turn, replica: Replica, taken: Snapshotted) -> None:
-    """The snapshot has folded the WAL into the database file, or has failed. Send SIGTERM in both
-    cases, unless the stop was cancelled meanwhile (P32)."""
+    """Send SIGTERM whether or not the snapshot succeeded, unless the stop was cancelled (P32)."""
     if replica.process.state == "snapshotting" and replica.state == "hibernating":
         replica.sleep.snapshot_index = taken.applied if taken.ok else -1
         process.stop(turn, replica)
 
 
 def on_exit(turn: Turn, replica: Replica, exited: ProcessExited) -> None:
-    """The process is gone. Free its ports, report the stop to the coordinator, and start again if a
-    wake came meanwhile."""
+    """Free the ports, and report the stop to the coordinator, or restart if a wake has arrived."""
     process.free_port(turn, replica)
     replica.sleep.slept_at = turn.now
     gates.forget(turn, replica)
@@ -141,7 +131,7 @@ def on_sleep_report(turn: Turn, sender: Peer, message: SleepReport) -> None:
         return
     replica.sleep.round.reports[sender] = message
     if replica.sleep.round.reports.keys() >= replica.sleep.round.votes.keys():
-        _conclude(turn, replica)  # a member that did not vote has nothing to stop, or is not heard
+        _conclude(turn, replica)  # a member that did not vote has nothing to stop, or is down
 
 
 def on_stops_deadline(turn: Turn, replica: Replica) -> None:
@@ -156,9 +146,9 @@ def on_stops_deadline(turn: Turn, replica: Replica) -> None:
 
 
 def on_doubt(turn: Turn, replica: Replica) -> None:
-    """This member stopped on a commit, but no record says that the database sleeps: the coordinator
-    died, or gave the sleep up. Ask the other members how they stand, and follow one that knows
-    more. If none does, start, since waking is always safe (P33)."""
+    """This member has stopped on a commit, but no record confirms the sleep: the coordinator died
+    or gave up. Request the others' status, and follow one that knows more. If none does, start,
+    because waking is always safe (P33)."""
     if not unrecorded(replica):
         return
     alone = len(replica.record.joined) == 1
@@ -178,22 +168,21 @@ def on_doubt(turn: Turn, replica: Replica) -> None:
 
 
 def on_synced(turn: Turn) -> None:
-    """This node hears the others now: which of the databases that were awake here are still
-    awake?"""
+    """Find out which of the databases that were awake before the restart are still awake."""
     for replica in tuple(turn.state.replicas.values()):
         if replica.sleep.resting:
             on_doubt(turn, replica)
 
 
-def record_rest(turn: Turn, replica: Replica, asked: PromiseRound) -> None:
-    """Its members came back from a restart, and a majority has promised an epoch. If none of them
-    runs it, record that it sleeps. Nothing is known of the copies, so there is no seal (F130)."""
-    runs = any(asked.statuses[peer].state in replica_status.RUNNING for peer in asked.granted)
-    record = promises.next_record(turn, replica, asked.epoch, "hibernating")
+def record_rest(turn: Turn, replica: Replica, ballot: PromiseRound) -> None:
+    """After a restart, a majority has promised an epoch. If none of them runs the database, record
+    that it hibernates. The replicas were not compared, so there is no seal (F130)."""
+    runs = any(ballot.statuses[peer].state in replica_status.RUNNING for peer in ballot.granted)
+    record = promises.next_record(turn, replica, ballot.epoch, "hibernating")
     if runs or record is None or not unrecorded(replica):
         return
-    because = "its nodes were started anew, and nobody has asked for it since"
-    turn.decide("left asleep", replica, because, "F130", epoch=asked.epoch)
+    because = "its nodes were restarted, and no client has requested it since"
+    turn.decide("left asleep", replica, because, "F130", epoch=ballot.epoch)
     turn.broadcast(RecordUpdate(record))
 
 
@@ -229,7 +218,7 @@ def _conclude(turn: Turn, replica: Replica) -> None:
     )
     if record is None:
         turn.decide(
-            "sleep not recorded", replica, "its epoch was spent meanwhile", "P5", epoch=ended.epoch
+            "sleep not recorded", replica, "its epoch was fenced meanwhile", "P5", epoch=ended.epoch
         )
         return
     because = (

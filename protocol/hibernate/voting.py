@@ -1,14 +1,11 @@
-"""How a database falls asleep, up to the commit.
+"""The members' vote on hibernation, from idleness to the commit.
 
-    idle everywhere → promise → proposal → votes
-    → strong read on the leader → copies compared → commit
+    idle everywhere → promise → proposal → votes → strong read → replicas compared → commit
 
-No query may be cut off by a sleep. So a proposal closes the doors of all members. A member votes
-only when each of its gateway workers has acknowledged the closed door, and no query is in flight
-(P30). The commit needs the votes of a majority. The Raft leader's node and every member that the
-coordinator hears have to be among them (P31).
-A vote is void once its process has ended (P32). ``seal`` compares the copies between the votes and
-the commit; ``stopping`` continues after the commit."""
+A sleep must not cut off a query. So a proposal closes every member's gate, and a member votes only
+when all its workers have acknowledged that with no query in flight (P30). The commit needs a
+majority that includes the Raft leader's node and every live member (P31). A vote is void once its
+process has exited (P32). ``seal`` compares the replicas, and ``stopping`` follows the commit."""
 
 from __future__ import annotations
 
@@ -37,7 +34,7 @@ from protocol.wire.messages import (
 )
 from protocol.wire.records import enough
 
-OVERTAKEN: Final = "a newer epoch was promised while the door was closing"
+OVERTAKEN: Final = "a newer epoch was promised while the gate was closing"
 """Why a member gives up a sleep for which its vote would be void (P32)."""
 COPYING: Final = "its copy is being made"
 """Why a member that has just joined refuses a sleep."""
@@ -46,14 +43,12 @@ COPYING: Final = "its copy is being made"
 
 
 def on_idle_timer(turn: Turn, replica: Replica) -> None:
-    """Perhaps nobody uses the database any more. Its doors do not see requests that go to rqlited
-    directly, so ask rqlited for its counters."""
+    """The gates do not see requests that go to rqlited directly, so read its counters."""
     process.probe(turn, replica, "idle")
 
 
 def on_idle_sample(turn: Turn, replica: Replica, sample: Probed) -> None:
-    """The counters of rqlited have arrived. Decide whether the database is idle, and tell the
-    coordinator."""
+    """Decide from rqlited's counters whether the database is idle, and notify the coordinator."""
     foreign = sample.counter != replica.sleep.counter and not replica.sleep.used_since_sample
     replica.sleep.counter = sample.counter if sample.ok else replica.sleep.counter
     replica.sleep.used_since_sample = False
@@ -64,14 +59,14 @@ def on_idle_sample(turn: Turn, replica: Replica, sample: Probed) -> None:
         used(
             turn,
             replica,
-            "rqlite counted requests that no door saw" if foreign else "a query is in flight",
+            "rqlite counted requests that no gate saw" if foreign else "a query is in flight",
         )
     elif _long_unused(turn, replica) and _become_idle(turn, replica):
         seconds = (turn.now - replica.sleep.last_used) / limits.SECOND
         turn.decide(
             "database idle",
             replica,
-            "no query came through its door, or to rqlited directly",
+            "no query came through its gate, or to rqlited directly",
             "P30",
             idle_time=seconds,
         )
@@ -79,8 +74,7 @@ def on_idle_sample(turn: Turn, replica: Replica, sample: Probed) -> None:
     if replica.state in ("active", "replacing"):
         gates.schedule_idle_check(turn, replica)
     elif replica.state == "idle":
-        # The timeout is 0 where databases never sleep by themselves. Then an operator wants this
-        # sleep (R4).
+        # With a timeout of 0 (never), it is idle only because an operator wants a sleep (R4).
         timeout = replica.sleeps_after(turn.state.config)
         turn.after("idle", replica.incarnation, gates.idle_interval(timeout) or limits.PROBE_RETRY)
         if replica.sleep.round is None:
@@ -95,16 +89,13 @@ def _become_idle(turn: Turn, replica: Replica) -> bool:
 
 
 def _long_unused(turn: Turn, replica: Replica) -> bool:
-    """Whether nobody has used the database for so long that it may sleep. Where databases never
-    sleep by themselves, it may only while somebody wants it to (R4)."""
-    wished, timeout = (
-        turn.now < replica.sleep.requested_until,
-        replica.sleeps_after(turn.state.config),
-    )
-    if not wished and observe.copy_due(turn, replica):
+    """Whether it was unused for long enough. With a timeout of 0, only on request (R4)."""
+    requested = turn.now < replica.sleep.requested_until
+    timeout = replica.sleeps_after(turn.state.config)
+    if not requested and observe.copy_due(turn, replica):
         return False
-    patience = replica.sleep.idle_after if wished else admission.idle_timeout(turn, replica)
-    return (wished or timeout > 0) and turn.now - replica.sleep.last_used >= patience
+    idle_after = replica.sleep.idle_after if requested else admission.idle_timeout(turn, replica)
+    return (requested or timeout > 0) and turn.now - replica.sleep.last_used >= idle_after
 
 
 def _send_idle(turn: Turn, replica: Replica, idle: bool) -> None:
@@ -129,13 +120,12 @@ def used(turn: Turn, replica: Replica, because: str) -> None:
 
 def on_query(turn: Turn, replica: Replica) -> None:
     replica.sleep.used_since_sample = True
-    used(turn, replica, "a query passed the door")
+    used(turn, replica, "a query passed the gate")
 
 
 def on_idle_update(turn: Turn, sender: Peer, message: IdleUpdate) -> None:
-    """As the coordinator: ask for an epoch once all members that this node hears are idle. A member
-    that is heard but sends no news may have lost its copy. So this node asks it how it stands, once
-    for each of its own idle samples."""
+    """As the coordinator, request an epoch once all live members are idle. One that sends no update
+    may have lost its data, so request its status, once for each local idle sample."""
     replica = turn.state.replicas.get(message.incarnation)
     if replica is None or replica.record.member(sender) is None or replica.membership.lost:
         replica_status.send(turn, sender, message.incarnation)
@@ -144,17 +134,17 @@ def on_idle_update(turn: Turn, sender: Peer, message: IdleUpdate) -> None:
     (replica.sleep.idle.add if message.idle else replica.sleep.idle.discard)(sender)
     if replica.state != "idle" or replica.sleep.round is not None:
         return
-    silent = set(epochs.live(turn, epochs.present(replica))) - replica.sleep.idle
-    if not silent:
+    pending = set(epochs.live(turn, epochs.present(replica))) - replica.sleep.idle
+    if not pending:
         epochs.request_epoch(turn, replica, "sleep")
     elif sender == turn.me:
-        for peer in sorted(silent):
+        for peer in sorted(pending):
             turn.send(peer, ReplicaStatusRequest(message.incarnation))
 
 
 def on_absent(turn: Turn, replica: Replica, peer: Peer) -> None:
-    """``peer`` has nothing of this database. Go on without it: it may have been the coordinator, or
-    the only member that this one was waiting for."""
+    """``peer`` has no data. Continue without it: it may have been the coordinator, or the last
+    member that this one was waiting for."""
     if peer not in replica.membership.absent:
         observe.note_absent(turn, replica, peer)
         turn.decide(
@@ -171,9 +161,9 @@ def on_absent(turn: Turn, replica: Replica, peer: Peer) -> None:
 # --- proposal and votes ---------------------------------------------------------------------------
 
 
-def propose(turn: Turn, replica: Replica, asked: PromiseRound) -> None:
+def propose(turn: Turn, replica: Replica, ballot: PromiseRound) -> None:
     """A majority has promised the epoch: propose the sleep to every member."""
-    epoch = asked.epoch
+    epoch = ballot.epoch
     if replica.state != "idle":
         promises.fence(turn, replica, epoch)
         return
@@ -194,8 +184,7 @@ def on_proposal(turn: Turn, sender: Peer, message: SleepProposal) -> None:
         _refuse(turn, replica, sender, message.epoch, COPYING)
         return
     if replica is None or replica.membership.lost:
-        # This member has no copy, so nobody uses one here and nothing will start. Its answer counts
-        # neither as a veto nor as a vote (P54).
+        # Without data it has no clients and will not start. This is no veto and no vote (P54).
         if message.incarnation in turn.state.records and not turn.state.syncing:
             turn.send(sender, SleepVote(message.incarnation, message.epoch, False, absent=True))
         return
@@ -227,7 +216,7 @@ def _refuse(turn: Turn, replica: Replica, to: Peer, epoch: int, because: str) ->
 
 
 def consider_vote(turn: Turn, replica: Replica) -> None:
-    """Once the door is closed and drained, read rqlite's counters one last time before the vote."""
+    """Once the gate is drained, read rqlite's counters one last time before the vote."""
     if replica.following:
         _consider_stop(turn, replica)
     elif (
@@ -248,7 +237,7 @@ def on_vote_sample(turn: Turn, replica: Replica, sample: Probed) -> None:
         veto(turn, replica, f"its counters could not be read: {sample.detail}")
     elif sample.counter != replica.sleep.counter:
         replica.sleep.counter = sample.counter
-        used(turn, replica, "a query passed while the door was closing")
+        used(turn, replica, "a query passed while the gate was closing")
     else:
         machine.fire(turn, replica, "vote")
         replica.sleep.voted_at = turn.now
@@ -258,9 +247,8 @@ def on_vote_sample(turn: Turn, replica: Replica, sample: Probed) -> None:
 
 
 def veto(turn: Turn, replica: Replica, because: str) -> None:
-    """Reopen the door and spend the epoch, so that a late commit of it cannot stop this member any
-    more (P3, P32, F52). This is no use of the database. So the next try comes soon, and not only
-    after a whole timeout (F176)."""
+    """Reopen the gate and fence the epoch, so that a late commit cannot stop this member (P3, P32,
+    F52). A veto is no use of the database, so the next try does not wait a whole timeout (F176)."""
     epoch, holder = replica.closing, replica.epochs.promise.holder
     machine.reset(turn, replica)
     promises.fence(turn, replica, epoch)
@@ -271,8 +259,7 @@ def veto(turn: Turn, replica: Replica, because: str) -> None:
 
 
 def _reopen(turn: Turn, replica: Replica, because: str) -> None:
-    """Veto the sleep although no client has come. The database counts as idle again only after the
-    next look at it."""
+    """Veto although no client has come. The database is idle again only after the next check."""
     veto(turn, replica, because)
     fire(turn, replica, "used")
 
@@ -289,19 +276,15 @@ def on_drain_deadline(turn: Turn, replica: Replica) -> None:
 
 def on_vote(turn: Turn, sender: Peer, message: SleepVote) -> None:
     replica = turn.state.replicas.get(message.incarnation)
-    if (
-        replica is None
-        or replica.sleep.round is None
-        or replica.sleep.round.epoch != message.epoch
-        or replica.sleep.round.committed
-    ):
+    attempt = replica.sleep.round if replica is not None else None
+    if replica is None or attempt is None or attempt.epoch != message.epoch or attempt.committed:
         return
     if replica.record.member(sender) is None:
         return
     if message.absent:
-        replica.sleep.round.absent.add(sender)
+        attempt.absent.add(sender)
     elif message.granted:
-        replica.sleep.round.votes[sender] = message.leader
+        attempt.votes[sender] = message.leader
     else:
         abort(turn, replica, f"{sender}: {message.reason}")
         return
@@ -309,23 +292,21 @@ def on_vote(turn: Turn, sender: Peer, message: SleepVote) -> None:
 
 
 def _consider_commit(turn: Turn, replica: Replica) -> None:
-    """Ask for the seal when the votes are enough (P31): a majority has voted, the Raft leader's
-    node among them, and every member that this node hears has voted or has nothing of the database.
-    A strong read proves that the leader still leads. If all members have voted, its index becomes
-    the seal's (P34)."""
+    """Request the seal once a majority has voted, including the Raft leader's node and every live
+    member that has data (P31). A strong read proves that the leader still leads. If all members
+    have voted, its index becomes the seal's (P34)."""
     sleep = replica.sleep.round
     assert sleep is not None
-    heard = set(epochs.live(turn, replica.record.peers))
+    live = set(epochs.live(turn, replica.record.peers))
     leaders = sorted(peer for peer, leads in sleep.votes.items() if leads)
     decided = enough(sleep.votes, replica.record) and leaders
-    if not sleep.sealing and decided and sleep.votes.keys() | sleep.absent >= heard:
+    if not sleep.sealing and decided and sleep.votes.keys() | sleep.absent >= live:
         sleep.sealing = True
         turn.send(leaders[0], SealRequest(replica.incarnation, sleep.epoch, -1))
 
 
 def on_votes_deadline(turn: Turn, replica: Replica) -> None:
-    """The votes that P31 needs did not come in time. But if this node no longer hears the member
-    whose vote was missing, the other votes are enough now."""
+    """Votes are missing (P31). If those members are down by now, the other votes suffice."""
     assert replica.sleep.round is not None
     if replica.sleep.round.index >= 0:
         commit(turn, replica, -1)  # all have voted, but not all have applied what the leader has
@@ -339,7 +320,7 @@ def on_votes_deadline(turn: Turn, replica: Replica) -> None:
 
 
 def abort(turn: Turn, replica: Replica, because: str, odd: tuple[Peer, ...] = ()) -> None:
-    """Give up the sleep. ``odd`` names the members whose copies differ from the others (P38)."""
+    """Give up the sleep. ``odd`` names the members whose replicas differ from the others (P38)."""
     assert replica.sleep.round is not None
     epoch = replica.sleep.round.epoch
     machine.end_round(turn, replica)
@@ -359,7 +340,7 @@ def on_abort(turn: Turn, sender: Peer, message: SleepAbort) -> None:
             replay_log(turn, replica, message.reason, outvoted=outvoted)
             return
         if message.odd:
-            # The copy that differs may have to be made anew, for which the others stay awake.
+            # Stay awake: the replica that differs may have to be rebuilt.
             replica.sleep.last_used = turn.now
         _reopen(turn, replica, message.reason)
     elif replica is None or message.epoch < replica.epochs.promise.epoch:
@@ -369,8 +350,8 @@ def on_abort(turn: Turn, sender: Peer, message: SleepAbort) -> None:
 
 
 def _overtaken(replica: Replica, epoch: int) -> bool:
-    """Whether the door is still closed for the sleep of this epoch, though a newer one is promised.
-    If the member waited for its deadline, it would hold up the next sleep for so long (F323)."""
+    """Whether the gate is still closed for this epoch, although a newer one is promised. Waiting
+    for the deadline would hold up the next sleep (F323)."""
     return 0 < replica.closing == epoch < replica.epochs.promise.epoch
 
 
@@ -378,9 +359,8 @@ def _overtaken(replica: Replica, epoch: int) -> bool:
 
 
 def follow(turn: Turn, replica: Replica) -> None:
-    """The record says that the others sleep. Close the door, wait until no query is in flight, then
-    stop (P33). So no query is cut off here either (P30). If the process is ending already, what
-    comes next follows from its exit."""
+    """The record says that the others hibernate. Drain the gate, so that no query is cut off (P30),
+    then stop (P33). If the process is already stopping, its exit decides what follows."""
     if replica.process.state != "ready":
         return
     if replica.following != replica.record.version.epoch:
@@ -406,8 +386,7 @@ def _consider_stop(turn: Turn, replica: Replica) -> None:
 
 
 def stay(turn: Turn, replica: Replica, because: str) -> None:
-    """A client still needs this member, so it does not follow the others into their sleep. It
-    spends the next epoch and calls the others to wake (P33, P41)."""
+    """A client still needs this member, so fence the next epoch and wake the others (P33, P41)."""
     epoch = replica.following
     machine.reset(turn, replica)
     promises.fence(turn, replica, epoch + 1)
@@ -422,8 +401,8 @@ def stay(turn: Turn, replica: Replica, because: str) -> None:
 
 
 def commit(turn: Turn, replica: Replica, index: int, *, conflict: bool = False) -> None:
-    """Commit the sleep, unless this node has promised a newer epoch since. In that case its own
-    vote is void, and nobody could record the sleep (P5, P32)."""
+    """Commit, unless this node has promised a newer epoch. Its own vote would then be void, and
+    nobody could record the sleep (P5, P32)."""
     assert replica.sleep.round is not None
     if holds(replica, replica.sleep.round.epoch, turn.me):
         stopping.commit(turn, replica, index, conflict)
@@ -432,13 +411,12 @@ def commit(turn: Turn, replica: Replica, index: int, *, conflict: bool = False) 
 
 
 def replay_log(turn: Turn, replica: Replica, because: str, *, outvoted: bool) -> None:
-    """This copy differs from those of the others (P38). Its log still has all that was acknowledged
-    since the last snapshot. So the process ends without a new snapshot, and the next start applies
-    the log again; the door stays closed until then.
+    """Repair a replica that differs from the others (P38).
 
-    If the copy has done that before, the fault is older than its log, and its data is set aside,
-    since the others have the right data. That needs ``outvoted``: the others are a majority, and
-    alike. Without such a majority any copy may be the right one, and none is set aside."""
+    Its log has everything since the last snapshot. So rqlited stops without a new snapshot, and the
+    next start replays the log, with the gate closed until then. If that was tried before, the fault
+    is older than the log, and the data is set aside, but only if ``outvoted``: the others are a
+    majority and agree. Otherwise any replica may be the right one."""
     replica.sleep.diverged = replica.sleep.replayed and outvoted
     if not replica.sleep.diverged:
         turn.decide("log replayed", replica, because, "P38")

@@ -1,13 +1,9 @@
-"""How a database wakes, or comes back after a crash.
-
-Both bring one rqlited up on the data that is there.
+"""Starts rqlited on existing data, after a sleep or a crash.
 
 - A wake intent names the sleep that it ends, so a late one cannot end a newer sleep (P40).
-- A member that starts spends an epoch and starts at once. The record becomes ``active`` under the
-  next promised epoch (P41).
-- A member that runs without a quorum calls the others. One that sleeps while the others run starts
-  (P33).
-- A wake respects ``max_databases`` (F49), and many clients that wait cause only one wake (F51)."""
+- A member fences an epoch and starts at once. The next promised epoch records ``active`` (P41).
+- A member without a quorum wakes the others. One that sleeps while the others run starts (P33).
+- A wake respects ``max_databases`` (F49), and many waiting clients cause only one (F51)."""
 
 from __future__ import annotations
 
@@ -26,23 +22,19 @@ from protocol.wire.records import enough
 
 
 def request(turn: Turn, replica: Replica) -> None:
-    """A client of this node needs a database that sleeps: send the intent to all members. If this
-    node has no room for the start, it refuses its client, so the others would wake the database for
-    nobody (F158)."""
+    """Send a wake intent for a local client, unless this node has no room. It would then reject the
+    client, and the others would have woken for nobody (F158)."""
     if not _refused(turn, replica):
         turn.broadcast(WakeIntent(replica.incarnation, replica.sleep_epoch))
 
 
 def _refused(turn: Turn, replica: Replica) -> bool:
-    """Whether this node cannot start the database now. Then its clients are told so."""
-    refusal = (
-        admission.start_error(turn, replica.record.creation.app)
-        if replica.process.state == "none"
-        else None
-    )
-    if refusal is None:
+    """Whether this node cannot start the database now. If so, its waiting clients are rejected."""
+    app = replica.record.creation.app
+    error = admission.start_error(turn, app) if replica.process.state == "none" else None
+    if error is None:
         return False
-    set_error(turn, replica, *refusal)
+    set_error(turn, replica, *error)
     turn.decide("wake refused", replica, replica.error, "F49")
     reject_waiters(turn, replica)
     return True
@@ -64,22 +56,25 @@ def on_intent(turn: Turn, sender: Peer, message: WakeIntent) -> None:
         )
         replica_status.send(turn, sender, message.incarnation)
         return
-    # A member has looked for room before it asks. If each of the others decided anew, they would
-    # start different databases, and few of these would get a quorum (F158).
+    # A member has checked for room before it sent this. If each of the others decided again, they
+    # would start different databases, and few of these would get a quorum (F158).
     if replica.sleep.wake_pending or (
         replica.record.member(sender) is None and _refused(turn, replica)
     ):
         return
     turn.decide(
-        "wakeup request received", replica, f"a client of {sender} asks", "P41", requester=sender
+        "wakeup request received",
+        replica,
+        f"a client of {sender} needs it",
+        "P41",
+        requester=sender,
     )
     process.note_request(replica)
     _end_sleep(turn, replica)
 
 
 def follow(turn: Turn, replica: Replica, because: str) -> None:
-    """The sleep that this member is in is over, or was never recorded: start as if an intent for it
-    had come (P33)."""
+    """This member's sleep is over, or was never recorded: start as if an intent had come (P33)."""
     if not replica.sleep.wake_pending:
         turn.decide("started after the others", replica, because, "P33")
         _end_sleep(turn, replica)
@@ -87,11 +82,10 @@ def follow(turn: Turn, replica: Replica, because: str) -> None:
 
 def _end_sleep(turn: Turn, replica: Replica) -> None:
     sealed.recover(turn, replica)  # while its promise still shows that nothing has run since
-    # Before its node was restarted, this member may have stopped for a sleep that its record does
-    # not name.
+    # Before its node restarted, it may have stopped for a sleep that the record does not name.
     before = replica.epochs.promise.epoch if replica.sleep.resting else 0
     promises.fence(turn, replica, max(replica.sleep_epoch, before) + 1)
-    # Its epoch is spent, so a report of it can no longer be recorded.
+    # Its epoch is fenced, so a report of it can no longer be recorded.
     machine.end_round(turn, replica)
     if not fire(turn, replica, "wake"):
         replica.sleep.wake_pending = True  # after SIGTERM: the start follows the observed exit
@@ -99,16 +93,15 @@ def _end_sleep(turn: Turn, replica: Replica) -> None:
 
 
 def insist(turn: Turn, replica: Replica) -> None:
-    """This member runs, and has promised an epoch above the sleep in the record, so it does not
-    follow that sleep. It calls the others to wake and has the record corrected (P33)."""
+    """This member runs, and has promised an epoch above the recorded sleep, so it does not follow.
+    Wake the others, and have the record corrected (P33)."""
     call(turn, replica, replica.record.version.epoch)
     if replica.serving:
         _activate_soon(turn, replica)
 
 
 def call(turn: Turn, replica: Replica, epoch: int) -> None:
-    """This member continues to serve, while the others may be falling asleep in that epoch, or be
-    asleep already. Send them the intent to wake."""
+    """Send the others a wake intent: this member serves on, and they may stop in that epoch."""
     turn.decide("wake intent sent", replica, f"they have slept since epoch {epoch}", "P33")
     for peer in replica.record.peers:
         if peer != turn.me:
@@ -124,24 +117,22 @@ def call_sleeper(turn: Turn, replica: Replica, peer: Peer, slept: int) -> None:
 
 
 def _futile(turn: Turn, replica: Replica, slept: int) -> bool:
-    """Whether a start has got no quorum before, too few members are heard for one now, and no
-    client waits for the end of this sleep. Two members that give up by turns would call each other
-    for ever (F350)."""
+    """Whether a start has already failed for lack of a quorum, too few members are live for one,
+    and no client waits. Two members that give up in turn would wake each other for ever (F350)."""
     recorded = replica.record.phase == "hibernating" and replica.record.version.epoch == slept
     return recorded and replica.process.hung > 0 and not replica.waiters and _too_few(turn, replica)
 
 
 def _too_few(turn: Turn, replica: Replica) -> bool:
-    """As soon as enough members are back, they are called. A start that waits for them keeps its
-    place, and holds up the repair of its database, for up to hours (F352)."""
+    """Members are woken as soon as enough are back. A start that waits for them keeps its slot, and
+    holds up the repair of its database, for up to hours (F352)."""
     return not enough(epochs.live(turn, replica.record.peers), replica.record)
 
 
 def on_quorum_poll(turn: Turn, replica: Replica) -> None:
-    """This member has started, but no strong read passes: the others may be asleep. Ask them how
-    they stand, and act on the answers (P33)."""
+    """No strong read passes yet, and the others may be hibernating: request their status (P33)."""
     turn.after("quorum", replica.incarnation, limits.QUORUM_POLL)
-    # A member without a copy calls nobody, and one that waits for its turn has not started yet.
+    # A member without data wakes nobody, and a queued one has not started yet.
     runs = replica.process.state in ("starting", "ready") and replica.process.queued is None
     if runs and not replica.needs_copy:
         for peer in replica.record.peers:
@@ -150,11 +141,8 @@ def on_quorum_poll(turn: Turn, replica: Replica) -> None:
 
 
 def on_ready(turn: Turn, replica: Replica) -> None:
-    """A strong read passed: serve. Then the coordinator writes the record under the next promised
-    epoch (P41)."""
-    began = (
-        replica.process.woken_at or turn.now
-    )  # a member that had lost its store has seen no wake
+    """A strong read has passed: serve. The record follows under the next promised epoch (P41)."""
+    began = replica.process.woken_at or turn.now  # after a lost store it has seen no wake
     took = (turn.now - began) // limits.MILLISECOND
     if not fire(turn, replica, "served"):
         return
@@ -171,8 +159,7 @@ def on_ready(turn: Turn, replica: Replica) -> None:
 
 
 def _activate_soon(turn: Turn, replica: Replica) -> None:
-    """The lowest awake member writes at once that the database is awake. Each next one writes it
-    only if those before it did not (P2)."""
+    """The first member in rank records the wake at once, each other one only as a fallback (P2)."""
     rank = epochs.rank(turn, replica)
     turn.after("activate", replica.incarnation, rank * limits.RANK_DELAY)
     if rank == 0:
@@ -180,10 +167,8 @@ def _activate_soon(turn: Turn, replica: Replica) -> None:
 
 
 def on_activate(turn: Turn, replica: Replica) -> None:
-    """The record does not say yet that this database is awake. Ask for an epoch in which this node
-    may write it (P41). If that fails, each member waits for another time before its next try, by
-    its rank. Two members that ask at the same moment each promise the epoch to themselves first,
-    and with equal waits they would do so for ever (P2)."""
+    """Request an epoch in which to record ``active`` (P41). Retries are staggered by rank: two
+    members that request at once each promise to themselves, and would collide for ever (P2)."""
     if replica.record.phase == "active":
         return
     turn.after("activate", replica.incarnation, _activate_delay(turn, replica))
@@ -195,7 +180,7 @@ def _activate_delay(turn: Turn, replica: Replica) -> int:
     return wait + epochs.rank(turn, replica) * limits.RANK_DELAY
 
 
-def write_active(turn: Turn, replica: Replica, asked: PromiseRound) -> None:
-    record = promises.next_record(turn, replica, asked.epoch, "active")
+def write_active(turn: Turn, replica: Replica, ballot: PromiseRound) -> None:
+    record = promises.next_record(turn, replica, ballot.epoch, "active")
     if record is not None and replica.serving:
         turn.broadcast(RecordUpdate(record))

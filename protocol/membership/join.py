@@ -1,27 +1,27 @@
-"""How a member that has lost its copy gets a new one from the others.
+"""The joining member's side: a replica without data gets a copy from the others.
 
-Its disk was lost, or the copy was set aside because it differed (P38). Such a member never starts
-by itself: it joins the Raft group again, under a new node id (P54). Before that, its former node id
-has left the Raft configuration (P51), and a majority of the members has stored the new one (P6). It
-joins only under a promised epoch (P53). Members join one at a time, within a limited time, and
-voters that no record names are removed (P52).
+It is new, its disk was lost, or its data had diverged (P38). It joins under a new node id (P54) and
+a promised epoch (P53), after its former id has left the Raft configuration (P51) and a majority has
+stored the new one (P6). Members join one at a time, within a deadline, and voters that no record
+names are removed (P52). The leader's side is :mod:`protocol.membership.change`.
 
-    the member              asks the others again and again while the database is awake:
-                            I have no copy, and this Raft address
-    the Raft leader's node  gets an epoch → removes the former node id → has the members with the
-                            new one stored by a majority → orders the member to join
-    the member              joins with an empty directory → has applied what the leader had → serves
+    the member          repeats a join request with its Raft address while the database is awake
+    the leader's node   gets an epoch → removes the former id → a majority stores the list → order
+    the member          joins with an empty directory → applies what the leader had → serves
 
-If a message is lost, late or repeated, the member asks again, and the next try begins with what is
-stored. If the copy was begun, the member keeps its node id: it may have voted under this id, and
-may hold entries that others lack. Until the copy is complete, the member counts as one without
-data: the others serve its clients, and a sleep waits for it only for a short time. If they need its
-vote, see :mod:`protocol.membership.indispensable`.
+After a lost, late or repeated message, the next request continues from what is stored. Once a copy
+has begun, the member keeps its node id: it may have voted under it, or hold entries that others
+lack. Until the copy is complete it counts as having no data: the others serve its clients, and a
+sleep waits for it only briefly. The second member of a database first copies without a vote, and
+outside the quorum. Then it stops, and requests a vote for the copy that it has (F185).
 
-If the database has only one member, the second one copies without a vote first, and is not in the
-list of those that have a say. Then it stops, and asks again, with the copy that it has (F185).
-
-This is the member's side. The leader's side is in :mod:`protocol.membership.change`."""
+*Starting alone* (F305). Any other member gets its vote before its copy is complete. If another one
+fails then, there is no leader until this one runs. So it starts without an order, under its
+recorded node id and on the log that it has. That is as safe as the restart of any voter: it does
+not join, so it cannot re-enter a group that has removed it (P53); it bootstraps none, even with a
+blank log (F306); and its vote commits nothing that its log lacks. It may never have become a voter,
+so it keeps sending join requests. An order shows that the others have a leader again, and ends the
+wait."""
 
 from __future__ import annotations
 
@@ -44,8 +44,7 @@ from protocol.wire.records import Member, Record, enough
 from protocol.wire.rows import EpochPromise, Joining
 
 FOREIGN = "data_foreign"
-"""Cause of an exit: this member can serve nothing until an operator has acted, so the others go on
-without it (F110)."""
+"""An exit cause: it cannot serve until an operator acts, so the others go on without it (F110)."""
 
 
 def set_lost(turn: Turn, replica: Replica, lost: Lost) -> None:
@@ -54,10 +53,9 @@ def set_lost(turn: Turn, replica: Replica, lost: Lost) -> None:
 
 
 def adopt(turn: Turn, record: Record) -> None:
-    """The record names this node as a member of a database that is awake, but its store knows
-    nothing of it: the member is new, or the earlier store was lost, with all promises in it. It
-    promises only once every other member has reported what it had promised, or once it has joined
-    (P62)."""
+    """Create the replica of an awake database that names this node, but is unknown to its store.
+    The member is new, or has lost its store and its promises. So it promises nothing until it has
+    joined, or every other member has reported what it had promised (P62)."""
     own, incarnation = record.member(turn.me), record.incarnation
     if own is None or turn.state.syncing or incarnation in turn.state.replicas:
         return
@@ -89,13 +87,13 @@ def adopt(turn: Turn, record: Record) -> None:
 
 
 def on_synced(turn: Turn) -> None:
-    replica = turn.state.replicas
-    for record in [one for key, one in turn.state.records.items() if key not in replica]:
+    replicas = turn.state.replicas
+    for record in [one for key, one in turn.state.records.items() if key not in replicas]:
         adopt(turn, record)
 
 
 def on_ports(turn: Turn, replica: Replica, http: int, raft: int) -> None:
-    """This member has its ports. It can only start when the others take it in, so ask them."""
+    """The ports are reserved. It can start only when the others admit it, so request that."""
     process.set_ports(replica, http, raft)
     replica.membership.requests = 0
     replica.membership.copy_size = 0  # the database may have shrunk since the last order
@@ -107,10 +105,9 @@ def _token(turn: Turn, replica: Replica) -> str:
 
 
 def _request(turn: Turn, replica: Replica) -> None:
-    """Ask every other member, since this node cannot know which one leads. Do not ask while this
-    node makes as many copies as it may. Do not ask for a while, either, after several copies in a
-    row had to be set aside: whatever made them differ is probably still there. Nor while
-    the disk has no room for what the last order named."""
+    """Send a join request to all others, since any may lead. Hold back while this node is at its
+    limit of copies, or its disk has no room for the size in the last order. Also pause after
+    several copies in a row were set aside: what made them diverge is probably still there."""
     pause = min(
         limits.REBUILD_REPEAT << min(replica.membership.requests, 16), limits.REBUILD_REPEAT_MAX
     )
@@ -146,10 +143,10 @@ def _send_request(turn: Turn, replica: Replica) -> None:
         else 0
     )
     offer = Member(turn.me, turn.state.config.host, replica.process.raft, begun)
-    ask = JoinRequest(replica.incarnation, _token(turn, replica), offer, own.join if own else 0)
+    request = JoinRequest(replica.incarnation, _token(turn, replica), offer, own.join if own else 0)
     for peer in replica.record.peers:
         if peer != turn.me:
-            turn.send(peer, ask)
+            turn.send(peer, request)
 
 
 def _copies(turn: Turn) -> int:
@@ -161,8 +158,8 @@ def _copies(turn: Turn) -> int:
 
 
 def _recent_requests(turn: Turn, replica: Replica) -> int:
-    """For how many other databases this node has just asked. Before it is ordered to join, another
-    member may lose its vote for it. So it asks only for as many as it can copy at once (P51)."""
+    """For how many other databases this node has just sent join requests. A request may cost
+    another member its vote before the order comes, so send only as many as can be copied (P51)."""
     since = turn.now - limits.PROMISE_WINDOW
     return sum(
         one is not replica
@@ -173,8 +170,8 @@ def _recent_requests(turn: Turn, replica: Replica) -> int:
 
 
 def on_order(turn: Turn, _sender: Peer, message: JoinOrder) -> None:
-    """Join, if the order answers this member's latest request and agrees with the newest record
-    that it knows (P53)."""
+    """Join, if the order is for this member's latest request and matches its newest record
+    (P53)."""
     replica = turn.state.replicas.get(message.record.incarnation)
     if replica is not None and started_alone(turn, replica):
         process.start_over(turn, replica)
@@ -199,7 +196,7 @@ def on_order(turn: Turn, _sender: Peer, message: JoinOrder) -> None:
         promises.fence(turn, replica, replica.record.version.epoch)
         rollback.rejoined(turn, replica)
     elif own.raft:
-        turn.after("recall", "", 0)  # it may have a say only now (P62)
+        turn.after("recall", "", 0)  # it may count in quorums only now (P62)
     replica.membership.copied = False
     process.confirm_address(turn, replica)
     process.write_ports(turn, replica)
@@ -208,7 +205,7 @@ def on_order(turn: Turn, _sender: Peer, message: JoinOrder) -> None:
     turn.after("wake", incarnation, limits.COPY_WINDOW)
     because = "its former node id has left the Raft group"
     if not anew:
-        because = "its copy was begun before, and goes on"
+        because = "its copy was begun before, and is resumed"
     elif not own.raft:
         because = "it gets a vote when its copy is complete"
     turn.decide("copy begun", replica, because, "P54", join=own.join)
@@ -217,8 +214,8 @@ def on_order(turn: Turn, _sender: Peer, message: JoinOrder) -> None:
 
 
 def complete(turn: Turn, replica: Replica, applied: int) -> bool:
-    """Whether this member may serve, after a strong read. If its copy is new, it may not before it
-    has applied everything that the leader had. Until then, look again after a moment (P54)."""
+    """Whether this member may serve, after a strong read. A new copy must first have applied all
+    that the leader had, and is polled until then (P54)."""
     process.end_join_requests(turn, replica)
     if replica.membership.joining and applied < replica.membership.awaited:
         turn.after("reprobe", replica.incarnation, limits.REPROBE)
@@ -226,7 +223,7 @@ def complete(turn: Turn, replica: Replica, applied: int) -> bool:
     own = replica.record.member(turn.me)
     if replica.membership.joining and own is not None and not own.raft:
         replica.membership.copied = True
-        because = f"it has applied entry {applied}, and asks for a vote"
+        because = f"it has applied entry {applied}, and requests a vote"
         turn.decide("copy ready", replica, because, "P51", join=replica.membership.joining)
         process.stop(turn, replica)
         return False
@@ -251,8 +248,7 @@ def _forget_copy(turn: Turn, replica: Replica) -> None:
 
 
 def on_exit(turn: Turn, replica: Replica, exited: ProcessExited, *, starting: bool) -> None:
-    """Note what this node still has of the database after an exit. An incomplete copy is of no use
-    yet, but is kept. ``starting``: the process was never ready."""
+    """Note what data is left. An incomplete copy is kept. ``starting``: it was never ready."""
     machine.end(turn, replica)
     process.end_join_requests(turn, replica)
     several = len(replica.record.members) > 1 and replica.record.phase != "creating"
@@ -278,13 +274,12 @@ def on_exit(turn: Turn, replica: Replica, exited: ProcessExited, *, starting: bo
         turn.decide("replica unusable", replica, because, "F333")
         set_lost(turn, replica, "damaged")
     elif not replica.membership.joining:
-        # A member without room on its disk cannot start either, and tries again. Until then the
-        # others serve its clients.
+        # With a full disk it retries its start, and the others serve its clients meanwhile.
         set_lost(turn, replica, "no room" if exited.cause == "disk" and several else "")
 
 
 def set_aside(turn: Turn, replica: Replica) -> None:
-    """The process is gone. From now on this member counts as one whose disk was lost (P38, P54)."""
+    """Move diverged data to the trash after the exit, as if the disk was lost (P38, P54)."""
     hibernation.forget_divergence(replica)
     turn.decide(
         "replica set aside",
@@ -300,9 +295,9 @@ def set_aside(turn: Turn, replica: Replica) -> None:
 
 
 def follow(turn: Turn, replica: Replica) -> None:
-    """The record names this member under another node id than its process has: two leaders took it
-    in at the same time, and the other one's record won. The group will not accept this process any
-    more. So end it; the next start sets its data aside (P53)."""
+    """Restart if the record has another node id for this member: two leaders admitted it at once,
+    and the other one won. The group rejects this process; the next start sets its data aside
+    (P53)."""
     own = replica.record.member(turn.me)
     if (
         own is None
@@ -338,8 +333,7 @@ def on_timer(turn: Turn, replica: Replica) -> None:
     if not replica.requests_copy:
         return
     if replica.membership.lost == "damaged" and replica.membership.requests >= limits.REBUILD_TRIES:
-        # Nobody can take it in. The others may need its copy, and the reason why its rqlited died
-        # may be over: try to start it again.
+        # Nobody can admit it. The others may need its data, and the crashes may be over: start it.
         set_lost(turn, replica, "")
         process.on_ports(turn, replica, replica.process.http, replica.process.raft)
     elif is_needed(turn, replica):
@@ -358,42 +352,37 @@ def _votes(turn: Turn, replica: Replica) -> bool:
 
 
 def may_start(turn: Turn, replica: Replica) -> bool:
-    """Whether this member starts by itself if nobody takes it in: on a copy that is incomplete, or
-    on one that seemed to be damaged (F119)."""
+    """Whether it would start alone, on a copy that is incomplete or seemed damaged (F119)."""
     own = replica.record.member(turn.me)
     at_home = own is not None and own.raft == replica.process.raft
     return replica.membership.lost == "damaged" or (at_home and _votes(turn, replica))
 
 
 def is_needed(turn: Turn, replica: Replica) -> bool:
-    """Whether this member may have a vote, and the others seem to be no quorum: too few are heard
-    that have their copies, or nobody has taken it in for long."""
+    """Whether this member may have a vote, and the others seem to be no quorum: too few of them are
+    live and have data, or its join requests have long been unanswered."""
     if not _votes(turn, replica) or turn.state.syncing:
         return False
-    heard = {*epochs.live(turn, replica.record.peers)}
-    few = not enough(heard - replica.membership.absent - {turn.me}, replica.record)
+    live = {*epochs.live(turn, replica.record.peers)}
+    few = not enough(live - replica.membership.absent - {turn.me}, replica.record)
     return few or replica.membership.requests >= limits.REBUILD_UNANSWERED
 
 
 def start_alone(turn: Turn, replica: Replica) -> None:
     own = replica.record.member(turn.me)
     if own is None or own.raft != replica.process.raft:
-        process.reserve(
-            turn, replica
-        )  # its group knows only the old port, which may be free by now
+        process.reserve(turn, replica)  # its group knows only the old port, which may be free now
         return
     because = "the others are no quorum without this member"
     turn.decide("copy resumed", replica, because, "F305", join=replica.membership.joining)
-    replica.membership.awaited = max(
-        replica.membership.awaited, 1
-    )  # the first that it applies is the leader's snapshot
+    # The first entry that it applies is the leader's snapshot.
+    replica.membership.awaited = max(replica.membership.awaited, 1)
     turn.after("wake", replica.incarnation, turn.state.config.wake_deadline)
     turn.after("rebuild", replica.incarnation, limits.REBUILD_REPEAT_MAX)
     process.launch(turn, replica, "restart")
 
 
 def started_alone(turn: Turn, replica: Replica) -> bool:
-    """Whether it has started by itself, and has no leader yet. Only then does a member that runs
-    have a next question."""
-    asks = turn.state.timers.is_set("rebuild", replica.incarnation)
-    return replica.membership.joining != 0 and replica.process.state == "starting" and asks
+    """Whether it has started alone and has no leader. Only then is the timer set while it runs."""
+    requests = turn.state.timers.is_set("rebuild", replica.incarnation)
+    return replica.membership.joining != 0 and replica.process.state == "starting" and requests

@@ -1,8 +1,8 @@
-"""Which databases are repaired next, and how many at one time (R44).
+"""Decides which databases are repaired next, and how many at once (R44).
 
-Those that are in use come first, then those with the fewest members left. A database that sleeps is
-woken for its repair, but only if that can help (F68), and sleeps again soon afterwards (F190).
-Clients go before repairs (F286). The repair itself is in :mod:`protocol.membership.change`."""
+Those in use come first, then those with the fewest live members. A hibernating database is woken
+only if that can help (F68), and sleeps again soon after (F190). Clients go before repairs (F286).
+The repair itself is in :mod:`protocol.membership.change`."""
 
 from __future__ import annotations
 
@@ -23,9 +23,8 @@ from protocol.wire.records import Membership, Record, enough
 
 
 def poll(turn: Turn) -> None:
-    """With each heartbeat, and more often while there is something to do, begin the repair of some
-    databases that had a member on a machine that is gone. Those that are in use come first, then
-    those with the fewest members left. So many that sleep do not keep one in use waiting."""
+    """Begin the next repairs, with each heartbeat and more often while there is work. Awake
+    databases go first, so that many hibernating ones cannot keep one in use waiting."""
     observe.note_silence(turn)
     if not liveness.eligible(turn, turn.me):
         return
@@ -58,9 +57,8 @@ def update_state(turn: Turn, replica: Replica) -> None:
 
 
 def wake_next(turn: Turn) -> bool:
-    """Wake one more database for its repair, if there is room. They come one by one, at a steady
-    pace: several that start at the same moment would delay a client's wake. Returns whether one
-    was waiting."""
+    """Wake one database for its repair, if there is room. They are paced, because several starts at
+    once would delay a client's wake. Returns whether one was waiting."""
     replica = next(_asleep(turn), None) if liveness.eligible(turn, turn.me) else None
     if replica is None:
         return False
@@ -75,9 +73,8 @@ def _awake(turn: Turn) -> list[Replica]:
 
 
 def _asleep(turn: Turn) -> Iterator[Replica]:
-    """The sleeping databases that this node should have woken for a repair, those with the fewest
-    members left first. Whether a wake could help is decided once for all databases that have the
-    same members. So the look takes no longer where thousands sleep (F159)."""
+    """The hibernating databases that this node should wake, fewest live members first. The planner
+    runs once for all that have the same members, so thousands cost no more than one (F159)."""
     state = turn.state
     short: list[tuple[int, Membership]] = []
     for membership, alike in state.alike.items():
@@ -101,8 +98,8 @@ def _asleep(turn: Turn) -> Iterator[Replica]:
 
 
 def _coordinated(turn: Turn, alike: SortedSet) -> Iterable[str]:
-    """Those of these databases that this node may coordinate, in order. They all have the same
-    coordinator, unless a member has reported that it has nothing of one."""
+    """Those that this node may coordinate, in order. All have the same coordinator, unless a member
+    has reported that it has no data of one."""
     state = turn.state
     usual = next((one for key in alike if not (one := state.replicas[key]).membership.absent), None)
     if usual is None or epochs.coordinator(turn, usual) == turn.me:
@@ -111,7 +108,7 @@ def _coordinated(turn: Turn, alike: SortedSet) -> Iterable[str]:
 
 
 def _due(turn: Turn, replica: Replica) -> bool:
-    """Whether the database sleeps, and was not woken in vain a short time ago."""
+    """Whether the database hibernates, and is not backing off after a useless wake."""
     sleeps = (
         replica.state == replica.record.phase == "hibernating" and replica.process.state == "none"
     )
@@ -119,8 +116,7 @@ def _due(turn: Turn, replica: Replica) -> bool:
 
 
 def on_awake(turn: Turn, replica: Replica) -> None:
-    """The database is awake now, or this node has just learnt that it leads it. It may be awake for
-    less time than passes between two heartbeats. So this look does not wait for the next one."""
+    """It has woken, or this node now leads it. Check at once: it may sleep before the next poll."""
     if replica.state == "hibernating" or replica.record.phase != "active" or turn.state.syncing:
         return
     has_place = replica.incarnation in turn.state.repairs or _free(turn)
@@ -148,9 +144,8 @@ def _repaired(turn: Turn, incarnation: str) -> bool:
 
 
 def _find_leaders(turn: Turn) -> None:
-    """A node asks its rqlited only from time to time whether it leads the Raft group, and never
-    where databases do not sleep. So ask when the members have to change. One that is gone may have
-    been the leader, and a new one may have got its vote since."""
+    """A node learns only from idle probes whether it leads, and without hibernation there are none.
+    So probe when the members must change: a dead one may have led, or a new one got its vote."""
     for replica in _awake(turn):
         known = replica.process.leader and _all_vote(replica)
         if known or _changes(replica, admits=True) or not replica.steady:
@@ -161,8 +156,8 @@ def _find_leaders(turn: Turn) -> None:
 
 
 def _poll_absent(turn: Turn) -> None:
-    """No member leaves before the others have their copies. A member says only once that its copy
-    is complete, and that message may be lost. So the Raft leader's node asks (F318)."""
+    """No member leaves before the others have their copies. Each reports its completion only once,
+    and that may be lost, so the Raft leader's node polls (F318)."""
     for replica in _awake(turn):
         record = replica.record
         if replica.process.leader and replica.steady and len(record.joined) > record.wanted:
@@ -171,12 +166,10 @@ def _poll_absent(turn: Turn) -> None:
 
 
 def _uncopied(turn: Turn, replica: Replica) -> bool:
-    """Whether the database fell asleep before this member had its copy.
+    """Whether this member should wake a database that hibernated before its copy was complete.
 
-    Its copy may have taken too long, or may have been interrupted. The others do not know that it
-    is incomplete, so this member asks for the wake itself. If no copy can be made at all, its tries
-    must not keep the database awake. So between two of them it waits as long as the others wait for
-    a silent machine."""
+    The others do not know that the copy was slow or interrupted. If no copy can succeed, the tries
+    must not keep the database awake, so they are as far apart as the timeout for a dead machine."""
     return (
         replica.membership.copies_set_aside < 2
         and not turn.state.decommissioning
@@ -187,19 +180,18 @@ def _uncopied(turn: Turn, replica: Replica) -> bool:
 
 def _others_can(turn: Turn, record: Record) -> bool:
     """Whether the other members are a quorum. Without one, a wake would end in nothing."""
-    heard = epochs.live(turn, record.peers)
-    return enough([peer for peer in heard if peer != turn.me], record)
+    live = epochs.live(turn, record.peers)
+    return enough([peer for peer in live if peer != turn.me], record)
 
 
 def _wake_unknown(turn: Turn) -> None:
-    """This node lost its disk, or was away when it was named as a newcomer. So it is a member of
-    databases of which it has nothing. It learns its part in them when they are awake. The others do
-    not know that it has nothing, so it has them woken itself."""
+    """Wake the databases of which this node is a member without a replica: it lost its disk, or was
+    down when it was nominated. It can join only while they run, and the others do not know."""
     unreplicated = turn.state.unreplicated
     if turn.state.decommissioning:
         return
     some = list(islice(unreplicated, limits.REPAIR_SCAN))
-    for incarnation in some:  # to the end, so that the next look begins with the others
+    for incarnation in some:  # to the end, so that the next scan begins with the others
         unreplicated[incarnation] = unreplicated.pop(incarnation)
     for incarnation in sorted(some):
         record = turn.state.records.get(incarnation)
@@ -236,9 +228,9 @@ def _repairable(turn: Turn, record: Record) -> bool:
 
 
 def _wake(turn: Turn, replica: Replica) -> None:
-    """The members can only be changed while the database runs. Clients go first: nothing is woken
-    for a repair while starts wait here, or on a full node. A node that is busy repairs only one
-    database at a time, but that one it does: it may be busy for ever."""
+    """Members can change only while the database runs. Clients go first: nothing is woken while
+    starts are queued, or on a full node. A busy node still repairs one at a time, as it may stay
+    busy."""
     if turn.state.queued_starts or admission.start_error(turn) is not None:
         return
     if not admission.has_slack(turn) and _free(turn) < turn.state.config.starts:
@@ -247,14 +239,13 @@ def _wake(turn: Turn, replica: Replica) -> None:
     replica.membership.wake = observe.next_backoff(
         turn, replica.membership.wake, limits.REPAIR_REPEAT
     )
-    turn.decide("woken for a repair", replica, "its copies are not as they should be", "R44")
+    turn.decide("woken for a repair", replica, "its members have to change", "R44")
     turn.broadcast(WakeIntent(replica.incarnation, replica.sleep_epoch))
 
 
 def _let_sleep(turn: Turn) -> None:
-    """A database that was woken for its repair, and has all its copies again, need not stay awake
-    for its whole timeout. Otherwise the next ones would wait for that long (F190). Its members may
-    not agree on the sleep at once, so they are asked until it sleeps."""
+    """Hibernate a repaired database before its timeout, because the next repairs wait for it
+    (F190). The members may not agree at once, so the request is repeated."""
     for incarnation in sorted(turn.state.repairs):
         replica = turn.state.replicas.get(incarnation)
         if replica is None or (replica.state == "hibernating" and replica.process.state == "none"):

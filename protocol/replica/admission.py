@@ -1,18 +1,14 @@
-"""How many databases this node starts at one time, and how it makes room for one more.
+"""Admission control: limits concurrent starts, and evicts idle databases to make room.
 
-A start needs the processor for a moment. If hundreds came at once, all of them would be late, and
-the messages between the nodes too: nothing could fall asleep any more, so the load would never end.
-So only ``starts`` are under way at one time, and the others wait in their order. Those that a
-client asked for go first (F129), and of these the ones whose application has the fewest (F277).
+A start is CPU-heavy. Hundreds at once would delay each other and the nodes' messages, so nothing
+could hibernate, and the load would never end. So only ``starts`` run at a time. Those that a client
+has requested go first (F129), beginning with the application that has the fewest queued (F277).
 
-A node never runs more than ``max_databases`` rqlited. If it needs room for one more, it asks the
-members of the database that was idle for longest to let it sleep now (F49). They decide it as they
-decide every sleep, so a database that is in use anywhere stays awake.
+A node runs at most ``max_databases`` rqlited. To make room, it requests the sleep of the database
+that has been idle longest (F49). The members vote as usual, so one in use anywhere stays awake.
 
-Each awake database takes some of the processor, even if nobody uses it. So where this node is late
-with its own work, databases may sleep after a quarter of their time (F178). While it is late all
-the time, it makes room for each start as a full node does (F274).
-"""
+Even an unused rqlited costs CPU. So on a node that misses its deadlines, databases may sleep after
+a quarter of their timeout (F178). If it lags constantly, it evicts for each start (F274)."""
 
 from __future__ import annotations
 
@@ -37,8 +33,8 @@ CROWDED: Final = "databases wait for their start here already"
 
 
 def note_lateness(state: NodeState, now: int) -> None:
-    """Remember when this node was last late: a deadline had passed long before it could act on it.
-    Then the machine has more to do than it can."""
+    """Track how late this node handles its deadlines, which shows that the machine is
+    overloaded."""
     deadline = state.timers.deadline
     if deadline is None or now < deadline:
         return
@@ -54,8 +50,8 @@ def strained(state: NodeState) -> bool:
 
 
 def overloaded(state: NodeState, app: str = "") -> bool:
-    """Whether this node is so late that with more databases it could not agree on any sleep (F284).
-    This does not hold for an application if most of them are another one's."""
+    """Whether this node lags so much that with more databases no sleep could be agreed (F284).
+    False for ``app`` if most awake databases belong to another application."""
     if not state.overloaded or not strained(state):
         return False
     apps = Counter(state.replicas[one].record.creation.app for one in state.awake)
@@ -64,21 +60,21 @@ def overloaded(state: NodeState, app: str = "") -> bool:
 
 
 def has_slack(turn: Turn) -> bool:
-    """Whether a start for which nobody waits would delay no start for which somebody does."""
+    """Whether a background start would delay no start that a client waits for."""
     state = turn.state
     under_way = len(state.starting) + sum(map(_waits, _awake(turn)))
     return 2 * under_way < state.config.starts and not strained(state)
 
 
 def full(waiting: Sequence[str], app: str, most: int) -> bool:
-    """Whether a queue has no place for this application. ``waiting``: whose each entry is.
-    As many places again are kept for applications that have none (F277)."""
+    """Whether a queue has no place for ``app``. ``waiting`` has the application of each entry.
+    Another ``most`` places are reserved for applications that have none (F277)."""
     return len(waiting) >= most * (1 if app in waiting or not app else 2)
 
 
 def idle_timeout(turn: Turn, replica: Replica) -> int:
-    """For how long nobody must have used a database, so that it may sleep (µs). A wake copies the
-    whole database, so a large one waits longer, unless an operator has set its time (F394)."""
+    """How long a database must be unused before it may sleep (µs). A wake copies the whole
+    database, so a large one waits longer, unless an operator has set its timeout (F394)."""
     late = turn.state.late_at and turn.now < turn.state.late_at + limits.LATE_FOR
     timeout = replica.sleeps_after(turn.state.config)
     if replica.record.preference.sleep_after < 0:
@@ -87,10 +83,10 @@ def idle_timeout(turn: Turn, replica: Replica) -> int:
 
 
 def start_error(turn: Turn, app: str = "") -> tuple[Shortage, str] | None:
-    """Why nothing more can be woken or created here now, or None. ``app``: whose client asks."""
+    """Why no further database (of ``app``, if given) can be woken or created here now, or None."""
     state = turn.state
     if overloaded(state, app):
-        return "busy", f"the processor is too slow for more than {running(state)} awake databases"
+        return "busy", f"the CPU is too slow for more than {running(state)} awake databases"
     limit = state.config.max_databases
     waiting = [
         one.record.creation.app for one in _awake(turn) if one.process.requested and _waits(one)
@@ -103,16 +99,13 @@ def start_error(turn: Turn, app: str = "") -> tuple[Shortage, str] | None:
         return "max-databases", f"max_databases ({limit}) reached: all are in use or being created"
     over = len(_of(app, _awake(turn))) - _share(state, app)
     if app and over >= 0 and over >= len(_of(app, _leaving(turn) + _idle(turn))):
-        return (
-            "max-databases",
-            f"the rest of max_databases ({limit}) is kept for other applications",
-        )
+        detail = f"the rest of max_databases ({limit}) is kept for other applications"
+        return "max-databases", detail
     return None
 
 
 def _share(state: NodeState, app: str) -> int:
-    """How many databases of this application may run. A tenth of the places is kept for the
-    databases that others have here (F277)."""
+    """How many of its databases may run. A tenth is reserved for other applications' (F277)."""
     limit = state.config.max_databases
     return limit - min(limit // limits.KEPT_PART, len(state.replicas) - state.of_app[app])
 
@@ -131,8 +124,7 @@ def _of(app: str, databases: list[Replica]) -> list[Replica]:
 
 
 def _waits(replica: Replica) -> bool:
-    """Whether its start has been asked for, and has not begun. It may still have no ports. One that
-    has no copy waits for the other members instead."""
+    """Whether its start waits for ports or admission. One without data waits for other members."""
     return (
         replica.process.state == "reserving" and not replica.needs_copy
     ) or replica.process.queued is not None
@@ -151,14 +143,13 @@ def on_disk(turn: Turn, changed: DiskChanged) -> None:
 
 
 def disk_short(turn: Turn) -> bool:
-    """While the disk is short, this node offers no room. So it gets no lost member's place, and a
-    new database only if there are too few other nodes (F303)."""
+    """While true, this node replaces no member, and gets new databases as a last resort (F303)."""
     return turn.state.disk_short
 
 
 def fits(state: NodeState, size: int) -> bool:
-    """Whether the disk has room for a copy that needs so many bytes, beside those that are being
-    made. A copy that filled the disk would stop all other databases of this node (F329)."""
+    """Whether the disk has room for ``size`` bytes, beside the copies in progress. A full disk
+    would stop all other databases of this node (F329)."""
     begun = [
         state.replicas[one] for one in state.incomplete if state.replicas[one].membership.joining
     ]
@@ -166,17 +157,17 @@ def fits(state: NodeState, size: int) -> bool:
 
 
 def admit(turn: Turn) -> None:
-    """Begin the starts whose turn has come. This follows every step, as long as one waits or the
-    node is choked. To look for room takes longer, so it is done only from time to time."""
-    look = not turn.state.timers.is_set("room", "")
-    if look and strained(turn.state):
+    """Begin queued starts. This runs after every step while one is queued or the node is
+    overloaded. The search for databases to evict is slower, so it runs only at intervals."""
+    evict = not turn.state.timers.is_set("room", "")
+    if evict and strained(turn.state):
         _make_room(turn, 2 * turn.state.config.starts)
-    _begin(turn, look)
-    if look and (turn.state.queued_starts or overloaded(turn.state)):
+    _begin(turn, evict)
+    if evict and (turn.state.queued_starts or overloaded(turn.state)):
         turn.after("room", "", limits.ROOM_POLL)
 
 
-def _begin(turn: Turn, look: bool) -> None:
+def _begin(turn: Turn, evict: bool) -> None:
     state = turn.state
     if len(state.starting) >= state.config.starts:
         return
@@ -194,12 +185,12 @@ def _begin(turn: Turn, look: bool) -> None:
         if len(state.starting) >= state.config.starts:
             return
         if running(state) >= state.config.max_databases:
-            if look:
+            if evict:
                 _make_room(turn, sum(_urgent(turn, one) for one in ready[place:]))
             return
         app = replica.record.creation.app
         if has_its_share(state, app):
-            if look:
+            if evict:
                 _make_room(turn, sum(_urgent(turn, one) for one in _of(app, ready[place:])), app)
             continue
         process.spawn(turn, replica)
@@ -218,14 +209,13 @@ def running(state: NodeState) -> int:
 
 
 def on_started(turn: Turn, incarnation: str) -> None:
-    """This start has had its time alone. It may be waiting for members whose starts wait for others
-    on their nodes, so it does not keep the next one waiting any longer."""
+    """Release the slot of a slow start: it may wait for members that are queued on their nodes."""
     turn.state.starting.discard(incarnation)
 
 
 def on_poll(turn: Turn, _key: str) -> None:
-    """If starts are still waiting, this step looks again whether there is room: a database that was
-    to sleep may have been used."""
+    """Only causes a step, so that :func:`admit` runs again: an evicted database may have been
+    used."""
 
 
 # --- room -----------------------------------------------------------------------------------------
@@ -246,7 +236,7 @@ def _leaving(turn: Turn) -> list[Replica]:
 
 
 def _idle(turn: Turn) -> list[Replica]:
-    """The databases that could sleep now, the one that was idle for longest first."""
+    """The databases that could sleep now, least recently used first."""
     idle = [
         one
         for one in _awake(turn)
@@ -268,7 +258,7 @@ def _may_sleep(turn: Turn, replica: Replica) -> bool:
 
 
 def _make_room(turn: Turn, needed: int, app: str = "") -> None:
-    """Ask for the sleep of as many databases as are needed, beside those that leave already."""
+    """Request the sleep of ``needed`` databases, less those that are already leaving."""
     for replica in _of(app, _idle(turn))[: max(0, needed - len(_of(app, _leaving(turn))))]:
         turn.decide("eviction requested", replica, "it was idle for longest here", "F49")
         replica.sleep.requested_until = turn.now + limits.WISH
@@ -277,7 +267,7 @@ def _make_room(turn: Turn, needed: int, app: str = "") -> None:
 
 
 def on_order(turn: Turn, order: PutToSleep) -> None:
-    """An operator wants databases to sleep. Their members are asked, wherever they are."""
+    """An operator wants databases to sleep. Send the request to their members."""
     records = turn.state.records
     wanted = [order.incarnation] if order.incarnation else sorted(records)
     awake = [one for one in wanted if one in records and records[one].phase == "active"]
@@ -290,8 +280,7 @@ def on_order(turn: Turn, order: PutToSleep) -> None:
 
 
 def on_preference(turn: Turn, order: SetPreference) -> None:
-    """An operator wants this database to sleep later, earlier or never, or another number of
-    replicas."""
+    """An operator sets this database's hibernation timeout or its number of replicas."""
     record = turn.state.records.get(order.incarnation)
     if record is None:
         turn.answer(order.request, "not-a-member", "this database was dropped meanwhile")
@@ -316,8 +305,7 @@ def on_preference(turn: Turn, order: SetPreference) -> None:
 
 
 def on_sleep_request(turn: Turn, _sender: Peer, message: SleepRequest) -> None:
-    """Another node needs room, or an operator wants this database to sleep. It counts as idle here
-    once nobody has used it for ``idle`` µs."""
+    """An eviction or an operator's command: it is idle once unused for ``message.idle`` µs."""
     replica = turn.state.replicas.get(message.incarnation)
     if replica is None or (message.idle and not replica.sleeps_after(turn.state.config)):
         return

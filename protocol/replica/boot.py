@@ -1,8 +1,7 @@
-"""How a node comes back after a restart.
+"""Rebuilds a node's state from its stored rows, and resumes its replicas (F24).
 
-It rebuilds its state from its rows and resumes the databases that it hosted (F24). A birth that was
-never acknowledged is dropped (P12). Votes died with the process that gave them (P32), and each
-start spends an epoch (P41)."""
+An unacknowledged creation is aborted (P12). Votes have died with the process that cast them (P32),
+and each start fences an epoch (P41)."""
 
 from __future__ import annotations
 
@@ -48,7 +47,7 @@ from protocol.wire.rows import (
 
 
 def on_boot(turn: Turn, boot: Boot) -> None:
-    """Raises CodecError when a row cannot be read: the node does not guess what such a store
+    """Raises CodecError if a row cannot be read: the node does not guess what such a store
     means."""
     state = turn.state
     assert not state.store, "a process boots once"
@@ -76,13 +75,7 @@ def on_boot(turn: Turn, boot: Boot) -> None:
         digest.replace(state, record.incarnation, codec.encode(record))
     keys.load(state, loaded.get(ApiKey, []))
     quotas.load(turn, loaded.get(AppLimit, []))
-    promises = {promise.incarnation: promise for promise in loaded.get(EpochPromise, [])}
-    instances = {instance.incarnation: instance for instance in loaded.get(ReplicaPorts, [])}
-    joining = {row.incarnation: row.join for row in loaded.get(Joining, [])}
-    moved = {row.incarnation: row.raft for row in loaded.get(Moved, [])}
-    outcomes = {row.incarnation: row for row in loaded.get(Outcome, [])}
-    withdrawn = {row.incarnation: row.epoch for row in loaded.get(PreparedDrop, [])}
-    _resume(turn, records, promises, instances, moved, joining, outcomes, withdrawn)
+    _resume(turn, records, loaded)
     if state.forgotten:
         rollback.request_lost_promises(turn)
     liveness.beat(turn)
@@ -92,17 +85,13 @@ def on_boot(turn: Turn, boot: Boot) -> None:
 
 
 def _load_identity(turn: Turn, found: list[Identity], founds: bool) -> None:
-    """Take the store's identity from its row. If the row is of another peer, the data directory was
-    copied, and nothing in it belongs to this peer (F32)."""
+    """Load or mint the store's identity. Another peer's row means a copied directory (F32)."""
     state = turn.state
     if found and found[0].peer == turn.me:
         own = found[0]
         state.store, state.created, state.life = own.store, own.created, own.life
-        state.promised, state.whole, state.decommissioning = (
-            own.promised,
-            own.whole,
-            own.decommissioning,
-        )
+        state.promised, state.whole = own.promised, own.whole
+        state.decommissioning = own.decommissioning
         state.trail = (*own.trail, ProcessMark(own.process, own.promised))[-limits.TRAIL :]
     else:
         state.store = derived(state.entropy, "store", turn.me)
@@ -110,16 +99,13 @@ def _load_identity(turn: Turn, found: list[Identity], founds: bool) -> None:
     turn.write_identity()
 
 
-def _resume(
-    turn: Turn,
-    records: list[Record],
-    promises: dict[str, EpochPromise],
-    instances: dict[str, ReplicaPorts],
-    moved: dict[str, int],
-    joining: dict[str, int],
-    outcomes: dict[str, Outcome],
-    withdrawn: dict[str, int],
-) -> None:
+def _resume(turn: Turn, records: list[Record], loaded: dict[type, list[Any]]) -> None:
+    promises = {row.incarnation: row for row in loaded.get(EpochPromise, [])}
+    ports_of = {row.incarnation: row for row in loaded.get(ReplicaPorts, [])}
+    joining = {row.incarnation: row.join for row in loaded.get(Joining, [])}
+    moved = {row.incarnation: row.raft for row in loaded.get(Moved, [])}
+    outcomes = {row.incarnation: row for row in loaded.get(Outcome, [])}
+    prepared = {row.incarnation: row.epoch for row in loaded.get(PreparedDrop, [])}
     turn.decide(
         "cluster manager started", None, f"store {turn.state.store}", databases=len(records)
     )
@@ -131,12 +117,12 @@ def _resume(
         if member is None or promise is None:
             continue  # a member without a promise lost its store, and has nothing to resume (P54)
         counts[record.phase] += 1
-        instance = instances.pop(record.incarnation, None)
+        stored = ports_of.pop(record.incarnation, None)
         ticket = offers.next_ticket(turn)
         key = record.incarnation
-        ports = (instance.http, instance.raft or member.raft) if instance else (0, member.raft)
+        ports = (stored.http, stored.raft or member.raft) if stored else (0, member.raft)
         state, resting = record.phase, False
-        if key in withdrawn and state != "quarantined":
+        if key in prepared and state != "quarantined":
             state = "dropping"
         elif state == "active" and turn.state.config.sleeps_after(record):
             state, resting = "hibernating", True
@@ -151,7 +137,7 @@ def _resume(
             sleep=SleepState(resting=resting),
             membership=MembershipState(lost, joining.get(key, 0)),
             creation=CreationState(record.creation.attempt, outcome=outcomes.get(key)),
-            drop=DropState(withdrawn.get(key, 0)),
+            drop=DropState(prepared.get(key, 0)),
         )
         if resting:
             hibernation.begin(turn, replica, "assume", record.version.epoch)
@@ -164,21 +150,21 @@ def _resume(
     for replica in found:
         _resume_one(turn, replica)
         dropping.note_promise(turn, replica)  # what an epoch was promised for is not stored
-    for incarnation, instance in instances.items():
+    for incarnation, stored in ports_of.items():
         counts["dropped"] += 1
-        turn.act(Trash(instance.internal, incarnation))
-    rows = {
+        turn.act(Trash(stored.internal, incarnation))
+    by_kind = {
         "promise": promises,
-        "instance": instances,
+        "instance": ports_of,
         "moved": moved,
         "joining": joining,
         "outcome": outcomes,
-        "withdrawn": withdrawn,
+        "withdrawn": prepared,
     }
-    for kind, of_kind in rows.items():
+    for kind, of_kind in by_kind.items():
         for incarnation in sorted(of_kind.keys() - turn.state.replicas.keys()):
             turn.erase(f"{kind}/{incarnation}")
-    because = "listens until the directories of a majority are merged" if turn.state.syncing else ""
+    because = "syncs until the directories of a majority are merged" if turn.state.syncing else ""
     turn.decide("reconciliation results", None, because, "P61" if because else "", **counts)
 
 
@@ -199,10 +185,9 @@ def _resume_one(turn: Turn, replica: Replica) -> None:
 
 
 def _unreported(turn: Turn, record: Record) -> bool:
-    """Whether nobody can believe that this birth was finished. This node minted it and has its only
-    replica, and no other coordinator has asked it to carry the birth on. So only this node could
-    have reported success, and it did not. Its store is as it was before the restart, since
-    otherwise the node would listen (P61)."""
+    """Whether nobody can consider this creation finished. This node minted it, is its only member,
+    and no other coordinator has resumed it. So only this node could have reported success, and it
+    has not. Its store is intact, or it would be syncing (P61)."""
     creation = record.creation
     own = creation.attempt.coordinator == turn.me and record.peers == (turn.me,)
     held = turn.state.names.get(creation.internal)

@@ -14,7 +14,7 @@ election begins, never who may win it, so no rule here protects data. But it ski
    support of a majority, its own included, the candidate campaigns.
 
 A round has a token and a deadline, so an old response never counts. A candidate campaigns only
-once: if it loses, because its log is too short, another member asks next. If all of this fails,
+once: if it loses, because its log is too short, another member is next. If all of this fails,
 Raft's own timer starts the election."""
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ def on_leader(turn: Turn, changed: LeaderChanged) -> None:
     if leader:
         replica.process.election = Election(raft_running=True, leader=leader)
         turn.cancel("election", replica.incarnation)
-    elif election.mode != "join":  # one that joins has a leader, and has only not heard it yet
+    elif election.mode != "join":  # one that joins has a leader, and only does not know it yet
         election.raft_running, election.leader = True, ""
         if election.mode == "found":
             _campaign(turn, replica, election, "it is the first member")
@@ -106,8 +106,8 @@ def _request_votes(turn: Turn, replica: Replica, election: Election) -> None:
 
 
 def _step_aside(turn: Turn, replica: Replica) -> None:
-    """The others may still follow the previous run of this member. If they did not hear that it has
-    ended, none would campaign, and this member would be elected again."""
+    """The others may still follow this member's previous run. Unless they learn that it has ended,
+    none would campaign, and this member would be elected again."""
     for member in replica.record.joined:
         if member.peer != turn.me:
             turn.send(member.peer, PreVoteResponse(replica.incarnation, 0, True))
@@ -124,7 +124,7 @@ def on_request(turn: Turn, sender: Peer, request: PreVoteRequest) -> None:
         return
     if election.candidate == turn.me and not election.campaigned:
         if turn.me < sender:
-            # The sender withdraws. It may have missed this request, before it was woken.
+            # The sender yields. It may have missed this request, before it was woken.
             turn.send(sender, PreVoteRequest(replica.incarnation, election.token, election.leader))
             return
     elif election.candidate and (election.candidate != sender or election.token == request.token):
@@ -201,7 +201,7 @@ def _has_majority(turn: Turn, replica: Replica, election: Election) -> bool:
 
 def _campaign(turn: Turn, replica: Replica, election: Election, because: str) -> None:
     """The round keeps its deadline. So if this member loses, its round ends before those of its
-    supporters, and it is free to respond when one of them asks."""
+    supporters, and it is free to respond when one of them runs."""
     election.campaigned, election.mode = True, "restart"
     turn.decide("election started", replica, because, "F361")
     deadline = turn.now + limits.PRE_VOTE_WINDOW

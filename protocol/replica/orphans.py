@@ -1,20 +1,19 @@
-"""What becomes of data on this node that belongs to none of its replicas (R51, F80).
+"""Decides what happens to data on this node that belongs to none of its replicas (R51, F80).
 
-The node's store was lost or restored from an older copy, or the power failed just before a copy
-could be moved to the trash. So the node looks at its data directory after each start, and every
-hour.
+It is left when the store is lost or restored, or the power fails just before a move to the trash.
+The data directory is scanned after each start, and every hour.
 
     the database was dropped      its data goes to the trash
-    others are its members now    the same, while most of them are heard
-    this node is a member         the data stays: the member is taken in again
-    no node knows the database    the data stays, and the status says so: it may be the last copy
+    it has other members now      the same, while most of them are live
+    this node is a member         the data stays, and the member is readmitted
+    no node knows the database    the data stays, and the status says so: it may be the last replica
 
-Nothing is moved at the first look, nor while this node listens. But if a database is dropped of
-which this node has the record, its data goes at once (F325). A node that has joined again does not
-know what was dropped before. So it asks the others about databases that it does not know.
+Nothing is moved at the first scan or while this node syncs, except that a drop of a known database
+takes effect at once (F325). A node that has rejoined does not know earlier drops, so it requests
+the records of unknown databases.
 
-The same look shows if the data of a database that sleeps here is gone. It is woken for a repair
-then. The look may be wrong, so only the start of its rqlited decides that the copy is lost."""
+The scan also shows if a hibernating replica's data has vanished, and it is then woken for a repair.
+The scan may be wrong, so only the start of its rqlited decides that the data is lost."""
 
 from __future__ import annotations
 
@@ -39,11 +38,11 @@ def on_found(turn: Turn, found: DataFound) -> None:
             state.orphans[incarnation] = OrphanedData(internal, since)
     if state.syncing:
         return
-    for incarnation, leftover in tuple(state.orphans.items()):
-        if turn.now < leftover.since + limits.ORPHAN_GRACE:
+    for incarnation, orphan in tuple(state.orphans.items()):
+        if turn.now < orphan.since + limits.ORPHAN_GRACE:
             continue
         if because := _useless(turn, incarnation):
-            fields = {"database": leftover.internal, "incarnation": incarnation}
+            fields = {"database": orphan.internal, "incarnation": incarnation}
             turn.decide("old data set aside", None, because, "F80", **fields)
             trash(turn, incarnation)
     request_records(turn)
@@ -80,13 +79,13 @@ def on_dropped(turn: Turn, incarnation: str) -> None:
 
 def trash(turn: Turn, incarnation: str) -> None:
     """Move it to the trash, if it is there."""
-    leftover = turn.state.orphans.pop(incarnation, None)
-    if leftover is not None:
-        turn.act(Trash(leftover.internal, incarnation))
+    orphan = turn.state.orphans.pop(incarnation, None)
+    if orphan is not None:
+        turn.act(Trash(orphan.internal, incarnation))
 
 
 def unknown(state: NodeState) -> list[str]:
-    """The data of databases of which this node has never heard."""
+    """The incarnations with data here of which this node knows neither a record nor a drop."""
     return [
         incarnation
         for incarnation in state.orphans
@@ -95,8 +94,7 @@ def unknown(state: NodeState) -> list[str]:
 
 
 def request_records(turn: Turn) -> None:
-    """Ask the other nodes about them. Each answers with the records that it has, and names those
-    that were dropped."""
+    """Request the unknown records. The other nodes also name those that were dropped."""
     wanted = unknown(turn.state)
     for peer in epochs.live(turn, turn.state.known):
         for at in range(0, len(wanted) if peer != turn.me else 0, limits.SYNC_BATCH):

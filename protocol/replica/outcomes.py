@@ -1,7 +1,6 @@
-"""How the outcome of each effect reaches the phase that it concerns.
+"""Dispatches the outcome of each effect to the phase that it concerns.
 
-An outcome names the run, ticket or token of its effect. One of an older run changes nothing (F22,
-F45)."""
+An outcome names its effect's run, ticket or token. One of an older run is ignored (F22, F45)."""
 
 from __future__ import annotations
 
@@ -103,14 +102,10 @@ def on_ready(turn: Turn, ready: ProcessReady) -> None:
 
 
 def on_reprobe(turn: Turn, replica: Replica) -> None:
-    purpose = (
-        "voters"
-        if replica.state == "creating"
-        else "rebuild"
-        if replica.membership.joining
-        else "serve"
-    )
-    process.probe(turn, replica, purpose)
+    if replica.state == "creating":
+        process.probe(turn, replica, "voters")
+    else:
+        process.probe(turn, replica, "rebuild" if replica.membership.joining else "serve")
 
 
 def on_probed(turn: Turn, probed: Probed) -> None:
@@ -177,13 +172,13 @@ def on_removed(turn: Turn, removed: VotersRemoved) -> None:
 
 
 def on_exited(turn: Turn, exited: ProcessExited) -> None:
-    """A process is gone, whether this node has ended it or not. What follows depends on what the
-    database was doing (F60)."""
+    """An rqlited has exited, on request or not. What follows depends on the replica's state
+    (F60)."""
     replica = _current(turn, exited)
     if replica is None:
         return
     lived = turn.now - replica.process.ready_at if replica.process.state != "starting" else 0
-    asked, starting = replica.process.state == "stopping", replica.process.state == "starting"
+    stopped, starting = replica.process.state == "stopping", replica.process.state == "starting"
     sealed.revoke(turn, replica)  # it may have taken part in a write, even if it was never ready
     process.fire(turn, replica, "exited")
     replica.process.voters, replica.process.leader = (), False
@@ -201,7 +196,7 @@ def on_exited(turn: Turn, exited: ProcessExited) -> None:
         case "creating":
             offers.report_failed(turn, replica, exited.cause, exited.detail)
         case "waking":
-            startup.on_exit(turn, replica, exited, asked)
+            startup.on_exit(turn, replica, exited, stopped)
         case "hibernating":
             stopping.on_exit(turn, replica, exited)
         case "dropping" | "quarantined" if replica.drop.epoch:
@@ -213,8 +208,7 @@ def on_exited(turn: Turn, exited: ProcessExited) -> None:
 
 
 def _crashed(turn: Turn, replica: Replica, exited: ProcessExited, lived: int) -> None:
-    """Restart at once. If the process ends soon after its start again, wait longer each time, as
-    after a start that failed."""
+    """Restart at once. If it keeps dying soon after its start, back off as after a failed start."""
     turn.decide(
         "rqlited died",
         replica,

@@ -1,11 +1,11 @@
-"""How this node starts and stops its rqlited of one database.
+"""Starts, probes and stops the rqlited of one replica.
 
-- A start spends an epoch, durably. It follows the observed exit of the earlier process (P41), and
+- A start fences an epoch, durably. It follows the observed exit of the previous process (P41), and
   the end of every reader of the sealed copy (P34).
-- A changed Raft address belongs to a promised epoch, and only a minority of the members may change
-  theirs (P42). It counts once a majority of the members has stored it (P6).
-- A directory without Raft state does not start by itself: on ``restart`` the runtime checks the
-  marker (P54)."""
+- A new Raft address needs a promised epoch, and only a minority of the members may move (P42). It
+  takes effect once a majority has stored it (P6).
+- A directory without Raft state never starts alone: on ``restart`` the runtime checks a marker
+  (P54)."""
 
 from __future__ import annotations
 
@@ -28,22 +28,9 @@ from protocol.wire.records import Member, Phase, Record, Seal, enough
 from protocol.wire.rows import Moved, ReplicaPorts
 
 TIMERS = (
-    *(
-        "backoff",
-        "idle",
-        "wake",
-        "quorum",
-        "drain",
-        "votes",
-        "stops",
-        "reach",
-        "doubt",
-        "promise",
-        "members",
-        "reprobe",
-        "resolve",
-    ),
-    *("takeover", "activate", "rebuild", "change", "start", "current", "behind", "prepared"),
+    *("backoff", "idle", "wake", "quorum", "drain", "votes", "stops", "reach", "doubt", "promise"),
+    *("members", "reprobe", "resolve", "takeover", "activate", "rebuild", "change", "start"),
+    *("current", "behind", "prepared"),
 )
 """All deadlines that a database can have on this node."""
 
@@ -93,7 +80,7 @@ def spawn(turn: Turn, replica: Replica) -> None:
 
 
 def _own(turn: Turn, replica: Replica) -> Member:
-    """This node as a member: it hosts only databases of which it is one."""
+    """This node's entry in the record. It has replicas only where it is a member."""
     member = replica.record.member(turn.me)
     assert member is not None
     return member
@@ -105,8 +92,8 @@ def others(turn: Turn, replica: Replica) -> tuple[str, ...]:
 
 
 def begin(turn: Turn, replica: Replica) -> None:
-    """Start again on the data that is there. First reserve the ports, the old ones if they are free
-    (R43, R47)."""
+    """Restart on the existing data. First reserve ports, the old ones if they are free (R43,
+    R47)."""
     sealed.suspend(turn, replica)  # now, so that readers end while the ports are reserved
     turn.cancel("backoff", replica.incarnation)  # this start replaces the one that it was for
     fire(turn, replica, "reserve")
@@ -124,8 +111,8 @@ def reserve(turn: Turn, replica: Replica) -> None:
 
 
 def fence_and_begin(turn: Turn, replica: Replica) -> None:
-    """Spend an epoch, then start (P3, P41). A wake spends the one after the sleep that it ends,
-    once; any other start spends the next one."""
+    """Fence an epoch, then start (P3, P41). A wake fences the one after its sleep, once; any other
+    start fences the next one."""
     asleep = replica.stopping or replica.record.phase == "hibernating"
     promises.fence(
         turn, replica, (replica.sleep_epoch if asleep else replica.epochs.promise.epoch) + 1
@@ -134,8 +121,7 @@ def fence_and_begin(turn: Turn, replica: Replica) -> None:
 
 
 def on_ports(turn: Turn, replica: Replica, http: int, raft: int) -> None:
-    """The ports for a restart are reserved. With an unchanged Raft address Raft makes the start
-    safe; with a changed one the start waits for a promised epoch (P42)."""
+    """Launch if the Raft address is unchanged, which is safe. A new one needs an epoch (P42)."""
     # The start was cancelled while its ports were being reserved.
     if replica.process.state != "reserving":
         free_port(turn, replica)
@@ -147,12 +133,8 @@ def on_ports(turn: Turn, replica: Replica, http: int, raft: int) -> None:
         if changed:
             write_ports(turn, replica)
         # While its copy is new, its group may not know it yet.
-        launch(
-            turn,
-            replica,
-            "restart",
-            join=others(turn, replica) if replica.membership.joining else (),
-        )
+        join = others(turn, replica) if replica.membership.joining else ()
+        launch(turn, replica, "restart", join=join)
     elif len(replica.record.joined) == 2:
         try_again(
             turn,
@@ -161,35 +143,29 @@ def on_ports(turn: Turn, replica: Replica, http: int, raft: int) -> None:
         )
     elif _being_created(replica):
         # A member that may never have been a voter keeps its address: a record with a new one would
-        # say that the birth was finished (P13).
+        # say that the creation was finished (P13).
         try_again(
-            turn, replica, f"its Raft port {member.raft} is taken, and the database is not born yet"
+            turn,
+            replica,
+            f"its Raft port {member.raft} is taken, and the database is not created yet",
         )
     else:
         because = f"its Raft port {member.raft} is taken by another process"
         if replica.process.moved_from:
             because = "its group may not know yet where it is"
         if replica.process.moved_from == raft:
-            because = (
-                "back to where its group knew it: the others are no quorum that could be "
-                "told of another"
-            )
+            because = "back to where its group knew it: the others are no quorum to accept another"
         turn.decide("port replaced", replica, because, "P42", raft_port=raft)
         epochs.request_epoch(turn, replica, "address")
 
 
 def remember_move(turn: Turn, replica: Replica, before: Record) -> None:
-    """A record names a Raft port for this member that it does not know. So its store was rolled
-    back since it moved (P62), and it cannot know whether its group has learnt the new port:
-    remember the old one (P42)."""
+    """The record has a Raft port for this member that it does not know, so its store was rolled
+    back after a move (P62). The group may not have learnt the new port: keep the old one (P42)."""
     was, own = before.member(turn.me), replica.record.member(turn.me)
-    if (
-        was is None
-        or own is None
-        or was.raft == own.raft
-        or replica.process.moved_from
-        or len(replica.record.joined) == 1
-    ):
+    if was is None or own is None or was.raft == own.raft:
+        return
+    if replica.process.moved_from or len(replica.record.joined) == 1:
         return
     if was.join != own.join or not was.raft:
         return  # it did not move, it joins
@@ -209,16 +185,13 @@ def write_ports(turn: Turn, replica: Replica) -> None:
     turn.write(f"instance/{replica.incarnation}", ports)
 
 
-def start_elsewhere(turn: Turn, replica: Replica, asked: PromiseRound) -> None:
-    """The epoch for a new address is promised.
+def start_elsewhere(turn: Turn, replica: Replica, ballot: PromiseRound) -> None:
+    """Propose the new Raft address under the promised epoch. A majority must store it (P6).
 
-    An only voter records its new address and starts with it in ``peers.json``. One of several
-    members moves only while the others are a quorum without it, since Raft has to make the new
-    address known to them. So two never move at once, and addresses change on a minority only (P42).
-    The move counts once a majority of the members has stored it (P6).
-
-    If the others are no quorum, the member goes back to its old address: they know that one
-    already, and without this member they might never be a quorum again."""
+    An only voter starts with the address in ``peers.json``. One of several moves only while the
+    others are a quorum without it, because Raft must commit the change. So two never move at once,
+    and only a minority changes its addresses (P42). If the others are no quorum, the member returns
+    to the address that they know: without it they might never be a quorum again."""
     if replica.process.state != "reserving":
         return
     count = len(replica.record.joined)
@@ -230,7 +203,7 @@ def start_elsewhere(turn: Turn, replica: Replica, asked: PromiseRound) -> None:
         )
     phase: Phase = "active" if count > 1 else replica.record.phase
     seal: Seal | None = None if count > 1 else replica.record.seal
-    record = promises.next_record(turn, replica, asked.epoch, phase, seal)
+    record = promises.next_record(turn, replica, ballot.epoch, phase, seal)
     assert record is not None
     moved = evolve(_own(turn, replica), raft=replica.process.raft)
     members = tuple(moved if one.peer == turn.me else one for one in replica.record.members)
@@ -243,13 +216,9 @@ def start_elsewhere(turn: Turn, replica: Replica, asked: PromiseRound) -> None:
 def on_members_stored(turn: Turn, sender: Peer, message: MembersStored) -> None:
     """A majority of the members has stored the new address: start there (P6)."""
     replica = turn.state.replicas.get(message.incarnation)
-    if (
-        replica is None
-        or replica.process.moving is None
-        or replica.process.moving.record.version.epoch != message.epoch
-    ):
+    moving = replica.process.moving if replica is not None else None
+    if replica is None or moving is None or moving.record.version.epoch != message.epoch:
         return
-    moving = replica.process.moving
     if replica.record.member(sender) is None:
         return
     if message.stored:
@@ -278,19 +247,16 @@ def on_address_lost(turn: Turn, replica: Replica) -> None:
         return
     if replica.process.moved_from:
         _turn_back(replica)
-        because = "the others are no quorum that could be told where it is"
+        because = "the others are no quorum that could learn where it is"
     else:
         port = _own(turn, replica).raft
-        because = (
-            f"its Raft port {port} is taken, and the others are no quorum that could be "
-            "told another"
-        )
+        because = f"its Raft port {port} is taken, and the others are no quorum to accept another"
     try_again(turn, replica, because)
 
 
 def _turn_back(replica: Replica) -> None:
-    """This member cannot know whether its group has learnt its new address, so it tries the old and
-    the new one by turns. To the others this looks like a late start."""
+    """The group may or may not know the new address, so alternate between the old and the new one.
+    To the others this is just a late start."""
     replica.process.back = not replica.process.back
 
 
@@ -334,9 +300,7 @@ def launch(
     )
     ports = replica.process.http, replica.process.raft
     who = creation.internal, creation.incarnation, replica.process.run
-    yields = (
-        turn.state.decommissioning
-    )  # another member will have to lead before this one can leave
+    yields = turn.state.decommissioning  # another member must lead before this one can leave
     votes, incomplete = own.raft != 0, replica.membership.joining != 0
     start = Start(*who, mode, node_id, *ports, join, peers, sources, yields, votes, incomplete)
     replica.process.election = Election("join" if join or incomplete else mode) if votes else None
@@ -357,8 +321,7 @@ WEAK: Final = ("idle", "vote", "reach", "rebuild", "replace")
 
 
 def probe(turn: Turn, replica: Replica, purpose: ProbeFor) -> None:
-    """Ask the running rqlited. Whatever must be current needs a strong read; counters and indexes
-    need no read at all."""
+    """Probe rqlited. Whatever must be current takes a strong read; counters and indexes do not."""
     turn.state.probes += 1
     replica.process.probe = (turn.state.probes, purpose)
     reads = "status" if purpose in ("seal", "reach") else "all"
@@ -388,7 +351,7 @@ def stop(turn: Turn, replica: Replica) -> None:
 
 
 def end_join_requests(turn: Turn, replica: Replica) -> None:
-    """A member that has started by itself asks to be taken in only during that start (F305)."""
+    """A member that has started alone sends join requests only during that start (F305)."""
     if replica.membership.joining:
         turn.cancel("rebuild", replica.incarnation)
 
@@ -402,16 +365,15 @@ def start_over(turn: Turn, replica: Replica) -> None:
 
 
 def kill_soon(turn: Turn, replica: Replica) -> None:
-    """A client waits for the exit of this process. A clean stop takes some milliseconds, but
-    rqlited may hang on to a member whose machine is silent. Killing it then loses nothing: all that
-    it has acknowledged is on the disk (F132)."""
+    """Shorten the stop timeout, because a client waits for the exit. A clean stop takes
+    milliseconds, but rqlited may hang on a member whose machine is down. Killing it loses nothing:
+    all that it has acknowledged is on disk (F132)."""
     if replica.process.state == "stopping":
         turn.act(Terminate(replica.incarnation, replica.process.run, limits.HURRY))
 
 
 def free_port(turn: Turn, replica: Replica) -> None:
-    """Release the ports when nothing runs or is about to start, so that other databases can use
-    them (R42)."""
+    """Release the ports for other databases, unless a process runs or is about to start (R42)."""
     if replica.process.state == "none":
         turn.act(ReleasePorts(replica.ticket, raft=False))
 
@@ -427,13 +389,12 @@ def retry_later(turn: Turn, replica: Replica) -> None:
 def on_backoff(turn: Turn, replica: Replica) -> None:
     if replica.state == "waking":
         fence_and_begin(turn, replica)
-    else:  # its birth is not over, and the epochs after the first belong to whoever ends it
+    else:  # during a creation, the epochs after the first belong to whoever takes it over
         begin(turn, replica)
 
 
 def remove(turn: Turn, replica: Replica) -> None:
-    """Remove all that is left of a discarded database: rows, ports and directory. Call it only once
-    its process is gone."""
+    """Delete a discarded replica's rows, ports and directory. Its process must have exited."""
     incarnation = replica.incarnation
     sealed.revoke(turn, replica)
     for kind in TIMERS:

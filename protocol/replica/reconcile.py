@@ -1,11 +1,9 @@
-"""What a node does with news of a database, from whatever message it comes.
+"""Brings the local replica in line with a record or another member's status.
 
-- A membership that it learns by anti-entropy starts and stops replicas as a direct message would
-  (F28).
-- A member that is behind catches up from how another one stands (P4).
-- A member that learns of a sleep without having voted closes its door, drains and stops. One that
-  sleeps starts when another runs in a newer epoch. One that runs without a quorum sends a wake
-  intent (P33)."""
+- A record learnt by anti-entropy starts and stops replicas just as a direct message would (F28).
+- A member that is behind catches up from another one's status (P4).
+- A member that learns of a sleep without having voted drains and stops. One that sleeps starts if
+  another runs in a newer epoch. One that runs without a quorum sends a wake intent (P33)."""
 
 from __future__ import annotations
 
@@ -77,8 +75,7 @@ def on_record(turn: Turn, sender: Peer, message: RecordUpdate) -> None:
 
 
 def _follow(turn: Turn, replica: Replica, before: Record) -> None:
-    """Do what the database's record now says, unless this member has promised a newer epoch
-    itself."""
+    """Do what the record now says, unless this member has promised a newer epoch."""
     record = replica.record
     if record.phase != "creating" and replica.state == "creating":
         _on_created(turn, replica)
@@ -117,9 +114,9 @@ def _follow(turn: Turn, replica: Replica, before: Record) -> None:
 
 
 def _on_created(turn: Turn, replica: Replica) -> None:
-    """The birth is finished, so all its members were voters once. A replica that cannot serve yet
-    goes on like one that wakes. A member that has started nothing has lost its disk since then, and
-    the database with it: the others rebuild its copy, or it hosts nothing (P54)."""
+    """The creation is finished, so all members were voters once. A replica that cannot serve yet
+    continues as in a wake. A member that has started nothing has lost its disk since: the others
+    rebuild its replica, or it has none (P54)."""
     if replica.record.phase == "active" and fire(turn, replica, "acknowledged"):
         return
     if (
@@ -133,15 +130,17 @@ def _on_created(turn: Turn, replica: Replica) -> None:
     set_error(turn, replica, "not-a-member", "this node lost its replica")
     reject_waiters(turn, replica)
     turn.decide(
-        "replica lost", replica, "the database was born with it, and nothing of it is here", "P54"
+        "replica lost",
+        replica,
+        "the database was created with it, and nothing of it is here",
+        "P54",
     )
     process.remove(turn, replica)
 
 
 def on_store_members(turn: Turn, sender: Peer, message: StoreMembers) -> None:
-    """The holder of an epoch asks this member to store changed members. Store them durably before
-    the answer, unless a newer epoch is promised, or this one to another node. The promise itself
-    does not change (P6)."""
+    """Store a new list of members durably, then respond. Reject it if a newer epoch is promised, or
+    this one to another node. The promise itself does not change (P6)."""
     incarnation, epoch = message.record.incarnation, message.record.version.epoch
     replica = turn.state.replicas.get(incarnation)
     if replica is None or turn.state.syncing:
@@ -159,8 +158,7 @@ def on_store_members(turn: Turn, sender: Peer, message: StoreMembers) -> None:
 
 
 def on_status_request(turn: Turn, sender: Peer, message: ReplicaStatusRequest) -> None:
-    """Only a member that hosts the database asks. So if it had reported that it has nothing of it,
-    that is over (F112)."""
+    """Only a member with a replica sends this, so it is no longer absent (F112)."""
     replica = turn.state.replicas.get(message.incarnation)
     if replica is not None:
         observe.note_present(replica, sender)
@@ -168,9 +166,8 @@ def on_status_request(turn: Turn, sender: Peer, message: ReplicaStatusRequest) -
 
 
 def on_status(turn: Turn, sender: Peer, message: ReplicaStatus) -> None:
-    """Learn another member's record and how it stands. If one of the two sleeps and the other runs,
-    the one that is behind follows. Never answer this with the same message: two members that are
-    both right would answer each other for ever."""
+    """Learn another member's record and status. If one sleeps and the other runs, the one that is
+    behind follows. Never respond with a status: two members would exchange them for ever."""
     if message.record is not None:
         turn.learn(message.record)
     replica = turn.state.replicas.get(message.incarnation)
@@ -201,9 +198,8 @@ def on_status(turn: Turn, sender: Peer, message: ReplicaStatus) -> None:
 
 
 def leave(turn: Turn, replica: Replica) -> list[int]:
-    """The record names another member in place of this node. Before that, this node had lost its
-    vote in the Raft group, so nobody needs the copy here (P53). Returns the requests that waited
-    for it."""
+    """The record has replaced this member. It lost its Raft vote before that, so its data is not
+    needed (P53). Returns the requests that waited for it."""
     waiters, replica.waiters = replica.waiters, []
     if replica.discard:
         return waiters  # its process is ending already

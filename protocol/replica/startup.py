@@ -22,7 +22,7 @@ from protocol.wire.messages import (
 )
 
 PERMANENT = ("binary_missing", "data_missing", "data_foreign")
-"""Causes of failure that another try within the wake's deadline will not mend."""
+"""Causes of failure that another try within the wake's deadline will not fix."""
 
 
 LATE = "not awake after"
@@ -30,10 +30,10 @@ LATE = "not awake after"
 
 
 def on_deadline(turn: Turn, replica: Replica) -> None:
-    """A start takes too long. A wake ends in ``active`` or in an error that names the cause (F46).
-    A database that crashed is started again and again, but clients that wait get their error now.
-    In a birth the coordinator may be gone, so a start that hangs is ended here. Its exit leads to
-    the next try."""
+    """A start is overdue. A wake ends in ``active`` or in an error that names the cause (F46). A
+    crashed database is restarted indefinitely, but its waiting clients get their error now. A
+    creation may have lost its coordinator, so a hung start is ended here, and retried on its
+    exit."""
     if replica.state == "creating":
         if replica.process.queued is not None:
             turn.after("wake", replica.incarnation, turn.state.config.wake_deadline)
@@ -55,8 +55,8 @@ def on_deadline(turn: Turn, replica: Replica) -> None:
 
 
 def _keep_requesting(turn: Turn, replica: Replica) -> None:
-    """A member without a copy asks for one as long as the others are awake. If they have not woken,
-    it goes back to sleep, so that its repair is begun again later (F349)."""
+    """A member without data requests a copy as long as the others are awake. If they have not
+    woken, it hibernates again, so that its repair is retried later (F349)."""
     if _nobody_woke(turn, replica) and fire(turn, replica, "wake_failed"):
         turn.decide("asleep after the others", replica, "they have not woken in time", "F349")
     else:
@@ -69,18 +69,15 @@ def _nobody_woke(turn: Turn, replica: Replica) -> bool:
 
 
 def _still_due(turn: Turn, replica: Replica) -> bool:
-    """Whether a start that has passed its deadline gets more time. Perhaps it does not hang:
-    rqlited applies its log before it answers, and a log of slow statements takes as long at the
-    next start. So after a start that was ended, the next one gets twice the time. Otherwise none
-    would ever finish (F114). Clients that wait get an error at each deadline."""
+    """Whether an overdue start gets more time. rqlited replays its log before it responds, and slow
+    statements take as long at every start. So each timeout doubles the next one, or no start would
+    ever finish (F114). Waiting clients get an error at each deadline."""
     replica.process.overdue += 1
     if replica.process.state != "starting":
         return False
     if replica.process.overdue >= 1 << replica.process.hung:
-        replica.process.hung, replica.process.overdue = (
-            min(replica.process.hung + 1, limits.HUNG),
-            0,
-        )
+        replica.process.hung = min(replica.process.hung + 1, limits.HUNG)
+        replica.process.overdue = 0
         return False
     set_error(
         turn,
@@ -107,17 +104,15 @@ def give_up(turn: Turn, replica: Replica) -> None:
             process.retry_later(turn, replica)
 
 
-def on_exit(turn: Turn, replica: Replica, exited: ProcessExited, asked: bool) -> None:
-    """A start failed, or the process ended soon after it. Try again until the deadline, with longer
-    and longer pauses, or report at once why another try is useless.
+def on_exit(turn: Turn, replica: Replica, exited: ProcessExited, stopped: bool) -> None:
+    """A start has failed. Retry with backoff until the deadline, unless the cause is permanent.
 
-    ``asked``: this node ended the start itself, because it hung. That does not count as a failure,
-    so the next start has no such pause. Otherwise two members that need each other's votes could
-    take turns for ever: one would pause whenever the other one runs."""
-    if asked and replica.membership.copied:
+    ``stopped``: this node ended a hung start. That causes no backoff, or two members that need each
+    other's votes could alternate for ever, one pausing whenever the other runs."""
+    if stopped and replica.membership.copied:
         process.begin(turn, replica)
         return
-    if asked:
+    if stopped:
         replica.process.failures, replica.error = 0, ""
         turn.decide(
             "started again", replica, "it got no quorum in time, and its exit is observed", "F46"

@@ -1,22 +1,21 @@
-"""How a sleeping database answers with its newest rows, and sleeps on (R39).
+"""Proves that a sealed copy is up to date, so that a read need not wake the database (R39).
 
-Its sealed copy has everything that was acknowledged before the sleep. So the copy is current if
-nobody has woken the database since. One question to the members proves that (P35):
+The copy has everything that was acknowledged before the sleep, so it is current unless the database
+has woken since. One round trip proves that (P35):
 
-    this node        asks every member: do you sleep under this seal?
-    a majority says  yes: nothing above its epoch is promised here, and I know no newer members
-    this node        the copy is current as of the moment when it began to ask
+    this node     to every member: do you sleep under this seal?
+    a majority    yes: I have promised no higher epoch, and know no newer members
+    this node     the copy is current as of the start of the round
 
-Whoever writes to the database needs a majority that runs, and each of its members has spent a
-higher epoch before it started (P41). Two majorities have a member in common, and that one says no.
+A write needs a running majority, each member of which has fenced a higher epoch before it started
+(P41). Two majorities intersect, and the common member says no.
 
-A member that wakes says yes, too, as long as its first rqlited since the seal has not restored its
-snapshot. Until then that process takes no part in Raft, so the same argument holds. The runtime
-checks this after the question has come: what the engine knows of a process is always late. So a
-large database is read for most of its wake, and not once a majority could commit a write (F392).
+A waking member says yes as well, until its first rqlited since the seal has restored its snapshot.
+Before that, the process takes no part in Raft, so the argument holds. The runtime checks this after
+the request has arrived, because the engine's view of a process always lags. So a large database is
+readable for most of its wake, but not once a majority could commit a write (F392).
 
-A client that asks while a question is under way has to wait for the next one: the answers may be
-older than what it must see."""
+A client that arrives during a round waits for the next: the responses may predate its request."""
 
 from __future__ import annotations
 
@@ -35,26 +34,26 @@ from protocol.wire.messages import CurrentRequest, CurrentResponse
 from protocol.wire.records import enough
 
 
-def on_read(turn: Turn, asked: ReadSealed) -> None:
-    """A worker has a client that wants the newest rows. It always gets an answer, and soon."""
-    replica = sealed.find(turn, asked)
-    if replica is None or not asked.current or not sealed.readable(replica):
-        sealed.on_read(turn, asked)
+def on_read(turn: Turn, read: ReadSealed) -> None:
+    """A worker's client wants the newest rows. The worker always gets a prompt response."""
+    replica = sealed.find(turn, read)
+    if replica is None or not read.current or not sealed.readable(replica):
+        sealed.on_read(turn, read)
     elif replica.gate.current is not None:
-        replica.gate.current.later.add(asked.worker)
+        replica.gate.current.later.add(read.worker)
     else:
-        _begin(turn, replica, {asked.worker})
+        _begin(turn, replica, {read.worker})
 
 
 def _begin(turn: Turn, replica: Replica, workers: set[int]) -> None:
     turn.state.proofs += 1
     work = replica.gate.current = CurrentRound(turn.state.proofs, turn.now, workers)
     turn.after("current", replica.incarnation, limits.CURRENT_TIMEOUT)
-    question = CurrentRequest(
+    request = CurrentRequest(
         replica.incarnation, work.number, sealed.held(replica).epoch, replica.record.stamp
     )
     for peer in replica.record.peers:
-        turn.send(peer, question)
+        turn.send(peer, request)
 
 
 def on_request(turn: Turn, sender: Peer, message: CurrentRequest) -> None:
@@ -77,8 +76,8 @@ def on_restore_checked(turn: Turn, checked: RestoreChecked) -> None:
 
 
 def _witness(turn: Turn, message: CurrentRequest) -> Replica | None:
-    """This member, if its answer can count. One that may have forgotten a promise cannot know (P61,
-    P62), and one that knows newer members may not be part of every majority."""
+    """This replica, if its response may count. It may not if it could have forgotten a promise
+    (P61, P62), or knows newer members, and so may not be part of every majority."""
     replica = turn.state.replicas.get(message.incarnation)
     counts = (
         replica is not None
@@ -117,7 +116,8 @@ def on_response(turn: Turn, sender: Peer, message: CurrentResponse) -> None:
 
 
 def on_timer(turn: Turn, replica: Replica) -> None:
-    """Too few members have answered. The clients go the ordinary way, which wakes the database."""
+    """Too few members have responded. The clients take the normal path, which wakes the
+    database."""
     sealed.end_current(turn, replica)
 
 
@@ -132,8 +132,8 @@ def _prove(turn: Turn, replica: Replica, work: CurrentRound) -> None:
 
 
 def on_visited(turn: Turn, visited: SealedReadServed) -> None:
-    """A client has read the copy. A write usually follows, so wake the database, but not yet: it
-    could not be read meanwhile, and whoever looks at one page is done in a moment."""
+    """A write usually follows a read, so wake the database, but after a delay: the wake would
+    interrupt the reads, and a client that loads one page is done in a moment."""
     replica, after = turn.state.replicas.get(visited.incarnation), turn.state.config.wake_behind
     if replica is not None and after and replica.state == "hibernating":
         if not turn.state.timers.is_set("behind", replica.incarnation):
@@ -141,7 +141,7 @@ def on_visited(turn: Turn, visited: SealedReadServed) -> None:
 
 
 def on_behind(turn: Turn, replica: Replica) -> None:
-    """Nobody waits for this wake. So it is left out where it would be in somebody's way (F275)."""
+    """No client waits for this wake, so skip it if it would delay another start (F275)."""
     if not admission.has_slack(turn):
         return
     turn.decide("woken behind a read", replica, "its clients have come back", "R39")

@@ -1,7 +1,7 @@
-"""The door of a database, which every query passes on its way to the local rqlited.
+"""The gate that every query passes on its way to the local rqlited.
 
-Hibernation closes it. The door counts as drained only when each worker has acknowledged its current
-generation with no query in flight (P30, F56)."""
+Hibernation closes it. It is drained only when each worker has acknowledged its current generation
+with no query in flight (P30, F56)."""
 
 from __future__ import annotations
 
@@ -52,29 +52,26 @@ def forget(turn: Turn, replica: Replica) -> None:
 
 
 def idle_interval(timeout: int) -> int:
-    """The time between two looks at a database that falls asleep after ``timeout``; 0 for one that
-    never does."""
+    """The time between idle checks (µs), for a hibernation timeout. 0 if that is 0 (never)."""
     return max(1, timeout // 4) if timeout else 0
 
 
 def schedule_idle_check(turn: Turn, replica: Replica) -> None:
-    """Read rqlite's own counters four times within the hibernation timeout, and once when it has
-    passed. So queries that go directly to rqlite, past every door, are noticed too (F40)."""
+    """Read rqlite's counters four times per hibernation timeout, and once at its end. They also
+    show queries that bypass the gates (F40)."""
     timeout = replica.sleeps_after(turn.state.config)
     if turn.now < replica.sleep.requested_until:
         turn.after("idle", replica.incarnation, limits.PROBE_RETRY)
     elif timeout:
         due, soon = replica.sleep.last_used + timeout, turn.now + idle_interval(timeout)
-        # If the time has passed already, the chart does not let it fall asleep yet. Look again in
-        # a while: looking at once would never end.
+        # If it is overdue, the chart has blocked the sleep. An immediate check would loop.
         turn.state.timers.set(
             "idle", replica.incarnation, min(due, soon) if due > turn.now else soon
         )
 
 
 def drained(turn: Turn, replica: Replica) -> bool:
-    """Each worker has acknowledged this generation, with no query in flight. Without workers nobody
-    can query."""
+    """Whether the gate is closed, and every worker has acknowledged that with nothing in flight."""
     return not replica.gate.open and all(
         replica.gate.acks.get(worker, 1) == 0 for worker in turn.state.workers
     )

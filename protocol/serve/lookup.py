@@ -1,9 +1,8 @@
-"""How a node makes sure that a database does not exist, before it tells a client so (R23).
+"""Confirms that a database does not exist before a client gets that error (R23).
 
-This node may have missed a birth. Its client would then be told that a database is not there in
-which others have written already (F203). A majority of the nodes stores each birth before it begins
-(P11). So the node asks all nodes, and believes it when a majority knows nothing of the name. A node
-that knows the database answers with its record, and the client is served."""
+This node may have missed a creation, and would deny a database that others have written to (F203).
+A majority stores each creation before it begins (P11), so the name is unknown if a majority says
+so. A node that knows the database responds with its record, and the client is served."""
 
 from __future__ import annotations
 
@@ -18,25 +17,27 @@ from protocol.turn import Turn
 from protocol.wire.messages import LookupMiss, LookupRequest, RecordUpdate
 
 
-def begin(turn: Turn, ask: DatabaseRequest, internal: str) -> None:
+def begin(turn: Turn, query: DatabaseRequest, internal: str) -> None:
     """A client that creates nothing has named a database that this node does not know."""
     state = turn.state
-    if sum(one.app == ask.app for one in state.inquiries.values()) >= limits.INQUIRIES:
-        turn.answer(ask.request, "busy", f"{limits.INQUIRIES} unknown names are looked up already")
+    if sum(one.app == query.app for one in state.inquiries.values()) >= limits.INQUIRIES:
+        turn.answer(
+            query.request, "busy", f"{limits.INQUIRIES} unknown names are looked up already"
+        )
         return
-    token = f"{state.process}/{ask.request}"  # no answer to an earlier question fits it
+    token = f"{state.process}/{query.request}"  # no response to an earlier lookup matches it
     deadline = turn.now + limits.REQUEST_DEADLINE
-    state.inquiries[token] = Inquiry(ask.request, ask.app, ask.name, internal, deadline)
+    state.inquiries[token] = Inquiry(query.request, query.app, query.name, internal, deadline)
     on_timer(turn, token)
 
 
 def on_timer(turn: Turn, token: str) -> None:
-    """Ask those that have not answered, or give up. A node that listens may not know yet how many
-    nodes there are (P61)."""
+    """Repeat the request, or give up. A syncing node may not know yet how many nodes exist
+    (P61)."""
     state, one = turn.state, turn.state.inquiries[token]
     few = len(epochs.live(turn, state.known)) < majority(len(state.known))
     if turn.now >= one.deadline or (few and not state.syncing):
-        detail = f"this node knows no database {one.name!r}, but hears too few nodes to be sure"
+        detail = f"this node knows no database {one.name!r}, but reaches too few nodes to be sure"
         turn.answer(_end(turn, token), "members-unheard", detail)
         return
     turn.after("inquiry", token, limits.INQUIRY_AGAIN)
@@ -58,7 +59,7 @@ def on_request(turn: Turn, sender: Peer, message: LookupRequest) -> None:
 
 
 def on_miss(turn: Turn, sender: Peer, message: LookupMiss) -> None:
-    """A stored birth of which no node at all has a record has never begun."""
+    """A stored creation of which no node at all has a record has never begun."""
     one, known = turn.state.inquiries.get(message.token), turn.state.known
     if one is None:
         return
@@ -70,8 +71,7 @@ def on_miss(turn: Turn, sender: Peer, message: LookupMiss) -> None:
 
 
 def found(turn: Turn, internal: str) -> list[int]:
-    """A record of this name has come. The caller has to ask again for the clients that are
-    returned."""
+    """A record of this name has arrived. The caller must retry the returned requests."""
     tokens = [token for token, one in turn.state.inquiries.items() if one.internal == internal]
     return [_end(turn, token) for token in tokens if orphaned.living(turn.state, internal)]
 

@@ -1,7 +1,7 @@
-"""How a node answers its gateway workers.
+"""Handles the gateway workers' requests for a database, and their reports of traffic.
 
-The first write to a name creates its database (R1), a query wakes it (R5), and traffic keeps it
-awake (R41)."""
+The first write to a name creates it (R1), a query wakes it (R5), and traffic keeps it awake
+(R41)."""
 
 from __future__ import annotations
 
@@ -19,102 +19,91 @@ from protocol.turn import Turn
 from protocol.wire.records import Record
 
 
-def on_request(turn: Turn, ask: DatabaseRequest) -> None:
+def on_request(turn: Turn, query: DatabaseRequest) -> None:
     try:
-        internal = DatabaseName.internal_of(ask.app, ask.name)
+        internal = DatabaseName.internal_of(query.app, query.name)
     except InvalidName as error:
-        turn.answer(ask.request, "invalid-name", str(error))
+        turn.answer(query.request, "invalid-name", str(error))
         return
-    if ask.forwarded:
-        turn.state.forwarded.add(ask.request)
-    if not (ask.creates and quotas.may_create(turn.state, ask.app, ask.name)):
-        turn.state.lookups.add(ask.request)
+    if query.forwarded:
+        turn.state.forwarded.add(query.request)
+    if not (query.creates and quotas.may_create(turn.state, query.app, query.name)):
+        turn.state.lookups.add(query.request)
     living = orphaned.living(turn.state, internal)
-    if not living and ask.forwarded:
-        turn.answer(ask.request, "not-a-member", f"this node knows of no {internal}")
+    if not living and query.forwarded:
+        turn.answer(query.request, "not-a-member", f"this node knows of no {internal}")
         return
-    if not living and ask.request in turn.state.lookups and internal not in turn.state.pending:
-        lookup.begin(turn, ask, internal)
+    if not living and query.request in turn.state.lookups and internal not in turn.state.pending:
+        lookup.begin(turn, query, internal)
         return
     if not living:
-        requester.create(turn, ask.app, ask.name, ask.request)
+        requester.create(turn, query.app, query.name, query.request)
         return
     record = directory.chosen(turn.state, internal)
     if record is None:
         where = ", ".join(f"{one.incarnation} on {', '.join(one.peers)}" for one in living)
         turn.answer(
-            ask.request,
+            query.request,
             "instance-failed",
             f"{internal} is quarantined until an operator decides: {where}",
         )
         return
     replica = turn.state.replicas.get(record.incarnation)
-    if record.phase == "creating" and (replica is not None or not ask.forwarded):
-        requester.wait(turn, record, ask.request)
-    elif replica is None or _lost(replica) or (ask.elsewhere and routing.serves(turn, record)):
-        routing.route(turn, record, ask.request)
+    if record.phase == "creating" and (replica is not None or not query.forwarded):
+        requester.wait(turn, record, query.request)
+    elif replica is None or _lost(replica) or (query.elsewhere and routing.serves(turn, record)):
+        routing.route(turn, record, query.request)
     elif replica.serving and replica.process.state == "ready":
         voting.used(turn, replica, "a query arrived")
-        turn.answer(ask.request)
+        turn.answer(query.request)
     elif replica.serving or replica.state in ("waking", "hibernating", "dropping"):
-        _wait(turn, replica, ask.request)
+        _wait(turn, replica, query.request)
     else:
         turn.answer(
-            ask.request, "instance-failed", f"{internal} is {replica.state}: {replica.error}"
+            query.request, "instance-failed", f"{internal} is {replica.state}: {replica.error}"
         )
 
 
 def resume(turn: Turn, internal: str) -> None:
-    """The name exists after all: ask again for the clients that wait for it."""
+    """The name exists after all: retry the requests that wait for its creation."""
     pending = requester.end_wait(turn, internal)
     if pending is not None:
         _retry(turn, pending.app, pending.name, pending.waiters)
 
 
 def on_record(turn: Turn, record: Record) -> None:
-    """News of a database. Clients may have waited until another node serves it: ask again for
-    them."""
+    """Retry the requests that waited for this record, or for another node to serve the database."""
     retry(turn, record, lookup.found(turn, record.creation.internal))
-    quarantined = record.phase == "quarantined"
-    retry(
-        turn,
-        record,
-        routing.end_wait(turn, record.incarnation)
-        if quarantined
-        else routing.on_record(turn, record),
-    )
+    if record.phase == "quarantined":
+        retry(turn, record, routing.end_wait(turn, record.incarnation))
+    else:
+        retry(turn, record, routing.on_record(turn, record))
 
 
 def on_dropped(turn: Turn, record: Record, waiters: list[int]) -> None:
-    """Clients that waited for this incarnation want the name, so ask again for them (R1)."""
+    """Clients that waited for this incarnation want the name, so retry their requests (R1)."""
     retry(turn, record, waiters + routing.end_wait(turn, record.incarnation))
 
 
 def retry(turn: Turn, record: Record, waiters: list[int]) -> None:
-    """Clients that waited for one incarnation of a name want the name: ask again for them."""
+    """Handle these requests again from the start, by the record's name."""
     _retry(turn, record.creation.app, record.creation.name, waiters)
 
 
 def _retry(turn: Turn, app: str, name: str, waiters: list[int]) -> None:
     for request in waiters:
-        on_request(
-            turn,
-            DatabaseRequest(
-                turn.now, request, app, name, forwarded=request in turn.state.forwarded
-            ),
-        )
+        forwarded = request in turn.state.forwarded
+        on_request(turn, DatabaseRequest(turn.now, request, app, name, forwarded=forwarded))
 
 
 def _lost(replica: Replica) -> bool:
-    """This node has lost its data, but other members have theirs (P54). Or it was replaced, and its
-    copy is about to go (P53). So its clients are sent to the members, as from a node that is
-    none."""
+    """Whether clients must be routed to other members: this one has lost its data (P54), or was
+    replaced and is about to delete it (P53)."""
     return replica.discard or (replica.membership.lost != "" and len(replica.record.members) > 1)
 
 
 def reroute_waiters(turn: Turn, replica: Replica) -> None:
-    """Clients wait here, but this member has lost its data. If there are other members, they serve
-    these clients (F54)."""
+    """If this member has lost its data, route its waiting clients to the other members (F54)."""
     if _lost(replica):
         waiters, replica.waiters = replica.waiters, []
         for request in waiters:
@@ -122,7 +111,7 @@ def reroute_waiters(turn: Turn, replica: Replica) -> None:
 
 
 def on_synced(turn: Turn, _key: str) -> None:
-    """This node no longer listens. What its clients wait for and nobody knows is created now."""
+    """This node has finished syncing. Resume the work that had to wait for that."""
     requester.begin_next(turn)
     join.on_synced(turn)
     stopping.on_synced(turn)

@@ -1,9 +1,8 @@
-"""How a node serves clients of a database that it does not host.
+"""Routes clients to the members' gateways when this node has no usable replica.
 
-It sends them to the gateways of the members, once the database is awake. There is only one hop: a
-query that another gateway has sent is never sent on (F93). However many clients wait, there is one
-wake intent (F51), and it names the sleep that it ends (P40). A node that is no member sends only
-intents; it never mints an epoch (P8)."""
+There is only one hop: a forwarded query is never forwarded again (F93). A hibernating database is
+woken first, with one intent for all waiting clients (F51) that names the sleep that it ends (P40).
+A node that is no member only sends intents, and never mints an epoch (P8)."""
 
 from __future__ import annotations
 
@@ -23,11 +22,11 @@ def route(turn: Turn, record: Record, request: int) -> None:
     if request in turn.state.forwarded:
         others = ", ".join(peer for peer in record.peers if peer != turn.me)
         replica = turn.state.replicas.get(record.incarnation)
-        gone = f"this node has nothing of {internal} any more" if turn.me in record.peers else ""
+        here = f"this node has nothing of {internal} any more" if turn.me in record.peers else ""
         if replica is not None and not replica.discard and not replica.membership.lost:
-            gone = f"the rqlited of {internal} stands still on this node"
+            here = f"the rqlited of {internal} is stalled on this node"
         served = f"{internal} is served by {others}, not by this node" if others else ""
-        turn.answer(request, "not-a-member", "; ".join(filter(None, (gone, served))))
+        turn.answer(request, "not-a-member", "; ".join(filter(None, (here, served))))
     elif serves(turn, record):
         hops = gateways(turn, record)
         turn.state.lookups.discard(request)
@@ -41,17 +40,16 @@ def route(turn: Turn, record: Record, request: int) -> None:
 
 
 def serves(turn: Turn, record: Record) -> bool:
-    """Whether the database is awake, and this node hears other members that can answer. A member
-    that serves knows that it is awake before the record says so."""
+    """Whether the database is awake, and another member's gateway is reachable. A serving member
+    knows that it is awake before the record says so."""
     replica = turn.state.replicas.get(record.incarnation)
     awake = record.phase == "active" or (replica is not None and replica.serving)
     return awake and bool(gateways(turn, record))
 
 
 def gateways(turn: Turn, record: Record) -> tuple[Hop, ...]:
-    """The gateways of the members that this node hears, first those that missed no heartbeat. Among
-    equals each node has an order of its own, so that the nodes without a replica do not all use the
-    same member."""
+    """The gateways of the live members, by the number of missed heartbeats. Each node breaks ties
+    differently, so that the load spreads over the members."""
     interval = turn.state.config.health_interval
     ranked: dict[tuple[int, str], Hop] = {}
     for peer in record.peers:
@@ -64,8 +62,7 @@ def gateways(turn: Turn, record: Record) -> tuple[Hop, ...]:
 
 
 def _members(turn: Turn, record: Record) -> str:
-    """The members, and what this node knows of their gateways. An operator needs this first
-    (R61)."""
+    """The members and the state of their gateways, which an operator needs to know first (R61)."""
     members: list[str] = []
     for peer in record.peers:
         view = turn.state.peers.get(peer)
@@ -75,17 +72,14 @@ def _members(turn: Turn, record: Record) -> str:
                 f"{peer} (this node, {(replica and replica.error) or 'without its data'})"
             )
         elif view is None or not is_live(turn, peer):
-            members.append(f"{peer} (not heard)")
+            members.append(f"{peer} (down)")
         else:
-            members.append(
-                peer
-                if view.gateway
-                else f"{peer} (heard, but its gateway takes no queries of other nodes)"
-            )
+            closed = f"{peer} (live, but its gateway takes no queries of other nodes)"
+            members.append(peer if view.gateway else closed)
     return ", ".join(members)
 
 
-# Waiting until a member is awake, and heard.
+# Waiting until a member is awake and reachable.
 
 
 def _seek(turn: Turn, record: Record, request: int) -> None:
@@ -114,8 +108,7 @@ def _seek_on(turn: Turn, record: Record, seeking: Seeking) -> None:
 
 
 def on_seek(turn: Turn, incarnation: str) -> None:
-    """No news came, so the intent or its result may be lost: repeat it. At the deadline, answer the
-    clients with what is known."""
+    """The intent or its result may be lost: repeat it. At the deadline, reject the clients."""
     seeking, record = turn.state.seeking[incarnation], turn.state.records[incarnation]
     if turn.now < seeking.deadline:
         _seek_on(turn, record, seeking)
@@ -123,7 +116,7 @@ def on_seek(turn: Turn, incarnation: str) -> None:
     seconds = turn.state.config.wake_deadline / limits.SECOND
     asleep = record.phase == "hibernating" and bool(gateways(turn, record))
     problem: Problem = "wake-timeout" if asleep else "members-unheard"
-    what = "said that it is awake" if asleep else "been heard"
+    what = "reported that it is awake" if asleep else "been reachable"
     detail = f"no member has {what} within {seconds:g} s; members: {_members(turn, record)}"
     turn.decide("no member reachable", None, detail, "F51", database=record.creation.internal)
     for request in end_wait(turn, incarnation):
@@ -140,13 +133,12 @@ def on_live(turn: Turn, peer: Peer) -> None:
 
 
 def on_record(turn: Turn, record: Record) -> list[int]:
-    """News of a database. Returns the clients that waited for it to wake, so that the caller asks
-    again for them; none while it continues to sleep."""
+    """Returns the requests that waited for a wake and must be retried; none while it sleeps on."""
     seeking = turn.state.seeking.get(record.incarnation)
     if seeking is None:
         return []
     replica = turn.state.replicas.get(record.incarnation)
-    # To ask again would send another intent, whose answers would bring this record again (F273).
+    # A retry would send another intent, whose responses would bring this record again (F273).
     if record.phase == "hibernating" and (
         replica is None or replica.membership.lost or replica.discard
     ):
@@ -158,8 +150,7 @@ def on_record(turn: Turn, record: Record) -> list[int]:
 
 
 def end_wait(turn: Turn, incarnation: str) -> list[int]:
-    """Stop waiting for this database to wake. The caller has to answer the clients that are
-    returned."""
+    """Stop waiting for this database to wake. The caller must answer the returned requests."""
     turn.cancel("seek", incarnation)
     seeking = turn.state.seeking.pop(incarnation, None)
     return [] if seeking is None else seeking.waiters

@@ -1,32 +1,25 @@
-"""How a database is read while it sleeps, without waking it.
+"""Permits gateway workers to read a hibernating database's file, without a wake.
 
-Only a sealed copy is read, and a start first revokes every reader (P34). The age of the copy is
-right, or nothing is read (F53). A node without a copy names the members that may have one, and
-wakes nothing (F93).
+Only a sealed copy is read, and a start first revokes every reader (P34). Its reported age is
+correct, or nothing is read (F53). A node without one names the members, and wakes nothing (F93).
 
-    clean stop → sealed by the record → a worker asks → it learns where the copy is
-    a start is wanted → closed → acknowledged → Start
+    clean stop → sealed by the record → a worker's request → permit
+    start requested → permits revoked → acknowledged → Start
 
-A worker learns of a copy only when it asks. So a start waits only for workers that may have
-readers: usually for none.
+Permits are given only on request, so a start usually waits for no worker. A read never reaches
+rqlited, so it is no activity: it neither wakes the database nor vetoes a sleep.
 
-*The age.* A copy holds everything that was acknowledged before this member voted for the sleep: the
-leader's strong read came later, and the seal proves that the copy has applied its index. So the age
-counts from the vote, on this node's own monotonic clock. If the others have woken since and this
-node does not know it, the copy is only older, and its age says so. No other process knows the time
-of the vote. One that was started later permits a read only after the members have confirmed that
-the copy is current (P35), and counts the age from then.
+*Age.* The copy has everything that was acknowledged before this member voted for the sleep: the
+leader's strong read came later, and the seal proves that its index was applied. So the age counts
+from the vote, on this node's monotonic clock. If the others have woken unnoticed, the age still
+bounds the staleness. A later process of this node does not know the time of the vote. It permits a
+read only after the members have confirmed that the copy is current (P35), and counts from then.
 
-*After a restart* the record still has the seal, but the file may have changed. The engine does not
-have to know: each permission names the seal, and the runtime passes it on only for the very file
-that the clean stop left under that seal (F390). So a boot does nothing for this.
+*After a restart* the record still has the seal, but the file may have changed. Each permit names
+the seal, and the runtime honours it only for the very file that the clean stop left (F390).
 
-*During a wake* the copy can be read again once the start has begun (F392). rqlited deletes the
-database file and writes a new one, so the runtime keeps the old one under another name. Nothing
-writes to that. It is closed when the run is ready or has ended.
-
-A read does not count as activity. It never reaches rqlited, so it neither wakes the database nor
-vetoes a sleep."""
+*During a wake* the copy is readable again once the start has begun (F392). rqlited replaces the
+file, so the runtime keeps the old one under another name, until the run is ready or has ended."""
 
 from __future__ import annotations
 
@@ -41,8 +34,8 @@ from protocol.wire.records import Record, Seal
 
 
 def keep(turn: Turn, replica: Replica, clean: bool) -> None:
-    """The process that this node voted with has stopped. Keep what identifies its copy: the record
-    will say whether it is the seal's."""
+    """The process that voted has exited. Note its epoch and index, to compare them with the
+    seal."""
     if clean:
         replica.gate.readers.keep(
             replica.stopping, replica.sleep.snapshot_index, replica.sleep.voted_at
@@ -51,9 +44,9 @@ def keep(turn: Turn, replica: Replica, clean: bool) -> None:
         turn.act(KeepCopy(replica.internal, replica.incarnation, seal))
 
 
-def find(turn: Turn, asked: ReadSealed) -> Replica | None:
-    """The database, if this node hosts it."""
-    record = _named(turn, asked)
+def find(turn: Turn, read: ReadSealed) -> Replica | None:
+    """The local replica of the requested database, if there is one."""
+    record = _named(turn, read)
     replica = turn.state.replicas.get(record.incarnation) if record is not None else None
     if replica is not None:
         recover(turn, replica)
@@ -61,8 +54,8 @@ def find(turn: Turn, asked: ReadSealed) -> Replica | None:
 
 
 def recover(turn: Turn, replica: Replica) -> None:
-    """Take over the copy that an earlier process of this node left, if no start has begun since the
-    seal: each start first spends a higher epoch, durably (P41). Its age is unknown."""
+    """Adopt the copy that an earlier process of this node left, with unknown age. No start can have
+    begun since the seal, because each first fences a higher epoch, durably (P41)."""
     seal = replica.record.seal
     if (
         seal is not None
@@ -75,22 +68,23 @@ def recover(turn: Turn, replica: Replica) -> None:
         replica.gate.readers.keep(seal.epoch, seal.applied, 0)
 
 
-def on_read(turn: Turn, asked: ReadSealed) -> None:
-    """A worker has a client that accepts an old copy. It gets an answer always, and at once."""
-    if asked.worker not in turn.state.workers:
+def on_read(turn: Turn, read: ReadSealed) -> None:
+    """A worker's client accepts stale rows. The worker always gets an immediate response."""
+    if read.worker not in turn.state.workers:
         return
-    replica = find(turn, asked)
+    replica = find(turn, read)
     if replica is None or not readable(replica) or not replica.gate.readers.current_at:
-        record = _named(turn, asked)
+        record = _named(turn, read)
         hops = _elsewhere(turn, record, replica)
-        retry = replica is not None and asked.current and _about_to_start(replica)
-        turn.act(SealedCopy(asked.worker, asked.app, asked.name, hops=hops, retry=retry))
+        retry = replica is not None and read.current and _about_to_start(replica)
+        turn.act(SealedCopy(read.worker, read.app, read.name, hops=hops, retry=retry))
         return
-    permit(turn, replica, asked.worker)
+    permit(turn, replica, read.worker)
 
 
 def permit(turn: Turn, replica: Replica, worker: int, *, proven: bool = False) -> None:
-    """Let this worker read the copy. ``proven``: it was current when the worker asked (P35)."""
+    """Let this worker read the copy. ``proven``: it was current at the time of the request
+    (P35)."""
     if worker not in turn.state.workers:
         return
     readers, creation = replica.gate.readers, replica.record.creation
@@ -100,41 +94,38 @@ def permit(turn: Turn, replica: Replica, worker: int, *, proven: bool = False) -
     turn.act(SealedCopy(worker, creation.app, creation.name, *copy, proven=proven, seal=seal))
 
 
-def _named(turn: Turn, asked: ReadSealed) -> Record | None:
+def _named(turn: Turn, read: ReadSealed) -> Record | None:
     """The database of that name, but never a quarantined one (P15)."""
     try:
-        return directory.chosen(turn.state, DatabaseName.internal_of(asked.app, asked.name))
+        return directory.chosen(turn.state, DatabaseName.internal_of(read.app, read.name))
     except InvalidName:
         return None
 
 
 def _elsewhere(turn: Turn, record: Record | None, replica: Replica | None) -> tuple[Hop, ...]:
-    """The members that may have a copy, when this node has none. Such a member knows whether it has
-    one and how old it is, and may wake the database if that is too old for the client. A member
-    that has data, but no copy of the seal, wakes the database as for any client."""
+    """The members to try if this node has no data. Each knows the age of its own copy, and may wake
+    the database if that is too old. A member with data but no sealed copy wakes it as usual."""
     if record is None or record.seal is None or not (replica is None or replica.membership.lost):
         return ()
     return routing.gateways(turn, record)
 
 
 def held(replica: Replica) -> Seal:
-    """What the copy here contains."""
+    """The seal that describes the local copy."""
     return replica.gate.readers.pristine or Seal(
         replica.gate.readers.epoch, replica.gate.readers.index
     )
 
 
 def readable(replica: Replica) -> bool:
-    """The copy here is the one that the seal describes (P34). The database sleeps, or its first
-    start since then has begun."""
+    """Whether the copy matches the seal (P34), during the sleep or the first start after it."""
     if replica.state == "waking":
         return first_start(replica) and started(replica)
     return replica.record.seal == Seal(replica.gate.readers.epoch, replica.gate.readers.index)
 
 
 def first_start(replica: Replica) -> bool:
-    """Whether this member wakes from the sealed sleep of its record, and no run has been ready or
-    has ended since."""
+    """Whether it wakes from its record's sealed sleep, and no run has been ready or ended since."""
     seal = replica.record.seal
     return replica.state == "waking" and seal is not None and seal == replica.gate.readers.pristine
 
@@ -145,7 +136,7 @@ def started(replica: Replica) -> bool:
 
 
 def unstarted(replica: Replica) -> bool:
-    """Whether a start waits for its ports, for readers or for its turn."""
+    """Whether a start waits for ports, for readers or for admission."""
     return replica.process.state == "reserving" or replica.process.queued is not None
 
 
@@ -160,23 +151,14 @@ def revoke(turn: Turn, replica: Replica) -> None:
 
 
 def suspend(turn: Turn, replica: Replica) -> None:
-    """A start is about to delete the database file: end all readers. They may come back once it has
-    begun, if it is the first one since the seal."""
+    """End all readers, because a start will delete the file. If it is the first start since the
+    seal, they may return once it has begun."""
     retry = replica.record.seal is not None and replica.record.seal == replica.gate.readers.pristine
     end_current(turn, replica, retry=retry)
-    creation = replica.record.creation
-    for worker in replica.gate.readers.close():
-        turn.act(
-            SealedCopy(
-                worker,
-                creation.app,
-                creation.name,
-                replica.incarnation,
-                replica.internal,
-                replica.gate.readers.generation,
-                retry=retry,
-            )
-        )
+    readers, creation = replica.gate.readers, replica.record.creation
+    for worker in readers.close():
+        copy = (replica.incarnation, replica.internal, readers.generation)
+        turn.act(SealedCopy(worker, creation.app, creation.name, *copy, retry=retry))
 
 
 def revoked(replica: Replica) -> bool:
@@ -185,8 +167,7 @@ def revoked(replica: Replica) -> bool:
 
 
 def end_current(turn: Turn, replica: Replica, *, retry: bool = False) -> None:
-    """Nobody can prove that the copy is current. So the clients that wait for it go the ordinary
-    way, which wakes the database. With ``retry`` they may ask again."""
+    """Abandon the proof. Its clients take the normal path and wake it, or with ``retry`` retry."""
     work, replica.gate.current = replica.gate.current, None
     if work is not None:
         turn.cancel("current", replica.incarnation)
@@ -196,8 +177,7 @@ def end_current(turn: Turn, replica: Replica, *, retry: bool = False) -> None:
 
 
 def on_ack(turn: Turn, ack: SealedAck) -> None:
-    """A worker has no reader of the sealed copy any more. A start may have waited only for that
-    (P34)."""
+    """A worker has closed the sealed copy. A start may have been waiting for that (P34)."""
     replica = turn.state.replicas.get(ack.incarnation)
     if replica is not None:
         replica.gate.readers.acknowledge(ack.worker, ack.generation, ack.in_flight)
